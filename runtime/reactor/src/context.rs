@@ -1,5 +1,5 @@
-//! The runtime's implementation of [`Context`], which holds all state of a core except its service. Most requests are
-//! only recorded here, and the [turn](crate::turn) executes them later in its own order.
+//! The runtime's implementation of [`Context`], which holds all state of a core except its service. Most methods only
+//! record the service's request. The [turn](crate::turn) executes the requests later, in the order of its steps.
 
 use crate::blob_store::BlobStore;
 use crate::cluster::Links;
@@ -47,7 +47,7 @@ pub(crate) struct CoreContext<M> {
     pub(crate) listeners: Listeners,
     pub(crate) children: Children,
     pub(crate) blob_store: BlobStore,
-    /// The number of requests for blocking work whose result has not arrived.
+    /// The number of `run_blocking` calls whose result has not arrived yet.
     pub(crate) pending_work: usize,
     pub(crate) storage: Storage,
     pub(crate) links: Links,
@@ -56,7 +56,7 @@ pub(crate) struct CoreContext<M> {
     pub(crate) counters: Counters,
     pub(crate) stall_detector: StallDetector,
     pub(crate) stall_heartbeats: StallHeartbeats,
-    /// The call that another core forwarded, if the current event delivers one.
+    /// While a call that another core has forwarded is being delivered to the service, this field holds the call.
     pub(crate) forwarded_call: Option<ForwardedCall>,
     pub(crate) message: PhantomData<fn(M)>,
 }
@@ -64,7 +64,8 @@ pub(crate) struct CoreContext<M> {
 #[derive(Debug)]
 pub(crate) enum PendingEvent {
     Opened(ConnId, Opened),
-    /// A TLS handshake is complete. It has no `Opened` if the owner was already using the connection without TLS.
+    /// A TLS handshake is complete. The second field is `None` if the owner was already using the connection before it
+    /// was upgraded to TLS.
     HandshakeDone(ConnId, Option<Opened>),
     /// The service resumed a connection, so its buffered input must be delivered.
     Resumed(ConnId),
@@ -81,7 +82,8 @@ pub(crate) enum PendingEvent {
 }
 
 impl PendingEvent {
-    /// The event kind under which handling time is recorded, or `None` if it is recorded elsewhere.
+    /// Returns the kind under which the time for handling this event is recorded. Returns `None` for `Resumed`, whose
+    /// time is recorded when the buffered input is delivered.
     pub(crate) const fn event(&self) -> Option<Event> {
         match self {
             Self::Opened(..) | Self::HandshakeDone(..) => Some(Event::Open),

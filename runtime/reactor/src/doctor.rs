@@ -17,7 +17,7 @@ use wire::advice::option_or_api;
 /// The oldest kernel with everything that the runtime uses: multishot receive (6.0), DEFER_TASKRUN (6.1).
 pub const KERNEL_MIN: (u32, u32) = (6, 1);
 
-/// The lowest locked memory limit, in bytes, with which an executor starts.
+/// An executor does not start if the limit on locked memory is below this many bytes.
 pub const MEMLOCK_A_CORE: u64 = 512 * 1024;
 
 /// The resources that a program needs.
@@ -50,8 +50,8 @@ impl Finding {
 
 /// Checks the kernel, io_uring, locked memory, open files and cores.
 ///
-/// The required cores are actually set up, all at once, and then released. This takes a few milliseconds per core, plus
-/// a second if locked memory runs out.
+/// As a test, this sets up all required cores so that they exist at the same time, and then releases them. This takes a
+/// few milliseconds per core, plus a second if locked memory runs out.
 #[must_use]
 pub fn examine(needs: &Needs) -> Vec<Finding> {
     examine_with_children(needs, 0)
@@ -71,7 +71,8 @@ pub fn examine_with_children(needs: &Needs, children: usize) -> Vec<Finding> {
 /// with the same wording as [`examine`].
 ///
 /// # Errors
-/// Returns exit status 3 with the first failed check and the command that fixes it.
+/// Returns an error with exit status 3. Its message describes the first failed check and the command that fixes the
+/// problem.
 pub fn require(needs: &Needs) -> Result<(), ExitError> {
     let findings = evaluate(needs, &Facts::gather());
     findings.into_iter().find(|finding| !finding.ok).map_or(Ok(()), |finding| Err(finding.into()))

@@ -41,7 +41,8 @@ pub(crate) fn private_file() -> OpenOptions {
     options
 }
 
-/// Makes our files in `folder` private. An earlier release created them readable by others.
+/// Makes Ringwise's files in `folder` private. Files that an earlier release has created may be readable by other
+/// users.
 pub(crate) fn make_files_private(folder: &Path) {
     entries(folder).filter(is_ours).for_each(|entry| make_private(&entry.path()));
 }
@@ -55,7 +56,8 @@ fn is_ours(entry: &DirEntry) -> bool {
     OWN_FILE_PREFIXES.iter().any(|begin| name.as_encoded_bytes().starts_with(begin.as_bytes()))
 }
 
-/// Removes the permissions of the group and others. Files of other users are left unchanged.
+/// Removes all permissions for the group and for other users. Does nothing if `path` belongs to another user, is a
+/// symlink, or has the sticky bit.
 fn make_private(path: &Path) {
     let Ok(found) = fs::symlink_metadata(path) else { return };
     let mode = found.mode() & 0o7777;

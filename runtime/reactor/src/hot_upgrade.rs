@@ -3,9 +3,11 @@
 //! processes also own the child processes until the old process exits.
 //!
 //! The old process starts the new one ([`child`]). It then sends its resources and state to the new process over a
-//! socket ([`protocol`]). This file is the new process's side. Either process may be killed between any two messages,
-//! so the old process keeps all its resources during the handover. Sockets are duplicated, children get a second owner,
-//! and the old process keeps serving until the new one reports that it is serving.
+//! socket ([`protocol`]). This file implements the new process's side.
+//!
+//! Either process may be killed between any two messages, so the old process gives nothing up during the handover. It
+//! sends duplicates of its sockets, and it remains an owner of the child processes. It keeps serving until the new
+//! process reports that it is serving.
 
 pub(crate) mod child;
 mod protocol;
@@ -29,8 +31,8 @@ pub struct UpgradeHandover {
 }
 
 impl UpgradeHandover {
-    /// Receives the previous process's resources, for a program that will run on `cores` cores. Returns `None` if this
-    /// process was not started by a hot upgrade. Call this before spawning any thread.
+    /// Receives the previous process's resources. `cores` is the number of cores on which this process will run.
+    /// Returns `None` if this process was not started by a hot upgrade. Call this before spawning any thread.
     ///
     /// # Errors
     /// Returns exit status 3 if the previous process exited or aborted the handover.

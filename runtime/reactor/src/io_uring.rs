@@ -1,11 +1,12 @@
 //! The io_uring of a core.
 //!
-//! Only one thread submits, and the kernel runs deferred work only when that thread asks for it. Receives are multishot
-//! and take a buffer from a pool when data arrives, so idle connections hold no buffers.
+//! Only the core's thread submits requests. The kernel defers the work that completes a request until that thread
+//! enters the ring and asks for completions (IORING_SETUP_DEFER_TASKRUN). Receives are multishot: one request completes
+//! each time data arrives. Only then does it take a buffer from a pool, so idle connections hold no buffers.
 //!
-//! An outstanding request may complete at any later time. The request's [`Tag`] must therefore distinguish its
-//! connection from a later connection in the same table slot. Any memory that the request uses must stay valid until
-//! the request completes.
+//! An outstanding request may complete at any later time, even after its connection has been closed. The request's
+//! [`Tag`] must therefore distinguish its connection from a later connection in the same table slot. Any memory that
+//! the request uses must stay valid until the request completes.
 
 mod buffers;
 mod request;
@@ -44,19 +45,22 @@ const RECEIVE_BYTES_MAX: u32 = 512 * 1024;
 /// The offset of the receive byte limit in a submission entry (`optlen` in linux/io_uring.h). The `io-uring` crate does
 /// not expose it.
 const RECEIVE_BOUND_OFFSET: usize = 44;
-/// The maximum number of system calls that are made to complete a batch of sends. The calls are up to a millisecond
-/// apart. The sends' buffers must stay valid until the batch completes.
+/// `submit_sends` panics if a batch of sends is still incomplete after this many system calls, which are up to a
+/// millisecond apart. It cannot return instead, because the kernel may use the buffers of the sends until they
+/// complete.
 const SEND_CALLS_MAX: u32 = 5_000;
-/// Runs deferred work and flushes overflowed completions (linux/io_uring.h, IORING_ENTER_GETEVENTS).
+/// The flag that makes `io_uring_enter` run deferred work, and move overflowed completions into the completion queue
+/// (linux/io_uring.h, IORING_ENTER_GETEVENTS).
 const ENTER_GETEVENTS: u32 = 1;
 
 pub(crate) struct Ring {
     uring: IoUring,
     /// Calls of io_uring_enter, for the metrics.
     pub(crate) enters: u64,
-    /// Other completions that were taken while waiting for a batch of sends.
+    /// Completions of other requests that `submit_sends` took from the queue while it looked for the completions of its
+    /// sends. `take_completions` returns them first.
     aside: VecDeque<Completion>,
-    /// The byte limit of a multishot receive, or 0 if the kernel does not support it (before Linux 6.17).
+    /// The byte limit of a multishot receive, or 0 if the kernel does not support such a limit (before Linux 6.17).
     receive_bound: u32,
 }
 
@@ -90,9 +94,9 @@ impl Ring {
     fn push(&mut self, entry: squeue::Entry, tag: Tag) {
         let entry = entry.user_data(tag.to_bits());
         loop {
-            // SAFETY: callers keep buffers and addresses alive until the request completes. A connection's buffers live
-            // in its slot, which is not freed while a request is outstanding. Provided buffers and the log's buffers
-            // outlive the ring.
+            // SAFETY: callers keep buffers and addresses alive until the request completes. A connection's buffers
+            // belong to its entry in the connection table, which is not freed while a request is outstanding. Provided
+            // buffers and the log's buffers outlive the ring.
             if unsafe { self.uring.submission().push(&entry) }.is_ok() {
                 return;
             }
@@ -113,7 +117,8 @@ impl Ring {
         self.push(entry, tag);
     }
 
-    /// Like `receive`, but with receive timestamps. The kernel reads `template` before this core's next turn.
+    /// Like `receive`, but with receive timestamps. `template` must stay valid until the kernel has read it, which
+    /// happens before this core's next turn.
     pub(crate) fn receive_timestamped(&mut self, fd: RawFd, template: *const libc::msghdr, tag: Tag) {
         self.push(opcode::RecvMsgMulti::new(types::Fd(fd), template, BUFFER_GROUP).build(), tag);
     }
@@ -144,8 +149,8 @@ impl Ring {
         self.push(opcode::Read::new(types::Fd(fd), into.cast(), 8).build(), tag);
     }
 
-    /// Writes to a file. `bytes` must stay valid until the completion. If `is_synced` is set, the data is durable by
-    /// then.
+    /// Writes to a file. `bytes` must stay valid until the completion. If `is_synced` is set, the data is durable when
+    /// the request completes.
     pub(crate) fn write_at(&mut self, fd: RawFd, bytes: &[u8], offset: u64, is_synced: bool, tag: Tag) {
         let len = u32::try_from(bytes.len()).expect("a write is smaller than 4 GiB");
         let flags = if is_synced { libc::RWF_DSYNC } else { 0 };
@@ -186,8 +191,9 @@ impl Ring {
                     None => {}
                 }
             }
-            // The next call flushes completions that overflowed the queue. If such a call has returned no completions,
-            // the kernel is short of memory, so wait before retrying.
+            // Some completions are missing, so they have overflowed the queue. A call with `ENTER_GETEVENTS` moves them
+            // into the queue. If the last call already had that flag and produced no completions, the kernel is short
+            // of memory, so wait before retrying.
             if flags == ENTER_GETEVENTS && !has_completions {
                 std::thread::sleep(Duration::from_millis(1));
             }
@@ -204,10 +210,12 @@ impl Ring {
         self.push(opcode::AsyncCancel::new(target.to_bits()).build(), tag);
     }
 
-    /// Submits queued requests, runs deferred work, and waits up to `wait` for a completion. `None` does not wait.
+    /// Submits queued requests, runs deferred work, and waits up to `wait` for a completion. If `wait` is `None`, this
+    /// does not block.
     ///
-    /// If there is more deferred work than the kernel runs in one call, this repeats until [`COMPLETIONS_ENOUGH`]
-    /// completions are ready. Larger batches let several replies share one wake-up of the client.
+    /// If there is more deferred work than the kernel runs in one call, this repeats the call until no work is left or
+    /// [`COMPLETIONS_ENOUGH`] completions are ready. With a larger batch, more replies are sent together, so a client
+    /// can read several of them in one wake-up.
     pub(crate) fn enter(&mut self, wait: Option<Duration>) {
         self.enter_for(1, wait);
     }
@@ -269,7 +277,8 @@ impl Ring {
 
     /// Checks that this user can currently lock `bytes` more bytes. Fails with ENOMEM otherwise.
     pub(crate) fn may_lock(&self, bytes: usize) -> io::Result<()> {
-        // Shared mappings use small pages, so only the requested size is charged.
+        // A huge page would count as locked in full. A shared mapping uses small pages, so only the requested size
+        // counts.
         let at = map(bytes, libc::MAP_SHARED)?;
         let buffer = libc::iovec { iov_base: at.cast(), iov_len: bytes };
         let submitter = self.uring.submitter();

@@ -1,11 +1,11 @@
-//! Runs a [`Service`](machine::Service) on real cores. [`run()`] starts an instance on every core of a
-//! [`RuntimeConfig`], executes its requests, and returns the instances when all cores have finished. This is the only
-//! crate that uses glommio, io_uring, sockets, threads and files.
+//! Runs a [`Service`](machine::Service) on real cores. [`run()`] starts an instance of the service on every core of a
+//! [`RuntimeConfig`], and performs the I/O that the instances request. When all cores have finished, it returns the
+//! instances. This is the only crate that uses glommio, io_uring, sockets, threads and files.
 //!
-//! Each core is a thread with its own io_uring that repeats a [turn]. A turn handles due timers, messages from other
-//! cores and completions, and then executes the requests that the service made. All code is generic over the service.
-//! The request path has no dynamic dispatch or locks, and cores share only the counters of their
-//! [channels](cores::channels).
+//! Each core is a thread with its own io_uring. The thread runs an event loop, one round of which is called a [turn]. A
+//! turn handles due timers, messages from other cores, and I/O completions. It then executes the requests that the
+//! service made. All code is generic over the service. The request path has no dynamic dispatch or locks, and cores
+//! share only the counters of their [channels](cores::channels).
 
 mod blob_store;
 mod cluster;

@@ -28,8 +28,8 @@ pub(crate) struct CoreLifecycle {
 enum Phase {
     #[default]
     Running,
-    /// The core has cancelled its accept requests, but the kernel may still complete some. Until the given time, the
-    /// core also waits for new TLS clients to send their first request.
+    /// The core has cancelled its accept requests and waits for them to end. They may still deliver connections. The
+    /// core also waits for newly accepted TLS clients to send their first request, but only until the given time.
     StoppingAccept(Instant),
     NotAccepting,
     ShuttingDown(Shutdown),
@@ -42,7 +42,7 @@ struct Shutdown {
     check_at: Instant,
 }
 
-/// Whether the service has called `shutdown_complete`.
+/// Whether the service has called `shutdown_complete`, and whether the core has reported that to the main thread.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Work {
     #[default]

@@ -1,5 +1,5 @@
-//! Listeners. Each core has its own listening socket for a shared address. Accepted connections are passed to a core
-//! with fewer connections.
+//! Listeners. When several cores listen at the same address, each has its own listening socket. If the core that
+//! accepts a connection has clearly more connections than another core, it passes the new connection to that core.
 
 mod accept;
 pub(crate) mod addresses;
@@ -25,8 +25,8 @@ pub(crate) struct Listeners {
     closing: BTreeMap<u32, OwnedFd>,
     /// The number of accept requests in flight.
     pub(crate) accepting: usize,
-    /// Each accept compares this core's connection count with the counts of a few cores. This field selects the first
-    /// of those cores for the next accept, as an offset from this core's index.
+    /// After each accept, this core compares its number of connections with that of a few consecutive cores. The next
+    /// comparison begins at the core whose index is this core's index plus this offset.
     next_compared: usize,
 }
 

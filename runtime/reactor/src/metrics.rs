@@ -26,7 +26,8 @@ pub(crate) struct Counters {
 /// The pending `collect_metrics` requests of this core's service. Each request is called a collection.
 #[derive(Default)]
 pub(crate) struct Collections {
-    /// The number of the first waiting collection. Collections are numbered in request order.
+    /// Collections are numbered consecutively in the order of their requests. This is the number of the first
+    /// collection in `waiting`.
     first: u64,
     waiting: VecDeque<Collection>,
 }

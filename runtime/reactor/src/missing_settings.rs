@@ -1,4 +1,4 @@
-//! The messages for a service that uses something which its program has not configured.
+//! The error messages for a service that uses storage or TLS although the program has not configured it.
 
 use wire::advice::option_or_api;
 

@@ -136,7 +136,7 @@ impl Inheritance {
 /// Defines `Plan` from pairs of a former field name and its current name in [`RuntimeConfig`].
 macro_rules! plan {
     ($($old:ident: $type:ty => $new:ident,)*) => {
-        /// [`RuntimeConfig`] under its earlier names.
+        /// [`RuntimeConfig`] with the type name and field names of earlier releases.
         pub struct Plan<C> {
             /// `config`.
             pub config: C,
@@ -196,6 +196,6 @@ plan! {
     watch: Option<(Duration, Watch)> => metrics_hook,
 }
 
-// `Log` was automatically `UnwindSafe` in earlier releases. It now contains an `io::Error`, which is not, so the trait
-// is implemented explicitly.
+// `Log` was automatically `UnwindSafe` in earlier releases. It contains an `io::Error`, which is not `UnwindSafe`, so
+// compatibility requires an explicit implementation.
 impl std::panic::UnwindSafe for crate::wal::Log {}

@@ -1,5 +1,5 @@
-//! Runs a configuration. It starts a thread for each core, and returns every core's service when the threads have ended. In the
-//! meantime, the main thread handles signals and the cores' reports.
+//! Runs a service as a `RuntimeConfig` describes. `run` starts a thread for each core, and returns every core's service
+//! when the threads have ended. In the meantime, the main thread handles signals and the cores' reports.
 
 use crate::blob_store::BlobStore;
 use crate::cluster::{ClusterConfig, Links};
@@ -54,7 +54,8 @@ struct CoreStart<S: Service> {
     limits: Limits,
     rx_timestamps: bool,
     spin: Duration,
-    /// Present if the core is pinned, but may leave its CPU.
+    /// Unpins the core while other threads compete for its CPU. It is `None` if the core is not pinned, or if its CPU
+    /// was configured explicitly.
     contention: Option<Contention>,
     stall_threshold: Duration,
     stall_warnings: Arc<StallWarnings>,
@@ -79,7 +80,8 @@ struct CoreStart<S: Service> {
 ///
 /// # Errors
 /// Returns the reason why the program could not start or continue, with an exit status. A service's panic is also
-/// returned as an error, unless [`fatal::install`](crate::fatal::install) has made it exit the process.
+/// returned as an error, unless [`fatal::install`](crate::fatal::install) has been called. In that case a panic exits
+/// the process.
 pub fn run<S>(config: impl Into<RuntimeConfig<S::Config>>) -> Result<Vec<S>, ExitError>
 where
     S: Service + Send,
@@ -88,8 +90,9 @@ where
     run_with_setup(config.into(), |_| {})
 }
 
-/// Like [`run()`], but calls `setup` on each core's service right after `Service::start`. Our programs use it for
-/// settings that a released configuration type has no field for.
+/// Like [`run()`], but calls `setup` on each core's service right after `Service::start`. Ringwise's own programs use
+/// this to pass extra settings to a service, because adding a field to a configuration type that has been released
+/// would break its users.
 ///
 /// # Errors
 /// The errors of [`run()`].
@@ -118,10 +121,10 @@ where
     run_cores::<S, ()>(config, Arc::new(|_| {}), drop, |_, _| Vec::new()).map(drop)
 }
 
-/// Like [`run()`], but `stand_in` answers the clients that connect to `addresses` while the cores recover their data.
+/// Like [`run()`], but while the cores recover their data, `stand_in` answers the clients that connect to `addresses`.
 /// The stand-in is not used if recovery is quick. The addresses must be reserved in [`RuntimeConfig::listen`], and the
-/// service must be listening on them by the time `on_ready` is called. Clients of a port that accepts TLS wait until the
-/// recovery is over.
+/// service must be listening on them by the time `on_ready` is called. Clients of a port that accepts TLS wait until
+/// the recovery is over.
 ///
 /// # Errors
 /// The errors of [`run()`].
@@ -162,7 +165,7 @@ where
     let signals = signals::block(can_reload, config.hot_upgrade)?;
     let restarter = Restarter::new();
     descriptor_table::reserve();
-    // Set up the cores before doing anything that is visible outside this process.
+    // Setting up the cores can fail, so do it before anything that has effects outside this process.
     let (core_threads, refusal) = CoreThreads::new(config.name, &cpus, is_pinned, config.limits);
     if let Some(refusal) = refusal {
         let made = core_threads.len();
@@ -231,10 +234,10 @@ where
     let outcome = main_thread.run();
     let supervisor = config.supervisor.take();
     // Dropping the configuration closes the handover socket, so the previous process notices if this process has
-    // failed. It also closes any sockets to the supervisor that the caller's configuration holds. The supervisor does
-    // not exit while such a socket is open, so `supervisor.wait()` below would otherwise never return.
+    // failed. It also closes any sockets to the supervisor that the service's own configuration holds. The supervisor
+    // does not exit while such a socket is open, so `supervisor.wait()` below would otherwise never return.
     drop(config);
-    // Join all threads before returning an error, because the caller may run another configuration.
+    // Join all threads before returning an error, because the caller may go on to call `run` again.
     let ended: Vec<_> = threads.into_iter().map(JoinHandle::join).collect();
     // If a core panicked, report the panic instead of the errors that it caused on other cores.
     let services: Result<Vec<_>, ExitError> = ended.into_iter().map(service_of).collect();

@@ -1,9 +1,10 @@
-//! The stall detector measures each event and each step of a turn, records the longest, and warns about slow ones. It
-//! also measures the latency of messages between cores.
+//! The stall detector times each event and each step of a turn. It records the longest duration, and warns about
+//! stalls, which are events or steps that take longer than a threshold. It also measures the latency of messages
+//! between cores.
 //!
 //! Its overhead must be negligible. It reads the CPU's timestamp counter once after each event and once after each step
-//! that did work. A reading takes about 10 ns. One event may contain many requests. The runtime's work between two
-//! events is charged to the second event.
+//! that did work. A reading takes about 10 ns. One event may contain many requests, which then share that cost. The
+//! clock is not read when an event begins, so the runtime's work between two events counts as part of the second event.
 //!
 //! Time during which the thread was preempted counts as a stall too, because clients cannot tell the difference. A
 //! warning is logged only if the program itself was slow, because preemption cannot be fixed in the program.
@@ -19,9 +20,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tsc_clock::TscClock;
 
-/// The minimum interval between warnings, across all cores. The next warning reports how many were suppressed.
+/// The minimum interval between warnings, across all cores. Each warning reports how many warnings were suppressed
+/// since the previous one.
 const WARN_EVERY: Duration = Duration::from_secs(60);
-/// Longer latencies between cores are recorded as this value.
+/// If a message between cores takes longer than this, its latency is recorded as this value.
 const HOP_MAX: Duration = Duration::from_secs(10);
 /// The histogram's significant digits, for a precision of 1%.
 const HOP_DIGITS: u8 = 2;
@@ -107,7 +109,8 @@ pub(crate) struct StallDetector {
     clock: TscClock,
     /// The time of the last clock reading.
     at: Instant,
-    /// Whether the previous turn ended without sleeping.
+    /// Whether the core went from the previous turn to this turn without sleeping. The time in between is then recorded
+    /// as `Step::Enter`.
     skipped_sleep: bool,
     events: u64,
     stalls: u64,

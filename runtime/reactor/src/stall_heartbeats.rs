@@ -1,11 +1,14 @@
 //! Sends heartbeats on behalf of a core that is stuck in a long turn, so that its peers do not consider the process dead.
 //!
-//! A core starts a watchdog thread when its service first registers a heartbeat. The core publishes the start time of
-//! each turn that delivers an event. The watchdog parks whenever it finds the core between turns, so it never wakes
-//! in an idle process. It writes to duplicates of the sockets, so it cannot write to a descriptor that has been reused.
+//! A core starts a watchdog thread when its service first registers a heartbeat. Whenever a turn delivers an event, the
+//! core stores the turn's start time in a shared variable. If the watchdog sees that a turn is taking too long, it
+//! sends the heartbeats. If it finds the core between turns, it parks, so it never wakes in an idle process. The
+//! watchdog writes to its own duplicates of the sockets, so it cannot write to a descriptor that the core has closed
+//! and reused.
 //!
-//! Only the core has the TLS state of a connection, and a TLS record cannot be sent twice. The core therefore prepares
-//! enough heartbeats for the longest stall, and replaces the used ones when the turn ends.
+//! Only the core has the TLS state of a connection, and a TLS record cannot be sent twice. The core therefore encrypts
+//! heartbeats in advance, enough for a stall of `STALL_MAX`. When the turn ends, it replaces those that the watchdog
+//! has sent.
 
 use crate::connections::Connections;
 use crate::timers::clock;
@@ -20,7 +23,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-/// How long a turn lasts before the first heartbeat, and the interval between heartbeats.
+/// The first heartbeat is sent when a turn has lasted this long. Further heartbeats follow at the same interval.
 const INTERVAL: Duration = Duration::from_millis(50);
 /// Heartbeats stop after this long, so that the peers eventually replace a core that hangs.
 const STALL_MAX: Duration = Duration::from_secs(30);
@@ -30,9 +33,11 @@ const SUPPLY: usize = (STALL_MAX.as_millis() / INTERVAL.as_millis()) as usize;
 const IDLE: u64 = 0;
 
 pub(crate) struct StallHeartbeats {
-    /// The registered connections. A heartbeat waits here until its connection is open and has no unsent output.
+    /// The connections for which the service has registered a heartbeat. The heartbeat's bytes wait here until the
+    /// connection is open and has no unsent output. They are then passed to the watchdog, and the value becomes `None`.
     registered: BTreeMap<ConnId, Option<Box<[u8]>>>,
-    /// Whether the watchdog must be notified of the next event.
+    /// Whether the next event must store the turn's start time for the watchdog. Only the first event of a turn does
+    /// that, and only if a heartbeat is registered.
     must_announce: bool,
     shared: Arc<Shared>,
     watchdog: Option<Thread>,
@@ -52,7 +57,8 @@ struct Shared {
 struct Heartbeat {
     socket: Socket,
     bytes: Box<[u8]>,
-    /// The next heartbeats, ready for the socket. After a partial write, the first entry holds only its unsent bytes.
+    /// The next heartbeats to send, already encrypted if the connection uses TLS. After a partial write, the first
+    /// entry holds only its unsent bytes.
     supply: VecDeque<Vec<u8>>,
 }
 

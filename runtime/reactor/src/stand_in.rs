@@ -1,8 +1,8 @@
 //! Answers clients on the main thread while the cores recover their logs, which can take minutes.
 //!
 //! No connection may be refused or lost when the cores take over. The main thread therefore accepts from the same
-//! listening sockets that the cores use later. Connections that are still in a socket's backlog are then accepted by a
-//! core.
+//! listening sockets that the cores use later. If a connection is still in a socket's backlog when the recovery ends, a
+//! core accepts it.
 
 use socket2::Socket;
 use std::collections::VecDeque;
@@ -16,11 +16,12 @@ use std::time::{Duration, Instant};
 /// The stand-in waits this long before it answers, so it serves no clients if startup is quick.
 const QUICK_START: Duration = Duration::from_millis(100);
 
-/// The poll timeout in milliseconds. It bounds the delay that the stand-in adds to startup.
+/// The poll timeout in milliseconds. The stand-in checks between polls whether the recovery is over, so it delays
+/// startup by at most this much.
 const POLL_MS: u8 = 2;
 
-/// The maximum number of connections, which leaves descriptors for the recovery. At this limit, accepting a new
-/// connection closes the oldest one.
+/// The stand-in keeps at most this many connections, so that enough file descriptors remain for the recovery. At this
+/// limit, accepting a new connection closes the oldest one.
 const CLIENTS_MAX: usize = 512;
 
 /// The maximum size of an incomplete request in bytes. A connection that exceeds it is closed.
@@ -52,8 +53,8 @@ pub(crate) struct Recovery {
     /// The number of bytes that core 0 has recovered.
     pub(crate) bytes: AtomicU64,
     /// Whether recovery has finished. A core sets this flag before it starts accepting connections, and the stand-in
-    /// holds the lock while it accepts. A core therefore cannot take a connection between the stand-in's poll and its
-    /// `accept` call, so that call never blocks.
+    /// holds the lock while it accepts. If the flag is still false after the stand-in's poll, no core can have taken
+    /// the waiting connection, so the stand-in's `accept` call never blocks.
     is_over: Mutex<bool>,
 }
 

@@ -2,16 +2,17 @@
 //!
 //! It exists for three reasons. Forking a large server is slow (measured: 11 ms at 200 MB, 146 ms at 4 GB). A core must
 //! not block waiting for children. And the children must be terminated even if the program is killed. When the program
-//! dies, its sockets to the supervisor close, and the supervisor then kills every process group that it owns. As a
-//! subreaper, it also finds descendants that have left their group.
+//! dies, its sockets to the supervisor close, and the supervisor then kills every process group that it owns. The
+//! supervisor is a subreaper, which means that orphaned descendants become its children. It therefore also finds
+//! descendants that have left their process group.
 //!
 //! In a hot upgrade the new process gets its own sockets. A child belongs to every core that started or adopted it, and
 //! is killed when its last owner disconnects. So even if the old or the new process is killed, no child keeps running
 //! without an owner.
 //!
 //! The supervisor uses a signalfd and waitid(2) instead of a pidfd per child, because it must also reap orphaned
-//! grandchildren, for which it has no pidfd. Using PIDs is safe, because no other process reaps these children, and a
-//! PID is not reused until its process has been reaped.
+//! grandchildren, for which it has no pidfd. Identifying the children by PID is safe, because no other process reaps
+//! these children, and a PID is not reused until its process has been reaped.
 
 pub(crate) mod children;
 mod client;
@@ -52,12 +53,14 @@ pub const CHILDREN_MAX: usize = 16 * 1024;
 /// The time after which the cleanup command is killed.
 pub const CLEANUP_MAX: Duration = Duration::from_secs(30);
 
-/// How long to wait for an inherited supervisor to exit. The previous process may still be serving its clients, which
-/// keeps the supervisor alive. Usually both processes get a stop signal at the same time, and the supervisor then
-/// exits within this limit.
+/// If this process inherited its supervisor in a hot upgrade, `wait` waits at most this many milliseconds for the
+/// supervisor to exit. The limit is needed because the previous process may still be serving its clients, and the
+/// supervisor runs until that process has exited too. Usually both processes get a stop signal at the same time, and
+/// the supervisor then exits within this limit.
 const SHARED_END_MAX_MS: libc::c_int = 30_000;
 
-/// How often sending a request is attempted while the supervisor's socket is full, and the delay between attempts.
+/// While the supervisor's socket is full, `add_client` tries this many times to send its request, and waits
+/// `REQUEST_WAIT` between attempts.
 const REQUEST_TRIES: usize = 100;
 const REQUEST_WAIT: Duration = Duration::from_millis(5);
 
@@ -100,9 +103,9 @@ impl ProcessSupervisor {
 
     /// Forks a supervisor for `cores` cores.
     ///
-    /// Call this at the start of `main`. No other thread may exist yet, because a fork would copy the locks that it
-    /// holds. The program must not have pinned itself to a CPU, because children inherit the affinity. It must not have
-    /// opened any files or sockets either.
+    /// Call this at the start of `main`. No other thread may exist yet, because any lock that such a thread holds would
+    /// stay locked forever in the forked process. The program must not have pinned itself to a CPU, because children
+    /// inherit the affinity. It must not have opened any files or sockets either.
     ///
     /// `cleanup` runs after the program and all its children have exited, for whatever reason. Use it to release
     /// external resources that the program left behind. It is killed after [`CLEANUP_MAX`].
@@ -184,7 +187,7 @@ impl ProcessSupervisor {
         Err(io::ErrorKind::TimedOut.into())
     }
 
-    /// Takes the client through which `core` starts its children.
+    /// Takes the `SupervisorClient` through which `core` starts its children.
     ///
     /// # Panics
     /// Panics if `core` is out of range or its client has already been taken.
@@ -201,14 +204,15 @@ impl ProcessSupervisor {
     }
 
     /// Disconnects from the supervisor and waits until it has terminated every child. Drop every [`SupervisorClient`]
-    /// first, because the supervisor keeps running while any of them exists. The wait for an inherited supervisor is
-    /// bounded, because the previous process may still hold a client.
+    /// first, because the supervisor keeps running while any of them exists. If the supervisor was inherited in a hot
+    /// upgrade, the wait has a timeout, because the previous process may still be connected to the supervisor.
     pub fn wait(self) {
         let Self { process, generation, clients, own } = self;
         let timeout_ms = if generation == 0 { -1 } else { SHARED_END_MAX_MS };
-        // Open the pidfd while our socket keeps the supervisor alive, because its PID may be reused afterwards.
-        // `waitpid` alone is not enough, because the supervisor may be a child of the previous process.
-        // SAFETY: `pidfd_open` takes only integers and returns a new descriptor or a negative value.
+        // Open the pidfd before closing our sockets. Once they are closed, the supervisor may exit and its PID may be
+        // reused. A pidfd is needed because `waitpid` works only for our own children, and after a hot upgrade the
+        // supervisor is not our child. SAFETY: `pidfd_open` takes only integers and returns a new descriptor or a
+        // negative value.
         let watched = unsafe { libc::syscall(libc::SYS_pidfd_open, process, 0) } as libc::c_int;
         drop((clients, own));
         let is_interrupted = || io::Error::last_os_error().kind() == io::ErrorKind::Interrupted;

@@ -1,8 +1,8 @@
 //! Bounded pools of threads for calls that would block a core. A pool starts its threads on demand, and a thread exits
 //! after it has been idle for a while, so a pool that is not in use has no threads.
 //!
-//! A core starts each thread, which therefore inherits the core's signal mask. The threads are never joined, so a job
-//! that does not end cannot delay the exit of the process.
+//! Each pool thread is spawned by a core, and therefore inherits the core's signal mask. The threads are never joined,
+//! so a job that does not end cannot delay the exit of the process.
 
 use crate::unpin::unpin_this_thread;
 use std::collections::VecDeque;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// How long a thread waits for another job before it exits.
 const IDLE_MAX: Duration = Duration::from_secs(10);
-/// The number of waiting jobs at which [`ThreadPool::try_run`] refuses more.
+/// [`ThreadPool::try_run`] refuses a job if this many jobs are already waiting.
 const WAITING_MAX: usize = 4096;
 /// The maximum number of threads in `SYSTEM_CALLS`. It is high, because host name lookups use little CPU time, and each
 /// one blocks its thread for seconds if a name server is down.
@@ -62,8 +62,9 @@ impl ThreadPool {
         Ok(())
     }
 
-    /// Queues a job without failing. The caller must bound the number of its jobs, and must call
-    /// [`start_threads`](Self::start_threads) until that succeeds.
+    /// Queues a job. Unlike `try_run`, this never fails, because it neither checks the queue's length nor starts a
+    /// thread. The caller must limit the number of its jobs. It must also call [`start_threads`](Self::start_threads)
+    /// afterwards, and repeat that call until it succeeds.
     pub(crate) fn queue(&self, job: impl FnOnce() + Send + 'static) {
         self.lock().waiting.push_back(Box::new(job));
         self.job_queued.notify_one();

@@ -1,5 +1,5 @@
-//! The runtime's own timers on each core. The service chooses its timer IDs freely, so it has a separate [`Timers`].
-//! The [turn](crate::turn) fires both sets.
+//! The runtime's own timers on each core. The service's timers are kept in a separate [`Timers`], because the service
+//! chooses its timer IDs freely and they could collide with the runtime's. The [turn](crate::turn) fires both sets.
 
 pub(crate) mod clock;
 
@@ -21,7 +21,8 @@ pub(crate) enum RuntimeTimer {
     Delivery,
     /// Retry starting threads for blocking work.
     WorkThreads,
-    /// A connection's dial timeout, handshake timeout, or progress check during a close.
+    /// Depending on the connection's state: time out its dial, time out its TLS handshake, or check whether its close
+    /// is making progress.
     Connection(ConnId),
 }
 

@@ -30,7 +30,7 @@ pub trait Provider: Debug + Send + Sync + RefUnwindSafe {
     /// Returns whether links between nodes use TLS. The mode is `Off` if there is no certificate for [`Purpose::Link`].
     fn link_tls(&self) -> LinkTls;
 
-    /// Returns the maximum number of accepted connections, on all cores together, whose handshake is incomplete.
+    /// Returns how many accepted connections may be in their handshake at the same time, on all cores together.
     fn handshakes_max(&self) -> usize;
 
     /// Returns whether any certificate comes from a file, and can therefore be reloaded.
@@ -46,11 +46,12 @@ pub trait Provider: Debug + Send + Sync + RefUnwindSafe {
     fn metrics(&self, into: &mut Metrics);
 }
 
-/// The TLS state of one connection. It performs no I/O: records for the peer are appended to `records`, even if the
-/// call fails, because the peer must then receive an alert. A stream must not be used after an error.
+/// The TLS state of one connection. It performs no I/O. Instead, its methods append the TLS records for the peer to
+/// `records`. A method that fails may also append records, because the peer must then receive an alert. A stream must
+/// not be used after an error.
 pub trait Stream {
-    /// Processes bytes from the peer, and appends the application data to `plaintext`. The stream keeps an incomplete
-    /// record, and may overwrite `input`.
+    /// Processes bytes from the peer, and appends the application data to `plaintext`. If the input ends in the middle
+    /// of a record, the stream keeps that part for the next call. The call may overwrite `input`.
     fn decrypt(
         &mut self,
         input: &mut [u8],
@@ -61,7 +62,7 @@ pub trait Stream {
     /// Encrypts application data. The handshake must be complete.
     fn encrypt(&mut self, plaintext: &[u8], records: &mut Vec<u8>) -> Result<(), String>;
 
-    /// Writes the `close_notify` alert. The stream can still decrypt.
+    /// Writes the `close_notify` alert. The stream can still decrypt input afterwards.
     fn close(&mut self, records: &mut Vec<u8>) -> Result<(), String>;
 
     /// Returns the number of received bytes that belong to an incomplete record.

@@ -1,8 +1,9 @@
 //! One turn of the event loop. It handles due timers, commands from the main thread, messages from other cores and
 //! io_uring completions, and then executes the service's requests.
 //!
-//! Messages are flushed before socket writes, because each write takes microseconds and another core should not wait
-//! behind fifty of them. Each step has a limit, and the remaining work waits for the next turn.
+//! Messages to other cores are sent before any output is written to sockets. Each socket write takes microseconds, and
+//! another core should not have to wait for fifty such writes. Each step of a turn does a limited amount of work, and
+//! leaves the rest for the next turn.
 
 mod pending_events;
 
@@ -37,7 +38,8 @@ pub(crate) struct Core<S: Service> {
     /// The plaintext of the TLS records that are being delivered.
     pub(crate) decrypted: Vec<u8>,
     completions: Vec<Completion>,
-    /// Input completions that are held back until the queues to other cores, the disk and the thread pool have drained.
+    /// Completions whose input is held back from the service as backpressure. They wait here while too much is queued
+    /// for another core, for the disk or for the thread pool.
     pub(crate) held: VecDeque<Completion>,
     pub(crate) commands: Receiver<CoreCommand>,
     /// Reloaded configurations. Each is announced by a `Reload` command.
@@ -97,13 +99,15 @@ impl<S: Service> Core<S> {
     /// Runs one turn without sleeping. Returns whether it did any work.
     pub(crate) fn turn(&mut self) -> bool {
         self.cx.counters.turns += 1;
-        // The completions are taken before the clock is read, so the time of an event is later than the arrival of its
-        // input. They are handled after the messages from other cores, so input cannot overtake an earlier message.
+        // Take the completions before reading the clock, so that the time that the service sees for an input is never
+        // earlier than the input's arrival. Handle them only after the messages from other cores, so that input cannot
+        // overtake a message that was sent earlier.
         self.take_completions();
         self.cx.now = clock::now();
         self.cx.stall_detector.begin_turn(self.cx.now.at);
-        // A lazy parcel does not wake this core, so it may have been queued during the whole sleep. Causal delivery
-        // therefore requires handling messages before timers and commands too.
+        // A lazy parcel does not wake this core, so the parcel may have been waiting since long before a timer became
+        // due or a command arrived. With causal delivery, messages must therefore be handled before timers and
+        // commands, and not only before input.
         let mut busy = S::CAUSAL_DELIVERY && self.receive_messages();
         busy |= self.step(Step::Timers, Self::fire_timers);
         busy |= self.step(Step::Commands, Self::handle_commands);
@@ -318,8 +322,9 @@ impl<S: Service> Core<S> {
     /// Submits requests and collects completions without sleeping.
     pub(crate) fn enter_ring(&mut self) {
         self.cx.stall_detector.skip_sleep();
-        // Enter even if some completions are ready. Otherwise requests that always complete immediately, such as polls
-        // of a busy pipe, would starve those that need deferred work.
+        // Enter the ring even if a few completions are ready. Many requests complete only when the core enters the
+        // ring. If any ready completion were a reason to skip the call, requests that always complete immediately, such
+        // as polls of a busy pipe, would starve them.
         if !self.cx.ring.has_enough() {
             self.cx.ring.enter(None);
         }

@@ -1,7 +1,8 @@
 //! Lets a thread that a core has spawned leave the CPU of that core.
 
-/// Resets this thread's CPU affinity to that of the main thread. A thread that a core spawns would otherwise share the
-/// core's CPU, and still does if this call fails.
+/// Resets this thread's CPU affinity to that of the main thread. A thread that a core spawns inherits the core's
+/// affinity, and would otherwise compete with the core for its CPU. If the reset fails, the thread keeps running on
+/// that CPU.
 pub(crate) fn unpin_this_thread() {
     let size = size_of::<libc::cpu_set_t>();
     // SAFETY: an all-zero `cpu_set_t` is a valid empty set, and both calls are given its size.

@@ -1,12 +1,16 @@
 //! The write-ahead log of a core. It holds records, and periodic snapshots that replace the records before them.
 //!
 //! [`Log`] performs no writes itself. It turns the service's requests into write and sync operations, and their results
-//! into [`StorageEvent`]s. The core's io_uring executes the operations ([`disk_io`]), and tests can script them.
+//! into [`StorageEvent`]s. The core's io_uring executes the operations ([`disk_io`]). Tests can supply the results
+//! themselves.
 //!
-//! There are two disk queues, each with at most one operation in flight. The first queue writes groups of records
-//! ([`group_commit`]), and clients wait for these writes. The second queue runs [`background_tasks`]. While the disk is
-//! full, records wait for space. The log consists of files called segments. If a write or sync of a segment fails, that
-//! segment is abandoned and its last records are rewritten to another segment.
+//! The log consists of files called *segments*. A *spare* is a file that has been prepared to become the next segment.
+//! If a write or sync of a segment fails, that segment is abandoned and its last records are rewritten to another
+//! segment. While the disk is full, records wait for space.
+//!
+//! There are two disk queues, each with at most one operation in flight. The first queue writes records in batches
+//! called *groups* ([`group_commit`]), and clients wait for these writes. The second queue prepares spares and writes
+//! snapshots ([`background_tasks`]).
 
 mod aligned_blocks;
 mod background_tasks;
@@ -46,7 +50,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// How long to wait before [`Log::retry`] while the disk is full.
+/// While the disk is full, call [`Log::retry`] at this interval, in milliseconds.
 pub const RETRY_MS: u64 = 250;
 
 /// A queue of disk operations. Each queue has at most one operation in flight.
@@ -76,8 +80,9 @@ impl Log {
     /// Opens this core's log in `directory`, creating both if necessary. Passes the snapshot's parts and then the later
     /// records to `on_recovered`. This call blocks, and all recovered data is durable when it returns.
     ///
-    /// `system` (at most 16 bytes) and `version` are written to each file. A file is rejected if it was written by
-    /// another system, by a newer version, by another node or with a different number of cores.
+    /// `system` is the program's name (at most 16 bytes), and `version` is the version of its record format. Both are
+    /// written to each file. A file is rejected if it was written by another system, by a newer version, by another
+    /// node or with a different number of cores.
     ///
     /// # Errors
     /// Returns exit status 5 if the log is unreadable, damaged, in use, or rejected as described above.
@@ -92,8 +97,8 @@ impl Log {
         Opening::read(directory, shard, system, version, options, on_recovered)?.finish()
     }
 
-    /// Passes the contents of a log, such as another core's, to `on_recovered` without modifying it. The log must not
-    /// be appended to meanwhile.
+    /// Reads a log without modifying it, and passes its contents to `on_recovered`. The log may be another core's. The
+    /// log must not be appended to meanwhile.
     ///
     /// # Errors
     /// The errors of [`open`](Self::open).
@@ -113,13 +118,14 @@ impl Log {
     /// Prepares a recovered log for appending.
     fn reopen(mut directory: LogDirectory, mut found: FoundLog) -> io::Result<Self> {
         directory.scan_names()?;
-        // The recovered data may only be in the page cache, so make it durable.
+        // The recovered data may be in the page cache but not yet on the disk, so sync it.
         for segment in &found.segments {
             File::open(directory.source.path.join(&segment.name))?.sync_all()?;
         }
         directory.remove_unfinished_snapshot();
-        // Remove the damaged files that other segments have replaced. This must happen now, because a later snapshot
-        // may delete the notices that mark those files as replaced.
+        // Remove the damaged files whose records have been rewritten to other segments. Only a notice in such a segment
+        // marks a damaged file as replaced, and a later snapshot may delete that segment. The damaged files must
+        // therefore be removed first.
         found.broken.iter().try_for_each(|(name, _)| directory.remove(name))?;
         directory.file.sync_all()?;
         let mut spares = Vec::new();
@@ -182,7 +188,7 @@ impl Log {
         }
     }
 
-    /// Completes the current snapshot, which may be empty. It replaces all records before `upto`.
+    /// Completes the current snapshot, which may be empty. The snapshot replaces all records before `upto`.
     ///
     /// # Panics
     /// Panics if `upto` is beyond the end of the log.
@@ -292,8 +298,9 @@ impl Log {
         Some(self.groups.fail(&self.directory))
     }
 
-    /// Returns the cause if [`next_operation`](Self::next_operation) has aborted a snapshot because its file could not be
-    /// created. The service must then receive [`StorageEvent::SnapshotAborted`].
+    /// [`next_operation`](Self::next_operation) aborts a snapshot if it cannot create the snapshot's file. If that has
+    /// happened, this method returns the error message, once. The service must then receive
+    /// [`StorageEvent::SnapshotAborted`].
     pub fn take_snapshot_error(&mut self) -> Option<String> {
         let error = self.background.create_error.take()?;
         let path = self.directory.source.path.join(&self.directory.new_snapshot);
@@ -370,8 +377,8 @@ impl Opening {
 fn reopen_segment(directory: &LogDirectory, segment: &FoundSegment) -> io::Result<CurrentSegment> {
     let mut last = vec![0; (segment.length - segment.last_from) as usize];
     File::open(directory.source.path.join(&segment.name))?.read_exact_at(&mut last, segment.last_from)?;
-    // Count only whole blocks as prewritten. Writes cover whole blocks, so a write to a partial last block would extend
-    // the file.
+    // The prewritten part of a file is the part that can be overwritten without extending the file. Writes cover whole
+    // blocks, so a partial block at the end of the file does not count.
     let file = directory.open_file(&segment.name, segment.size / BLOCK as u64 * BLOCK as u64)?;
     debug_assert!(segment.length >= HEADER as u64, "a reopened segment must have a header");
     Ok(CurrentSegment::reopened(segment, file, last))

@@ -1,4 +1,4 @@
-//! The state of one connection, including the requests that the kernel still holds for it.
+//! The state of one connection, including its io_uring requests that have not completed yet.
 
 use super::input_buffer::UnconsumedInput;
 use super::output_buffer::OutputBuffer;
@@ -22,7 +22,8 @@ pub(crate) enum Owner {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Socket,
-    /// A standard stream of a child process. It is polled first, and then read or written.
+    /// A standard stream of a child process. io_uring only polls the pipe for readiness. Ordinary system calls then
+    /// read or write it.
     Pipe,
 }
 
@@ -35,14 +36,14 @@ pub(super) enum State {
     Flushing(Closing),
     /// The FIN has been sent. Further input is discarded for a limited time.
     Lingering(Closing),
-    /// The connection is finished. Its slot is kept until the kernel completes the last request.
+    /// The connection is finished. It stays in the table until the kernel has completed its last io_uring request.
     Dead,
 }
 
 /// The receive request that is in flight.
 pub(super) enum Receive {
     Nothing,
-    /// A receive into provided buffers, or a readability poll for a pipe.
+    /// For a socket, a receive into the core's shared receive buffers. For a pipe, a poll for readability.
     Anything,
     /// An `Anything` request that is being cancelled.
     Cancelled,
@@ -79,7 +80,7 @@ pub(super) enum WriteHalf {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SendRoom {
     Free,
-    /// The socket is writable, and an earlier multishot poll is still active.
+    /// The socket is writable. The multishot poll that was started when the send buffer was full is still active.
     FreeAndPolled,
     /// The send buffer is full, and a poll is waiting for space.
     Full,
@@ -100,15 +101,18 @@ pub(super) struct Connection {
     /// The bytes for the socket, which are encrypted if the connection uses TLS.
     pub(super) output: OutputBuffer,
     pub(super) tls: Option<Box<TlsLayer>>,
-    /// Whether the event for the end of the handshake is queued. Input must not be delivered before that event.
+    /// Whether the TLS handshake is complete, but its `HandshakeDone` event is still queued. Input must not be
+    /// delivered before that event.
     pub(super) is_opening: bool,
-    /// Counts the connection towards the limit for its client's address.
+    /// While this permit exists, the connection counts towards the limit on connections from its client's address.
     pub(super) _permit: Option<Box<AddressPermit>>,
     /// Whether the connection is on the list of connections to flush.
     pub(super) is_dirty: bool,
-    /// Whether the output has passed the high-water mark, so that the service must be notified when it drains.
+    /// Whether the unsent output has reached the high-water mark. If so, the service must be notified when the output
+    /// has drained.
     pub(super) is_over_high: bool,
-    /// Whether a poll for errors is in flight. It is needed while the connection is not being read.
+    /// Whether a poll for errors is in flight. While the connection is not being read, this poll detects that the peer
+    /// has disappeared.
     pub(super) is_hangup_polled: bool,
     pub(super) has_rx_timestamps: bool,
     pub(super) sent_at: Option<Instant>,
@@ -156,7 +160,8 @@ impl Connection {
         matches!(self.state, State::Connecting | State::Open)
     }
 
-    /// Whether the owner has neither closed the connection nor been notified of its end.
+    /// Whether the connection still exists from its owner's point of view: the owner has not closed it, and has not
+    /// been notified that it has ended.
     pub(super) fn is_known(&self) -> bool {
         matches!(self.state, State::Connecting | State::Open | State::Disconnected)
     }
@@ -179,7 +184,7 @@ impl Connection {
         self.delivery == Delivery::Paused || self.is_opening
     }
 
-    /// Returns the buffer that takes the owner's writes.
+    /// Returns the buffer to which the owner's writes are appended. With TLS, this is the buffer of unencrypted output.
     #[inline]
     pub(super) fn write_buffer(&mut self) -> &mut OutputBuffer {
         match &mut self.tls {
@@ -238,7 +243,8 @@ impl Connection {
         self.can_send() && self.send_room != SendRoom::Full
     }
 
-    /// Returns false if an action is due once the output has been sent, such as sending a FIN or calling `on_writable`.
+    /// Whether nothing else has to be done once the output has been sent. Returns false if, for example, a FIN must
+    /// follow or `on_writable` must be called.
     pub(super) fn needs_nothing_after_flush(&self) -> bool {
         matches!(self.state, State::Open)
             && self.write_half == WriteHalf::Open

@@ -1,4 +1,5 @@
-//! Dialling, registering connections that were opened elsewhere, and resolving host names.
+//! Dials outgoing connections and resolves host names. Also adds accepted sockets and the pipes of child processes to
+//! the table of connections.
 //!
 //! A dial to a host name can have several attempts in flight, each with its own socket. The connection takes the socket
 //! of the first attempt that succeeds, and the others are cancelled.
@@ -134,7 +135,8 @@ impl<M> CoreContext<M> {
     fn start_lookup(&self, requester: Requester, host: Box<str>, port: u16) -> io::Result<()> {
         let (cores, core) = (self.channels.handles().clone(), self.shard.core);
         SYSTEM_CALLS.try_run(move || {
-            // A dial may time out while its lookup waits for a thread. The connection's timer reports that.
+            // Skip the lookup if its dial has timed out while the lookup waited for a thread. No result is needed,
+            // because the connection's timer reports the timeout.
             if matches!(requester, Requester::Dial(_, _, deadline) if deadline <= clock::instant()) {
                 return;
             }

@@ -1,4 +1,5 @@
-//! The TLS handshakes that are in progress on a core: their order, their limit and their statistics.
+//! The TLS handshakes that are in progress on a core: the order in which they advance, the limit on their number, and
+//! their metrics.
 
 use super::connection::Connection;
 use super::tls_layer::Handshake;
@@ -16,19 +17,19 @@ const WARNINGS_MAX: usize = 16;
 
 pub(crate) struct Handshakes {
     pub(super) provider: Option<Arc<dyn Provider>>,
-    /// The clients whose hello has not been answered, keyed by order of arrival.
+    /// The clients whose first handshake message (the hello) has not been answered, keyed by order of arrival.
     hellos: BTreeMap<u64, ConnId>,
-    /// The accepted links from other nodes whose handshake can advance. Every second handshake step goes to one of
-    /// these links, so that neither links nor clients starve.
+    /// The links that were accepted from other nodes and whose handshake can advance. These links get every second
+    /// handshake step, so that neither links nor clients starve.
     links: VecDeque<ConnId>,
     prefers_link: bool,
-    /// The handshakes that can advance and belong in neither `hellos` nor `links`. They run before `hellos`, so that
-    /// new clients cannot starve them.
+    /// All other handshakes that can advance: those of dialled connections, and those of clients whose hello has been
+    /// answered. They run before `hellos`, so that new clients cannot starve them.
     queue: VecDeque<ConnId>,
     /// The accepted connections whose handshake is incomplete, keyed by order of arrival.
     accepted: BTreeMap<u64, ConnId>,
     accepted_max: usize,
-    /// The reasons that were logged recently, with the time of the warning.
+    /// The failure reasons that were logged recently, with the time of the warning.
     warnings: BTreeMap<String, Instant>,
     warn: fn(&str),
     pub(super) completed: u64,
@@ -69,7 +70,8 @@ impl Handshakes {
         !self.queue.is_empty() || !self.hellos.is_empty() || !self.links.is_empty()
     }
 
-    /// Counts a new client. If that exceeds the limit, returns the oldest client, which the caller must drop.
+    /// Registers the handshake of a new client. If more than `accepted_max` handshakes are then in progress, returns
+    /// the connection with the oldest handshake. The caller must drop that connection.
     pub(super) fn admit(&mut self, id: ConnId, handshake: &mut Handshake) -> Option<ConnId> {
         let number = self.accepted.last_key_value().map_or(0, |(last, _)| last + 1);
         handshake.number = Some(number);
@@ -81,7 +83,7 @@ impl Handshakes {
         self.accepted.values().next().copied()
     }
 
-    /// Schedules a step of the handshake. `is_answered` is true if this end has already sent something.
+    /// Schedules a step of the handshake. `is_answered` is true if this process has already sent something to the peer.
     pub(super) fn enqueue(&mut self, id: ConnId, handshake: &mut Handshake, is_answered: bool) {
         if std::mem::replace(&mut handshake.is_queued, true) {
             return;
@@ -95,8 +97,9 @@ impl Handshakes {
         }
     }
 
-    /// Returns the handshake to advance next. If the unanswered hellos exceed half of `accepted_max`, the newest one is
-    /// answered first, because the oldest clients would be dropped before they could finish.
+    /// Returns the handshake to advance next. Hellos are normally answered oldest first. If more than half of
+    /// `accepted_max` are waiting, the newest hello is answered first. Answering the oldest would be wasted work,
+    /// because new arrivals would evict that client before it could finish its handshake.
     pub(super) fn next(&mut self) -> Option<ConnId> {
         self.prefers_link = !self.prefers_link;
         if self.prefers_link && !self.links.is_empty() {
@@ -134,7 +137,8 @@ impl Handshakes {
         }
     }
 
-    /// Writes this core's metrics. One core passes `with_certificates` to add the certificate metrics.
+    /// Writes this core's metrics. If `with_certificates` is true, also writes the certificate metrics. These are the
+    /// same for all cores, so only one core should add them.
     pub(crate) fn write_metrics(&self, with_certificates: bool, into: &mut Metrics) {
         for (name, help, count) in [
             ("reactor_tls_handshakes_total", "completed TLS handshakes", self.completed),

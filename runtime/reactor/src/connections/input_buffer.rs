@@ -2,12 +2,13 @@
 
 use machine::blob::BLOB_MIN;
 
-/// A large value gets its own buffer as soon as `1 / LARGE_PART` of the value has arrived, or `LARGE_AT` bytes if that
-/// is less.
+/// A large value gets its own buffer as soon as `1 / LARGE_PART` of the value or `LARGE_AT` bytes have arrived,
+/// whichever happens first.
 const LARGE_PART: usize = 8;
 const LARGE_AT: usize = 256 * 1024;
 
-/// Unconsumed bytes. The remainder is moved to the front only after half of the buffer has been consumed.
+/// A queue of bytes that is consumed from the front. To limit copying, the unconsumed bytes are moved to the front of
+/// the buffer only after half of its contents have been consumed.
 #[derive(Default)]
 pub(crate) struct InputBuffer {
     bytes: Vec<u8>,
@@ -53,7 +54,8 @@ pub(super) struct UnconsumedInput {
     /// has capacity for the whole value.
     pub(super) large: Option<Vec<u8>>,
     pub(super) required: usize,
-    /// Whether some of the input has never been delivered.
+    /// Whether the buffers hold input that the service has not seen yet, as opposed to input that it has seen but not
+    /// consumed.
     pub(super) has_undelivered_input: bool,
 }
 

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 pub(super) struct OutputBuffer {
     /// The output that precedes `tail`, in order.
     chunks: VecDeque<Chunk>,
-    /// Copied bytes after all chunks.
+    /// The copied bytes that follow the last chunk. New bytes are appended here.
     tail: Vec<u8>,
     /// The number of bytes already sent from the first chunk, or from `tail` if there are no chunks.
     sent: usize,
@@ -40,7 +40,7 @@ impl OutputBuffer {
         self.tail.capacity() > 0
     }
 
-    /// Takes one of the spare buffers, unless this buffer already has memory.
+    /// If `tail` has no allocation, takes one of the spare buffers to use as `tail`.
     #[inline]
     pub(super) fn reuse_buffer(&mut self, spare_buffers: &mut Vec<Vec<u8>>) {
         if !self.has_capacity()

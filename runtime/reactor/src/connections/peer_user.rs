@@ -1,7 +1,8 @@
 //! Finds the user who owns the other end of a local connection. The kernel records the owner of every socket.
 //!
 //! A client may send a request and close its socket before the lookup. The kernel reports a closed socket as owned by
-//! root. Unlike a socket that root really owns, a closed socket has no inode.
+//! root, so any user could pass as root in this way. The lookup therefore ignores sockets without an inode: a closed
+//! socket has no inode, whereas a socket that root really owns has one.
 
 use machine::User;
 use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, Type};
@@ -54,8 +55,8 @@ fn user_of_unix(socket: &Socket) -> Option<u32> {
 fn user_at(at: SocketAddr, to: SocketAddr) -> Option<u32> {
     let at = SocketAddr::new(at.ip().to_canonical(), at.port());
     let to = SocketAddr::new(to.ip().to_canonical(), to.port());
-    // A minimal kernel may lack socket diagnostics, and then returns the same error as for a closed connection. So
-    // search the table in /proc after any failure.
+    // A minimal kernel may lack socket diagnostics. Such a kernel returns the same error as for a closed connection, so
+    // the two cases cannot be told apart. After any failure, therefore, search the table in /proc.
     ask_kernel(at, to).ok().flatten().or_else(|| find_in_table(at, to))
 }
 
@@ -109,8 +110,8 @@ fn find_in_table(at: SocketAddr, to: SocketAddr) -> Option<u32> {
     })
 }
 
-/// Formats an address as in `/proc/net/tcp`: hexadecimal words in native byte order. An IPv4 address is a suffix of its
-/// IPv4-mapped IPv6 form.
+/// Formats an address as in `/proc/net/tcp`: hexadecimal words in native byte order. In this format, an IPv4 address is
+/// a suffix of its IPv4-mapped IPv6 form, so `ends_with` matches both forms.
 fn to_table_form(ip: IpAddr) -> String {
     let bytes = match ip {
         IpAddr::V4(ip) => ip.octets().to_vec(),

@@ -13,7 +13,8 @@ use machine::{Blob, ConnId, DisconnectReason, Event, Input, Instant, Service};
 use std::io;
 
 enum Arrived {
-    /// A provided buffer's ID, and the offset and length of the data in it.
+    /// The data is in one of the core's shared receive buffers, which io_uring calls provided buffers. The fields are
+    /// the buffer's ID, and the offset and length of the data.
     InBuffer(u16, usize, usize),
     InPipeBuffer(usize),
     Decrypted,
@@ -45,8 +46,9 @@ impl<M> CoreContext<M> {
                     self.ring.receive(fd, tag(op, id));
                 }
             }
-            // Keep the multishot receive, which uses small shared buffers. It must be cancelled only if a large value
-            // is to be received into its own buffer, which is impossible for encrypted input.
+            // Keep the multishot receive, which uses small shared buffers. It must be cancelled only so that the kernel
+            // can receive a large value directly into the value's own buffer. That is never done for a pipe or for
+            // encrypted input.
             (Receive::Anything, true)
                 if conn.input.large.is_none() || conn.kind == Kind::Pipe || conn.tls.is_some() => {}
             (Receive::Anything, _) => {
@@ -63,12 +65,14 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// Returns the kernel's receive timestamp, or else the time at which the completion was taken.
+    /// Returns the time at which the current input arrived. This is the kernel's receive timestamp if there is one, and
+    /// otherwise the time at which the core took the completion from the ring.
     fn received_at(&self) -> Instant {
         self.connections.received_at.unwrap_or(self.now.at)
     }
 
-    /// Releases a dead connection after a receive completion, or starts a new receive if the previous one has ended.
+    /// Runs after each receive completion. If the connection is dead, releases it. Otherwise, if the receive request
+    /// has ended, starts a new request.
     fn after_receive(&mut self, id: ConnId, has_ended: bool) {
         if self.connections.table.get(id.0).is_none_or(super::Connection::is_dead) {
             self.release(id);
@@ -152,7 +156,7 @@ impl<S: Service> Core<S> {
             match count {
                 0 => self.cx.disconnect(id, DisconnectReason::Closed),
                 1.. => {
-                    // These bytes may have arrived after the turn began.
+                    // Read the clock again, because these bytes may have arrived after the turn began.
                     self.cx.now = clock::now();
                     self.cx.counters.bytes_in += count as u64;
                     self.arrived(id, Arrived::InPipeBuffer(count as usize));
@@ -201,7 +205,8 @@ impl<S: Service> Core<S> {
         if conn.read_half != ReadHalf::Closed || has_undelivered || conn.is_opening || conn.is_handshaking() {
             return;
         }
-        // Many clients omit `close_notify`, so a FIN is an error only if it cuts a record short.
+        // Many TLS clients close without sending the `close_notify` alert, so a FIN is an error only if it arrives in
+        // the middle of a TLS record.
         if conn.tls.as_ref().is_some_and(|tls| tls.stream.buffered_bytes() > 0) {
             return self.cx.disconnect(id, DisconnectReason::Reset);
         }

@@ -3,8 +3,10 @@
 //!
 //! TCP provides the timestamp only in a control message, which a plain io_uring receive cannot return. When timestamps
 //! are enabled, dialled connections therefore use multishot `recvmsg`, whose buffers start with a header and the
-//! control message. The timestamp comes from the wall clock, which can jump. The timestamp is therefore converted to an
-//! age relative to the current time, and an implausible age is treated as zero.
+//! control message.
+//!
+//! The timestamp comes from the wall clock, which can jump. To convert it to monotonic time, its age is computed and
+//! subtracted from the current monotonic time. If the age is implausible, the data counts as having just arrived.
 
 use super::socket::enable_option;
 use ::io_uring::types::RecvMsgOut;
@@ -36,8 +38,8 @@ impl RxTimestamps {
         &raw const *self.0
     }
 
-    /// Parses a buffer that was received with this header. Returns the payload's offset and length, and the arrival
-    /// time of its last byte if the kernel reported it. An empty payload marks the end of the stream.
+    /// Parses a buffer that `recvmsg` has filled according to this template. Returns the payload's offset and length,
+    /// and the arrival time of its last byte if the kernel reported it. An empty payload marks the end of the stream.
     pub(super) fn parse(&self, bytes: &[u8], now: Now) -> (usize, usize, Option<Instant>) {
         let Ok(out) = RecvMsgOut::parse(bytes, &self.0) else { return (0, 0, None) };
         let payload = out.payload_data();

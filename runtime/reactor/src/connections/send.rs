@@ -11,12 +11,14 @@ use machine::{Blob, ConnId, DisconnectReason};
 use std::io;
 use std::os::fd::RawFd;
 
-/// The number of sends in one batch when receive timestamps are enabled. The clock is read once per batch, and each
-/// send takes microseconds, so small batches keep send times accurate.
+/// The number of sends in one batch when receive timestamps are enabled. The clock is read once per batch, and that
+/// reading is recorded as the time of every send in the batch. Each send takes microseconds, so the recorded times are
+/// accurate only if the batch is small.
 const SENDS_PER_CLOCK_READING: usize = 8;
 /// The number of sends in one batch when receive timestamps are disabled. One system call submits the whole batch.
 const SENDS_PER_CALL: usize = 1024;
-/// The maximum number of chunks that are encrypted and sent per connection in one turn, about 1.5 MB in total.
+/// In one turn, at most this many chunks of a connection's output are encrypted and sent, which is about 1.5 MB. The
+/// rest waits for a later turn.
 const ENCRYPTED_SENDS_MAX: usize = 32;
 
 impl<M> CoreContext<M> {
@@ -125,7 +127,8 @@ impl<M> CoreContext<M> {
         false
     }
 
-    /// Encrypts a connection's output in chunks, and sends every chunk except the last.
+    /// Encrypts a connection's output in chunks, and sends every chunk except the last. The caller sends the last
+    /// chunk, so that the send can be batched with those of other connections.
     fn encrypt_output(&mut self, id: ConnId) {
         for _ in 0..ENCRYPTED_SENDS_MAX {
             let Some(conn) = self.connections.table.get_mut(id.0).filter(|conn| conn.can_send_now()) else {

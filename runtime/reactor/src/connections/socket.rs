@@ -6,10 +6,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, RawFd};
 
-/// The maximum number of bytes that the kernel buffers beyond the peer's window (see `tcp_notsent_lowat` in Linux's
-/// Documentation/networking/ip-sysctl). Without this limit, the send buffer grows to megabytes, and the socket becomes
-/// writable only when a third of that buffer is free. A slow reader would then look stalled, and its connection would
-/// occupy megabytes of kernel memory.
+/// The kernel stops accepting writes to a socket while this many bytes are buffered that it has not yet sent to the
+/// peer (see `tcp_notsent_lowat` in Linux's Documentation/networking/ip-sysctl). Without this limit, the send buffer
+/// grows to megabytes, and the socket becomes writable only when a third of that buffer is free. A slow reader would
+/// then look stalled, and its connection would occupy megabytes of kernel memory.
 pub(crate) const UNSENT_MAX: u32 = 128 << 10;
 
 /// Creates a socket for dialling. It is blocking, because io_uring would return EAGAIN for a non-blocking socket.
@@ -50,7 +50,8 @@ pub(crate) fn tcp_info(fd: RawFd) -> Option<libc::tcp_info> {
 }
 
 pub(super) fn shut_down_write(fd: RawFd) {
-    // SAFETY: no memory is passed. An error means that the connection is gone, which a read will show.
+    // SAFETY: no memory is passed. An error can be ignored: it means that the connection is gone, and the next read
+    // reports that.
     unsafe { libc::shutdown(fd, libc::SHUT_WR) };
 }
 

@@ -1,5 +1,6 @@
-//! TLS handshakes. A handshake costs as much as a hundred requests, so its input waits in a queue, and each turn spends
-//! only a limited time on that queue. The service receives `on_open` when the handshake is complete.
+//! TLS handshakes. A handshake costs as much CPU time as a hundred requests. Handshake input is therefore not processed
+//! when it arrives. It waits in a queue, and each turn spends only a limited time on that queue. The service receives
+//! `on_open` when the handshake is complete.
 
 use super::connection::{Connection, Owner, ReadHalf};
 use super::tls_layer::{Handshake, TlsLayer};
@@ -57,8 +58,9 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// Switches an open plain connection to the mutual TLS of the cluster. `received` is the input that followed the
-    /// plain part. The owner must discard that input, because it has not been authenticated.
+    /// Switches an open, unencrypted connection to the mutual TLS of the cluster. `received` is the input that has
+    /// already arrived after the last unencrypted message, and becomes the first input of the handshake. The
+    /// connection's owner must not process those bytes itself, because they have not been authenticated.
     pub(crate) fn upgrade_link(&mut self, id: ConnId, role: TlsRole, received: &[u8]) {
         if self.connections.usable(id).is_none_or(|conn| conn.tls.is_some() || !conn.input.is_empty()) {
             return self.disconnect(id, DisconnectReason::Broken);
@@ -165,7 +167,7 @@ impl<M> CoreContext<M> {
         if conn.owner == Owner::Listener {
             return self.close_gracefully(id);
         }
-        // The connection is reset next, so the alert gets only this one attempt.
+        // The connection is about to be reset, so try only once to send the alert.
         if let Some(fd) = &conn.fd {
             let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
             let _ = SockRef::from(fd).send_with_flags(conn.output.first_slice(), flags);
@@ -175,7 +177,7 @@ impl<M> CoreContext<M> {
 }
 
 impl<S: Service> Core<S> {
-    /// Advances waiting handshakes for at most [`TURN_BUDGET`]. Returns whether there were any.
+    /// Advances waiting handshakes for at most [`TURN_BUDGET`]. Returns whether any handshake was waiting.
     pub(crate) fn advance_handshakes(&mut self) -> bool {
         if !self.cx.handshakes.has_work() {
             return false;

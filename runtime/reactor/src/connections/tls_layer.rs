@@ -26,13 +26,14 @@ pub(super) struct TlsLayer {
 
 #[derive(Default)]
 pub(super) struct Handshake {
-    /// The event for the owner when the handshake is complete. It is `None` for a connection that began without TLS.
+    /// The value that is passed to `on_open` when the handshake is complete. It is `None` if an open connection is
+    /// being upgraded to TLS, because its owner is already using it.
     pub(super) opened: Option<Opened>,
     /// The deadline of a dial, which covers both connecting and the handshake.
     pub(super) dial_deadline: Option<Instant>,
     /// The position of an accepted connection in the order of arrival.
     pub(super) number: Option<u64>,
-    /// Whether the client may still turn out not to use TLS, because TLS is optional and nothing has arrived.
+    /// True while it is unknown whether the client uses TLS: TLS is optional on its port, and it has sent nothing yet.
     pub(super) may_be_plain: bool,
     /// The input that waits for the next step of the handshake.
     pub(super) input: Vec<u8>,

@@ -40,8 +40,9 @@ impl Barrier {
         state.given_up.clone().map_or(Ok(()), Err)
     }
 
-    /// Aborts the barrier and releases all waiters. If it is aborted several times, every core receives the first
-    /// reason. Returns that reason, or `None` if all cores had already arrived.
+    /// Aborts the barrier, releases all waiting cores, and returns the reason that they receive. If the barrier is
+    /// aborted several times, the first reason is kept. If all cores have already arrived, does nothing and returns
+    /// `None`.
     pub(crate) fn give_up(&self, why: ExitError) -> Option<ExitError> {
         let mut state = self.state();
         if state.arrived == self.cores {

@@ -68,7 +68,8 @@ impl ContainerLimits {
     }
 }
 
-/// Returns the lowest limit of any directory from `mount` down to `path`. Missing directories impose no limit.
+/// Reads a limit with `allowed` from each directory from `mount` down to `path`, and returns the lowest limit. Missing
+/// directories impose no limit.
 fn least<T: PartialOrd>(mount: &Path, path: &str, allowed: impl Fn(&Path) -> Option<T>) -> Option<T> {
     // Skip `..` components, which lead to groups that are not visible in this container.
     let names = Path::new(path).components().filter(|part| matches!(part, Component::Normal(_)));

@@ -1,13 +1,14 @@
 //! Channels between the cores of a process. The messages that one core sends to another during a turn are collected in
 //! one batch. The batch is moved through the receiver's channel, which the receiver polls in each turn.
 //!
-//! Sending cannot fail, but memory is still bounded. The bytes queued for each core are counted, and a core stops
-//! reading from sockets while any count exceeds `lane_high`.
+//! Sending cannot fail, but memory is still bounded. The bytes queued for each core are counted, and every core stops
+//! reading from sockets while the count of any core exceeds the limit `lane_high`.
 //!
 //! With `Service::CAUSAL_DELIVERY`, all batches of one turn are published together: a core that receives its batch
-//! early waits until the sender has queued the batches for all other cores too. A parcel that no client waits for can
-//! be sent as a *lazy* parcel. A batch that has only lazy parcels does not wake its receiver, unless the receiver's
-//! queue is long.
+//! early waits until the sender has queued the batches for all other cores too.
+//!
+//! If no client is waiting for a parcel, the service can send it as a *lazy* parcel. A batch that has only lazy parcels
+//! does not wake its receiver, unless the receiver's queue is long.
 
 #[cfg(test)]
 mod tests;
@@ -27,7 +28,7 @@ use std::task::{Wake, Waker};
 /// A batch of messages for one core.
 pub(crate) struct CoreDelivery {
     pub(crate) from: Peer,
-    /// The number of the cluster link over which the messages arrived, if any.
+    /// If the messages come from another node, the number that identifies the link over which they arrived.
     pub(crate) link: Option<u64>,
     /// Forwarded calls, which are delivered before the messages.
     pub(crate) calls: Vec<ForwardedCall>,
@@ -39,7 +40,7 @@ pub(crate) struct CoreDelivery {
     /// For causal delivery, the receiver must wait until the sender's `published` counter reaches this value. It is 0
     /// if the receiver need not wait.
     publication: u64,
-    /// The amount that was added to the receiver's `queued_bytes`.
+    /// The number of bytes that this delivery has added to the receiver's `queued_bytes`.
     bytes: usize,
     /// The time of sending, for the latency metric. It is `None` if the delivery has only lazy parcels, because no
     /// client waits for them.
@@ -52,7 +53,8 @@ pub(crate) struct SharedState {
     pub(crate) wakeup: Wakeup,
     /// The bytes queued for this core.
     queued_bytes: AtomicUsize,
-    /// The sequence number of the last group of deliveries that this core has published.
+    /// For causal delivery, this core increments the counter once it has queued all deliveries of a flush. The
+    /// increment publishes those deliveries: their receivers may then process them.
     published: AtomicU64,
     /// The number of connections on this core, which is used to balance accepted connections.
     pub(crate) connections: AtomicUsize,
@@ -61,8 +63,9 @@ pub(crate) struct SharedState {
 /// Handles through which any thread can reach every core.
 pub(crate) struct CoreHandles {
     all: Vec<CoreHandle>,
-    /// The number of queues above the low-water mark. It seldom changes, so every core can read it in each turn without
-    /// a cache miss. It wraps around for a moment if a receiver subtracts before the sender has added.
+    /// The number of cores whose queue is above the low-water mark. This counter seldom changes, so every core can read
+    /// it in each turn without a cache miss. It can wrap around below zero for a moment, if a receiver decrements it
+    /// before the sender has made the matching increment.
     long_queues: AtomicUsize,
 }
 
@@ -224,7 +227,7 @@ impl CoreChannels {
         self.messages += 1;
     }
 
-    /// Sends a call, in order with the messages to that core.
+    /// Forwards a call to the core `to`. The call keeps its place in the order of the messages to that core.
     pub(crate) fn forward(&mut self, to: CoreId, call: ForwardedCall) {
         // A delivery's calls are handled before its messages. Flush any earlier messages, so that this call cannot overtake them.
         let Outgoing { batch, parcels, .. } = &self.outgoing[to.index()];
@@ -258,7 +261,7 @@ impl CoreChannels {
         let is_publication = is_causal && touched.len() > 1;
         let publication =
             if is_publication { self.own_state().published.load(Ordering::Relaxed) + 1 } else { 0 };
-        // Only the cores that must be woken remain in the list.
+        // Queue each delivery, and keep in `touched` only the cores that must be woken.
         touched.retain(|to| {
             let outgoing = std::mem::take(&mut self.outgoing[to.index()]);
             let bytes = outgoing.bytes();

@@ -1,9 +1,11 @@
 //! Coalesces wake-ups, as a network card coalesces interrupts.
 //!
 //! A core that is woken for each request spends more time on sleeping and waking than on the request. When many clients
-//! send at a high rate, the core therefore sleeps for a short delay, during which neither input nor other cores wake
-//! it. That delay is a third of the time that clients take between a reply and their next request. There is no delay if
-//! the request rate is low, or if there are only a few clients and each waits for its reply.
+//! send at a high rate, the core therefore sleeps for a short delay, and then handles all requests that have arrived.
+//! Neither input nor other cores wake it during the delay.
+//!
+//! The delay is a third of the time that clients take between a reply and their next request. There is no delay if the
+//! request rate is low. There is also no delay if there are only a few clients and each waits for its reply.
 
 use machine::Instant;
 use std::time::Duration;

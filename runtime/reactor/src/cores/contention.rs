@@ -1,23 +1,24 @@
 //! Unpins a core while other threads compete for its CPU.
 //!
-//! A pinned thread waits for its CPU even if another CPU is idle. If a busy client runs on the same machine, the core
-//! that shares the client's CPU therefore delays every request that visits it. An unpinned thread can be moved by the
-//! kernel. A core never leaves a CPU that the operator has chosen.
+//! A pinned thread waits for its CPU even if another CPU is idle. Suppose that a busy client runs on the same machine
+//! and shares a CPU with one core. Every request that needs this core is then delayed. Once the core is unpinned, the
+//! kernel can move it to another CPU. If the operator has chosen the CPUs explicitly, cores are never unpinned.
 
 use super::pinning::pin_this_thread;
 use crate::unpin::unpin_this_thread;
 use machine::Instant;
 use std::time::Duration;
 
-/// The shortest period over which the run delay is judged.
+/// The run delay is the time for which a thread was ready to run but had to wait for a CPU. It is measured over periods
+/// of at least this length.
 const PERIOD_MIN: Duration = Duration::from_millis(100);
-/// A CPU is contended if the core's run delay exceeds the period divided by this number.
+/// A CPU is contended if the core has waited for it for more than `1 / DELAY_SHARE` of a period.
 const DELAY_SHARE: u32 = 10;
-/// The time without contention after which a core is pinned again. If its CPU is still busy, the attempt costs one
-/// period.
+/// An unpinned core is pinned again after this long without contention. If its CPU is still busy, the core is delayed
+/// for one period and is then unpinned again.
 const REPIN_AFTER: Duration = Duration::from_secs(10);
 
-/// Watches the run delay of one core, which is the time for which its thread has waited for a CPU.
+/// Watches the run delay of one core.
 #[derive(Debug)]
 pub(crate) struct Contention {
     cpu: usize,
@@ -47,7 +48,8 @@ impl Contention {
                 unpin_this_thread();
             }
         } else if self.contended_at.take_if(|at| now.since(*at) >= REPIN_AFTER).is_some() {
-            // This fails if the process has lost the CPU in the meantime. The thread then keeps using the other CPUs.
+            // Pinning fails if this CPU has been removed from the process's allowed CPUs in the meantime. The thread
+            // then keeps using the other CPUs.
             let _ = pin_this_thread(self.cpu);
         }
     }

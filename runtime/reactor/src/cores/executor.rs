@@ -1,9 +1,10 @@
-//! Sets up each core's thread, executor, io_uring and receive buffers. No core starts unless all of them can be set up.
+//! Sets up each core's thread, executor, io_uring and receive buffers. No core starts unless every core can be set up.
 //!
-//! Locked memory is the scarce resource. Linux 6.14 to 7.2 counts every page of a ring as locked memory. The limit
-//! applies to all of a user's processes together, and is 8 MiB on most systems. The pages are released only about 50 ms
-//! after a ring is closed. We therefore keep rings as small as possible, and unregister the executor's unused buffers
-//! immediately. Only one process per user sets up cores at a time, and it retries for a while if the limit is reached.
+//! Locked memory is the scarce resource. Linux 6.14 to 7.2 counts every page of an io_uring as locked memory. The limit
+//! on locked memory applies to all of a user's processes together, and is 8 MiB on most systems. The pages are released
+//! only about 50 ms after a ring is closed. We therefore keep rings as small as possible, and unregister the executor's
+//! unused buffers immediately. Only one process per user sets up cores at a time, and it retries for a while if the
+//! limit is reached.
 
 use super::pinning::pin_this_thread;
 use crate::config::Limits;
@@ -29,17 +30,18 @@ pub(crate) const LOCKED_PER_CORE: u64 = EXECUTOR_LOCKED as u64 + LOCKED_BYTES + 
 /// runnable (measured).
 const PREEMPT: Duration = Duration::from_secs(10);
 
-/// The memory locked by an executor's three rings, at two pages each.
+/// The bytes that an executor's three rings lock. Each ring locks two pages.
 const EXECUTOR_LOCKED: usize = 3 * 2 * 4096;
 /// The locked memory that must be available before an executor is created. The first executor of a process creates an
 /// extra ring to probe the kernel's features. If creating that ring fails for lack of memory, glommio permanently
 /// treats the features as missing.
 const EXECUTOR_LOCKED_AT_FIRST: usize = EXECUTOR_LOCKED + 2 * 4096;
 
-/// How long to retry locking memory, which another process may be about to release.
+/// If the limit on locked memory is reached, setup retries for this long, because another process may be about to
+/// release some.
 const RETRY_FOR: Duration = Duration::from_secs(1);
 const RETRY_EVERY: Duration = Duration::from_millis(5);
-/// How long to wait for another process to release the setup lock.
+/// How long to wait for another process to release the setup lock. After this time, setup continues without the lock.
 const SETUP_LOCK_WAIT_MAX: Duration = Duration::from_secs(2);
 const SETUP_LOCK_RETRY_EVERY: Duration = Duration::from_millis(1);
 
@@ -78,7 +80,7 @@ impl From<GlommioError<()>> for Refusal {
 }
 
 impl Executor {
-    /// Creates the resources for the calling thread, and pins the thread to `core` if one is given.
+    /// Creates the resources for the calling thread, and pins the thread to the CPU `core` unless that is `None`.
     pub(crate) fn new(core: Option<usize>, limits: &Limits) -> Result<Self, Refusal> {
         // Pin first, so that all memory is allocated on the local NUMA node. We pin the thread ourselves, because
         // glommio would read the whole machine's topology to do so.
@@ -147,7 +149,8 @@ impl SetupLock {
         let process = PROCESS.lock().unwrap_or_else(PoisonError::into_inner);
         // SAFETY: `geteuid` has no preconditions.
         let user = unsafe { libc::geteuid() };
-        // Only one socket can bind an abstract name, and the name is released if its process is killed.
+        // An abstract Unix socket address serves as the lock between processes. Only one socket can be bound to the
+        // address, and the kernel releases it if the process is killed.
         let name = SocketAddr::from_abstract_name(format!("ringwise-core-of-{user}"));
         let until = Instant::now() + SETUP_LOCK_WAIT_MAX;
         let user = name.ok().and_then(|name| {

@@ -22,7 +22,8 @@ pub fn default_cores() -> Vec<usize> {
     within_quota(allowed_cores(), &ContainerLimits::of_this_process())
 }
 
-/// Returns the number of cores that a program uses when it is configured with `named`, which may be empty.
+/// Returns the number of cores that a program uses. `named` lists the configured CPUs. If it is empty, the default
+/// cores are counted.
 #[must_use]
 pub fn core_count(named: &[usize]) -> usize {
     if named.is_empty() { default_cores().len() } else { named.len() }
@@ -60,9 +61,9 @@ pub fn has_cpu_quota() -> bool {
 }
 
 impl<C> RuntimeConfig<C> {
-    /// Configures the runtime to run on a single core. The candidates are `named`, or the allowed cores if `named` is
-    /// empty. The core at index `number`, modulo the number of candidates, is chosen. This spreads single-core programs
-    /// over the machine.
+    /// Configures the runtime to run on a single core. The candidates are the CPUs in `named`, or all allowed CPUs if
+    /// `named` is empty. The candidate at index `number` is chosen, wrapping around at the end of the list. Single-core
+    /// programs that pass different numbers are thus spread over the machine's CPUs.
     pub fn use_one_core(&mut self, named: &[usize], number: usize) {
         let cores = if named.is_empty() { allowed_cores() } else { named.to_vec() };
         self.cores = cores.get(number % cores.len().max(1)).copied().into_iter().collect();

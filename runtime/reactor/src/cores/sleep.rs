@@ -1,14 +1,16 @@
 //! The loop that runs turns and sleeps between them.
 //!
 //! An idle core blocks in a single call on its own ring until a request completes or a timer is due. Other cores wake
-//! it by writing an eventfd that the ring reads. The core must not sleep in any other ring. Sleeping elsewhere would
-//! need a second eventfd through which the core's own ring signals its completions. The kernel defers that signal by an
-//! RCU grace period (16 to 30 ms, measured) if the completion was itself caused by an eventfd write. Every wake-up by
-//! another core is such a completion.
+//! it by writing an eventfd that the ring reads.
 //!
-//! The glommio executor runs only this task, so the task rarely needs to yield. After a plain yield, glommio has been
-//! seen to put the thread to sleep even though the task was runnable. The task therefore always yields by waiting for a
-//! timer.
+//! The core must not sleep in any other ring, such as one of the glommio executor's rings. The core's own ring would
+//! then have to signal its completions through a second eventfd. If a completion was itself caused by an eventfd write,
+//! the kernel defers that signal by an RCU grace period (16 to 30 ms, measured). Other cores wake this core with an
+//! eventfd write, so every such wake-up would be late by that much.
+//!
+//! This loop is the only task that the glommio executor runs, so the task rarely needs to yield. After a plain yield,
+//! glommio has been seen to put the thread to sleep even though the task was runnable. The task therefore always yields
+//! by waiting for a timer.
 
 use super::contention::Contention;
 use crate::timers::clock;
@@ -17,10 +19,11 @@ use glommio::timer::Timer;
 use machine::Service;
 use std::time::Duration;
 
-/// The longest sleep. It bounds the cost of a lost wake-up, and makes an idle core wake once a second.
+/// An idle core sleeps for at most this long. If a wake-up is ever lost, the core is therefore late by at most this
+/// much.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
-/// The longest sleep while input is held back. The core is then waiting for another core to drain its queue. That other
-/// core sends no wake-up when it has done so, so this core must poll.
+/// While a core holds back input because too much is queued for another core or for the disk, it sleeps for at most
+/// this long. It must poll, because another core sends no wake-up when its queue has drained.
 const SLEEP_WITH_HELD_INPUT: Duration = Duration::from_micros(50);
 /// How often the task yields so that the executor can handle its own timers and wake-ups. Lower this if you add another
 /// task that must run sooner. Each yield delays sockets by about 50 µs.
@@ -73,7 +76,8 @@ fn collect_input<S: Service>(core: &mut Core<S>, delay: Duration) {
 
 /// Blocks in the ring until something completes or is due.
 fn sleep<S: Service>(core: &mut Core<S>) {
-    // Input that waits for blocking work needs no polling, because each result wakes the core.
+    // If input is held back because too much blocking work is pending, the core need not poll: each result of that work
+    // wakes it.
     let must_poll = !core.held.is_empty() && !core.cx.has_too_much_work();
     let most = if must_poll { SLEEP_WITH_HELD_INPUT } else { SLEEP_MAX };
     let span = core.next_timer().map_or(most, |due| due.min(most));
@@ -82,7 +86,8 @@ fn sleep<S: Service>(core: &mut Core<S>) {
         return core.enter_ring();
     }
     core.cx.channels.own_state().wakeup.sleep();
-    // Check again after setting the flag. Any later sender sees the flag and wakes this core.
+    // The core is marked as asleep, so any later sender will wake it. Check once more for messages that were sent
+    // before it was marked.
     if core.is_quiet() {
         core.cx.counters.sleeps += 1;
         core.cx.ring.enter(Some(span));

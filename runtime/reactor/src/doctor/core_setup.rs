@@ -1,6 +1,6 @@
 //! Checks whether all cores can run at the same time. The check really sets them up, and then releases them. The answer
-//! cannot be calculated, because the accounting of locked memory varies between kernels and covers all of the user's
-//! processes.
+//! cannot be calculated, because the accounting of locked memory varies between kernels, and because the limit applies
+//! to all of the user's processes together.
 
 use super::{Finding, MEMLOCK_A_CORE};
 use crate::config::Limits;
@@ -21,7 +21,7 @@ pub(crate) struct CoreSetup {
 
 impl CoreSetup {
     pub(super) fn attempt(wanted: usize) -> Self {
-        // Receive buffers are not locked memory, so tiny ones are enough for this check.
+        // Receive buffers do not count as locked memory, so their size does not affect this check. Use tiny buffers.
         let limits = Limits { buffer_bytes: 64, ..Limits::default() };
         let cores = vec![0; wanted.min(TRIED_MAX)];
         let (threads, refusal) = CoreThreads::<fn(Executor), ()>::new("doctor", &cores, false, limits);

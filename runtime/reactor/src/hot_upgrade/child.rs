@@ -15,8 +15,8 @@ use std::os::fd::{AsRawFd, FromRawFd as _, OwnedFd};
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-/// How long the new process may take to start serving after it receives the state. The new process misses any state
-/// changes that happen during that time.
+/// The upgrade fails if the new process is not serving this long after it has received the state. The old process keeps
+/// serving in the meantime, and the new process misses any resulting changes of the state.
 const SERVING_MAX: Duration = Duration::from_secs(30);
 /// The interval between checks that the new process is still alive.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
@@ -62,8 +62,8 @@ impl UpgradeChild {
         let hand_over = move || {
             let mut handover = Handover { socket, child };
             let sent = handover.send_resources(&addresses, supervisor.as_ref());
-            // Drop the supervisor handle early, because the supervisor considers this process alive for as long as the
-            // handle exists.
+            // Drop this copy of the supervisor handle as soon as possible. While any copy exists, the supervisor
+            // considers this process alive.
             drop((addresses, supervisor));
             let outcome = sent.and_then(|()| {
                 let _ = report.send(Progress::Ready);
@@ -84,8 +84,8 @@ impl UpgradeChild {
     pub(crate) fn abandon(self) {
         let is_over = self.progress.try_iter().any(|progress| progress != Progress::Ready);
         if !is_over {
-            // SAFETY: `kill` takes only integers. The PID is still our child's, because it is reaped only after the
-            // final report.
+            // SAFETY: `kill` takes only integers. The PID cannot have been reused, because the child is reaped only
+            // after the final `Progress` report.
             unsafe { libc::kill(self.process.cast_signed(), libc::SIGKILL) };
         }
     }
@@ -115,7 +115,7 @@ fn spawn(theirs: &HandoverSocket) -> io::Result<Child> {
 }
 
 /// Duplicates `socket` so that it survives `exec`. The duplicate cannot leak to the service's child processes, because
-/// they are forked by the supervisor and not by this process.
+/// the supervisor forks them, and the supervisor does not have the duplicate.
 fn inheritable(socket: &OwnedFd) -> io::Result<OwnedFd> {
     // SAFETY: `socket` is a valid descriptor. The duplicate has no close-on-exec flag and is above the standard
     // streams.
@@ -190,10 +190,11 @@ impl Handover {
         }
     }
 
-    /// Kills and reaps the new process, and returns the reason for the failure. The process must be gone before the
-    /// failure is reported, because it may share resources that this process continues to use.
+    /// Kills and reaps the new process, and returns the reason for the failure. The new process must be gone before the
+    /// failure is reported, because it may share resources that the old process continues to use.
     fn give_up(&mut self, error: &io::Error) -> String {
-        // If the process exited by itself, its exit status is more informative than the socket's EOF.
+        // EOF on the socket usually means that the new process is exiting. Wait briefly for its exit status, which
+        // explains the failure better than the EOF does.
         let until = Instant::now() + EXIT_MAX;
         let mut ended = self.child.try_wait().ok().flatten();
         while ended.is_none() && error.kind() == io::ErrorKind::UnexpectedEof && Instant::now() < until {

@@ -31,11 +31,13 @@ const PART_MAX: usize = PACKET_MAX - 16;
 pub(super) enum Message {
     /// From the new process: its protocol version and number of cores.
     Hello(u32, u16),
-    /// From the old process: a listen address as configured and as bound.
+    /// From the old process: a listen address, first as it was configured and then as it was bound. The two differ if
+    /// port 0 was configured.
     ListenAddress(SocketAddr, SocketAddr),
-    /// From the old process: carries the descriptor of a socket for the preceding address.
+    /// From the old process: carries the descriptor of a listening socket for the preceding `ListenAddress`.
     ListenSocket,
-    /// From the old process: the supervisor's PID, and the generation number for the new process's children.
+    /// From the old process: the supervisor's PID, and the generation number of the new process. That number keeps the
+    /// IDs of the new process's children distinct from those of the old process's children.
     Supervisor(i32, u16),
     /// From the old process: carries the descriptor of a socket to the supervisor.
     SupervisorSocket,

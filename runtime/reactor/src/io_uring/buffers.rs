@@ -5,8 +5,9 @@ use ::io_uring::types::BufRingEntry;
 use std::io;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// The provided buffers for receives. The kernel takes a buffer when data arrives and reports its ID in the completion.
-/// [`give_back`](Self::give_back) returns it to the pool.
+/// A pool of receive buffers, which io_uring calls provided buffers. When data arrives, the kernel takes a buffer from
+/// the pool and reports the buffer's ID in the completion. [`give_back`](Self::give_back) returns the buffer to the
+/// pool.
 pub(crate) struct ReceiveBuffers {
     entries: *mut BufRingEntry,
     bytes: *mut u8,

@@ -52,7 +52,8 @@ pub(crate) struct Tag {
     pub(crate) op: Op,
     /// The connection's table slot, or another index whose meaning depends on `op`.
     pub(crate) index: u32,
-    /// The low 24 bits of the slot's generation, which distinguish successive users of the slot.
+    /// The low 24 bits of the table slot's generation, which changes whenever the slot is reused. It distinguishes this
+    /// request's owner from earlier and later occupants of the slot.
     pub(crate) generation: u32,
 }
 

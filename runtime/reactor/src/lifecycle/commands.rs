@@ -11,12 +11,12 @@ use std::time::Duration;
 
 pub(crate) enum CoreCommand {
     CollectMetrics(MetricsRecipient),
-    /// Another core's metrics, for the collection with this number.
+    /// A core's reply to `CollectMetrics`. The number identifies the request.
     CollectedMetrics(u64, CoreId, Metrics),
     /// Stop accepting, and report when no accept request is in flight. New TLS clients get at most the given time to
     /// send their first request.
     StopAccepting(Duration),
-    /// Shut down by this deadline.
+    /// Shut down, and be finished by this deadline.
     ShutDown(Instant),
     /// Replace the deadline of the current shutdown with this earlier deadline.
     ShortenShutdown(Instant),
@@ -25,7 +25,7 @@ pub(crate) enum CoreCommand {
     ReloadFailed(Arc<str>),
     /// A hot upgrade has begun. Export the service's state.
     Upgrade,
-    /// The new process failed before it started serving.
+    /// The new process of a hot upgrade failed before it started serving.
     UpgradeAborted,
     /// Stop running turns and exit.
     Stop,
@@ -58,12 +58,12 @@ pub(crate) enum Requester {
 pub(crate) enum MetricsRecipient {
     /// A thread that is waiting on this channel.
     Thread(Sender<(CoreId, Metrics)>),
-    /// A core, with the number of its collection.
+    /// A core whose service has called `collect_metrics`, and the number that identifies that request.
     Core(CoreId, u64),
 }
 
 pub(crate) enum CoreReport {
-    /// The core has started, and so have all the listeners that its service requested.
+    /// The core has started, and all listeners that its service requested are open.
     Started,
     NotAccepting,
     /// The service has finished, and all its output has been delivered.

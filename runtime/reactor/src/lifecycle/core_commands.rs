@@ -112,8 +112,8 @@ impl<S: Service> Core<S> {
     fn stop(&mut self) {
         let lifecycle = &mut self.cx.lifecycle;
         lifecycle.exit = Exit::Stopping;
-        // `StoppingAccept` also counts as shutting down, because a busy core may be stopped before it has reported
-        // `NotAccepting`.
+        // `StoppingAccept` also counts as shutting down. The shutdown timeout may expire while a busy core is still in
+        // that phase, and its service is then unfinished too.
         let was_shutting_down = matches!(lifecycle.phase, Phase::StoppingAccept(_) | Phase::ShuttingDown(_));
         if was_shutting_down && lifecycle.work == Work::Unfinished {
             let _ = self.reports.send(CoreReport::Unfinished(self.cx.shard.core));

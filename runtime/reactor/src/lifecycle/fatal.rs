@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// The exit status for an invalid command line or configuration.
 pub const STATUS_MISUSE: u8 = 2;
-/// The exit status when the machine does not meet a requirement. `doctor` reports which one.
+/// The exit status when the machine does not meet a requirement. `doctor` reports which requirement that is.
 pub const STATUS_MACHINE: u8 = 3;
 /// The exit status when a listen address is already in use.
 pub const STATUS_TAKEN: u8 = 4;

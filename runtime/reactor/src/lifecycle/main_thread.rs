@@ -1,8 +1,9 @@
-//! The main thread's loop. It waits for signals and reports, and commands the cores to reload, upgrade and shut down.
+//! The main thread's loop. It waits for signals and for reports from the cores, and commands the cores to reload,
+//! upgrade and shut down.
 //!
-//! The first termination signal starts a shutdown, and the second exits immediately. The shutdown after a hot upgrade
-//! may have a longer timeout. During such a shutdown, the first signal shortens the remaining time to the normal
-//! timeout.
+//! The first termination signal starts a shutdown, and the second signal makes the process exit immediately. After a
+//! hot upgrade, the old process shuts down without a signal, and may be configured to take longer. If a termination
+//! signal arrives during that shutdown, the remaining time is cut to the normal shutdown timeout.
 
 use super::commands::{CoreCommand, CoreReport};
 use super::fatal::{self, ExitError};
@@ -21,8 +22,9 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The maximum margin between the cores' shutdown deadline and the end of the shutdown timeout. Cores that are still running halfway
-/// through this margin are stopped, so that the process exits in time.
+/// The cores get a deadline that is this much earlier than the end of the shutdown timeout. Halfway between that
+/// deadline and the end of the timeout, cores that are still running are stopped, so that the process exits in time.
+/// For short timeouts, the margin is reduced to a quarter of `shutdown_timeout`.
 const GRACE: Duration = Duration::from_millis(200);
 /// How long a restart waits for the cores to stop. A core stops only when its disk writes have completed, so that these writes cannot
 /// overwrite data of the restarted program. If a core takes longer, it is ended abruptly, as if by `kill -9`.
@@ -75,9 +77,9 @@ struct State {
     ends_at: Option<Instant>,
     failure: Option<ExitError>,
     restart_reason: Option<String>,
-    /// Whether SIGUSR2 arrived before all cores had reported that they had started. The upgrade then begins after
-    /// startup. The signal is not ignored, because a core may already be serving clients, so the sender of the signal
-    /// may consider the process ready.
+    /// Whether SIGUSR2 arrived during startup, before every core had reported `Started`. The upgrade then begins after
+    /// startup. Ignoring the signal would be wrong: some cores may already be serving clients, so the sender of the
+    /// signal has reason to believe that the process is ready.
     is_upgrade_deferred: bool,
     upgrade: Upgrade,
 }
@@ -238,13 +240,14 @@ impl<C: Clone> MainThread<'_, C> {
                 state.failure = Some(failure);
                 return ControlFlow::Break(());
             }
-            // The error is returned when the thread is joined.
+            // A core's thread has ended unexpectedly. Its error is returned when the thread is joined.
             CoreReport::Ended => return ControlFlow::Break(()),
         }
         ControlFlow::Continue(())
     }
 
-    /// Distributes the connections that the stand-in accepted. Each goes to a core that listens at its address.
+    /// Distributes the connections that the `StandIn` accepted during recovery. Each connection goes to a core that
+    /// listens at the address on which the connection was accepted.
     fn hand_over_early_connections(&mut self) {
         for (index, (at, fd)) in self.early_connections.drain(..).enumerate() {
             let mut cores = (0..self.cores.len()).map(|offset| (index + offset) % self.cores.len());
@@ -277,7 +280,7 @@ impl<C: Clone> MainThread<'_, C> {
         }
     }
 
-    /// Aborts log recovery. Returns false if it has already finished on all cores, or if there are no logs.
+    /// Aborts log recovery. Returns false if recovery has already finished on all cores, or if there are no logs.
     fn give_up_start(&self, why: &str) -> bool {
         self.generations.is_some_and(|generations| generations.give_up(why))
     }
@@ -375,9 +378,9 @@ impl<C: Clone> MainThread<'_, C> {
         std::process::exit(0);
     }
 
-    /// Waits for all cores to exit, and returns those whose service had not finished. An unresponsive core must not
-    /// block termination, so the second termination signal exits the process. If a core has failed, the first signal is
-    /// enough.
+    /// Waits for all cores to exit, and returns those whose service had not finished. The operator must be able to end
+    /// the process even if a core hangs, so a second termination signal makes the process exit without waiting. If a
+    /// core has failed, the first signal already has that effect.
     fn wait_for_cores(&self, failure: Option<&ExitError>, mut was_signalled: bool) -> Vec<CoreId> {
         let mut unfinished = Vec::new();
         loop {

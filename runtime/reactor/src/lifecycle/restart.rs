@@ -1,7 +1,8 @@
 //! Restarts the program in place, by executing it again with the same process id, arguments and environment.
 //!
-//! The main thread does this, so the new program does not inherit the CPU affinity of a core. The handled signals stay
-//! blocked, so a signal that arrives during the restart stays pending until the new program can handle it.
+//! `exec` is called on the main thread, so that the new program does not inherit the CPU affinity of a pinned core. The
+//! handled signals stay blocked, so a signal that arrives during the restart stays pending until the new program can
+//! handle it.
 
 use super::fatal::ExitError;
 use super::signals;
@@ -22,7 +23,8 @@ pub(crate) struct Restarter {
 }
 
 impl Restarter {
-    /// Prepares for a later restart, and restores the process name after an earlier one.
+    /// Records the open descriptors for a later restart. If this process is itself the result of a restart, also
+    /// restores its process name.
     pub(crate) fn new() -> Self {
         restore_process_name();
         Self { initial_descriptors: open_descriptors() }
@@ -30,7 +32,8 @@ impl Restarter {
 
     /// Executes the program again. Returns `Ok` instead if a termination signal has arrived.
     pub(crate) fn restart(&self) -> Result<(), ExitError> {
-        // The signal thread could otherwise consume a signal between the check and `exec`.
+        // Stop the signal thread first. It could otherwise consume a signal between the check below and `exec`, and the
+        // signal would be lost.
         signals::stop_thread();
         if signals::shutdown_requested() {
             return Ok(());

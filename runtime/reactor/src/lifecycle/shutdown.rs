@@ -1,6 +1,6 @@
-//! Shutdown of a core. The core first waits until its peers have acknowledged all output. After its last turn, the core
-//! keeps writing any remaining output and log records for a limited time. It then waits until the kernel no longer uses
-//! the core's buffers.
+//! Shutdown of a core. The core first waits until the other ends of its connections have acknowledged all output. After
+//! its last turn, the core keeps writing any remaining output and log records for a limited time. It then waits until
+//! the kernel no longer uses the core's buffers.
 
 use super::{Exit, Phase};
 use crate::context::CoreContext;
@@ -9,7 +9,8 @@ use crate::turn::Core;
 use machine::Service;
 use std::time::Duration;
 
-/// The minimum interval between delivery checks, each of which queries the kernel about many connections.
+/// During a shutdown, the core checks repeatedly whether all output has been delivered. The checks are at least this
+/// far apart, because each check queries the kernel about many connections.
 const CHECK_EVERY: Duration = Duration::from_millis(10);
 /// The interval between delivery checks grows during a shutdown: it is the time since the shutdown began, divided by
 /// this number. Waiting for the next check thus prolongs a shutdown by at most an eighth, or by `CHECK_EVERY` if that

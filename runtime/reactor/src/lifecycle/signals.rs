@@ -12,9 +12,10 @@ use std::thread::JoinHandle;
 /// thread of a run that has already ended.
 static ARRIVED: Mutex<Option<Receiver<i32>>> = Mutex::new(None);
 static IS_SHUTDOWN_REQUESTED: AtomicBool = AtomicBool::new(false);
-/// The signal thread. It exits if it receives [`WAKE_UP`] after its handle has been taken.
+/// The handle of the signal thread. To stop the thread, take this handle and then send [`WAKE_UP`] to the thread.
 static THREAD: Mutex<Option<JoinHandle<()>>> = Mutex::new(None);
-/// The signal that wakes the signal thread. It is ignored by default, so it still has no effect if another process sends it.
+/// The signal that wakes the signal thread. SIGURG is ignored by default, so using it changes nothing for other
+/// processes that send it: their signal has no effect.
 const WAKE_UP: i32 = libc::SIGURG;
 
 /// Whether SIGTERM or SIGINT has arrived since this process first called [`run`](crate::run()). A program that calls
@@ -24,8 +25,8 @@ pub fn shutdown_requested() -> bool {
     IS_SHUTDOWN_REQUESTED.load(Ordering::Relaxed)
 }
 
-/// Blocks the handled signals in this thread and its future threads, and ignores SIGPIPE. The first call determines
-/// which signals are handled.
+/// Blocks the handled signals in this thread and in all threads that it spawns later, and ignores SIGPIPE. The first
+/// call determines which signals are handled.
 pub(crate) fn block(with_reload: bool, with_upgrade: bool) -> Result<Receiver<i32>, ExitError> {
     let mut shared = ARRIVED.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(arrived) = &*shared {
@@ -75,12 +76,13 @@ pub(crate) fn block(with_reload: bool, with_upgrade: bool) -> Result<Receiver<i3
 }
 
 /// Redirects the runtime's signals away from threads that were started before the runtime. Such threads have not
-/// blocked the signals, so a signal that reached one of them would end the process or be ignored. Call this from the
-/// `on_ready` function. A signal for which the program has set a handler is left alone.
+/// blocked the signals, so a signal that reached one of them would end the process or be ignored, and the runtime would
+/// never see it. Call this from the `on_ready` function. A signal for which the program has set a handler is left
+/// alone.
 #[doc(hidden)]
 pub fn reclaim_signals() {
-    /// Blocks the signal in the interrupted thread, and sends the signal to the process again. This repeats until the
-    /// signal thread receives it.
+    /// Blocks the signal in the interrupted thread, and sends the signal to the process again. This repeats in each
+    /// thread that has not blocked the signal, until the signal thread receives it.
     extern "C" fn resend(signal: i32, _: *mut libc::siginfo_t, context: *mut libc::c_void) {
         // SAFETY: with SA_SIGINFO, `context` is the thread's saved context, whose mask the kernel restores on return.
         // The three functions are async-signal-safe, and cannot fail here.

@@ -18,11 +18,11 @@ use std::time::Duration;
 
 /// The delay before accepting is retried after descriptors ran out.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// The largest tolerated difference between the connection counts of two cores. If the accepting core is further ahead
-/// of the least busy core, it passes the new connection to that core.
+/// The largest tolerated difference between the connection counts of two cores. If the accepting core's count exceeds
+/// that of the least busy core by more than this, the accepting core passes the new connection to that core.
 const IMBALANCE_MAX: usize = 1;
-/// The number of cores whose connection counts one accept reads. Each read is a cache miss, so on a large machine
-/// consecutive accepts read different cores.
+/// After an accept, the connection counts of at most this many cores are compared, because reading each count costs a
+/// cache miss. On a machine with more cores, consecutive accepts look at different cores.
 const COMPARED_MAX: usize = 4;
 
 impl Listeners {
@@ -133,8 +133,9 @@ impl<M> CoreContext<M> {
 
     /// Accepts the connections that remain in a socket's backlog after its accept request has been cancelled.
     ///
-    /// In a hot upgrade, both processes wait on the same socket, and the kernel wakes only one request for a new connection. If that
-    /// request is cancelled before it runs, the new process does not notice the connection until another client connects.
+    /// In a hot upgrade, both processes wait on the same socket, and the kernel wakes only one of their accept requests
+    /// for each new connection. If the kernel wakes the old process's request, and that request is cancelled before it
+    /// runs, the connection stays in the backlog. The new process would not notice it until another client connects.
     fn accept_queued(&mut self, index: u32, socket: &Socket) {
         // The socket becomes non-blocking in the new process too. That is harmless, because the flag has no effect on the accept requests
         // of io_uring.
@@ -225,7 +226,8 @@ impl<M> CoreContext<M> {
                 return;
             }
         }
-        // A Unix socket that shares its listener with a TCP port does not share that port's policy.
+        // A Unix socket can belong to the same listener as a TCP port. The port's TLS setting does not apply to clients
+        // of the Unix socket.
         let tls = if at.is_some() && matches!(from, Address::Unix(_)) { TlsMode::Off } else { policy.tls };
         self.add_client(fd, Opened::Accepted { listener: *id, from, identity: None }, tls, permit);
     }

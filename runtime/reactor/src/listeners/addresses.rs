@@ -1,4 +1,4 @@
-//! The addresses on which a process listens. They are reserved before anything starts. A hot upgrade passes the same
+//! The addresses on which a process listens. They are reserved before the cores start. A hot upgrade passes the same
 //! sockets to the new process, so connections that are queued in them are not lost.
 
 use super::policy::{PortPolicy, TlsMode};
@@ -24,12 +24,13 @@ const RETRY_EVERY: Duration = Duration::from_millis(20);
 /// An upper bound on the number of cores.
 const CORES_MAX: usize = 1024;
 
-/// Addresses that this process listens at, reserved or in use.
+/// The addresses that this process has reserved or is listening at.
 #[derive(Clone, Debug, Default)]
 pub struct ListenAddresses {
     reserved: Arc<Mutex<BTreeMap<SocketAddr, Reserved>>>,
     inherited: Arc<Mutex<Vec<Inherited>>>,
-    /// The Unix sockets. Each key is the TCP address whose listener also receives the Unix socket's connections.
+    /// The Unix sockets. Each is attached to a TCP address, which is its key here. The service's listener for that
+    /// address also receives the Unix socket's connections.
     unix: Arc<Mutex<BTreeMap<SocketAddr, (UnixSocket, Arc<SharedBy>)>>>,
     /// The TLS certificates and settings. They are not in `RuntimeConfig`, because a new field there would break
     /// existing programs that list all the fields of that struct.
@@ -37,7 +38,8 @@ pub struct ListenAddresses {
     encrypts_dials: bool,
 }
 
-/// One core's sockets for an address that cores share.
+/// The sockets that a core gets when it joins an address, that is, when it starts to listen at an address that several
+/// cores share.
 pub(super) struct Joined {
     pub(super) sockets: Vec<Socket>,
     /// The address with its actual port. When a core passes a connection to another core, this address identifies the
@@ -50,7 +52,7 @@ pub(super) struct Joined {
 
 #[derive(Debug)]
 struct Reserved {
-    /// The position in the order of reservation.
+    /// The number of addresses that were reserved before this one.
     number: usize,
     /// The address as configured, possibly with port 0.
     asked: SocketAddr,
@@ -61,7 +63,8 @@ struct Reserved {
     /// with their indices.
     inherited: usize,
     untaken: Vec<(usize, Socket)>,
-    /// A socket that listens before any core does. The first core that joins takes it.
+    /// The socket that `listen_early` has opened before the cores started. The first core that listens at this address
+    /// takes it over.
     early: Option<Socket>,
     /// Duplicates of the cores' listening sockets, for a hot upgrade.
     listening: Vec<Socket>,
@@ -177,9 +180,12 @@ impl ListenAddresses {
         Ok(())
     }
 
-    /// Starts listening at reserved addresses before the cores do, and returns duplicates of the listening TCP and Unix
-    /// sockets. The cores use the same sockets later. An address with inherited sockets is skipped, because the
-    /// previous process is still serving it. A socket that accepts TLS is not returned, so its clients wait in the backlog.
+    /// Starts listening at reserved addresses before the cores do, so that a `StandIn` can answer clients. Returns
+    /// duplicates of the listening TCP and Unix sockets. The cores use the same sockets later.
+    ///
+    /// An address whose sockets were inherited in a hot upgrade is skipped, because the previous process is still
+    /// serving it. A TLS port starts listening, but its socket is not returned, so its clients wait in the backlog
+    /// until the cores start.
     pub(crate) fn listen_early(
         &self,
         addresses: &[SocketAddr],
@@ -252,7 +258,8 @@ impl ListenAddresses {
         self.unix().clear();
     }
 
-    /// Adds a core to an address and opens that core's sockets. TCP clients that are idle for `keepalive` are probed.
+    /// Adds a core to an address and opens that core's sockets. The kernel sends keep-alive probes to TCP clients that
+    /// have been idle for `keepalive`.
     pub(super) fn join(
         &self,
         at: SocketAddr,

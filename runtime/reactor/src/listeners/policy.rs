@@ -34,8 +34,8 @@ pub enum TlsMode {
 
 /// A limit on the open connections from one IPv4 address or IPv6 /64 network. Further connections are closed immediately.
 ///
-/// The kernel spreads a client's connections over the cores, so the cores share the counts. They take the lock only to
-/// open or close a connection.
+/// The kernel spreads a client's connections over the cores, so the cores share the counts. The counts are behind a
+/// lock, which a core takes only when a connection opens or closes.
 #[derive(Clone, Debug)]
 pub struct AddressLimit {
     connections_max: u32,

@@ -14,8 +14,8 @@ const PROBES: u32 = 3;
 const SILENCE_MAX: Duration = Duration::from_secs(32_767);
 
 /// Claims a free address. Returns the address with its actual port, and a holder socket that is bound to the address
-/// but does not listen. Other claims fail until [`release_claim`], so only one of several processes that start together
-/// gets the address.
+/// but does not listen. Other attempts to claim the address fail until [`release_claim`] is called, so only one of
+/// several processes that start together gets the address.
 pub(super) fn claim(at: SocketAddr) -> io::Result<(SocketAddr, Socket)> {
     // The probe socket does not set SO_REUSEPORT. If another server has the port, `bind` therefore fails, and we do not
     // silently share the port with that server.
@@ -31,8 +31,9 @@ pub(super) fn claim(at: SocketAddr) -> io::Result<(SocketAddr, Socket)> {
     Ok((found, holder))
 }
 
-/// Releases the claim. Call this once a listening socket keeps other processes from taking the port. A new process can
-/// then take the port as soon as our listeners close, even while this process is still finishing its shutdown.
+/// Stops the holder from blocking other claims. Call this only after one of our sockets is listening at the address,
+/// because from then on that socket keeps other processes from taking the port. A new process can thus take the port as
+/// soon as our listeners close, even while this process is still finishing its shutdown.
 pub(super) fn release_claim(holder: &Socket) -> io::Result<()> {
     holder.set_reuse_address(true)
 }

@@ -1,7 +1,7 @@
 //! Listening Unix sockets and their files.
 //!
-//! A killed process leaves its socket file behind, so a file at which nothing listens is replaced. A socket that is in
-//! use, and a file of any other type, are never removed.
+//! A killed process leaves its socket file behind, so an existing socket file is replaced if no process listens at it.
+//! A socket that is in use, and a file of any other type, are never removed.
 
 use super::socket::BACKLOG;
 use socket2::{Domain, SockAddr, Socket, Type};
@@ -22,8 +22,8 @@ impl UnixSocket {
     /// Listens at `path`. Without a `mode`, the umask determines the file's permissions.
     pub(super) fn listen(path: &str, mode: Option<u32>) -> io::Result<Self> {
         let this = Self { socket: bind(path)?, path: path.into(), file_id: file_id(path)? };
-        // Set the permissions before `listen`. No client can connect earlier, so the file's initial permissions do not
-        // matter.
+        // Set the permissions before `listen`. No client can connect before `listen`, so the file's initial permissions
+        // do not matter.
         if let Some(mode) = mode {
             fs::set_permissions(path, Permissions::from_mode(mode))?;
         }

@@ -1,5 +1,5 @@
-//! Collects the metrics of all cores for one core's service, without blocking. Each core's metrics arrive as a command,
-//! and the last one completes the collection.
+//! Collects the metrics of all cores for one core's service, without blocking. Each core replies with a
+//! `CoreCommand::CollectedMetrics`. When the last reply has arrived, the service receives the result.
 
 use super::collector::COLLECT_MAX;
 use crate::context::{CoreContext, PendingEvent};
@@ -36,7 +36,7 @@ impl<M> CoreContext<M> {
         self.finish_collections();
     }
 
-    /// Queues an event for the service for each collection that is complete or has timed out.
+    /// For each collection that is complete or has timed out, queues an event that delivers the result to the service.
     pub(crate) fn finish_collections(&mut self) {
         while let Some((ticket, cores)) = self.collections.take_finished(self.now.at) {
             self.pending.push_back(PendingEvent::Metrics(ticket, cores));

@@ -32,7 +32,7 @@ impl MetricsCollector {
     }
 
     pub(crate) fn attach(&self, cores: &Arc<CoreHandles>) {
-        // A configuration is run only once, so the cell is empty.
+        // `set` cannot fail: the collector belongs to one `RuntimeConfig`, which is run only once.
         let _ = self.cores.set(cores.clone());
     }
 }

@@ -11,9 +11,9 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-/// The maximum age of a reading while the thread is busy. A reading takes 1 µs, which is 0.001% of this interval.
-/// Ordinary wake-ups also add short delays. With a longer interval, too many of those would be attributed to the next
-/// slow event.
+/// While the thread is busy, the total is read again after this long. A reading takes 1 µs, which is 0.001% of this
+/// interval. The interval should not be longer: all delay since the last reading is attributed to the next slow event,
+/// including the short delays that every ordinary wake-up adds.
 const READ_EVERY: Duration = Duration::from_millis(100);
 
 pub(super) struct RunDelay {

@@ -2,9 +2,11 @@
 //! the kernel's clock at the start of each turn.
 //!
 //! Reading the kernel's clock costs about 40 ns, because the read waits for earlier instructions to finish. That is too
-//! slow for timing events that may take only 500 ns. The TSC is used only if it is the kernel's own clock source, and
-//! never across turns. The TSC's rate is recalibrated every second by reading both clocks together. If a virtual
-//! machine is migrated, the rate is therefore wrong for only a second.
+//! slow for timing events that may take only 500 ns.
+//!
+//! The TSC is used only if it is the kernel's own clock source, and only to measure the time since the current turn
+//! began. The TSC's rate is recalibrated every second by reading both clocks together. If a virtual machine is
+//! migrated, the rate is therefore wrong for only a second.
 
 use crate::timers::clock;
 use machine::Instant;

@@ -6,7 +6,8 @@ use machine::{ChildId, Command, Instant, Signal};
 
 pub(crate) struct Children {
     pub(super) client: Option<SupervisorClient>,
-    /// The number of spawns refused because there is no supervisor. It is used to give them distinct IDs.
+    /// The number of spawns that were refused because there is no supervisor. It is used to give each refused child a
+    /// distinct ID.
     refused: u64,
     /// Whether a request has been queued since the last flush.
     pub(super) has_requests: bool,

@@ -1,8 +1,8 @@
 //! A core's non-blocking client of the supervisor.
 //!
-//! Each spawn results in exactly one `Started` or `Unstarted`, and each started child in exactly one final event. This
-//! holds even if the command is too long, this process has no descriptors left for the pipes, or the supervisor is
-//! killed.
+//! Each spawn results in exactly one `Started` or `Unstarted` event. After `Started`, exactly one more event reports
+//! the end of the child. This holds even if the command is too long, this process has no descriptors left for the
+//! pipes, or the supervisor is killed.
 
 use super::protocol::{self, Report};
 use super::{MESSAGE_MAX, packet_socket};
@@ -91,8 +91,9 @@ impl SupervisorClient {
         self.alive.len()
     }
 
-    /// Queues a request to start a child, which [`flush`](Self::flush) sends. The result is returned by
-    /// [`receive`](Self::receive), immediately if the request is refused locally.
+    /// Queues a request to start a child, which [`flush`](Self::flush) sends. [`receive`](Self::receive) returns the
+    /// result. If the command is too large or too many requests are queued, the request is not sent, and the result is
+    /// available immediately.
     pub fn spawn(&mut self, child: ChildId, command: &Command) {
         let bytes = protocol::write_spawn(child, command);
         self.alive.insert(child, None);
@@ -120,8 +121,8 @@ impl SupervisorClient {
         }
     }
 
-    /// Renews the lease of this client's children. The renewal overtakes all unsent requests, and replaces an unsent
-    /// renewal.
+    /// Renews the lease of this client's children. The renewal is queued ahead of all unsent requests. If an earlier
+    /// renewal is still unsent, the new one replaces it.
     pub(super) fn lease(&mut self, until: machine::Instant) {
         if self.unsent.front().is_some_and(|(_, bytes)| protocol::is_lease(bytes)) {
             self.unsent[0].1 = protocol::write_lease(until);
@@ -162,7 +163,8 @@ impl SupervisorClient {
         !self.unsent.is_empty()
     }
 
-    /// Returns the next update. Call it until it returns `None` after each spawn and whenever the socket is readable.
+    /// Returns the next update. After each spawn, and whenever the socket is readable, call this repeatedly until it
+    /// returns `None`.
     pub fn receive(&mut self) -> Option<ChildUpdate> {
         loop {
             if let Some(update) = self.refused.pop_front() {

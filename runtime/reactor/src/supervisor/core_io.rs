@@ -1,4 +1,4 @@
-//! Polls the socket between a core and the supervisor through the core's io_uring.
+//! Uses a core's io_uring to poll the core's socket to the supervisor.
 
 use super::SupervisorClient;
 use crate::connections::Kind;
@@ -28,7 +28,8 @@ impl<M> CoreContext<M> {
             self.children.is_room_polled = true;
             self.ring.poll_once(client.fd(), libc::POLLOUT, Tag::new(Op::Supervisor, WRITABLE, 0));
         }
-        // Report locally refused requests immediately.
+        // The client may have refused a request without sending it. The socket does not become readable for such a
+        // refusal, so report it now.
         self.take_child_updates();
     }
 

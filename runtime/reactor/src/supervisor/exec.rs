@@ -1,6 +1,6 @@
 //! Starts a program as posix_spawn(3) does: the child shares the memory of its suspended parent until `exec`. The
-//! watcher of a [process tree](super::process_tree) uses this, because a second fork would needlessly copy the page
-//! tables.
+//! watcher of a [process tree](super::process_tree) starts its program in this way. The watcher has itself just been
+//! forked, and a second fork would needlessly copy the page tables again.
 //!
 //! Nothing is allocated between the watcher's fork and the `exec`. Allocating there would be slow: after a fork, the
 //! first write to each page causes a fault, and if the allocator touched a new huge page, the kernel would have to
@@ -45,7 +45,8 @@ pub(super) struct Exec {
     env: CStrings,
 }
 
-/// The data shared with the child: the program, a hook to run before `exec`, and a slot for the error.
+/// The data shared with the child: the program, a hook to run before `exec`, and a field in which the child stores its
+/// error if it fails.
 struct Start<'a> {
     exec: &'a Exec,
     before: &'a dyn Fn() -> io::Result<()>,
@@ -95,8 +96,8 @@ extern "C" fn run(start: *mut c_void) -> c_int {
     let start = unsafe { &mut *start.cast::<Start<'_>>() };
     let Exec { args, env } = start.exec;
     start.error = (start.before)().err().or_else(|| {
-        // SAFETY: both arrays are null-terminated, and the parent no longer uses `environ`. Replacing it makes `execvp`
-        // search the child's own PATH.
+        // SAFETY: both arrays are null-terminated, and the parent no longer uses `environ`. Replacing `environ` makes
+        // `execvp` search the PATH of the child's environment.
         unsafe {
             environ = env.pointers.as_ptr();
             libc::execvp(args.pointers[0], args.pointers.as_ptr());

@@ -1,4 +1,5 @@
-//! The requests that the supervisor receives from one client, and that client's lease.
+//! The requests that the supervisor receives from one client, and that client's lease. A client is a core of the
+//! program. If it does not renew its lease in time, the supervisor stops the children that depend on the lease.
 //!
 //! Requests are handled in order, and a burst of spawns can take longer than a lease lasts. Before a lease counts as
 //! expired, the inbox therefore reads ahead, in case a renewal waits behind other requests.
@@ -35,7 +36,8 @@ impl Inbox {
         self.backlog.pop_front().or_else(|| receive(socket, buffer))
     }
 
-    /// Reads ahead while the lease appears to have expired. Returns whether the lease is valid at `now`.
+    /// If the lease appears to have expired, reads further requests from the socket in search of a renewal. Returns
+    /// whether the lease is valid at `now`.
     pub(super) fn refresh_lease(&mut self, now: Instant, socket: &OwnedFd, buffer: &mut [u8]) -> bool {
         while self.lease.is_some_and(|until| until <= now)
             && self.backlog.len() < BACKLOG_MAX

@@ -1,8 +1,8 @@
 //! The sandbox for untrusted programs. It hides some paths and, when running as root, gives each child its own user ID.
 //! Each child starts in its own directory, which is removed when the child exits.
 //!
-//! The sandbox is entered between fork and exec, where only plain system calls are allowed, so their arguments are
-//! prepared in advance.
+//! The sandbox is entered between fork and exec, where only plain system calls are allowed and memory must not be
+//! allocated. The arguments of those calls are therefore prepared in advance.
 
 use crate::syscall::check;
 use machine::child_options::is_option;
@@ -15,8 +15,8 @@ use std::os::unix::fs::{
 };
 use std::path::{Path, PathBuf};
 
-/// The number of user IDs for the children of one server. The supervisor assigns the lower half in turn, and the service
-/// assigns the upper half.
+/// The number of user IDs for the children of one server. The supervisor assigns the IDs of the lower half round-robin.
+/// The upper half is left for the service to assign (see `prepared_users`).
 const USERS: u32 = 65_536;
 
 /// Children's user IDs start above the IDs of login users, services and containers. The IDs from here on are divided
@@ -49,9 +49,11 @@ pub struct Isolation {
 }
 
 impl Isolation {
-    /// Creates a sandbox in which the `hidden` paths appear empty. If this program runs as root, each child gets its
-    /// own user ID. File permissions then already keep the child out of private paths, so only paths that other users
-    /// can access are hidden. This avoids needless mounts, for which a container may lack the privilege.
+    /// Creates a sandbox in which the `hidden` paths appear empty.
+    ///
+    /// If this program runs as root, each child gets its own user ID. File permissions then already keep the child out
+    /// of private paths, so a path is hidden only if other users can access it. Hiding a path requires a mount, and a
+    /// container may lack the privilege to mount.
     ///
     /// A hidden file that is replaced while a child is running becomes visible to that child. A hidden directory stays
     /// hidden regardless of changes inside it.
@@ -142,8 +144,9 @@ impl Isolation {
         Ok(())
     }
 
-    /// Mounts an empty directory or file over each hidden path. The child cannot undo these mounts. It lacks the
-    /// privilege in this namespace, and if it creates a new namespace, the kernel locks the inherited mounts there.
+    /// Mounts an empty directory or file over each hidden path. The child cannot undo these mounts. In this mount
+    /// namespace, it lacks the privilege to unmount. If it creates a new namespace to gain that privilege, the kernel
+    /// locks the mounts that the new namespace inherits.
     fn hide(&self) -> io::Result<()> {
         let own_user = if self.identity.is_empty() { 0 } else { libc::CLONE_NEWUSER };
         // SAFETY: plain system calls whose string arguments outlive them.
@@ -209,7 +212,8 @@ fn cover(path: &CStr) -> io::Result<()> {
     }
 }
 
-/// Creates a private directory in `above` whose name starts with `name`. Its owner is `user`, or else the current user.
+/// Creates a private subdirectory of `above`. Its name starts with `name` in hexadecimal. Its owner is `user`, or the
+/// current user if `user` is `None`.
 pub(super) fn create_folder(above: &Path, name: u64, user: Option<u32>) -> io::Result<PathBuf> {
     for attempt in 0..FOLDER_TRIES {
         let folder = above.join(format!("{name:x}-{attempt}"));
@@ -226,14 +230,14 @@ pub(super) fn create_folder(above: &Path, name: u64, user: Option<u32>) -> io::R
     Err(io::ErrorKind::AlreadyExists.into())
 }
 
-/// Whether an entry in an isolated child's environment describes a file to create in the child's directory, and not a
-/// variable. The name of such an entry is `=` followed by the file name. The name of a real variable cannot contain
-/// `=`.
+/// Whether an entry of `Command::env` describes a file instead of a variable. For an isolated child, such a file is
+/// created in the child's directory. The entry's name is `=` followed by the file name, which is unambiguous because
+/// the name of a real variable cannot contain `=`.
 pub(super) fn is_file(name: &str) -> bool {
     name.starts_with('=')
 }
 
-/// Writes the file entries of `env` to a child's directory, owned by `user`.
+/// Creates the files that `env` describes (see `is_file`) in a child's directory, and makes `user` their owner.
 pub(super) fn write_files(folder: &Path, env: &[(Box<str>, Box<str>)], user: Option<u32>) -> io::Result<()> {
     for (name, text) in env.iter().filter(|(name, _)| is_file(name) && !is_option(name)) {
         let mut file =

@@ -1,10 +1,11 @@
-//! Stops a child whose core has not renewed its [lease](machine::Context::lease_children). The supervisor does this,
-//! because it keeps running while the program is frozen or stuck.
+//! Stops a child whose core has not renewed its [lease](machine::Context::lease_children). This is the supervisor's
+//! job, because the supervisor keeps running even while the program is frozen or stuck.
 
 use machine::Instant;
 use std::time::Duration;
 
-/// The state of a child that depends on a lease. Once the lease has expired, a renewal no longer saves the child.
+/// The state of a child that depends on a lease. When the lease expires, the child receives SIGTERM, and SIGKILL
+/// follows after the grace period. Once the first signal has been sent, a renewal does not save the child.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ChildLease {
     Held { grace: Duration },

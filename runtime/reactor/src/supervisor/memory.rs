@@ -11,7 +11,8 @@ use std::fs::File;
 use std::io;
 use std::time::Duration;
 
-/// The polling interval. A program can fill about 100 MiB in this time.
+/// The polling interval. A program can fill about 100 MiB of memory in this time, so it can exceed its limit by that
+/// much before it is killed.
 pub(super) const WATCH_EVERY: Duration = Duration::from_millis(50);
 
 /// If there are many processes, the interval grows so that polling takes at most about `1 / WATCH_TIME_DIVISOR` of the time.
@@ -22,7 +23,7 @@ pub(super) struct MemoryLimit {
     bytes: u64,
     /// `None` if the limit is enforced by polling.
     group: Option<MemoryGroup>,
-    /// The usage in bytes, once it has been found to exceed the limit.
+    /// The usage in bytes at the time when polling found it above the limit. It is `None` until then.
     used: Option<u64>,
 }
 

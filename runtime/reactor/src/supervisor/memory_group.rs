@@ -1,8 +1,8 @@
 //! Limits the memory of children with cgroup v2.
 //!
-//! A group that contains processes cannot limit its subgroups. The children's groups are therefore created as siblings
-//! of this process's group, which is allowed only if the common parent group is a systemd unit that was delegated to
-//! us. This command starts a program in such a unit:
+//! In cgroup v2, a group that contains processes cannot have subgroups with memory limits. The children's groups are
+//! therefore created next to this process's group instead of inside it. That is allowed only if the common parent group
+//! is a systemd unit whose management systemd has delegated to us. This command starts a program in such a unit:
 //! `systemd-run --user --pty -p Delegate=yes -p DelegateSubgroup=main scheduler up`.
 
 use std::fs::{self, File};
@@ -53,7 +53,8 @@ impl MemoryGroups {
         fs::create_dir(&folder)?;
         let group = MemoryGroup { folder };
         fs::write(group.folder.join("memory.max"), bytes.to_string())?;
-        // Kill the whole group, because the remaining processes might wait forever for a killed one.
+        // Make the OOM killer kill the whole group. If it killed only one process, the others might wait for that
+        // process forever.
         fs::write(group.folder.join("memory.oom.group"), "1")?;
         // Where there is no swap this file may be missing.
         let _ = fs::write(group.folder.join("memory.swap.max"), "0");
@@ -61,7 +62,7 @@ impl MemoryGroups {
     }
 }
 
-/// The control group of one child. Dropping this value removes it.
+/// The control group of one child. Dropping this value removes the group.
 #[derive(Debug)]
 pub(super) struct MemoryGroup {
     folder: PathBuf,

@@ -60,8 +60,8 @@ pub(crate) fn send(socket: &OwnedFd, bytes: &[u8], descriptors: &[OwnedFd]) -> i
     if sent < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Receives one packet without blocking. Bytes that do not fit in `buffer` are discarded, as are descriptors that would
-/// exceed this process's limit.
+/// Receives one packet without blocking. Bytes that do not fit in `buffer` are discarded. Descriptors are discarded if
+/// this process has reached its limit on open files.
 pub(crate) fn receive(socket: &OwnedFd, buffer: &mut [u8]) -> io::Result<Packet> {
     let mut part = libc::iovec { iov_base: buffer.as_mut_ptr().cast(), iov_len: buffer.len() };
     let mut control: Control = [0; 8];

@@ -1,7 +1,8 @@
 //! The supervisor process. It runs a single poll(2) loop over a signalfd and the clients' sockets.
 //!
-//! It never blocks on a client. Reports for a slow client are queued, and that client's requests are not read while its
-//! queue is long. Once all sockets have closed, the supervisor kills all its descendants.
+//! A client is a core of the program, or the program's control socket. The supervisor never blocks on a client. Reports
+//! for a slow client are queued, and that client's requests are not read while its queue is long. Once all sockets have
+//! closed, the supervisor kills all its descendants.
 
 use super::inbox::Inbox;
 use super::isolation::{remove_folder, remove_now};
@@ -32,7 +33,8 @@ const REPORTS_MAX: usize = 256;
 /// The number of requests handled for one client before moving to the next. A spawn takes about half a millisecond.
 const REQUESTS_PER_ROUND: usize = 8;
 
-/// The delay before a send is retried when the kernel lacked memory or too many descriptors were in flight.
+/// If a send fails because the kernel lacks memory or because too many descriptors are in flight, it is retried after
+/// this many milliseconds.
 const RETRY_MS: libc::c_int = 20;
 
 struct Supervisor {
@@ -71,7 +73,8 @@ struct OwnedChild {
     owners: Vec<usize>,
     /// The directory to remove when the child exits.
     folder: Option<PathBuf>,
-    /// The PID of the program, which leads a process group.
+    /// The PID of the child's program, which leads a process group. If the child has a watcher (see `process_tree`),
+    /// this is not the PID of the supervisor's direct child.
     program: libc::pid_t,
     memory: Option<MemoryLimit>,
     lease: Option<ChildLease>,
@@ -252,7 +255,8 @@ impl Supervisor {
 
     fn drain_child_signals(&self) {
         let mut buffer = [0_u8; 1024];
-        // SAFETY: `buffer` is valid for writes of its length. The content is ignored, because signals are coalesced.
+        // SAFETY: `buffer` is valid for writes of its length. The content is ignored: one SIGCHLD can stand for several
+        // exits, so `reap` asks the kernel which children have exited.
         while unsafe { libc::read(self.child_signals.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.len()) }
             > 0
         {}
@@ -389,7 +393,8 @@ impl Supervisor {
                 reap_one(pid);
                 continue;
             };
-            // Kill the rest of the group before reaping its leader. After that, the group's ID could be reused.
+            // Kill the rest of the group before reaping its leader. Once the leader has been reaped, the group's ID
+            // could be reused.
             kill_group(pid, libc::SIGKILL);
             reap_one(pid);
             self.pids.remove(&owned.child);
@@ -403,7 +408,8 @@ impl Supervisor {
         }
     }
 
-    /// Kills all descendants. Orphans are reparented to this process and are found in the next round.
+    /// Kills all descendants. Each round kills the direct children. Their own children are then reparented to this
+    /// process, and are killed in the next round.
     fn end(&mut self) -> io::Result<()> {
         let began = Instant::now();
         // Remove the directories in this process, because a process forked for that purpose would be killed along with

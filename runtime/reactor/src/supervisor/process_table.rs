@@ -7,7 +7,8 @@ use std::io;
 use std::os::unix::fs::DirEntryExt as _;
 use std::time::Duration;
 
-/// How long to keep trying to kill processes. A process that is blocked on a failed disk cannot be killed.
+/// Attempts to kill the remaining processes are given up after this long. The limit is needed because a process that is
+/// blocked on a failed disk cannot be killed.
 pub(super) const ENDING_MAX: Duration = Duration::from_secs(10);
 
 /// Maps each parent PID to the PIDs of its children.
@@ -62,8 +63,8 @@ pub(super) fn has_child_in(group: libc::pid_t) -> bool {
     peek_exited(libc::P_PGID, group.unsigned_abs()).is_ok()
 }
 
-/// Kills all direct children. If the caller is a subreaper, the grandchildren then become its children, so it must
-/// repeat the call until no children are left.
+/// Kills all direct children. If the caller is a subreaper, the grandchildren then become its children, so the caller
+/// must repeat the call until no children are left.
 pub(super) fn kill_children() {
     let own = std::process::id().cast_signed();
     for pid in ProcessTable::default().families().remove(&own).unwrap_or_default() {
@@ -76,13 +77,14 @@ pub(super) fn kill_children() {
 /// them and skips them in later scans. Reading them on every scan would cost a few percent of a CPU.
 #[derive(Debug, Default)]
 pub(super) struct ProcessTable {
-    /// Unrelated processes, with the inodes of their /proc directories to detect PID reuse.
+    /// The processes that are known not to be descendants, each with the inode of its /proc directory. If the inode
+    /// changes, the PID has been reused.
     others: BTreeMap<libc::pid_t, u64>,
 }
 
 impl ProcessTable {
-    /// Returns a map that contains all descendants and possibly some other processes. It is empty if /proc is
-    /// unreadable.
+    /// Returns a map from each parent to its children. It covers all descendants of this process, and possibly some
+    /// other processes. It is empty if /proc is unreadable.
     pub(super) fn families(&mut self) -> Families {
         let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
         let listed: BTreeMap<libc::pid_t, u64> = entries

@@ -1,9 +1,9 @@
 //! Keeps all descendants of an isolated child in one process tree.
 //!
 //! The supervisor forks a watcher process, and the watcher starts the child's program. In this file, "the program"
-//! always means that child. The watcher is a subreaper, so it inherits orphans even if they have started their own
-//! session. No descendant can leave the tree, and the watcher kills them all when the program exits or the supervisor
-//! requests it.
+//! always means the child's program, not the server. The watcher is a subreaper, so it inherits orphans even if they
+//! have started their own session. No descendant can leave the tree, and the watcher kills them all when the program
+//! exits or the supervisor requests it.
 
 use super::exec::Exec;
 use super::process_table::{
@@ -21,8 +21,8 @@ const END: libc::c_int = libc::SIGQUIT;
 /// The signal that makes the watcher send SIGTERM to its tree. No [`machine::Signal`] maps to it.
 const TERMINATE: libc::c_int = libc::SIGALRM;
 
-/// How long descendants may keep running after the program exits. A script that pipes its output through `tee` or a
-/// filter exits before that filter has written the script's last lines.
+/// How long descendants may keep running after the program exits. Without this delay, output could be lost: if a script
+/// pipes its output through a filter such as `tee`, the script can exit before the filter has written the last lines.
 const GRACE: Duration = Duration::from_secs(1);
 
 /// The pause between rounds of killing, which is about as long as a process takes to die.
@@ -34,15 +34,16 @@ pub(super) fn end(watcher: libc::pid_t) {
     unsafe { libc::kill(watcher, END) };
 }
 
-/// Asks a watcher to send SIGTERM to its tree, unless it has done so before. The watcher then waits for the whole tree.
+/// Asks a watcher to send SIGTERM to its tree, unless it has done so before. The watcher then waits until every process
+/// of the tree has exited.
 pub(super) fn terminate(watcher: libc::pid_t) {
     // SAFETY: as in `end`.
     unsafe { libc::kill(watcher, TERMINATE) };
 }
 
 /// Turns a process that the supervisor has forked into a watcher. The watcher starts `program` and writes the program's
-/// PID to `pipe`. Before its `exec`, the new process calls `before` with the watcher's PID. Returns only if the program
-/// cannot be started.
+/// PID to `pipe`. Just before `exec`, the program's process calls `before` with the watcher's PID. Returns only if the
+/// program cannot be started.
 ///
 /// # Safety
 /// The requirements of [`Exec::start`] apply.
@@ -70,8 +71,8 @@ pub(super) fn program_id(mut pipe: PipeReader) -> io::Result<libc::pid_t> {
 }
 
 fn watch(supervisor: libc::pid_t, program: libc::pid_t) -> ! {
-    // SAFETY: plain system calls. The watcher needs no descriptors: the standard streams belong to the program, and the
-    // supervisor is waiting for EOF on the pipe that reports a failed spawn.
+    // SAFETY: plain system calls. The watcher closes all its descriptors. The standard streams belong to the program.
+    // The pipe that would report a failed spawn must be closed too, because the supervisor is waiting for EOF on it.
     let parent = unsafe {
         libc::syscall(libc::SYS_close_range, 0_u32, u32::MAX, 0_u32);
         libc::prctl(libc::PR_SET_PDEATHSIG, END);
@@ -86,8 +87,7 @@ fn watch(supervisor: libc::pid_t, program: libc::pid_t) -> ! {
     exit_like(&end)
 }
 
-/// Waits until the program has ended and the other descendants have had their time to exit. Returns how the program
-/// ended.
+/// Waits until the program has ended, and then gives the other descendants time to exit. Returns how the program ended.
 fn wait_for(program: libc::pid_t) -> ChildEvent {
     let mut is_terminating = false;
     let end = loop {
@@ -119,8 +119,8 @@ fn terminate_tree(program: libc::pid_t) {
     let tree = tree_of(std::process::id().cast_signed(), &ProcessTable::default().families());
     kill_group(program, libc::SIGTERM);
     for pid in tree.into_iter().skip(1) {
-        // SAFETY: both calls take only integers. The PID was listed a moment ago, and the kernel reuses a PID only
-        // after it has cycled through all others.
+        // SAFETY: both calls take only integers. The PID still belongs to the same process, because it was listed a
+        // moment ago and the kernel reuses a PID only after it has cycled through all others.
         unsafe {
             if libc::getpgid(pid) != program {
                 libc::kill(pid, libc::SIGTERM);
@@ -178,7 +178,8 @@ fn exit_like(end: &ChildEvent) -> ! {
     let status = match *end {
         ChildEvent::Exited(status) => status,
         ChildEvent::Killed(signal) => {
-            // SAFETY: plain system calls on integers and a local. Disabling dumps avoids a second core file.
+            // SAFETY: plain system calls on integers and a local. Core dumps are disabled, so that the watcher does not
+            // write a core file in addition to the program's.
             unsafe {
                 libc::prctl(libc::PR_SET_DUMPABLE, 0_u64, 0_u64, 0_u64, 0_u64);
                 libc::signal(signal, libc::SIG_DFL);

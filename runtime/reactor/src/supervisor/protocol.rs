@@ -7,7 +7,7 @@
 use machine::{ChildEvent, ChildId, Command, Instant, Limit, PipeKind, Signal};
 use std::time::Duration;
 
-/// The maximum length in bytes of an `Unstarted` message. Longer ones are truncated.
+/// The error text of an `Unstarted` report is truncated to this many bytes.
 pub(super) const SENTENCE_MAX: usize = 1024;
 
 const SPAWN: u8 = 1;
@@ -20,12 +20,13 @@ const ADOPT: u8 = 7;
 const ADD_CLIENT: u8 = 8;
 const LEASE: u8 = 9;
 
-/// The order in which a packet carries the ends of pipes.
+/// The order in which the descriptors of a child's pipes are attached to a packet.
 pub(super) const PIPE_KINDS: [PipeKind; 3] = [PipeKind::Input, PipeKind::Output, PipeKind::Error];
 
 /// The bit that represents [`Limit::StandardError`]. It is sent in the byte that lists the pipes, and not in the list
-/// of limits. After a hot upgrade the supervisor may be older than its client. An older supervisor ignores unknown
-/// bits. An unknown limit, however, would make that supervisor disconnect the client and kill that client's children.
+/// of limits. The reason is that after a hot upgrade, the supervisor may be from an older release than its client. An
+/// older supervisor ignores unknown bits. An unknown limit, however, would make that supervisor disconnect the client
+/// and kill that client's children.
 const STANDARD_ERROR_BIT: u8 = 8;
 
 /// A message to the supervisor.
@@ -38,7 +39,7 @@ pub(super) enum Request {
     Adopt(ChildId),
     /// Registers the attached socket as a new client, for a hot upgrade.
     AddClient,
-    /// Renews the lease of this client's children until this time of the monotonic clock.
+    /// Renews the lease of this client's children until the given time, which is on the monotonic clock.
     Lease(Instant),
 }
 
@@ -194,7 +195,8 @@ fn pipes_from_bits(bits: u8) -> Vec<PipeKind> {
     PIPE_KINDS.into_iter().filter(|kind| bits & pipes_to_bits(&[*kind]) != 0).collect()
 }
 
-/// Returns `None` for a limit that is encoded elsewhere.
+/// Returns the type code and the value that represent a limit. Returns `None` for `Limit::StandardError`, which is sent
+/// as `STANDARD_ERROR_BIT`.
 fn limit_to_numbers(limit: Limit) -> Option<(u8, u64)> {
     Some(match limit {
         Limit::Memory(bytes) => (1, bytes),

@@ -1,6 +1,6 @@
-//! Starts a child in the supervisor. The child gets its own process group, the server's original CPU affinity and
-//! limits, default signal handling, and no descriptors except its standard streams. Only async-signal-safe calls are
-//! allowed between fork and exec, so all allocation happens beforehand.
+//! Starts a child in the supervisor. The child gets its own process group, default signal handling, and the CPU
+//! affinity and resource limits that the server had at startup. It inherits no descriptors except its standard streams.
+//! Only async-signal-safe calls are allowed between fork and exec, so all allocation happens beforehand.
 
 use super::exec::Exec;
 use super::isolation::{
@@ -58,7 +58,8 @@ pub(super) struct Child {
     pub(super) folder: Option<PathBuf>,
 }
 
-/// Starts a child, or returns the message for `Unstarted`. It blocks for the fork and exec, about half a millisecond.
+/// Starts a child. On failure, returns the error text for `Unstarted`. The call blocks until the fork and exec are
+/// done, which takes about half a millisecond.
 pub(super) fn spawn(id: ChildId, command: &Command, defaults: &mut ChildDefaults) -> Result<Child, String> {
     if let (Some(_), Some(dir)) = (child_options::get(command, DISCARD), command.dir.as_deref()) {
         remove_folder(Path::new(dir));
@@ -183,14 +184,15 @@ fn prepare(
         return Ok((prepared, None));
     }
     let (program, (reader, writer)) = (Exec::of(&prepared)?, io::pipe()?);
-    // SAFETY: as above. The fork is single-threaded and inherits the supervisor's full signal mask. `begin` resets all
-    // handlers before it unblocks signals.
+    // SAFETY: as above. The forked process is single-threaded, and has all signals blocked because it inherits the
+    // supervisor's mask. `begin` resets all handlers before it unblocks signals.
     unsafe { prepared.pre_exec(move || process_tree::become_watcher(supervisor, &program, &begin, &writer)) };
     Ok((prepared, Some(reader)))
 }
 
-/// Returns an argument as the child gets it. If the child starts outside its private directory, `./NAME` becomes an
-/// absolute path for each file that was written there.
+/// Returns an argument in the form that the child receives. An argument `./NAME` may refer to a file that the
+/// supervisor has written to the child's private directory. If the child starts in a different directory, such an
+/// argument is replaced with the file's absolute path.
 fn argument(word: &str, command: &Command, place: &Place) -> OsString {
     let is_written = |name: &str| command.env.iter().any(|(entry, _)| entry.strip_prefix('=') == Some(name));
     match (word.strip_prefix("./"), &place.dir) {
@@ -219,8 +221,9 @@ fn expand(directory: &str, prepared: &std::process::Command) -> io::Result<CStri
 
 /// Resets signals and applies limits in the child before `exec`.
 fn become_child(parent: libc::pid_t, limits: &[(libc::__rlimit_resource_t, libc::rlimit)]) -> io::Result<()> {
-    // An all-zero kernel `sigaction` selects the default action with no flags or mask. The raw system call is needed
-    // because the C library refuses to change its two internal signals, which may have been inherited as ignored.
+    // An all-zero kernel `sigaction` selects the default action with no flags or mask. The C library reserves two
+    // signals for itself and refuses to change their actions. This process may have inherited those signals as ignored,
+    // so they must be reset too, which requires the raw system call.
     let default = [0_u64; 4];
     // SAFETY: these system calls are async-signal-safe, and their pointers refer to locals that outlive them. The calls
     // for SIGKILL and SIGSTOP fail harmlessly.
@@ -231,8 +234,8 @@ fn become_child(parent: libc::pid_t, limits: &[(libc::__rlimit_resource_t, libc:
         let mut none: libc::sigset_t = std::mem::zeroed();
         libc::sigemptyset(&raw mut none);
         check(libc::sigprocmask(libc::SIG_SETMASK, &raw const none, std::ptr::null_mut()))?;
-        // Kill the child if its parent dies. The kernel ties this signal to the thread that forked, which is correct
-        // here because the parent is single-threaded.
+        // Kill the child if its parent dies. Strictly, the kernel sends this signal when the thread that forked exits.
+        // That makes no difference here, because the parent is single-threaded.
         check(libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL))?;
         if libc::getppid() != parent {
             return Err(io::Error::from_raw_os_error(libc::ESRCH));
@@ -246,8 +249,8 @@ fn become_child(parent: libc::pid_t, limits: &[(libc::__rlimit_resource_t, libc:
     Ok(())
 }
 
-/// Returns the limits to set, in order. The first is the limit on open files that the server had at startup, before
-/// raising it. The command's own limits follow.
+/// Returns the limits to set, in order. The first entry restores the limit on open files that the server had at
+/// startup, before the server raised that limit. The command's own limits follow.
 fn limits_for(
     command: &Command,
     defaults: &ChildDefaults,

@@ -1,5 +1,5 @@
-//! The monotonic clock and the wall clock. All cores measure instants from the same origin, which is set when the
-//! process starts.
+//! The monotonic clock and the wall clock. All cores measure instants from the same origin, which is the time at which
+//! the process first reads the monotonic clock.
 
 use machine::{Instant, Now, WallTime};
 use std::sync::OnceLock;

@@ -1,5 +1,5 @@
-//! Delivers events other than timers, messages and input: those of connections, listeners, children, links and the
-//! disk.
+//! Delivers the events that are queued in `CoreContext::pending`. They concern connections, listeners, child processes,
+//! links and the disk, for example. Timers, messages and input do not go through this queue.
 
 use super::Core;
 use crate::connections::Owner;
@@ -8,7 +8,8 @@ use crate::io_uring::COMPLETIONS_MAX;
 use machine::{ConnId, Opened, Service};
 
 impl<S: Service> Core<S> {
-    /// Delivers pending events, including any that they cause, up to a limit per call.
+    /// Delivers pending events, including those that are queued during the delivery. The number of events per call is
+    /// limited.
     pub(crate) fn deliver_pending(&mut self) {
         for _ in 0..COMPLETIONS_MAX * 4 {
             let Some(event) = self.cx.pending.pop_front() else { return };

@@ -8,12 +8,13 @@ use std::slice;
 /// Other disks are written through the page cache ([`supports_direct_writes`]).
 pub(super) const BLOCK: usize = 4096;
 
-/// The maximum number of blocks whose memory is kept for the next group.
+/// When a buffer is cleared, it keeps the memory of at most this many blocks for reuse.
 const KEPT_MAX: usize = 1024;
 
-/// Whether this file supports direct writes of our block size. A disk may need larger blocks, and a file system that
-/// journals data accepts `O_DIRECT` but still uses the page cache. Returns `None` if the kernel does not report it, as
-/// before Linux 6.1 and on some file systems.
+/// Whether this file supports direct writes of our block size. Opening the file with `O_DIRECT` does not prove that:
+/// the disk may need larger blocks, and a file system that journals data accepts the flag but still uses the page
+/// cache. Returns `None` if the kernel does not report the required alignment, which is the case before Linux 6.1 and
+/// on some file systems.
 pub(super) fn supports_direct_writes(file: &File) -> Option<bool> {
     // SAFETY: an all-zero `statx` is valid.
     let mut found: libc::statx = unsafe { std::mem::zeroed() };

@@ -1,6 +1,6 @@
-//! The log's background work, done one step at a time. It fills spare segments with zeros, so that one is ready when
-//! the current segment is full, and it writes snapshots. This work has its own queue, so a group of records never waits
-//! for it.
+//! The log's background work, done one step at a time. There are two tasks. The first is to prepare a *spare*, a file
+//! filled with zeros that takes over when the current segment is full. The second is to write snapshots. This work has
+//! its own queue, so a group of records never waits for it.
 
 use super::aligned_blocks::AlignedBlocks;
 use super::calls::Call;
@@ -28,8 +28,8 @@ pub(super) struct BackgroundTasks {
     is_snapshot_paused: bool,
     /// The error from creating a snapshot's file. It is kept until the service has been notified.
     pub(super) create_error: Option<io::Error>,
-    /// Set if a snapshot failed while the service was still writing it. Its further parts are dropped until the service
-    /// aborts it.
+    /// Set if a snapshot failed while the service was still writing it. Any further parts that the service writes are
+    /// dropped, until the service calls `abort_snapshot`.
     ignores_parts: bool,
     /// Set if writing a spare failed for a reason other than lack of space. No more spares are created then, and the
     /// current segment keeps growing.
@@ -120,7 +120,7 @@ impl BackgroundTasks {
         matches!(self.step, Step::SnapshotWrite | Step::SnapshotSync | Step::SnapshotName)
     }
 
-    /// Removes the aborted snapshot. It must have no operation in flight.
+    /// Removes the aborted snapshot from the queue and deletes its file. No operation on that file may be in flight.
     fn drop_given_up(&mut self, directory: &LogDirectory) {
         let Some(index) = self.snapshots.iter().position(|one| one.is_given_up) else { return };
         let given_up = self.snapshots.remove(index);

@@ -1,8 +1,10 @@
 //! A journal of the disk operations of a process's logs, and their results. Tests use it to reconstruct a directory as
-//! a power cut at any moment might have left it ([`power_cut`](super::power_cut)). It is written only if configured.
+//! a power cut at any moment might have left it ([`power_cut`](super::power_cut)). The journal is written only if
+//! `WalOptions::calls` is set.
 //!
 //! An operation is recorded before it is submitted, and a result before it is acted on. Each entry is a single append
-//! to one file, so the entries of all cores are totally ordered, and a file length identifies a point in time.
+//! to one file, so the entries of all cores are totally ordered, and each prefix of the journal describes the state at
+//! one point in time.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -13,13 +15,14 @@ use std::path::Path;
 pub enum Call<'a> {
     /// An empty file is created, replacing any file of that name.
     Make(&'a str),
-    /// The first file is renamed to the second name.
+    /// A file is renamed. The fields are its old name and its new name.
     Rename(&'a str, &'a str),
     /// The file is removed.
     Remove(&'a str),
     /// A write of these bytes at this offset is submitted.
     Write(&'a str, u64, &'a [u8]),
-    /// The file's last write completed. Holds the number of bytes written and whether they are already durable.
+    /// The most recent write to the file has completed. The fields after the name are the number of bytes written, and
+    /// whether they are already durable.
     Wrote(&'a str, u64, bool),
     /// A sync of the file is submitted.
     Sync(&'a str),
@@ -73,7 +76,8 @@ impl Calls {
     }
 }
 
-/// Reads the first entry of a journal and returns it with its length in bytes. Returns `None` if it is truncated.
+/// Reads the first entry of a journal and returns it with its length in bytes. Returns `None` if the entry is
+/// truncated.
 #[must_use]
 pub fn read(journal: &[u8]) -> Option<(Call<'_>, usize)> {
     const HEAD: usize = 14;

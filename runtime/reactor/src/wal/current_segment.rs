@@ -1,5 +1,6 @@
-//! The segment that is being written, and its tail. A group starts in the block where the previous one ended, so each
-//! group rewrites the existing contents of that block.
+//! The log segment that is being written, and an in-memory copy of its tail. Records are written in batches called
+//! groups, and every write covers whole blocks. A group starts in the block where the previous group ended, so writing
+//! it also rewrites the existing contents of that block.
 //!
 //! A failed write may corrupt the block, including records that were already durable. All records that overlap the last
 //! block are therefore kept in memory, so that they can be rewritten to another segment.
@@ -9,8 +10,9 @@ use super::directory::{LogFile, random_salt};
 use super::disk_format::{HEADER, Header, PREFIX, record_at};
 use super::recovery::FoundSegment;
 
-/// The longest record that is kept in memory. If a longer record would overlap the last block, its group is padded to
-/// the end of that block, so that no later write can damage the record.
+/// Records up to this size are kept in memory while they overlap the last block. If a longer record would overlap the
+/// last block, its group is padded to the end of that block instead. The next group then starts in a new block, so no
+/// later write can damage the record.
 pub(super) const KEPT_RECORD_MAX: usize = 64 * 1024;
 
 #[derive(Debug)]
@@ -60,7 +62,7 @@ impl CurrentSegment {
         if is_with_header { self.last.get(HEADER..).unwrap_or_default() } else { &self.last }
     }
 
-    /// Returns the position of the first endangered record.
+    /// Returns the log position of the first record that `endangered` returns.
     pub(super) fn endangered_from(&self) -> u64 {
         self.end() - self.endangered().len() as u64
     }
@@ -79,14 +81,14 @@ impl CurrentSegment {
         if padding < PREFIX { padding + BLOCK } else { padding }
     }
 
-    /// Records that a group is durable. `group` holds the written bytes, starting at the block that was the segment's
-    /// last block before the write. The new records begin at offset `old` in `group`.
+    /// Updates the length and the tail after a group has become durable. `group` holds the written bytes. Its first
+    /// `old` bytes are the earlier contents of the rewritten block, and the new records follow them.
     pub(super) fn wrote(&mut self, group: &[u8], old: usize) {
         let begin = self.last_block();
         self.length = begin + group.len() as u64;
         let last_block = (self.last_block() - begin) as usize;
         if last_block == 0 {
-            // The last block has not changed, so the tail starts at the same record as before.
+            // The group ends in the block in which it began, so the tail starts at the same record as before.
             let before = self.last.len() - self.last.len().min(old);
             self.last.truncate(before);
             self.last.extend_from_slice(group);

@@ -1,14 +1,15 @@
 //! The directory of one core's log, and the creation and removal of its files.
 //!
-//! - `core-N-SERIAL.log` is a segment or a *spare*. A spare is prewritten with zeros, so overwriting it changes no
-//!   metadata that a sync would have to wait for.
+//! - `core-N-SERIAL.log` is a segment or a *spare*. A spare is a file that is ready to become the next segment. It has
+//!   been filled with zeros in advance, which the code calls *prewritten*. Writing records to it therefore changes no
+//!   file metadata that a sync would have to wait for.
 //! - `core-N.snapshot` is the last complete snapshot.
 //! - `core-N.snapshot.new` is a snapshot that is being written.
 //!
 //! A `.log` file is never renamed. Its header, and not its name, determines whether it is a segment and where it
-//! belongs in the log. A spare can thus become a segment, and a segment that a snapshot covers can become a spare,
-//! without changing the directory. Otherwise we would need a sequence of renames and syncs that survives a power cut at
-//! every step.
+//! belongs in the log. The directory therefore does not change when a spare becomes a segment, or when a segment that a
+//! snapshot has replaced is reused as a spare. If the name mattered, each such change would need a sequence of renames
+//! and syncs that survives a power cut at every step.
 
 use super::aligned_blocks::{BLOCK, supports_direct_writes};
 use super::calls::{Call, Calls};
@@ -67,8 +68,8 @@ pub(super) struct Segment {
 /// Options for the write-ahead log.
 #[derive(Clone, Debug)]
 pub struct WalOptions {
-    /// The size of a segment in bytes. Each core prewrites two segments on first startup. A group that does not fit
-    /// extends its segment.
+    /// The size of a segment in bytes. On first startup, each core creates two files of this size and fills them with
+    /// zeros. If a batch of records does not fit in the rest of a segment, that segment grows beyond this size.
     pub segment_bytes: u64,
     /// The path of a journal of disk operations, for tests.
     pub calls: Option<PathBuf>,
@@ -116,7 +117,8 @@ impl LogDirectory {
         }
     }
 
-    /// Whether the free space exceeds two segments: one for the spare, and one for other growth in the meantime.
+    /// Whether the disk has more free space than two segments need. One segment's worth is for the spare, and the other
+    /// is a reserve for files that grow while the spare is being written.
     pub(super) fn has_room_for_spare(&self) -> bool {
         // SAFETY: an all-zero `statvfs` is valid.
         let mut found: libc::statvfs = unsafe { std::mem::zeroed() };
@@ -206,9 +208,9 @@ impl LogDirectory {
 
 /// Calls `unlink`, which removes or replaces the file at `path`, and lets another thread free the file's space.
 ///
-/// The kernel frees a file's blocks and cached pages when its last reference is dropped. For 150 MB that took 30 to 90
-/// ms, during which the core would serve no request. This function therefore keeps the file open during `unlink`, and
-/// closes it on another thread.
+/// The kernel frees a file's blocks and cached pages when its last reference is dropped. For a file of 150 MB, that
+/// takes 30 to 90 ms (measured), during which the core would serve no request. This function therefore keeps the file
+/// open during `unlink`, and closes it on another thread.
 fn free_in_background(path: &Path, unlink: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     /// A file smaller than this is freed by the calling thread.
     const BYTES_MIN: u64 = 2 * 1024 * 1024;
@@ -216,7 +218,7 @@ fn free_in_background(path: &Path, unlink: impl FnOnce() -> io::Result<()>) -> i
         File::open(path).ok().filter(|file| file.metadata().is_ok_and(|found| found.len() >= BYTES_MIN));
     unlink()?;
     if let Some(file) = file {
-        // If the pool refuses the job, the file is closed here.
+        // If the pool refuses the job, the job is dropped, which closes the file on this thread.
         let _ = SYSTEM_CALLS.try_run(move || drop(file));
     }
     Ok(())
@@ -227,7 +229,7 @@ fn free_in_background(path: &Path, unlink: impl FnOnce() -> io::Result<()>) -> i
 pub(super) fn drop_page_cache(directory: &Path) {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     for path in entries.filter(|path| path.extension().is_some_and(|extension| extension == "log")) {
-        // Recovery reports files that cannot be opened.
+        // Skip a file that cannot be opened. Recovery will report that error.
         let Ok(file) = File::open(path) else { continue };
         // Sync first, because only clean pages can be evicted. An error can be ignored, because data that is still
         // unsynced was never acknowledged.

@@ -1,15 +1,19 @@
 //! The disk format of logs and snapshots: a 64-byte header, followed by records that each have a length and a checksum.
 //!
-//! Recovery must distinguish a torn tail, which is normal after a power cut, from damage to durable records, which must
-//! never be ignored. Files are also reused, so stale data follows the end of the log.
+//! Recovery must distinguish two reasons for an invalid record. A *torn tail* is a last write that reached the disk
+//! only in part, which is normal after a power cut. Damage to records that were already durable must never be ignored.
+//! In addition, files are reused, so the end of the log may be followed by stale records.
 //!
 //! A record's checksum covers its position and the file's *salt*, a random number that clients cannot know. Neither
-//! stale data nor a client's payload can therefore pass as a record. Each group of records also ends with a *notice*,
-//! which holds the position up to which the log was durable when the group was written. If recovery finds an invalid
-//! record, and a later notice shows that this record was durable, the log is damaged and not merely torn.
+//! stale data nor a client's payload can therefore pass as a record.
 //!
-//! Two other kinds of notice are recognised by their length: one pads a block, and the other names an abandoned file.
-//! Readers skip notices that they do not understand.
+//! Records are written in groups. Each group ends with a *notice*, a special record that holds the position up to which
+//! the log was durable when the group was written. If recovery finds an invalid record, and a later notice shows that
+//! this record was durable, the log is damaged and not merely torn.
+//!
+//! There are two other kinds of notice, which differ from this durability notice in their length. One kind pads a group
+//! to the end of a block. The other kind identifies a file that was abandoned after a failed write. Readers skip
+//! notices that they do not understand.
 
 use machine::ShardInfo;
 
@@ -61,7 +65,7 @@ pub(super) struct Header {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ReadHeader {
     Header(Header),
-    /// The header is all zeros or truncated. It was never written, so nothing after it was ever durable.
+    /// The header is all zeros or truncated. It was never written completely, so nothing after it was ever durable.
     Torn,
     /// The header is invalid. The text describes the file, and follows the words "it is" in the error message.
     Foreign(&'static str),
@@ -193,7 +197,7 @@ pub(super) fn parse_u64(payload: &[u8]) -> Option<u64> {
     payload.try_into().ok().map(u64::from_le_bytes)
 }
 
-/// The prefix of a notice that names a replaced file.
+/// The first bytes of the payload of a notice that marks a failed file as replaced.
 const REPLACED: [u8; 8] = *b"replaced";
 
 /// Returns the payload of a notice that marks the file with this serial number as failed and replaced. The failed
@@ -211,7 +215,8 @@ pub(super) fn replaced_serial(payload: &[u8]) -> Option<u32> {
     serial.try_into().ok().map(u32::from_le_bytes)
 }
 
-/// Returns the offset of the record that contains the byte at `index`, or `records.len()` if `index` is the end.
+/// Returns the offset of the record that contains the byte at `index`, or `records.len()` if `index` is just past the
+/// last record.
 pub(super) fn record_at(records: &[u8], index: usize) -> usize {
     let mut begin = 0;
     while let Some(first) = records[begin..].first_chunk::<PREFIX>() {
