@@ -6,7 +6,8 @@ use std::path::Path;
 /// The name of the findings file in a run's directory.
 pub(crate) const FILE: &str = "findings.json";
 
-/// The results of all steps, and the machines that they ran on.
+/// The results of all steps of a run, and the machines that they ran on. A step is one measurement with a given number of
+/// nodes, cores and clients.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Findings {
     /// The scenario's name, such as `classic`.
@@ -32,10 +33,11 @@ pub(crate) struct MachineInfo {
     pub(crate) cores: u16,
     pub(crate) processor: String,
     pub(crate) kernel: String,
-    /// The offset of the machine's clock from ours. `clock_known_to_ms` is the uncertainty of that offset.
+    /// How far the machine's clock is ahead of the clock of the computer that controls the run. `clock_known_to_ms` is the
+    /// uncertainty of that offset.
     pub(crate) clock_ahead_ms: f64,
     pub(crate) clock_known_to_ms: f64,
-    /// The warnings from `doctor`.
+    /// The warnings that the program's `doctor` command printed on this machine.
     pub(crate) advice: Vec<String>,
 }
 
@@ -50,7 +52,8 @@ pub(crate) struct Step {
     pub(crate) clients: usize,
     /// Total operations per second over the whole measurement.
     pub(crate) per_second: f64,
-    /// One entry per kind: the phases `put`, `get` and `del`, or `all` for a mixed load.
+    /// One entry per kind of operation. With `dht client`, the kinds are `put`, `get` and `del`. With `loadgen`, the only kind
+    /// is `all`.
     pub(crate) operations: Vec<Operation>,
     /// The reasons why the result is invalid, such as a saturated load generator. Empty if it is valid.
     pub(crate) doubts: Vec<String>,
@@ -58,7 +61,8 @@ pub(crate) struct Step {
     pub(crate) events: Vec<Event>,
     /// Operations in each second of the measurement, if known.
     pub(crate) timeline: Vec<f64>,
-    /// The time at which the timeline begins. It is nonzero if the warm-up is not a whole number of seconds.
+    /// The time at which the timeline begins, in seconds since the measurement began. The timeline starts at a whole second of
+    /// the load, so after a warm-up of 1.25 s, for example, this is 0.75.
     #[serde(default)]
     pub(crate) timeline_start: f64,
     /// The longest response time in each second of the timeline.
@@ -94,14 +98,15 @@ pub(crate) struct Event {
     pub(crate) second: f64,
     /// A description, such as `node 1 killed`.
     pub(crate) what: String,
-    /// For a join or a drain, the time at which its migration ended.
+    /// If a shard joined or was drained, the time at which the migration of its slots ended.
     pub(crate) finished: Option<f64>,
 }
 
 /// The errors of one kind in one second.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ErrorCount {
-    /// The index of the second in the timeline. Requests can also fail after the end of the timeline.
+    /// The index of the second in the timeline. It may be out of range, because requests can also fail after the end of the
+    /// timeline.
     pub(crate) second: usize,
     pub(crate) kind: String,
     pub(crate) count: u64,
@@ -115,7 +120,8 @@ pub(crate) struct Time {
     pub(crate) machine: String,
     /// Utilization of the cores that the machine may use, from 0 to 1.
     pub(crate) busy: f64,
-    /// Each group's share of the samples, from 0 to 1. Empty without `perf`.
+    /// The profiler's samples, divided into groups such as `kernel`. Each entry is a group's name and its share of the samples,
+    /// from 0 to 1. Empty if the machine was not profiled with `perf`.
     pub(crate) groups: Vec<(String, f64)>,
 }
 

@@ -1,10 +1,10 @@
-//! Emulates several machines on this one. Each emulated machine is a network namespace attached to a bridge, and
-//! cgroups limit each node to a share of the CPUs.
+//! Emulates several machines on the local host. Each emulated machine is a network namespace attached to a bridge, and cgroups
+//! limit each node to a share of the CPUs.
 //!
-//! To leave nothing behind, the whole run happens in its own network, mount and PID namespaces. When the first process
-//! in the PID namespace exits, the kernel kills all other processes in it. The links, addresses and mounts then
-//! disappear with the namespaces. Cgroups do not belong to a namespace, so a process outside the namespaces removes
-//! them.
+//! To leave nothing behind, the whole run happens in its own network, mount and PID namespaces. When the first process in the
+//! PID namespace exits, the kernel kills all other processes in it. The links, addresses and mounts then disappear with the
+//! namespaces. Cgroups do not belong to a namespace, so they do not disappear. A process outside the namespaces removes the
+//! cgroups.
 
 use super::machine::{CleanupGuard, Machine, Provider, Role, Wanted};
 use crate::peers::process::{allowed_cores, output, require, with_parent_death_signal};
@@ -13,7 +13,8 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The environment variable that passes the run's tag to the process inside the namespaces.
+/// The environment variable that passes the run's tag to the process inside the namespaces. The tag is a unique name for the
+/// run's resources.
 const INSIDE: &str = "RINGWISE_SCALE_INSIDE";
 /// The parent of the machines' directories, on a tmpfs that disappears with the run.
 const FOLDERS: &str = "/run/scale";
@@ -62,7 +63,8 @@ fn is_root() -> bool {
 
 /// Describes how much CPU time each node gets.
 pub(crate) fn cpu_limit(wanted: &Wanted) -> String {
-    // Every user is root inside the namespaces, but only the real root has created a cgroup.
+    // Quotas need a cgroup, which only the real root user can create. Inside the namespaces every user appears to be root, so
+    // check there whether the run's cgroup exists.
     let has_cgroup =
         groups().is_some_and(|groups| inside().map_or_else(is_root, |tag| groups.join(tag).is_dir()));
     match share(wanted, allowed_cores().len()) {
@@ -111,7 +113,7 @@ struct LocalMachine {
     /// The CPUs on which this machine runs. All servers share one set of CPUs, and all clients share another. The two
     /// sets are separate, because a load generator that waited for a node's CPU would report that wait as latency.
     processors: Vec<usize>,
-    /// The fraction of each core that the machine may use. `group` is the cgroup that enforces this limit.
+    /// The fraction of each core that the machine may use. The cgroup in the field `group` enforces this limit.
     share: f64,
     group: Option<PathBuf>,
 }
@@ -266,7 +268,7 @@ impl Machine for LocalMachine {
         self.share
     }
 
-    /// Assigns CPUs in rotation by machine number.
+    /// Assigns CPUs round-robin: each machine's list starts after the CPUs of the machine with the previous number.
     fn core_list(&self, wanted: u16) -> String {
         listed(self.processors.iter().cycle().skip(self.number * usize::from(self.cores)).take(wanted.into()))
     }

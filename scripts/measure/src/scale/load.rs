@@ -12,15 +12,17 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-/// The timeouts for an agent to become ready, and for loadgen to connect and preload its keys.
+/// `READY_TIMEOUT` is the time that an agent may take to become ready. `START_TIMEOUT` is the time that loadgen may take to
+/// connect and to preload its keys.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const START_TIMEOUT: Duration = Duration::from_secs(300);
 /// The time that loadgen may take to exit after the measurement.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time limit for a load that ends after a number of requests.
 const UNTIMED_MAX: Duration = Duration::from_secs(24 * 3600);
-/// The agents begin about this long after loadgen reports that they are ready. The estimate is deliberately high. If it
-/// were too low, an event planned for a whole second would occur early and disturb the preceding second of the timeline.
+/// The estimated delay between loadgen's report that the agents are ready and the start of the load. Events are timed from the
+/// end of this delay plus the warm-up. The estimate is deliberately high. If it were too low, an event planned for second 3
+/// would occur just before that second and would disturb second 2 of the timeline.
 const START_DELAY: Duration = Duration::from_millis(25);
 const PORT: u16 = 7300;
 /// Columns of `timeline.csv`.
@@ -37,7 +39,8 @@ pub(super) struct LoadRun<'a> {
 }
 
 impl LoadRun<'_> {
-    /// Runs the load. Calls `began` when the measurement starts, with its duration in seconds if that is known.
+    /// Runs the load. Calls `began` when the measurement starts, and passes it the duration of the measurement in seconds, if
+    /// known.
     pub(super) fn run(&self, began: impl FnOnce(Option<f64>)) -> Result<Step, String> {
         match &self.layout.scenario.load {
             Load::Client { count, value_size } => {

@@ -1,9 +1,9 @@
 //! The machines on which a run starts programs, and the providers of those machines.
 //!
-//! Programs must behave the same on local and remote machines, and must not outlive this process. Each program
-//! therefore runs under a wrapper shell whose standard input is a pipe from this process. Each line on that pipe names
-//! a signal, which the wrapper forwards to the program. The pipe closes even if this process is killed, and the wrapper
-//! then stops the program.
+//! Programs must behave the same on local and remote machines, and must not outlive this process. Each program therefore runs
+//! under a wrapper shell whose standard input is a pipe from this process. Each line on that pipe is the name of a signal,
+//! which the wrapper forwards to the program. When the pipe closes, the wrapper stops the program. The pipe closes even if this
+//! process is killed.
 
 use crate::named::named;
 use std::collections::VecDeque;
@@ -24,7 +24,7 @@ pub(crate) struct Wanted {
     pub(crate) nodes: usize,
     /// Cores per node.
     pub(crate) cores: u16,
-    /// Whether there is a front server. It has as many cores as a node.
+    /// Whether there is a front server, which receives the load and passes it on to the nodes. It has as many cores as a node.
     pub(crate) has_front: bool,
     pub(crate) clients: usize,
 }
@@ -71,8 +71,9 @@ pub(crate) trait Machine: Send + Sync {
     fn place(&self) -> u16 {
         0
     }
-    /// Returns the address at which this machine runs the service whose default port is `port`. The ports of machines
-    /// that share a host are 100 apart, which leaves room for the ports of 100 cores.
+    /// Returns the address at which this machine runs the service whose default port is `port`. If machines share a host, the
+    /// first machine uses `port`, the second `port + 100`, and so on. The gap leaves room for one port per core, for up to 100
+    /// cores.
     fn socket(&self, port: u16) -> SocketAddr {
         SocketAddr::new(self.address(), port + 100 * self.place())
     }
@@ -80,7 +81,8 @@ pub(crate) trait Machine: Send + Sync {
     /// forwarded.
     fn command(&self, words: &[String]) -> Command;
 
-    /// Like `command`, but subject to the machine's CPU [share](Self::share). Monitoring commands are not limited.
+    /// Like `command`, but the program is limited to the machine's CPU [share](Self::share). Monitoring commands use `command`,
+    /// so that they are not limited.
     fn measured_command(&self, words: &[String]) -> Command {
         self.command(words)
     }
@@ -90,8 +92,8 @@ pub(crate) trait Machine: Send + Sync {
         None
     }
 
-    /// Returns a list of `wanted` cores. The last cores are picked, so that the first core is left for interrupts if
-    /// there are enough cores.
+    /// Returns a comma-separated list of `wanted` cores. It picks the cores with the highest numbers, so that core 0 remains
+    /// free for interrupts if there are enough cores.
     fn core_list(&self, wanted: u16) -> String {
         let all = (0..self.cores()).rev().cycle().skip(usize::from(self.place()) * usize::from(wanted));
         all.take(wanted.into()).map(|core| core.to_string()).collect::<Vec<_>>().join(",")
@@ -145,7 +147,8 @@ pub(crate) trait Machine: Send + Sync {
     }
 }
 
-/// This machine without any isolation. It stands in for the machines of a run before they exist.
+/// The local host, without any isolation. It serves as a placeholder when command lines are checked, which happens before the
+/// run's machines exist.
 pub(crate) struct ThisMachine;
 
 impl Machine for ThisMachine {
@@ -194,7 +197,7 @@ pass KILL
 
 /// The timeout for a program to exit when it is stopped. The wrapper kills it after 15 s.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
-/// The timeout for a program to start, which allows for a slow connection.
+/// The timeout for a program to start. It is long enough for a slow connection to the machine.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The number of output lines quoted when a program exits unexpectedly.
@@ -242,8 +245,8 @@ impl RunningProgram {
                     if let Some(rest) = line.strip_prefix(begins) {
                         return Ok(rest.to_owned());
                     }
-                    // The wrapper outlives the program and keeps the channel connected, so the program's exit must be
-                    // detected from its status.
+                    // The wrapper outlives the program, so the channel stays connected after the program has exited. Only the
+                    // wrapper's `ENDED` line, which sets `status`, shows that it has exited.
                     if self.status.is_some() {
                         return Err(self.ended());
                     }

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 /// The timeout for a node to become ready. Start-up takes a few hundredths of a second on an idle machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
-/// The timeout for a node to exit after its input is closed. Draining may take 10 s.
+/// The timeout for a node to exit after its standard input is closed. A graceful shutdown may take 10 s.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The first port that the search for free ports tries. The search stays below the kernel's ephemeral range.
 const PORTS_FROM: u16 = 21_000;

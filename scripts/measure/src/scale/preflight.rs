@@ -1,5 +1,5 @@
-//! Lets the programs parse their command lines before any machine is started. Each line gets `--help` as its last
-//! argument, so the program checks the preceding options and then exits.
+//! Checks the command lines of a scenario before any machine is started. Each program is run locally with `--help` appended to
+//! its command line, so that it checks the preceding options and then exits.
 
 use super::machine::{Machine, ThisMachine};
 use super::programs::Layout;
@@ -29,7 +29,8 @@ pub(super) fn check_options(scenario: &Scenario, program: &Path, loadgen: &Path)
     })
 }
 
-/// Passes the arguments that follow `./PROGRAM` in `command` to `program`.
+/// Runs `program` with the arguments that follow `./PROGRAM` in `command`, plus `--help`. If `program` rejects the arguments,
+/// the error message refers to them as `subject`.
 fn check(program: &Path, command: &[String], subject: &str) -> Result<(), String> {
     let arguments = command.iter().skip_while(|word| !word.starts_with("./")).skip(1);
     let output =

@@ -8,10 +8,10 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The timeout for each query.
+/// The timeout for each shell command that `ask` runs.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Local files, each with its name on the machines.
+/// The files to copy. Each entry is a local path and the name that the file gets on the machines.
 pub(super) type Files<'a> = [(PathBuf, &'a str)];
 
 /// Copies the files to all machines in parallel, and returns a description of each machine.
@@ -58,7 +58,8 @@ pub(super) fn ask(machine: &dyn Machine, line: &str) -> Result<String, String> {
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// Returns the offset of the machine's clock from ours and its uncertainty (half the round trip), in milliseconds.
+/// Returns how far the machine's clock is ahead of the local clock, and the uncertainty of that offset, which is half the
+/// round-trip time. Both are in milliseconds.
 fn clock(machine: &dyn Machine) -> Result<(f64, f64), String> {
     let before = now();
     let there = ask(machine, "date +%s.%N")?;

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 /// the ports of two machines could collide.
 const DHT_FRAMED: u16 = 5050;
 pub(super) const DHT_RESP: u16 = 5079;
-/// The first per-core port of a static node, or the cluster client port of a member of a shard.
+/// A static node (a node listed in `nodes.json`) uses this port as its first per-core port. A member of a shard uses it as its
+/// `--cluster-client-port`.
 const DHT_CORES: u16 = 7000;
 /// The port of `/metrics`, and of the whole HTTP API of `faas` and `scheduler`.
 const HTTP: u16 = 9121;
@@ -55,8 +56,8 @@ impl<'a> Layout<'a> {
         [words(&line).as_slice(), options].concat()
     }
 
-    /// Returns whether the server on machine `number` prints a READY line. A replica does not; the balancer's health
-    /// checks detect when a replica is ready.
+    /// Returns whether the server on machine `number` prints a READY line. A replica of the balancer prints no such line.
+    /// Instead, the balancer's health checks detect when a replica is ready.
     pub(super) fn prints_ready(&self, number: usize) -> bool {
         self.scenario.program != Program::Balancer || number == self.nodes.len()
     }
@@ -101,8 +102,8 @@ impl<'a> Layout<'a> {
         }
     }
 
-    /// Returns the `--shard` and `--join` options of node `id`. The initial nodes join through node 0. A later node gets the
-    /// addresses of all initial nodes, because an event may have taken node 0 down.
+    /// Returns the `--shard` and `--join` options of node `id`. The nodes that exist from the start of the step join through
+    /// node 0. A node that joins later gets the addresses of all initial nodes, because an event may have taken node 0 down.
     fn membership_options(&self, id: usize) -> String {
         let seeds = &self.nodes[..if id < self.size.nodes { id.min(1) } else { self.size.nodes }];
         let joins: Vec<String> =
@@ -133,7 +134,8 @@ impl<'a> Layout<'a> {
         self.nodes.iter().enumerate().map(|(id, node)| text(id, &**node)).collect::<Vec<_>>().join(between)
     }
 
-    /// Returns the contents of `nodes.json` for static nodes of `dht` and their clients, or else `None`.
+    /// Returns the contents of `nodes.json`, which static nodes of `dht` and their clients read. Returns `None` if the step has
+    /// shards or runs another program.
     pub(super) fn node_list(&self) -> Option<String> {
         let entries = self.nodes.iter().enumerate().map(|(id, node)| {
             let [framed, resp] = [DHT_FRAMED, DHT_RESP].map(|port| node.socket(port).port());
@@ -226,7 +228,7 @@ fn register_eval(service: &dyn Machine) -> Result<String, String> {
     id.ok_or_else(|| format!("faas did not register the function: {answer}"))
 }
 
-/// `((text,), {})` as a pickle.
+/// Returns the Python pickle of `((text,), {})`: the arguments of a call with one positional argument and no keyword arguments.
 fn pickled_argument(text: &str) -> Vec<u8> {
     [b"\x80\x02X".as_slice(), &(text.len() as u32).to_le_bytes(), text.as_bytes(), b"\x85}\x86."].concat()
 }

@@ -1,7 +1,7 @@
 //! Writes the report of a run as a self-contained HTML file, and prints it as text.
 //!
-//! Both versions are generated only from `findings.json` and the stack files next to it, so they can be regenerated on
-//! any machine. That data comes from other machines and is not trusted: it is escaped, and no file outside the run's
+//! Both versions are generated only from `findings.json` and the profiler's stack files next to it, so they can be regenerated
+//! on any machine. That data comes from other machines and is not trusted: it is escaped, and no file outside the run's
 //! directory is opened.
 
 mod chart;
@@ -64,7 +64,7 @@ mod tests {
     use super::super::findings::{Event, Operation, Step, Time};
     use super::*;
 
-    /// Returns four steps on a curve. The last also has events, a timeline and CPU usage.
+    /// Returns findings with four steps that form one curve. The last step also has events, a timeline and CPU usage.
     fn findings() -> Findings {
         let operation = |rate: f64| Operation {
             kind: "all".into(),

@@ -223,7 +223,7 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Returns a warning if the measurement missed an event, or a part of its migration.
+/// Returns a warning if the measurement ended before an event occurred, or before the event's migration finished.
 fn late_event(step: &Step) -> Option<String> {
     let end: f64 = step.operations.iter().map(|operation| operation.seconds).sum();
     let late = step.events.iter().find(|event| event.finished.unwrap_or(event.second) > end)?;

@@ -38,7 +38,8 @@ pub(super) fn snapshot(machine: &dyn Machine, pid: Option<u32>) -> Result<CpuSna
     Ok(CpuSnapshot { at: now(), node: node.and_then(|stat| tree_seconds(stat, &stats)), machine })
 }
 
-/// Parses the busy and total ticks from a line of /proc/stat, if it describes a CPU in `among`.
+/// Parses the busy and total ticks from a line of /proc/stat. Returns `None` unless the line describes a single CPU that is in
+/// `among`. If `among` is `None`, every CPU is accepted.
 fn ticks(line: &str, among: Option<&[usize]>) -> Option<(f64, f64)> {
     let (number, fields) = line.strip_prefix("cpu")?.split_once(' ')?;
     number.parse().ok().filter(|number| among.is_none_or(|among| among.contains(number)))?;
@@ -49,8 +50,8 @@ fn ticks(line: &str, among: Option<&[usize]>) -> Option<(f64, f64)> {
     Some((all - ticks.get(3)? - ticks.get(4)?, all))
 }
 
-/// Returns the CPU time of a process and its descendants, including those that have exited. `faas` and `scheduler` do
-/// their work in child processes.
+/// Returns the CPU time of a process and its descendants, including those that have exited. Descendants count because `faas`
+/// and `scheduler` do their work in child processes.
 fn tree_seconds(stat: &str, all: &[&str]) -> Option<f64> {
     let (pid, _) = stat.split_once(' ')?;
     let children = all.iter().filter(|other| {
@@ -88,7 +89,8 @@ pub(super) fn client_saturation(
     (busy > BUSY_MAX).then_some(warning)
 }
 
-/// Profiles a process for `seconds`, saves the stacks as `NAME.folded` in `folder`, and returns each group's share.
+/// Profiles a process for `seconds` and saves the stacks in `folder` as `NAME.folded`, where NAME is the machine's name. The
+/// samples are divided into groups such as `kernel`, and the result is each group's share of the samples.
 pub(super) fn stacks(
     machine: &dyn Machine,
     pid: u32,

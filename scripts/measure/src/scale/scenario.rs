@@ -1,4 +1,5 @@
-//! Parses and validates scenario files, which define the program, load, steps and events of a run.
+//! Parses and validates scenario files, which define the program, load, steps and events of a run. A step is one measurement
+//! with a given number of nodes, cores and clients.
 
 mod events;
 
@@ -34,7 +35,7 @@ pub(crate) struct Scenario {
     /// Extra arguments for every node, such as `["--max-memory", "1gb"]`.
     #[serde(default)]
     pub(crate) options: Vec<String>,
-    /// Extra arguments for the front server.
+    /// Extra arguments for the front server, which receives the load and passes it on to the nodes.
     #[serde(default)]
     pub(crate) front_options: Vec<String>,
     /// For `faas`, the Python expression that each task evaluates.
@@ -42,7 +43,7 @@ pub(crate) struct Scenario {
     pub(crate) load: Load,
     #[serde(rename = "step")]
     pub(crate) steps: Vec<Size>,
-    /// The events in order of time, which are applied in every step.
+    /// The events, sorted by time. Every step applies all of them.
     #[serde(default, rename = "event")]
     pub(crate) events: Vec<Planned>,
     /// Whether to profile every node for flame graphs. Profiling adds a few percent of overhead.
@@ -93,7 +94,7 @@ impl Size {
         self.nodes / self.shards.unwrap_or(1)
     }
 
-    /// Returns the numbers of a shard's nodes.
+    /// Returns the indices of the nodes that belong to `shard`.
     pub(crate) fn members(self, shard: usize) -> Range<usize> {
         shard * self.nodes_per_shard()..(shard + 1) * self.nodes_per_shard()
     }

@@ -1,5 +1,5 @@
-//! Applies the events of a step at their times. Migrations run one after another on a second thread, so that a fault
-//! can occur during a migration.
+//! Applies the events of a step at their planned times. When a shard joins or is drained, its slots migrate. Migrations run one
+//! after another on a second thread, so that a fault can occur during a migration.
 
 use super::cluster::Cluster;
 use super::findings::Event;
@@ -10,8 +10,8 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread::Scope;
 use std::time::{Duration, Instant};
 
-/// How long to wait for migrations after the end of the load. A migration never finishes if a fault has left one of its
-/// shards without a leader.
+/// How long to wait for migrations after the end of the load. The limit is needed because a migration never finishes if a fault
+/// has left one of its shards without a leader.
 const OVERTIME_MAX: Duration = Duration::from_secs(60);
 /// The assumed duration of a load that ends after a number of requests.
 const UNTIMED_DURATION: Duration = Duration::from_secs(1800);

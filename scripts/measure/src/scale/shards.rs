@@ -62,7 +62,7 @@ pub(super) fn leader(layout: Layout<'_>, shard: usize) -> Result<usize, String> 
     Err(format!("shard {shard} had no leader for {} s", ELECTION_TIMEOUT.as_secs()))
 }
 
-/// Waits until all nodes of a shard have joined it and have a leader.
+/// Waits until all nodes of a shard have joined it and the shard has a leader.
 fn await_members(layout: Layout<'_>, shard: usize, until: Instant) -> Result<(), String> {
     let command = words(&format!("./dht cluster status --json --shard {}", shard_name(shard)));
     let members = layout.size.members(shard);

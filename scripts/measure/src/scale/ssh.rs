@@ -1,11 +1,11 @@
 //! Machines reached by `ssh`: those listed in a file (`--on hosts.toml`) and rented EC2 instances.
 //!
-//! Each machine has a directory for the run. A remote shell waits for its input to close, which happens even if this
-//! process crashes or is killed. The shell then stops every process still running in that directory and removes the
-//! directory.
+//! Each machine has a directory for the run. A shell on the remote host waits for its standard input to close. The input closes
+//! at the end of the run, even if this process crashes or is killed. The shell then stops every process still running in that
+//! directory and removes the directory.
 //!
-//! All commands are sessions of that shell's connection. Separate logins would be slow, and sshd drops some of them when
-//! more than ten are in progress (`MaxStartups`).
+//! All commands run as multiplexed sessions on the ssh connection of that shell. A separate login for each command would be
+//! slow, and sshd drops some logins when more than ten are in progress (`MaxStartups`).
 
 use super::machine::{CleanupGuard, Machine, Provider, Wanted};
 use crate::peers::process::output;
@@ -20,8 +20,8 @@ use std::sync::Arc;
 /// The maximum number of machines on one host. With more, their ports would collide.
 const SHARING_MAX: u16 = 16;
 /// The maximum number of machines that share an ssh connection. By default, sshd allows ten sessions per connection
-/// (`MaxSessions`). Three machines need up to six sessions, because each runs at most two programs. The remote shell takes
-/// one more, which leaves three for the three threads that run short commands.
+/// (`MaxSessions`). Three machines need up to six sessions, because each runs at most two programs. The remote cleanup shell
+/// takes a seventh session. The remaining three sessions are for short commands, which up to three threads run at once.
 const MACHINES_PER_CONNECTION: u16 = 3;
 
 /// The connection details of a host.
@@ -203,8 +203,8 @@ impl Hosts {
         Ok(Self { hosts: read.host })
     }
 
-    /// Returns each machine's host and its index on that host. If there are too few hosts, the servers share some of
-    /// the hosts and the clients share the remaining hosts.
+    /// Returns each machine's host, and the machine's index among the machines on that host. If there are fewer hosts than
+    /// machines, the hosts are split into two groups: the servers share the first group, and the clients share the second.
     fn assign(&self, wanted: &Wanted) -> Result<Vec<(&Host, u16)>, String> {
         let count = wanted.roles().count();
         let hosts = &self.hosts[..self.hosts.len().min(count)];

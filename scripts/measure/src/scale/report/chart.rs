@@ -26,7 +26,7 @@ pub(super) struct Chart {
     /// The ticks of the x axis.
     pub(super) marks: Vec<f64>,
     pub(super) lines: Vec<Line>,
-    /// The x range and label of each event.
+    /// The events to mark on the chart. Each has a range on the x axis and a label.
     pub(super) events: Vec<(Range<f64>, String)>,
 }
 

@@ -1,7 +1,8 @@
-//! Groups the steps of a run into curves. The steps of a curve differ only in their number of shards, nodes, cores or clients.
+//! Groups the steps of a run into curves. A step is one measurement. Along a curve, one quantity varies: the number of shards,
+//! nodes, cores or clients.
 //!
-//! The number of clients usually grows with the number of nodes. Steps are therefore split into curves by client count
-//! only if the same number of nodes and cores was measured with different numbers of clients.
+//! A scenario usually adds clients as it adds nodes, and such steps should still form one curve. The number of clients is
+//! therefore ignored when steps are grouped, unless two steps have the same nodes and cores but different numbers of clients.
 
 use super::super::findings::Step;
 use super::fit::Fit;
@@ -36,7 +37,7 @@ impl Over {
         }
     }
 
-    /// Returns all curves over this quantity. There are none if it never varies.
+    /// Returns all curves along which this quantity varies. The result is empty if there is no such curve.
     pub(super) fn curves(self, steps: &[Step]) -> Vec<Curve<'_>> {
         let same_nodes = |one: &Step, other: &Step| (one.nodes, one.cores) == (other.nodes, other.cores);
         let is_by_clients = steps
@@ -64,7 +65,7 @@ impl Over {
         curves
     }
 
-    /// Returns the curves over the first quantity that varies: shards, then nodes, then cores, then clients.
+    /// Tries shards, nodes, cores and clients in that order, and returns the curves of the first quantity that varies.
     pub(super) fn main(steps: &[Step]) -> Vec<Curve<'_>> {
         let all = [Self::Shards, Self::Nodes, Self::Cores, Self::Clients].map(|over| over.curves(steps));
         all.into_iter().find(|curves| !curves.is_empty()).unwrap_or_default()
@@ -98,7 +99,7 @@ impl Curve<'_> {
         steps.map(|step| (self.over.of(step), step.per_second)).collect()
     }
 
-    /// Returns the throughput at `n` under linear scaling from the first valid step.
+    /// Returns the throughput that size `n` would reach if throughput grew linearly from the first valid step.
     pub(super) fn ideal(&self, n: f64) -> Option<f64> {
         let (first, rate) = *self.points(true).first()?;
         Some(rate * n / first)

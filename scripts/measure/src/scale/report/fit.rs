@@ -6,12 +6,12 @@
 
 use std::array::from_fn;
 
-/// The minimum number of distinct values of N that determines a curve.
+/// A curve is fitted only if the points have at least this many distinct values of N.
 const POINTS_MIN: usize = 3;
 /// Unknowns: 1/λ, σ/λ, κ/λ.
 const UNKNOWNS: usize = 3;
-/// The combinations of unknowns that may be nonzero. Each is fitted, and the best fit without a negative unknown is
-/// used.
+/// Each entry selects the unknowns that are free, and fixes the other unknowns at 0. A curve is fitted for each entry. Curves
+/// with a negative unknown are discarded, and the best remaining curve is used.
 const FREE: [[bool; UNKNOWNS]; 4] =
     [[true, true, true], [true, true, false], [true, false, true], [true, false, false]];
 /// Student's t for a 95 % interval, for 1 to 10 degrees of freedom.
@@ -85,7 +85,7 @@ impl Fit {
         (self.degrees_of_freedom > 0).then(|| (self.squares / self.degrees_of_freedom as f64).sqrt())
     }
 
-    /// Returns the N at which throughput peaks, if there is one.
+    /// Returns the N at which throughput peaks, or `None` if the curve has no peak.
     pub(super) fn peak_at(&self) -> Option<f64> {
         let most = ((1.0 - self.contention()) / self.crosstalk()).sqrt();
         (most.is_finite() && most >= 1.0).then_some(most)

@@ -64,7 +64,7 @@ pub(super) fn page(findings: &Findings, curves: &[Curve<'_>], flames: &[Flame]) 
         .flat_map(|machine| machine.advice.iter().map(|advice| format!("{}: {advice}", machine.name)));
     let machines = table(&tables::machines(findings)) + &paragraphs("note", &advice.collect::<Vec<_>>());
     text += &panel("Machines", &machines);
-    // The line is Markdown, with the command in backticks.
+    // The description of the environment is Markdown, with the command in backticks.
     let environment = escaped(&findings.environment).replacen('`', "<code>", 1).replacen('`', "</code>", 1);
     text += &panel("How to run it again", &format!("<p>{environment}</p>"));
     text + "</main>\n</html>\n"
@@ -105,8 +105,8 @@ fn table(table: &Table) -> String {
     format!("<div class=\"scroll\"><table><thead>{head}</thead><tbody>{body}</tbody></table></div>\n")
 }
 
-/// Plots throughput and latency against the quantity that varies between steps. If both nodes and cores vary, there is
-/// a pair of charts for each.
+/// Plots throughput and latency against the quantity that varies between steps. If both nodes and cores vary, there is one pair
+/// of charts for the nodes and another for the cores.
 fn charts(findings: &Findings, curves: &[Curve<'_>]) -> String {
     let mut text = "<div class=\"side\">\n".to_owned();
     let cores = Over::Cores.curves(&findings.steps);
@@ -224,7 +224,7 @@ fn timeline(step: &Step) -> String {
         return String::new();
     }
     let errors = recovery::by_kind(&step.errors).into_keys().map(|kind| {
-        // Requests that failed after the end are drawn in the last second.
+        // Requests that failed after the end of the timeline are drawn in its last second.
         let mut counts = vec![0.0; step.timeline.len().max(1)];
         for errors in step.errors.iter().filter(|errors| errors.kind == kind) {
             counts[errors.second.min(step.timeline.len().saturating_sub(1))] += errors.count as f64;

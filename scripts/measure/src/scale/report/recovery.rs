@@ -1,9 +1,9 @@
 //! Determines what clients saw after each event, and when the service was normal again.
 //!
-//! A second is disturbed if it has errors, or if its rate is well below the rate before the first event. The disturbed
-//! seconds between one event and the next are attributed to the earlier event. The service has recovered when the last
-//! of these seconds ends. If the disturbance continues past the next event without a break, the recovery time includes
-//! that continuation.
+//! A second is disturbed if it has errors, or if its rate is well below the rate before the first event. The disturbed seconds
+//! between one event and the next are attributed to the earlier event. The service has recovered when the last of these seconds
+//! ends. If the disturbance continues past the next event without a break, the recovery time of the earlier event runs until
+//! the disturbance ends.
 
 use super::super::findings::{ErrorCount, Event, Step};
 use super::chart::figure;
@@ -12,7 +12,7 @@ use crate::peers::record::Table;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// A second is disturbed if its rate is below this fraction of the baseline.
+/// A second is disturbed if its rate is below this fraction of the baseline, which is the median rate before the first event.
 const NORMAL_RATE_MIN: f64 = 0.9;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -41,12 +41,14 @@ fn impacts(step: &Step) -> Vec<Impact<'_>> {
     impacts.collect()
 }
 
-/// Returns the index of the second of the timeline that contains `time`, or the length of the timeline after its end.
+/// Returns the index of the timeline entry that contains `time`. If `time` is after the end of the timeline, returns the length
+/// of the timeline.
 fn index_at(step: &Step, time: f64) -> usize {
     ((time - step.timeline_start) as usize).min(step.timeline.len())
 }
 
-/// Returns the median rate before the first event, or that of the whole step if the event is in the first second.
+/// Returns the median rate before the first event. If that event is in the first second, returns the median rate of the whole
+/// step.
 fn baseline(step: &Step) -> f64 {
     let before = step.events.first().map_or(0, |event| index_at(step, event.second));
     let mut rates = if before == 0 { step.timeline.clone() } else { step.timeline[..before].to_vec() };
@@ -55,7 +57,8 @@ fn baseline(step: &Step) -> f64 {
 }
 
 impl Impact<'_> {
-    /// Returns the indices of the period's seconds. The second in which the next event occurs belongs to that event.
+    /// Returns the indices of the period's seconds. The second in which the next event occurs belongs to the next event's
+    /// period.
     fn seconds(&self) -> Range<usize> {
         let first = index_at(self.step, self.event.second);
         first..index_at(self.step, self.until).max(first + 1).min(self.step.timeline.len())
@@ -85,9 +88,9 @@ impl Impact<'_> {
         let Some(normal) = (disturbed..step.timeline.len()).find(|second| !is_disturbed(second)) else {
             return Recovery::Never;
         };
-        // The disturbance ended at the last error of its final second, or at the end of that second if it had no errors.
-        // If the slowest request waited longer than the disturbance lasted, use that wait instead, but only up to the
-        // end of the first normal second.
+        // If the last disturbed second had errors, the disturbance ended with the last error. Otherwise it ended with that
+        // second. The slowest request may have waited longer than the disturbance lasted. In that case its wait counts as the
+        // recovery time, but the recovery never extends beyond the end of the first normal second.
         let end_of_second = step.timeline_start + normal as f64;
         let waited = self.slowest_ms(seconds.start..normal + 1).unwrap_or(0.0) / 1000.0;
         let end = last_error(normal - 1).unwrap_or(end_of_second);
@@ -156,7 +159,7 @@ pub(super) fn summary(step: &Step) -> Vec<String> {
     impacts(step).iter().map(line).collect()
 }
 
-/// Explains each kind of error that occurred, with the period in which it did.
+/// Returns one note for each kind of error that occurred: how many errors there were, when they occurred and what they mean.
 pub(super) fn error_notes(step: &Step) -> Vec<String> {
     let note = |(kind, count): (&str, u64)| {
         let meaning = match (kind, &step.first_refusal) {

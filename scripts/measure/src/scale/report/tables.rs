@@ -9,7 +9,7 @@ use crate::peers::record::Table;
 /// Selects a latency statistic of an operation, in µs.
 pub(super) type Latency = fn(&Operation) -> Option<f64>;
 
-/// Returns the highest value of a latency statistic among a step's kinds of operation, in ms.
+/// Reads the statistic `latency` from each kind of operation in the step, and returns the highest value, in ms.
 pub(super) fn slowest_ms(step: &Step, latency: Latency) -> Option<f64> {
     step.operations.iter().filter_map(latency).reduce(f64::max).map(|us| us / 1000.0)
 }
@@ -209,7 +209,7 @@ fn headline(findings: &Findings, curves: &[Curve<'_>]) -> String {
     format!("Peak of {} operations/s with {}{shares}.", figure(best.per_second), size(best))
 }
 
-/// Returns the quantity that the curves vary, for titles.
+/// Returns the quantity that varies along the curves, for use in titles.
 pub(super) fn over(curves: &[Curve<'_>]) -> Over {
     curves.first().map_or(Over::Nodes, |curve| curve.over)
 }

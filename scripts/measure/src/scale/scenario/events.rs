@@ -6,7 +6,7 @@ use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// The latest time for an event if the duration of the load is unknown.
+/// No event may be planned later than this many seconds. If the duration of the load is known, it is a further limit.
 const SECOND_MAX: f64 = 86_400.0;
 
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -24,7 +24,7 @@ pub(crate) enum Action {
 }
 
 named! {
-    /// A fault, or the recovery from one.
+    /// A fault of a node, or the recovery from a fault.
     pub(crate) enum NodeEvent {
         /// Kill the process with SIGKILL
         Kill = "kill",
@@ -52,8 +52,8 @@ impl NodeEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Target {
     Node(usize),
-    /// A fault applies to the current leader of this shard. A recovery applies to the node that was the leader at the
-    /// previous such fault.
+    /// A fault applies to the current leader of this shard. A recovery applies to the node that the previous fault with this
+    /// target hit, whether or not that node is still the leader.
     LeaderOf(usize),
 }
 
@@ -66,7 +66,7 @@ pub(crate) struct ShardChange {
     pub(crate) rate: Option<String>,
 }
 
-/// An `[[event]]` as it is written.
+/// An `[[event]]` table of a scenario file, before validation.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct EventTable {
@@ -124,7 +124,8 @@ impl fmt::Display for Planned {
     }
 }
 
-/// Checks the events, which must be sorted by time, against a step. `duration` is that of the measurement, if known.
+/// Checks that every event is possible in a step of the given `size`. The events must be sorted by time. `duration` is the
+/// length of the measurement in seconds, if known.
 pub(super) fn check(
     events: &[Planned],
     program: Program,
@@ -142,7 +143,7 @@ pub(super) fn check(
     })
 }
 
-/// The state that the earlier events leave behind.
+/// A model of the cluster's state after the events that have been checked so far.
 struct ClusterModel {
     program: Program,
     size: Size,
@@ -173,7 +174,7 @@ impl ClusterModel {
             Target::Node(_) => {}
             Target::LeaderOf(shard) => self.check_exists(shard)?,
         }
-        // The leader is not known in advance, so it might be the node that another event names.
+        // The leader is not known in advance, so a `leader_of` event might hit the same node as another event of that shard.
         let may_be_same = |other: Target| match (target, other) {
             (Target::Node(node), Target::LeaderOf(shard)) | (Target::LeaderOf(shard), Target::Node(node)) => {
                 node / self.size.nodes_per_shard() == shard
@@ -249,7 +250,8 @@ impl NodeModel {
 mod tests {
     use super::super::Scenario;
 
-    /// Parses events such as `1 kill node=0` for one shard of three nodes and a load of 8 seconds.
+    /// Parses a scenario with the given events, such as `1 kill node=0`. The scenario has one shard of three nodes, and its
+    /// load lasts 8 seconds.
     fn parse(events: &str) -> Result<Scenario, String> {
         let mut text = "question = '?'\nload = { by = 'loadgen', options = { duration = '8s' } }\n\
                         step = [{ shards = 1, nodes = 3 }]\n"
