@@ -14,7 +14,8 @@ use std::fmt;
 use std::sync::Arc;
 use wire::http::RequestHead;
 
-/// The buffer is flushed when it reaches this size. A timer flushes a buffer that is not full yet.
+/// The buffer is flushed when it reaches this size. A timer also flushes it, so that lines are not held back when there are few
+/// requests.
 const FLUSH_BYTES: usize = 32 * 1024;
 
 /// The format of a log line.
@@ -185,7 +186,7 @@ mod tests {
         (AccessLog::new(Some(&config), Seed::new(1).stream("access log")), taken)
     }
 
-    /// Checks the line that is logged for `request` after `fill` has completed its entry.
+    /// Creates the log entry for `request`, lets `fill` set its remaining fields, and checks the line that is logged.
     #[track_caller]
     fn check(format: AccessLogFormat, request: &[u8], fill: impl FnOnce(&mut Entry), expected: &str) {
         let (mut log, taken) = log(format);

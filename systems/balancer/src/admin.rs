@@ -1,7 +1,8 @@
 //! The routes of the admin port and their handlers.
 //!
-//! Most reports cover all cores, so they wait until every core has sent its metrics. Key shares, replica loads and
-//! replica choices come from core 0 alone, which is the core that serves the admin port.
+//! Most reports cover all cores, so they wait until every core has sent its metrics. Three kinds of data come only from core 0,
+//! which serves the admin port: each replica's share of the keys, each replica's current load, and the replica that would be
+//! chosen for a key.
 
 mod algorithm_shares;
 mod applications;
@@ -162,8 +163,9 @@ impl AdminPort {
         let requester = Requester { core: cx.shard().core, conn };
         match Route::of(method, target) {
             Route::Page => {
-                // The attribute makes the page request `/apps`. It is omitted if there are no applications, because a remote
-                // visitor would then be asked for a token needlessly.
+                // The attribute `data-applications` makes the page request `/apps`, for which a remote visitor needs a token.
+                // If there are no applications, the attribute is omitted, so that the visitor is not asked for a token
+                // needlessly.
                 let body = if controller.settings.applications.is_some() {
                     "<body data-applications>"
                 } else {
@@ -218,7 +220,8 @@ impl AdminPort {
         Ok(())
     }
 
-    /// Responds to the pending reload requests. The response lists the settings that are not in effect, or reports why the reload failed.
+    /// Responds to the pending reload requests. If the reload succeeded, the response lists the configured settings that have
+    /// not taken effect. Otherwise it reports why the reload failed.
     pub(crate) fn on_reload(
         &mut self,
         outcome: Result<Vec<Box<str>>, &str>,
@@ -268,7 +271,8 @@ impl AdminPort {
     }
 }
 
-/// Returns core 0's view of a pool. The message that opens a new pool may not have arrived yet.
+/// Returns core 0's view of a pool. Fails with status 503 if the pool is so new that the proxy has not yet received the message
+/// that opens it.
 fn view_of(proxy: &mut Proxy, id: PoolId) -> Result<&mut CoreView, Refusal> {
     proxy
         .pools
@@ -277,8 +281,9 @@ fn view_of(proxy: &mut Proxy, id: PoolId) -> Result<&mut CoreView, Refusal> {
         .ok_or_else(|| (503, "The application is starting".to_owned()))
 }
 
-/// Returns why `/healthz` fails, or `None` if it passes. Unless `app` selects one application, the check fails only if all
-/// applications are down. Otherwise one broken application could make a monitor restart the whole balancer.
+/// Returns why `/healthz` fails, or `None` if it passes. If `app` is given, only that application is checked. Without `app`,
+/// the check fails only if all applications are down, so that one broken application cannot make a monitor restart the whole
+/// balancer.
 fn health_problem(controller: &mut Controller, app: Option<&str>) -> Result<Option<String>, Refusal> {
     let only_redirects = match app {
         _ if controller.settings.applications.is_none() => {

@@ -1,8 +1,8 @@
 //! Load balancing: which replica gets a request.
 //!
-//! An [`Algorithm`] assigns each key an owner, and [bounded loads](bounded_load) redirect requests when the owner is
-//! overloaded. A [`CoreView`] applies both to one core's copy of the replica table, without communicating with other
-//! cores.
+//! Each request has a key, and an [`Algorithm`] assigns each key to one replica, its owner. If the owner is overloaded,
+//! [bounded loads](bounded_load) send the request to another replica. A [`CoreView`] applies both to one core's copy of the
+//! replica table, without communicating with other cores.
 
 mod bounded_load;
 mod choice;

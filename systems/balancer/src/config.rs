@@ -20,7 +20,7 @@ pub use web::Network;
 use web::Tokens;
 use wire::http;
 
-/// The lower bound on the default value of [`Settings::restart_after`].
+/// The default value of [`Settings::restart_after`] is never shorter than this.
 const RESTART_AFTER_MIN: Duration = Duration::from_secs(60);
 
 /// Returns the parser limits for responses from replicas. The limits allow the largest heads that the parser supports.
@@ -79,7 +79,7 @@ impl Driver {
         matches!(self, Self::Process { command, .. } if command.iter().any(|word| word.contains("{socket}")))
     }
 
-    /// Whether this is the address of a static replica.
+    /// Whether `written` is one of the configured addresses of static replicas. Host names are compared without resolving them.
     pub(crate) fn has_address(&self, written: &Address) -> bool {
         matches!(self, Self::Static(addresses) if addresses.contains(written))
     }
@@ -192,11 +192,13 @@ pub struct HealthConfig {
     pub interval: Duration,
     /// After this many consecutive failed checks, a replica gets no new requests.
     pub max_fail: u32,
-    /// A replica is ejected after this many consecutive failed connections on one core. The value 0 disables this rule.
+    /// A replica is ejected, which means that it gets no requests for a while, after this many consecutive failed connections
+    /// on one core. The value 0 disables this rule.
     pub eject_after: u32,
     /// A replica is ejected after this many consecutive 5xx responses on one core. The value 0 disables this rule.
     pub eject_after_5xx: u32,
-    /// The duration of the first ejection. The second ejection lasts twice as long, and so on up to 30 times as long.
+    /// The duration of the first ejection. The second ejection lasts twice as long, the third three times as long, and so on up
+    /// to 30 times as long.
     pub eject_for: Duration,
 }
 
@@ -216,7 +218,7 @@ pub struct Config {
     pub traffic: Address,
     /// The listen address of the admin port.
     pub admin: Address,
-    /// Whether `/rep`, `/add` and `/rm` are served on the traffic port too.
+    /// Whether `/rep`, `/add` and `/rm` are served at the `traffic` address as well as on the admin port.
     pub control_on_traffic_port: bool,
     /// Bearer tokens that authorize clients on other machines to add and remove replicas.
     pub tokens: Vec<Box<str>>,
@@ -318,7 +320,8 @@ pub struct Settings {
     pub shutdown_drain: Option<Duration>,
     /// Receives the lines that containers print. By default, container output is not read.
     pub container_output: Option<LogSink>,
-    /// Replaces [`Config::tokens`], to add read-only tokens or a limit on failed logins.
+    /// If this is set, it is used instead of [`Config::tokens`]. It can also hold read-only tokens and a limit on failed
+    /// logins.
     pub tokens: Option<Tokens>,
     /// Whether requests and health checks use TLS to reach replicas. A reload does not change this setting.
     pub replica_tls: bool,
@@ -327,7 +330,7 @@ pub struct Settings {
     pub replica_http2: bool,
     /// Whether [`HealthCheck::Connect`] also waits for the replica's HTTP/2 preface.
     pub(crate) checks_http2_preface: bool,
-    /// The certificates of all applications. Only the top-level value is used.
+    /// The certificates of all applications. This field is ignored in the settings of an individual application.
     pub https: Https,
     /// Whether plain requests are redirected to HTTPS.
     pub redirects_to_https: bool,
@@ -342,13 +345,14 @@ pub struct Settings {
     /// Whether `/bin/bash` exists. Bash is used to start a process that has an environment variable with a name such as
     /// `server.port`, because `/bin/sh` may drop that variable.
     pub has_bash: bool,
-    /// How long WebSockets to a replaced version may stay open. The default is [`Timeouts::drain`]. Ordinary requests to that
-    /// version may run for this timeout or the drain timeout, whichever is longer.
+    /// How long WebSockets to an application's old version may stay open after that version has been replaced. The default is
+    /// [`Timeouts::drain`]. Ordinary requests to that version may run for this timeout or the drain timeout, whichever is
+    /// longer.
     pub websocket_drain: Option<Duration>,
-    /// The applications. With `None`, all requests go to the replicas that these settings describe. A reload must not
-    /// change the value back to `None`.
+    /// The applications. With `None`, all requests go to the replicas that these settings describe. Once the value is `Some`, a
+    /// reload must not change it to `None`.
     pub applications: Option<Arc<[Application]>>,
-    /// The store for versions and output, which is required with `applications`.
+    /// Stores the versions and the output of applications. It is required if `applications` is set.
     pub host: Option<Arc<dyn Host>>,
     /// Whether [`Http2`](crate::Http2) accepts HTTP/2 on plain connections. The default is true.
     pub http2: bool,

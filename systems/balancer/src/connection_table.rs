@@ -2,7 +2,8 @@
 
 use machine::ConnId;
 
-/// Returns an even position for a socket, and an odd one for an HTTP/2 stream, whose index has its highest bit set.
+/// Returns the position of a connection in the vector. The index of an HTTP/2 stream has its highest bit set, and the index of
+/// a socket does not. The rotation makes that bit the lowest, so sockets get even positions and streams get odd positions.
 #[inline]
 fn position(conn: ConnId) -> usize {
     conn.0.index.rotate_left(1) as usize

@@ -1,4 +1,4 @@
-//! The control interface: `/rep`, `/add` and `/rm`.
+//! The control interface: `/rep` lists the replicas, `/add` adds replicas and `/rm` removes replicas.
 //!
 //! External programs compare the responses with fixed text, so the responses must not change by a single byte.
 
@@ -19,14 +19,14 @@ use machine::{ConnId, CoreId};
 /// The content type of responses, which have one line of JSON each.
 pub const JSON: &str = "application/json";
 
-/// `{"message":{"N":3,"replicas":[…]},"status":"successful"}` and a newline.
+/// Returns the body of a successful response: `{"message":{"N":3,"replicas":[…]},"status":"successful"}` and a newline.
 #[must_use]
 pub fn list_body(names: &[&str]) -> String {
     let list = serde_json::to_string(names).unwrap_or_default();
     format!("{{\"message\":{{\"N\":{},\"replicas\":{list}}},\"status\":\"successful\"}}\n", names.len())
 }
 
-/// `{"message":"<Error> …","status":"failure"}` and a newline.
+/// Returns the body of an error response: `{"message":"<Error> …","status":"failure"}` and a newline.
 #[must_use]
 pub fn error_body(message: &str) -> String {
     let message = serde_json::to_string(&format!("<Error> {message}")).unwrap_or_default();

@@ -34,7 +34,7 @@ enum Phase {
     Running,
     /// A hot upgrade has begun, and the new process waits for this process to export its state.
     Upgrading,
-    /// A new process has the state, but may still fail to start.
+    /// The state has been exported to the new process, but that process may still fail to start.
     Exported,
     /// A new process has taken over, and answers control requests.
     Replaced,
@@ -52,7 +52,8 @@ struct Process {
     has_files: bool,
 }
 
-/// The registries of all pools, with the components that perform their I/O.
+/// Owns all pools. Each pool has a registry, which tracks the pool's replicas and decides what to do with them. The controller
+/// performs the resulting I/O.
 #[derive(Debug)]
 pub(crate) struct Controller {
     pub(crate) settings: Settings,
@@ -64,7 +65,8 @@ pub(crate) struct Controller {
     changed: BTreeSet<PoolId>,
     deadlines: BTreeSet<(Instant, PoolId)>,
     probe_owners: BTreeMap<ConnId, PoolId>,
-    /// The pool and the pool's own ticket for each DNS lookup in progress.
+    /// The DNS lookups in progress, by the ticket that was given to the runtime. Each value holds the pool that requested the
+    /// lookup and the ticket that the pool's registry uses for it.
     lookups: BTreeMap<u64, (PoolId, Ticket)>,
     last_lookup: u64,
     run_ids: RunIds,
@@ -72,13 +74,14 @@ pub(crate) struct Controller {
     /// The ports of all processes, including those that do not listen yet.
     ports: BTreeSet<u16>,
     engine: Option<Engine>,
-    /// The containers of the previous process, which the engine must not remove as leftovers.
+    /// After a hot upgrade, the containers of the previous process. `engine` must not mistake them for leftovers of an earlier
+    /// run and remove them.
     inherited_containers: Vec<Box<str>>,
     host_calls: HostCalls,
     deploys: deploys::AwaitingReload,
     /// Control requests that were forwarded to the new process after a hot upgrade.
     forwarding: Forwarding,
-    /// The state of the previous process, until [`Controller::begin`].
+    /// The state that the previous process exported in a hot upgrade. It is kept here until [`Controller::begin`] uses it.
     imported: Vec<u8>,
     phase: Phase,
     /// The number of cores that have no clients left during shutdown.
@@ -134,8 +137,8 @@ impl Controller {
             }
             self.update_applications(!self.deploys.is_waiting(), cx);
         }
-        // A reload retries failed certificate orders, unless the reload is part of a deploy. Certificate authorities limit
-        // the number of failed validations, and frequent deploys would use up that limit.
+        // A reload retries failed certificate orders. Every deploy also begins with a reload, but that reload must not retry
+        // them: certificate authorities limit the number of failed validations, and frequent deploys would use up that limit.
         if !self.deploys.is_waiting()
             && let Some(certificates) = &settings.https.source
         {
@@ -144,7 +147,8 @@ impl Controller {
         self.continue_deploys(Ok(()), cx);
     }
 
-    /// Begins the shutdown. After a hot upgrade, the new process answers control requests and logs the output of containers.
+    /// Begins the shutdown. If the shutdown follows a hot upgrade, this process leaves two jobs to the new process from here
+    /// on: answering control requests and logging the output of containers.
     pub(crate) fn shut_down(&mut self, cx: &mut impl Context) {
         self.phase = if self.phase == Phase::Exported { Phase::Replaced } else { Phase::ShuttingDown };
         self.changed.extend(self.pools.keys());
@@ -179,7 +183,8 @@ impl Controller {
         self.on_probe_event(conn, cx.now(), |probes| probes.on_open(conn, cx));
     }
 
-    /// Handles bytes from a probed replica, the Docker Engine or the new process.
+    /// Handles bytes from a replica that is being probed, from the Docker Engine, or from the new balancer process after a hot
+    /// upgrade.
     pub(crate) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
         if self.forwarding.has(conn) {
             self.forwarding.on_bytes(conn, input, cx);
@@ -319,7 +324,7 @@ impl Controller {
     }
 }
 
-/// Logs a message, with the name of its application or version in front unless `subject` is empty.
+/// Logs a message. `subject` identifies an application or a version, and is put in front of the message unless it is empty.
 fn log(logger: Option<fn(&str)>, subject: &str, message: &str) {
     match logger {
         Some(logger) if subject.is_empty() => logger(message),

@@ -4,10 +4,10 @@
 //! Stopping a container takes two calls: `stop` with a grace period, and then `remove`. If a start fails partway, the
 //! container is removed. The engine's event stream reports container exits immediately.
 //!
-//! Containers and their network carry a label with the network's name. Before the balancer starts its first container,
-//! it removes any labelled containers that are left over from an earlier run. Leftover containers are not reused,
-//! because their state is unknown and a new container starts in about a second. A container without the label is never
-//! touched, even if it has the name of a replica.
+//! Containers and their network carry a label with the network's name. Before the balancer starts its first container, it
+//! removes any labelled containers that are left over from an earlier run. Leftover containers are not reused, because their
+//! state is unknown and a new container starts in about a second. A container without the label is never touched, even if it
+//! has the name of a replica.
 //!
 //! Responses from the engine have size and time limits. An unexpected response becomes an error message.
 
@@ -97,7 +97,7 @@ struct NewContainer {
     replica: ReplicaInstance,
     name: Box<str>,
     template: Box<Template>,
-    /// An existing container with this name has already been removed.
+    /// Whether a name conflict has already been handled once. If so, another conflict fails the start.
     is_name_cleared: bool,
 }
 
@@ -125,7 +125,7 @@ pub struct Engine {
     waiting: Vec<NewContainer>,
     /// Containers taken over in a hot upgrade, which must not be removed as leftovers.
     adopted: Vec<Box<str>>,
-    /// The start time of each container by id, kept for [`EARLY_EXIT`].
+    /// The start times of recently started containers, by id. An entry is removed once it is older than [`EARLY_EXIT`].
     started: BTreeMap<Box<str>, Instant>,
     /// When to reopen the event stream.
     watch_again_at: Option<Instant>,
@@ -134,8 +134,8 @@ pub struct Engine {
     events: Vec<ContainerEvent>,
 }
 
-// Earlier releases implemented these auto traits. `Engine` would lose them because `output` holds a closure, so they
-// are implemented explicitly.
+// These auto traits are part of the public API. The compiler does not implement them for `Engine`, because `output` holds a
+// closure, so they are implemented explicitly.
 impl std::panic::UnwindSafe for Engine {}
 impl std::panic::RefUnwindSafe for Engine {}
 
@@ -161,12 +161,12 @@ impl Engine {
         }
     }
 
-    /// Sets the stop timeout for the following removals.
+    /// Sets the time between the stop signal and SIGKILL for all later calls to `remove`.
     pub(crate) fn set_stop_timeout(&mut self, timeout: Duration) {
         self.grace = whole_seconds(timeout);
     }
 
-    /// Takes over the running containers of the previous process.
+    /// Takes over running containers after a hot upgrade, so that the setup does not remove them as leftovers.
     pub fn adopt(&mut self, containers: Vec<Box<str>>) {
         self.adopted = containers;
     }
@@ -223,7 +223,7 @@ impl Engine {
         self.start_from(template, replica, name, cx);
     }
 
-    /// Like [`Engine::start`], with the settings of one application.
+    /// Like [`Engine::start`], but takes the container's settings from `template`, because they differ between applications.
     pub(crate) fn start_from(
         &mut self,
         template: Template,

@@ -1,13 +1,15 @@
-//! HTTP/2 to clients and replicas, as a layer around a service that speaks only HTTP/1.1.
+//! HTTP/2 to clients and replicas, implemented as a layer around the balancer, which speaks only HTTP/1.1. In this module, *the
+//! service* means the wrapped balancer.
 //!
-//! A *session* is a real connection that carries HTTP/2, and the `h2` crate implements its protocol. A *stream* is a
-//! virtual HTTP/1.1 connection that the service sees instead. It carries one HTTP/2 stream at a time, and is reused
-//! like a persistent connection. The service parses each translated message as strictly as any other.
+//! A *session* is a real connection that carries HTTP/2, and the `h2` crate implements its protocol. The service never sees a
+//! session. It sees *streams*, which are virtual HTTP/1.1 connections. Each of them carries one HTTP/2 request at a time, and
+//! is reused for later requests like a persistent connection. The layer translates messages to HTTP/1.1, and the service parses
+//! them as strictly as the messages on a real connection.
 //!
 //! Invariants:
 //! - the service sees the end of a message only after the peer has sent END_STREAM;
 //! - a message that the service does not complete ends with RST_STREAM;
-//! - a stream is reused only after the service has consumed exactly one message and written exactly one;
+//! - a stream is reused only after the service has consumed exactly one message and written exactly one message;
 //! - the peer's flow-control window reopens only when the service has consumed the data.
 //!
 //! | look for | in |
@@ -37,10 +39,11 @@ pub use layer::Http2;
 use machine::{ConnId, Context, Dial};
 pub(crate) use stream::is_stream;
 
-/// The ALPN name of HTTP/2. A service that dials with this protocol gets a stream.
+/// The ALPN name of HTTP/2. If the service dials with this protocol, it gets a stream instead of a real connection.
 const PROTOCOL: &str = "h2";
 
-/// Opens a connection on which the caller speaks HTTP/1.1. If `is_http2` is set, the layer translates it.
+/// Opens a connection on which the caller speaks HTTP/1.1. If `is_http2` is set, the layer translates the messages to and from
+/// HTTP/2.
 pub(crate) fn dial(dial: Dial, is_http2: bool, cx: &mut impl Context) -> ConnId {
     if is_http2 { cx.dial_with_protocol(dial, PROTOCOL) } else { cx.dial(dial) }
 }

@@ -1,4 +1,5 @@
-//! The cores' view of HTTPS: the hosts that can be redirected to it, and the state of their certificates.
+//! The information about HTTPS that the cores need: the hosts for which plain requests can be redirected to HTTPS, and the
+//! state of those hosts' certificates.
 
 use machine::{Metrics, WallTime};
 use serde::Serialize;
@@ -16,10 +17,12 @@ pub trait CertificateSource: Debug + Send + Sync + RefUnwindSafe {
     /// Returns the state of each host's certificate.
     fn statuses(&self) -> Vec<CertificateStatus>;
 
-    /// Ends the back-off of failing hosts, because the operator may have fixed the cause.
+    /// Retries failed certificate orders without waiting for their back-off to end. It is called on a reload, because the
+    /// operator may have fixed the cause.
     fn retry(&self);
 
-    /// Stops ordering certificates, because this process no longer accepts the authority's connections.
+    /// Stops ordering certificates. It is called when this process stops accepting connections, because the certificate
+    /// authority must be able to connect in order to validate an order.
     fn stop(&self);
 }
 
@@ -32,7 +35,7 @@ pub struct Https {
     /// The hosts that have a certificate or will get one, in lower case. A wildcard matches exactly one DNS label:
     /// `*.example.com` covers `a.example.com`, but not `a.b.example.com`.
     pub hosts: Arc<BTreeSet<String>>,
-    /// `None` if the program reports no certificates.
+    /// The source of certificate states and challenge responses, or `None` if the program has no such source.
     pub source: Option<Arc<dyn CertificateSource>>,
 }
 
@@ -103,7 +106,7 @@ impl Https {
         format!("{}\n", json!({ "certificates": Vec::from_iter(entries) }))
     }
 
-    /// Writes the metrics of automatic certificates. The runtime reports those of certificate files.
+    /// Writes the metrics of automatic certificates. The metrics of certificate files come from the runtime.
     pub(crate) fn write_metrics(&self, into: &mut Metrics) {
         for status in self.statuses().filter(|status| status.source == CertificateOrigin::Acme) {
             into.gauge(

@@ -1,13 +1,14 @@
 //! An HTTP load balancer that starts and replaces its replicas.
 //!
-//! The balancer starts replicas as processes or containers, and spreads requests over them by consistent hashing. It
-//! checks their health, and replaces a dead replica with a new one of the same name. Each core proxies its own clients
-//! independently, using a copy of the replica table and its portion of each replica's in-flight limit. Core 0 owns the
-//! registry and sends every change to all cores, in order.
+//! The balancer starts replicas as processes or containers, and spreads requests over them by consistent hashing. It checks
+//! their health, and replaces a dead replica with a new one of the same name. Each core proxies its own clients independently,
+//! using a copy of the replica table and a portion of each replica's limit on requests in flight. Core 0 owns the authoritative
+//! table, called the registry, and sends every change to all cores, in order.
 //!
 //! Invariants:
 //! - a request goes to a replica that has passed a health check, and never to one that is being removed;
-//! - a failed health check only stops new requests, and a replica gets its stop signal before SIGKILL;
+//! - a failed health check keeps new requests away from a replica but does not end those in flight, and a replica gets its stop
+//!   signal before SIGKILL;
 //! - at most `replica_max` requests are in flight to a replica, over all cores; the rest are queued in order;
 //! - a request is retried only if none of its body was sent;
 //! - a non-idempotent request is retried only if the connection attempt failed;

@@ -1,15 +1,15 @@
 //! Messages between the balancer's cores. They are archived with rkyv and read in place by the receiver.
 //!
-//! Core 0 owns the registry of replicas. It numbers each change and sends it in order to every core, including itself,
-//! so all tables are equal after the same number of changes. The cores report idle and failing replicas to core 0, and
-//! forward their clients' control requests to it.
+//! Core 0 owns the registry of replicas. It numbers each change and sends it in order to every core, including itself, so two
+//! cores that have applied the same number of changes have equal replica tables. The cores report idle and failing replicas to
+//! core 0, and forward their clients' control requests to it.
 
 #![allow(missing_docs, reason = "rkyv derives archived types, whose fields have no documentation")]
 
 use machine::{Address, Tls};
 use rkyv::{Archive, Serialize};
 
-/// One message. `index` and `id` name a [`ReplicaInstance`](crate::ReplicaInstance).
+/// A message between two cores. The fields `index` and `id` together identify a [`ReplicaInstance`](crate::ReplicaInstance).
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub enum Message {
     /// From core 0 to all cores: a change to a replica. `number` is its sequence number in the pool, from 0.
@@ -28,7 +28,7 @@ pub enum Message {
     ClientsGone,
     /// To the core that owns a client's rate limit bucket: take a token for one request.
     TokenRequest { ticket: u64, bucket: u64, interval_ns: u64, burst: u32 },
-    /// The response to a token request. `wait_ns` is 0 if a token was taken, and otherwise the time until there is one.
+    /// The response to a token request. `wait_ns` is 0 if a token was taken, and otherwise the time until a token is available.
     TokenResponse { ticket: u64, wait_ns: u64 },
 }
 
@@ -45,8 +45,8 @@ pub enum PoolChange {
     Open { app: String, version: u32 },
     /// The pool gets its application's requests, except that `share` out of every 10,000 go to the pool `canary`.
     Activate { canary: Option<u32>, share: u32 },
-    /// Whether any replica is serving or expected to serve soon. If so, requests wait for a replica instead of failing.
-    /// Until the first such message arrives, a core assumes true.
+    /// Whether any replica is serving or expected to serve soon. If so, requests wait for a replica instead of failing. Until
+    /// the first such message arrives, a core assumes that a replica is expected.
     Expect { is_expected: bool },
     /// The pool is draining, and the timeout for its WebSockets has expired.
     CloseTunnels,
@@ -60,13 +60,13 @@ pub enum ReplicaChange {
     /// The replica is healthy and may receive requests.
     Join {
         name: String,
-        /// The address in the display format of [`Address`]. For TLS, a NUL byte and the server name follow.
-        /// For HTTP/2, `h2://` precedes it.
+        /// The address in the display format of [`Address`]. If the replica uses TLS, the address is followed by a NUL byte and
+        /// the server name. If the replica uses HTTP/2, the address is prefixed with `h2://`.
         address: String,
         /// The replica receives its full share immediately, without slow start.
         is_warm: bool,
     },
-    /// The replica gets no requests for a while, unless no other replica is in rotation.
+    /// The replica gets no requests for a while, unless no other replica is available.
     Eject,
     /// The replica gets requests again, after [`ReplicaChange::Eject`] or [`ReplicaChange::Drain`].
     Readmit,
@@ -100,7 +100,8 @@ impl From<&ArchivedControlAction> for ControlAction {
 /// The prefix of the address in a [`ReplicaChange::Join`] if the replica speaks HTTP/2.
 pub(crate) const HTTP2_PREFIX: &str = "h2://";
 
-/// Parses the address of a [`ReplicaChange::Join`]. The last value is true for HTTP/2.
+/// Parses the address of a [`ReplicaChange::Join`]. Returns the address, the TLS settings if any, and whether the replica uses
+/// HTTP/2.
 pub(crate) fn parse_join_address(text: &str) -> (Address, Option<Tls>, bool) {
     let (text, is_http2) = text.strip_prefix(HTTP2_PREFIX).map_or((text, false), |rest| (rest, true));
     match text.split_once('\0') {
@@ -112,7 +113,7 @@ pub(crate) fn parse_join_address(text: &str) -> (Address, Option<Tls>, bool) {
 /// Parses an address in the display format of [`Address`].
 #[must_use]
 pub fn parse_address(text: &str) -> Address {
-    // `unix:80` is a host name with a port.
+    // If a port number follows the prefix, as in `unix:80`, then `unix` is a host name and the text is not a socket path.
     if let Some(path) = text.strip_prefix("unix:").filter(|path| path.parse::<u16>().is_err()) {
         return Address::Unix(path.into());
     }

@@ -35,7 +35,8 @@ pub(crate) fn errors_of(status: u16) -> String {
 /// Longer durations are recorded as this maximum: five minutes, in microseconds.
 const LONGEST_US: u64 = 300_000_000;
 
-/// How many former replicas keep a counter of their own. The counts of older replicas are added to [`FORGOTTEN`].
+/// How many removed replicas keep a counter of their own. The counts of replicas that were removed earlier are combined under
+/// the label [`FORGOTTEN`].
 const FORMER_MAX: usize = 1024;
 
 /// The label for the combined count of the former replicas that no longer have a counter of their own. The label is not
@@ -58,7 +59,8 @@ pub(crate) struct RequestMetrics {
 #[derive(Debug, Default)]
 pub(crate) struct ResponseCounts {
     labels: String,
-    /// The name and response count of the latest replica at each index. The count continues when a replica is replaced.
+    /// The name and response count of the latest replica at each index. The count continues when a replica is restarted under
+    /// the same name.
     responses: Vec<(Box<str>, u64)>,
     /// The counters of replicas whose index was reused, oldest first. If a new replica has the same name as a former
     /// replica, the new replica continues the old counter.
@@ -184,7 +186,8 @@ impl RequestMetrics {
         }
     }
 
-    /// Writes the counters and `gauges`. On core 0, `replicas` holds the numbers of serving and listed replicas.
+    /// Writes the counters and `gauges`. On core 0, `replicas` holds the number of serving replicas and the number of all
+    /// replicas, including unhealthy ones.
     pub(crate) fn write(
         &self,
         gauges: &[(&'static str, &'static str, usize)],

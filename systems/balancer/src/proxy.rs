@@ -68,7 +68,7 @@ pub(crate) struct ReceivedRequest {
 /// One core's clients, and its connections to replicas.
 #[derive(Debug)]
 pub(crate) struct Proxy {
-    /// The server-wide configuration. Each application has its own in `apps`.
+    /// The server-wide configuration. The configuration of each application is in `apps`.
     pub(crate) config: Config,
     pub(crate) apps: Apps,
     pub(crate) pools: Pools,
@@ -89,9 +89,9 @@ pub(crate) struct Proxy {
     next_ticket: u64,
     /// The rate limit buckets that this core owns.
     buckets: Buckets,
-    /// The requests that wait for a token from another core, by ticket. A client has one such request at a time.
+    /// The requests that wait for a rate limit token from another core, by ticket. A client has one such request at a time.
     awaiting_tokens: BTreeMap<u64, ConnId>,
-    /// A buffer for a request target whose prefix is removed.
+    /// A buffer for a request target from which the application's path prefix has been removed.
     stripped_target: String,
     rng: Rng,
     /// A buffer for writing heads before they are sent.
@@ -161,7 +161,8 @@ impl Proxy {
         self.clients.len() > 0
     }
 
-    /// Writes this core's metrics. On core 0, `replicas` holds the numbers of serving and listed replicas.
+    /// Writes this core's metrics. On core 0, `replicas` holds the number of serving replicas and the number of all replicas,
+    /// including unhealthy ones.
     pub(crate) fn write_metrics(&self, replicas: Option<(usize, usize)>, into: &mut Metrics) {
         let waiting = self.clients.iter().filter(|(_, client)| client.phase == Phase::Queued).count();
         let clients = self
@@ -204,7 +205,8 @@ impl Proxy {
         }
     }
 
-    /// Ends all client connections at the drain timeout. A request whose response has not begun gets status 503.
+    /// Ends all client connections. It is called when the drain timeout of a shutdown expires. A request whose response has not
+    /// begun gets status 503.
     pub(crate) fn disconnect_clients(&mut self, cx: &mut impl Context) {
         let clients: Vec<(ConnId, Phase)> =
             self.clients.iter().map(|(conn, client)| (conn, client.phase)).collect();

@@ -8,8 +8,8 @@ use wire::http::{RequestHead, date, timestamp};
 /// Values from the client are truncated to this many bytes.
 const VALUE_MAX: usize = 2048;
 
-/// A field name in each of the two log formats. The separators are stored with the name, so that a single copy writes
-/// both.
+/// A field name in each of the two log formats. Each string includes the separators around the name, so that the name and its
+/// separators are written in one operation.
 #[derive(Clone, Copy)]
 struct Name {
     text: &'static str,
@@ -233,8 +233,8 @@ impl Line<'_> {
         }
     }
 
-    /// Writes special bytes, quotes and backslashes as hex escapes, so that a literal quote always marks the end of a
-    /// value.
+    /// Writes `text`. Quotes, backslashes and the bytes that match `is_special` are written as `mark` followed by two hex
+    /// digits. A literal quote in the log therefore always marks the start or the end of a value.
     fn escape(&mut self, mut text: &[u8], mark: &str, is_special: impl Fn(u8) -> bool) {
         const HEX: &[u8; 16] = b"0123456789abcdef";
         while let Some(at) = text.iter().position(|byte| is_special(*byte) || matches!(byte, b'"' | b'\\')) {

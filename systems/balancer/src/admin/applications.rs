@@ -1,6 +1,7 @@
 //! The routes below `/apps`: the state and output of applications, and the operations on them.
 //!
-//! A request selects an operation and gives at most a number. Commands and images come only from the configuration.
+//! A request only selects an operation and passes at most one number to it, such as the number of replicas. A request cannot
+//! supply a command or an image; those come only from the configuration.
 
 use super::reports::line;
 use super::{Report, Route, parameter};
@@ -12,7 +13,7 @@ use machine::{Instant, Metrics};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// The default and the maximum number of lines in a response with output.
+/// `/apps/NAME/logs` returns `LINES_DEFAULT` lines unless the request asks for another number, and never more than `LINES_MAX`.
 const LINES_DEFAULT: usize = 100;
 const LINES_MAX: usize = 10_000;
 
@@ -33,7 +34,7 @@ pub(super) fn route(method: &str, rest: &str, query: &str) -> Route {
             );
         }
         ("deploy", "POST") if query.is_empty() => Order::Deploy(None),
-        // A misspelled parameter must not turn a canary into a full deploy.
+        // Any query must contain a valid `canary`. Otherwise a misspelled parameter would turn a canary into a full deploy.
         ("deploy", "POST") => match parameter(query, "canary").as_deref().and_then(share) {
             Some(share) => Order::Deploy(Some(share)),
             None => return Route::Error(400, "The share of a canary must be a percentage from 0.01 to 100"),
@@ -122,7 +123,7 @@ pub(super) fn report(controller: &Controller, app: &App, totals: &Totals<'_>, no
     })
 }
 
-/// Lists the versions that run or can be restored, newest first.
+/// Lists the versions that are running or that a rollback can restore, newest first.
 fn versions(controller: &Controller, app: &App) -> Vec<Value> {
     let running = app.pools.iter().filter_map(|id| {
         let pool = &controller.pools[id];
@@ -144,7 +145,8 @@ fn versions(controller: &Controller, app: &App) -> Vec<Value> {
         });
         (version.number, entry)
     };
-    // If a version occurs twice, the state of its newest pool is shown.
+    // A version can occur more than once, for example as a previous version whose pool is still draining. The map keeps the
+    // last entry, which has the state of the version's newest pool.
     let all = app.history.previous.iter().map(|version| (version, "previous")).chain(running);
     all.map(describe).collect::<BTreeMap<_, _>>().into_values().rev().collect()
 }

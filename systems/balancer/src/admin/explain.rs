@@ -24,7 +24,8 @@ struct Candidate {
     bound: u32,
 }
 
-/// `{"key":…,"candidates":[{"hostname":…,"in_flight":n,"bound":n}],"chosen":…,"why":…}`
+/// Returns the JSON response of `/explain` for the key `text`: the candidate replicas in order of preference, the chosen
+/// replica, and the reason for the choice.
 pub(super) fn explain(settings: &Settings, view: &mut CoreView, text: &str, rng: &mut Rng) -> String {
     let affinity = Affinity::parse(text).filter(|_| settings.rules.cookie.is_some());
     let pinned = affinity.and_then(|affinity| affinity.replica_in(view));

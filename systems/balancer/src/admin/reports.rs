@@ -24,7 +24,8 @@ struct Share {
     ideal: f64,
 }
 
-/// `{"replicas":[{"hostname":…,"requests":n,"share":x,"ideal":x}]}`
+/// Returns the response of `/distribution`: `{"replicas":[{"hostname":…,"requests":n,"share":x,"ideal":x}]}`. `share` is the
+/// replica's measured share of the requests, and `ideal` is the share of all keys that it owns.
 pub(super) fn distribution(pool: &Pool, view: &mut CoreView, cores: &[Metrics]) -> String {
     line(&BTreeMap::from([("replicas", shares(pool, view, cores))]))
 }

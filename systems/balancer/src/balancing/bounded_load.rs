@@ -1,5 +1,5 @@
-//! Bounded loads (Mirrokni, Thorup, Zadimoghaddam 2018): no replica takes more than `load_factor` times the mean load,
-//! so a hot key cannot overload its owner.
+//! Bounded loads (Mirrokni, Thorup, Zadimoghaddam 2018): no replica takes more than `load_factor` times the mean load, so a hot
+//! key cannot overload the replica that owns the key.
 //!
 //! Loads are counted per core. Each core enforces the bound on its own counts, so the bound also holds for the sum over all cores.
 
@@ -24,8 +24,8 @@ impl Load {
     /// A load with no requests and a limit of zero.
     pub const NONE: Self = Self { in_flight: 0, waiting: 0, max: 0, weight: FULL_WEIGHT };
 
-    /// Returns the number of requests in flight or queued. If queued requests were not counted, the speed of the
-    /// replicas would determine where a burst of requests goes. The keys should determine that.
+    /// Returns the number of requests in flight or queued. Queued requests are included so that the keys determine where a
+    /// burst of requests goes. Otherwise the speed of the replicas would determine it.
     #[must_use]
     pub fn total(&self) -> u32 {
         self.in_flight + self.waiting

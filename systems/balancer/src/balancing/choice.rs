@@ -8,7 +8,8 @@ use super::key_owners::{Algorithm, KeyOwners};
 use crate::replica_id::ReplicaIndex;
 use machine::Rng;
 
-/// If this many jumps find no replica under its bound, the least loaded replica is chosen.
+/// The maximum number of keys that are tried for one request: the request's key, and then rehashed keys (jumps). If the owners
+/// of all these keys are at their load bound, the least loaded replica is chosen.
 pub const JUMPS_MAX: u32 = 16;
 
 /// Why a replica was chosen.

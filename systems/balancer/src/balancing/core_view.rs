@@ -1,8 +1,8 @@
-//! One core's copy of the replica table, with the core's requests in flight to each replica.
+//! One core's copy of the replica table. It also counts the requests that this core has in flight to each replica.
 //!
-//! The table changes only through numbered messages from core 0. A draining or ejected replica owns no keys, but it
-//! stays in the table because requests may still be in flight to it. If all replicas are ejected, requests go to an
-//! ejected one (fail open).
+//! The table changes only through numbered messages from core 0. A replica is out of rotation while it is draining, or while it
+//! is ejected because requests to it failed. Such a replica owns no keys, but it stays in the table because requests may still
+//! be in flight to it. If no replica is in rotation, requests go to an ejected replica (fail open).
 
 use super::bounded_load::{FULL_WEIGHT, Load, mean_bound};
 use super::choice::{Choice, ChoiceReason, JUMPS_MAX, choose};
@@ -15,7 +15,7 @@ use machine::{Address, ConnId, Instant, Rng, Tls};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The weight with which a slow start begins.
+/// The initial weight of a replica in slow start, the period in which a new replica ramps up to its full share of requests.
 const WEIGHT_FIRST: u32 = FULL_WEIGHT / 10;
 
 /// Whether a replica gets requests.
@@ -32,7 +32,7 @@ pub(crate) enum Rotation {
 /// One core's state for a replica. It includes the connection pool and the queue, so the proxy needs only one lookup.
 #[derive(Clone, Debug)]
 pub struct ReplicaView {
-    /// The replica's index and current run.
+    /// The replica's index and the id of its current run. Each restart of the replica begins a new run.
     pub instance: ReplicaInstance,
     /// The replica's name.
     pub name: Box<str>,
@@ -218,8 +218,8 @@ impl CoreView {
         self.load(index).bound(mean_bound(self.total, self.owners.len(), self.factor))
     }
 
-    /// Chooses a replica that is not in `tried`, and counts the request as in flight to that replica or queued for it. The
-    /// replica `pinned` is preferred, regardless of its load.
+    /// Chooses a replica that is not in `tried`, and counts the request as in flight to that replica or queued for it. If
+    /// `pinned` is given and is not in `tried`, that replica is chosen regardless of its load.
     pub(crate) fn place(
         &mut self,
         key: Key,
@@ -243,7 +243,8 @@ impl CoreView {
         }
     }
 
-    /// If the replica is under its limit, counts one of its queued requests as in flight and returns true.
+    /// If the replica has queued requests and is under its in-flight limit, counts one queued request as in flight instead and
+    /// returns true.
     pub(crate) fn admit(&mut self, index: ReplicaIndex) -> bool {
         let Some(load) = self.loads.get_mut(index.as_usize()) else { return false };
         let is_admitted = load.waiting > 0 && load.in_flight < load.max;

@@ -1,5 +1,5 @@
-//! The consistent-hash ring of 512 slots (`--ring slots512`): nine virtual servers for each replica, linear probing, and
-//! quadratic hash functions.
+//! The consistent-hash ring of 512 slots (`--ring slots512`). Each replica occupies nine slots, called its virtual servers. The
+//! hash functions are quadratic polynomials, and collisions are resolved by linear probing.
 //!
 //! Other programs depend on the ring's exact assignments, which `tests/golden/slots512.json` records as slot tables and
 //! shares. The distribution is poor, because squares take few values modulo a power of two. With the default hash
@@ -81,7 +81,8 @@ fn digest(value: u64) -> u64 {
 pub struct HashRing {
     pair: HashPair,
     slots: Box<[Option<ReplicaIndex>; SLOTS]>,
-    /// Maps server numbers to replicas. The first element belongs to server number 1.
+    /// Maps server numbers to replicas. A server number is the input `i` of the hash function for a replica's virtual servers.
+    /// The first element belongs to server number 1.
     numbers: Vec<Option<ReplicaIndex>>,
     /// The number of request ids that hash to each slot.
     requests: Box<[u64; SLOTS]>,
@@ -156,8 +157,8 @@ fn count_requests(pair: HashPair) -> [u64; SLOTS] {
     counts
 }
 
-/// Precomputed counts for [`HashPair::Sha256`]. Hashing all 900,000 ids takes a second on CPUs without SHA
-/// instructions.
+/// The number of request ids that hash to each slot with [`HashPair::Sha256`]. The counts are precomputed, because hashing all
+/// 900,000 ids takes a second on CPUs without SHA instructions.
 const SHA256_REQUESTS: [u16; SLOTS] = [
     1760, 1867, 1705, 1756, 1793, 1675, 1730, 1778, 1727, 1702, 1666, 1776, 1759, 1821, 1692, 1788, 1762,
     1821, 1857, 1755, 1738, 1811, 1759, 1750, 1852, 1780, 1782, 1802, 1723, 1736, 1767, 1751, 1731, 1659,

@@ -1,8 +1,8 @@
 //! The key of a request: requests with the same key go to the same replica.
 //!
-//! If an overloaded owner passed requests to the next replica on the ring, that neighbour would receive all of the
-//! overflow. Instead, a *random jump* rehashes the key and looks up its owner again, which spreads the overflow over
-//! all replicas (Chen, Coleman, Shrivastava 2019, arXiv 1908.08762).
+//! That replica is the key's owner. If an overloaded owner passed requests to the next replica on a hash ring, that neighbour
+//! would receive all of the overflow. Instead, a *random jump* rehashes the key and looks up the owner of the new key. This
+//! spreads the overflow over all replicas (Chen, Coleman, Shrivastava 2019, arXiv 1908.08762).
 
 use machine::Rng;
 use state::hash::hash64;

@@ -1,8 +1,9 @@
-//! Maps keys to the replicas in rotation, using the configured algorithm.
+//! Maps keys to replicas, using the configured algorithm. Only the replicas in rotation, which are those that currently get
+//! requests, own keys. This module calls them members.
 //!
-//! Every core has its own copy and applies the same messages in the same order, so all cores agree. Building the lookup
-//! table is expensive, so the rebuild is deferred until the next lookup. For example, ten replicas that leave together
-//! cause only one rebuild.
+//! Every core has its own copy and applies the same messages in the same order, so all cores agree. Building the lookup table
+//! is expensive, so after a member joins or leaves, the table is not rebuilt until the next lookup. For example, ten replicas
+//! that leave together cause only one rebuild.
 
 use super::hash_ring::{HashPair, HashRing};
 use super::key::{Key, mix};
@@ -10,8 +11,8 @@ use super::maglev::Maglev;
 use crate::replica_id::ReplicaIndex;
 use state::hash::hash64;
 
-/// The largest number of members for which [`Algorithm::Auto`] uses rendezvous hashing. Scanning this many members
-/// costs less than one cache miss in a lookup table.
+/// [`Algorithm::Auto`] uses rendezvous hashing for up to this many members, and Maglev hashing for more. Rendezvous hashing
+/// scans all members, but up to this number the scan costs less than one cache miss in Maglev's lookup table.
 pub const MEMBERS_MAX: usize = 64;
 
 /// The algorithm that assigns keys to replicas.
@@ -79,8 +80,8 @@ impl KeyOwners {
         );
         self.members.push((hash64(name.as_bytes(), 0), replica));
         if let Table::HashRing(ring) = &mut self.table {
-            // The result can be ignored, because `/add` has checked for free slots. A member that gets no slots owns no
-            // keys and can only be chosen by load.
+            // Joining fails only if the ring is full, and `/add` has already checked for free slots. If a member gets no slots
+            // anyway, it owns no keys and receives a request only when the least loaded replica is chosen.
             let _ = ring.join(replica);
         }
         self.is_stale = true;
@@ -135,7 +136,7 @@ impl KeyOwners {
 
     fn fill(&mut self) {
         self.is_stale = false;
-        // Sort by name hash instead of join order, so that a returning member gets the same keys again.
+        // Sort by name hash instead of join order, so that a member that leaves and rejoins gets the same keys again.
         let mut sorted = self.members.clone();
         sorted.sort_unstable();
         let are_few = sorted.len() <= MEMBERS_MAX;

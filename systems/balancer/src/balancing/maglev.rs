@@ -1,9 +1,9 @@
-//! Maglev hashing (Eisenbud et al. 2016, section 3.4). Members take turns filling a table of 65,537 entries, each
-//! following its own permutation.
+//! Maglev hashing (Eisenbud et al. 2016, section 3.4). Each replica (member) has its own permutation of the 65,537 entries of a
+//! table. The members take turns claiming the next free entry in their permutation until the table is full.
 //!
-//! A lookup is one read regardless of the number of members, and the members' shares differ by at most one entry. When
-//! a member leaves, nearly all other keys keep their owners. Filling the table takes up to about 12 steps per entry, or
-//! a few milliseconds, so the table is rebuilt only when the members change.
+//! A lookup is one read regardless of the number of members, and the members' shares differ by at most one entry. When a member
+//! leaves, nearly all keys of the other members keep their owners. Filling the table takes up to about 12 steps per entry,
+//! which is a few milliseconds in total, so the table is rebuilt only when the members change.
 
 use super::key::{Key, mix};
 use crate::replica_id::ReplicaIndex;

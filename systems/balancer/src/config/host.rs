@@ -1,4 +1,4 @@
-//! The interface to the host, which stores the versions and the output of applications.
+//! The [`Host`] trait, through which the balancer stores the versions of applications and the output of their replicas.
 
 use super::History;
 use serde::{Deserialize, Serialize};
@@ -35,7 +35,7 @@ pub struct Run {
     pub version: u32,
     /// The replica's name.
     pub replica: Box<str>,
-    /// The process was taken over in a hot upgrade, so its files exist already.
+    /// Whether the process was taken over in a hot upgrade. If so, its files exist already.
     pub is_adopted: bool,
 }
 
@@ -45,7 +45,8 @@ impl Run {
         format!("{network}-{}.v{}.{}.{}", self.app, self.version, self.id, self.replica)
     }
 
-    /// Identifies the run from the name of an application's container.
+    /// Parses the name of an application's container. Returns `None` if the name does not have the format that the balancer
+    /// uses in this `network`.
     #[must_use]
     pub fn of_container(name: &str, network: &str) -> Option<Self> {
         let mut parts = name.strip_prefix(network)?.strip_prefix('-')?.splitn(4, '.');
@@ -100,7 +101,7 @@ pub struct OutputLine {
 }
 
 impl OutputLine {
-    /// Creates a line of `run`.
+    /// Creates a line that `run` has printed.
     #[must_use]
     pub fn new(run: &Run, time_ms: u64, text: String) -> Self {
         Self { time_ms, version: run.version, replica: run.replica.clone(), text }

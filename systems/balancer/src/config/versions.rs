@@ -16,7 +16,8 @@ use std::sync::Arc;
 /// The number of earlier versions that are kept for rollbacks.
 const PREVIOUS_MAX: usize = 10;
 
-/// The share that stands for all requests. A canary is a new version that gets only a fraction of this share.
+/// Shares of requests are expressed in ten-thousandths, so this value means 100 %. A canary is a new version that gets only a
+/// share of the requests.
 pub(crate) const WHOLE_SHARE: u32 = 10_000;
 
 /// One application, as the configuration describes it now.
@@ -31,9 +32,10 @@ pub struct Application {
     pub settings: Arc<Settings>,
     /// The ID to which the name of the Docker image refers, if it is known.
     pub image_id: Option<Box<str>>,
-    /// Why no new version can be made from these settings, such as a missing directory.
+    /// If a deploy with these settings is impossible, the reason, such as a missing directory.
     pub problem: Option<Box<str>>,
-    /// The value that was last passed to [`Host::save`](super::Host::save). It is used only when the application is added.
+    /// The value that was last passed to [`Host::save`](super::Host::save). The balancer reads it only when it first sets up
+    /// the application: at start-up, or in the reload that adds the application.
     pub saved: Option<History>,
 }
 
@@ -71,7 +73,7 @@ pub struct History {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Canary {
     pub(crate) version: Version,
-    /// The canary's part of [`WHOLE_SHARE`].
+    /// The canary's share of the requests, where [`WHOLE_SHARE`] means all requests.
     pub(crate) share: u32,
 }
 
@@ -81,7 +83,8 @@ impl Canary {
     }
 }
 
-/// A number of replicas that overrides the configured number until the configured number changes.
+/// The result of a scale operation. `replicas` overrides the configured number of replicas, which was `configured` at the time
+/// of the operation. The override ends when the configured number changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Scale {
     pub(crate) replicas: usize,
@@ -131,7 +134,8 @@ impl History {
         }
     }
 
-    /// Whether a deploy has ever begun. Until then, each start of the balancer takes version 1 from the configuration.
+    /// Whether a deploy has ever begun. Until the first deploy, the balancer ignores the saved version and creates version 1
+    /// from the configuration each time it starts.
     #[must_use]
     pub fn has_deploys(&self) -> bool {
         self.last_number > 1
@@ -163,8 +167,8 @@ impl Version {
         self.code != Code::of(app) || self.health_check != app.settings.config.health.check
     }
 
-    /// Adopts the configured health check and static addresses, which can change without starting a process. Does nothing
-    /// if the configuration also changes the code in any other way.
+    /// Updates this version with the configured health check and static addresses, because these can change without starting a
+    /// process. Does nothing if any other part of the version's `Code`, such as the command, differs from the configuration.
     pub(crate) fn follow(&mut self, app: &Application) {
         let code = Code::of(app);
         if code == self.code
@@ -178,7 +182,7 @@ impl Version {
         }
     }
 
-    /// Returns a copy of `current` in which the settings that this version has recorded replace the configured ones.
+    /// Returns a copy of `current`, overwritten with the settings that this version has recorded.
     pub(crate) fn applied_to(&self, current: &Settings) -> Settings {
         let mut settings = current.clone();
         settings.config.driver = self.code.driver(&current.config.driver);
@@ -210,7 +214,8 @@ impl Code {
         }
     }
 
-    /// Returns the driver. The port range and the Docker Engine belong to the machine, so `current` overrides them.
+    /// Returns the driver that runs this code. The port range and the Docker Engine are properties of the machine rather than
+    /// of a version, so they are taken from `current` if it is the same kind of driver.
     fn driver(&self, current: &Driver) -> Driver {
         match (&self.source, current) {
             (Source::Process { command, .. }, Driver::Process { ports, .. })

@@ -154,7 +154,8 @@ pub fn add(
     Ok(hostnames)
 }
 
-/// Returns the names of the replicas that `/rm` removes. If the request names too few, the rest are chosen at random.
+/// Returns the names of the replicas that `/rm` removes. If the request lists fewer names than the number of replicas to
+/// remove, the remaining replicas are chosen at random.
 ///
 /// # Errors
 /// Returns the error of the first check that fails.
@@ -189,8 +190,8 @@ pub fn remove(
     Ok(removed)
 }
 
-/// Fails if `is_wrong` matches any name. The error lists each such name once, in request order, as a Python set: `{'a',
-/// 'b'}`.
+/// Fails if `is_wrong` matches any name. The error lists each such name once, in request order, formatted like a Python set:
+/// `{'a', 'b'}`.
 fn refuse_any(names: &[String], is_wrong: impl Fn(&str) -> bool, wrong: &str) -> Result<(), ControlError> {
     let mut seen: Vec<&str> = Vec::new();
     for name in names {

@@ -1,8 +1,8 @@
 //! Validation and generation of replica names.
 //!
-//! The initial replicas are `Server-1`, `Server-2` and so on. A replica added without a name is called
-//! `Server-XXX-YYY`, where `XXX` is random and `YYY` is the milliseconds of the current time. Names appear in metrics,
-//! container names and pages, so they must be valid host names.
+//! The initial replicas are `Server-1`, `Server-2` and so on. A replica added without a name is called `Server-XXX-YYY`, where
+//! `XXX` is random and `YYY` is the milliseconds of the current time. Names appear in metrics, container names and the admin
+//! page, so they must be valid host names.
 
 use machine::{Rng, WallTime};
 

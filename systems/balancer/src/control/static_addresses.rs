@@ -1,4 +1,5 @@
-//! `/add` for static replicas, where the host names in the request are addresses.
+//! `/add` for static replicas, which are servers that the balancer does not start itself. For these replicas, each entry of the
+//! request's `hostnames` is an address (`HOST:PORT`).
 
 use super::add_remove::check_new_names;
 use super::{ControlError, ReplicaSelection};

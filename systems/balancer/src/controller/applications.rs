@@ -1,4 +1,5 @@
-//! Adds, updates and removes applications, and gives their traffic to the pools of the versions that should serve.
+//! Adds, updates and removes applications, and directs each application's traffic to the pools of its active version and its
+//! canary. A pool holds the replicas of one version.
 
 use super::host_calls::Save;
 use super::operation::Operation;
@@ -18,7 +19,7 @@ pub(crate) type Refusal = (u16, String);
 pub(crate) struct App {
     pub(crate) configured: Application,
     pub(crate) history: History,
-    /// All open pools, including those that start or drain.
+    /// All open pools, including those that are starting or draining.
     pub(crate) pools: Vec<PoolId>,
     pub(crate) active: PoolId,
     pub(crate) canary: Option<PoolId>,
@@ -29,7 +30,7 @@ pub(crate) struct App {
 }
 
 impl App {
-    /// Creates an application without pools. [`Controller::apply_history`] must follow.
+    /// Creates an application without pools. The caller must then call [`Controller::apply_history`].
     pub(super) fn new(configured: &Application, history: History) -> Self {
         Self {
             configured: configured.clone(),
@@ -66,8 +67,9 @@ impl App {
 }
 
 impl Controller {
-    /// Makes the set of applications match the configuration. `is_plain` is false for the reload that precedes a deploy,
-    /// which must leave every active version as it is.
+    /// Makes the set of applications match the configuration. If `is_plain` is true, an application that has never had a deploy
+    /// also adopts its configured health check and static addresses. The reload that precedes a deploy passes false, because it
+    /// must leave every active version unchanged.
     pub(super) fn update_applications(&mut self, is_plain: bool, cx: &mut impl Context) {
         let Some(applications) = self.settings.applications.clone() else { return };
         self.retire(PoolId::DEFAULT, cx.now());
@@ -106,8 +108,9 @@ impl Controller {
         }
     }
 
-    /// Handles an application that used to redirect all requests and now needs replicas. If it has had no deploy, its
-    /// first version has never run, so that version is replaced with one made from the current configuration.
+    /// Handles an application that only redirected requests before this reload, and that needs replicas after it. If the
+    /// application has had no deploy, its first version has never run. That version is then replaced with a version made from
+    /// the current configuration.
     fn discard_unused_version(&mut self, configured: &Application, cx: &mut impl Context) {
         if let Some(app) = self.apps.get_mut(&configured.name)
             && app.configured.only_redirects()
@@ -139,7 +142,8 @@ impl Controller {
         self.apps.insert(name, app);
     }
 
-    /// Returns the pool of a version, after opening it or updating its settings.
+    /// Returns the pool of a version. If the version already has a pool that is not being retired, that pool's settings are
+    /// updated. Otherwise a new pool is opened.
     fn provide_pool(&mut self, app: &mut App, version: Version, cx: &mut impl Context) -> PoolId {
         let settings = app.settings_of(&version);
         let is_usable = |pool: &Pool| pool.number() == version.number && !pool.registry.is_retiring();
@@ -162,7 +166,8 @@ impl Controller {
         self.apps.get(name).ok_or_else(|| (404, format!("There is no application named {name:?}")))
     }
 
-    /// Returns the pool to which a request with this `app` parameter refers.
+    /// Returns the pool of the active version of the application `name`, which is a request's `app` parameter. The name may be
+    /// omitted if there is only one application. A balancer without applications always returns its default pool.
     pub(crate) fn active_pool(&mut self, name: Option<&str>) -> Result<(PoolId, &mut Pool), Refusal> {
         let id = match (name, self.apps.first_key_value()) {
             _ if self.settings.applications.is_none() => Some(PoolId::DEFAULT),
@@ -184,7 +189,7 @@ impl Controller {
         }
     }
 
-    /// Returns the numbers of serving and listed replicas of all applications.
+    /// Returns the number of replicas that are serving and the number that `/rep` lists, each summed over all pools.
     pub(crate) fn replica_counts(&self) -> (usize, usize) {
         let counts = self.pools.values().map(|pool| pool.registry.counts());
         counts.fold((0, 0), |sum, counts| (sum.0 + counts.0, sum.1 + counts.1))

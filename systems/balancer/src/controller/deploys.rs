@@ -1,9 +1,9 @@
 //! Deploys, rollbacks and the other operations that change an application's [`History`].
 //!
 //! An operation computes the next history. If that history has a version that is not running, the version starts as a
-//! *candidate*, without traffic. The history is saved once the candidate is healthy, and only then does the traffic
-//! move. Wherever the balancer is killed, it therefore restarts with either the old version or a new one that was
-//! healthy. An application has at most one operation at a time.
+//! *candidate*, without traffic. The history is saved once the candidate is healthy, and only then does the traffic move. If
+//! the balancer is killed at any point, it therefore restarts with either the old version or a new version that was healthy. An
+//! application has at most one operation at a time.
 
 use super::applications::Refusal;
 use super::host_calls::Save;
@@ -19,11 +19,11 @@ use machine::Instant;
 use serde_json::json;
 use std::time::Duration;
 
-/// How long all replicas of a candidate must stay healthy. The wait detects a program that listens first and crashes
-/// during the rest of its start.
+/// How long all replicas of a candidate must stay healthy before the candidate gets traffic. The wait detects a program that
+/// opens its port and then crashes later in its start-up.
 const PROBATION: Duration = Duration::from_millis(500);
 
-/// The number of lines of output in the response to a failed operation.
+/// The response to a failed operation includes up to this many lines of the replicas' output.
 const FAILURE_LINES: usize = 100;
 
 /// The maximum number of deploys that wait for the next reload.
@@ -31,8 +31,9 @@ const WAITING_MAX: usize = 1024;
 
 const UNAVAILABLE: &str = "The balancer is being upgraded or stopped: repeat the command";
 
-/// The deploys that wait for the configuration to be read. A reload in progress may have read the file before a deploy
-/// was requested, so that deploy waits for the next reload.
+/// The deploys that wait for the configuration to be reloaded, which is the first step of every deploy. The deploys in
+/// `current` wait for the reload in progress. That reload may have read the file before a later deploy was requested, so later
+/// deploys wait in `next` for another reload.
 #[derive(Debug, Default)]
 pub(super) struct AwaitingReload {
     current: Vec<WaitingDeploy>,
@@ -62,7 +63,8 @@ impl AwaitingReload {
 }
 
 impl Controller {
-    /// Begins an operation. Unless it is refused at once, `requester` gets the response when the operation has ended.
+    /// Begins an operation. Returns an error if the operation is refused at once. Otherwise `requester` gets the response when
+    /// the operation has ended.
     pub(crate) fn order(
         &mut self,
         name: &str,
@@ -86,7 +88,7 @@ impl Controller {
         Ok(())
     }
 
-    /// Continues the deploys that have waited for a reload with this outcome.
+    /// Continues the deploys that were waiting for the reload that has just ended. `reloaded` is the outcome of that reload.
     pub(crate) fn continue_deploys(&mut self, reloaded: Result<(), &str>, cx: &mut impl Context) {
         for WaitingDeploy { app, order, requester, is_new } in core::mem::take(&mut self.deploys.current) {
             let begun = reloaded
@@ -220,8 +222,8 @@ impl Controller {
         let version = next.canary.as_ref().map_or(&next.active, |canary| &canary.version).clone();
         let mut settings = app.settings_of(&version);
         settings.config.replicas = settings.config.replicas.max(1);
-        // Some gRPC servers reset every request that is not a gRPC call. An HTTP/2 candidate without a health path
-        // therefore only has to send its connection preface, whereas an HTTP/1.1 candidate must answer a request.
+        // Some gRPC servers reset every request that is not a gRPC call. If no health check path is configured, an HTTP/2
+        // candidate therefore only has to send its connection preface, whereas an HTTP/1.1 candidate must answer a request.
         settings.checks_http2_preface = settings.replica_http2;
         if version.health_check == HealthCheck::Connect && !settings.replica_http2 {
             settings.config.health.check = first_request(&app.configured.route);
@@ -274,8 +276,8 @@ impl Controller {
         }
     }
 
-    /// Continues the application's operation if it is waiting for the pool `id`, which has changed. Returns the time
-    /// at which this method must be called again even if the pool does not change.
+    /// Called when the pool `id` has changed. If the application's operation is waiting for that pool, continues the operation.
+    /// Returns the time at which this method must be called again even if the pool does not change.
     pub(super) fn continue_operation(
         &mut self,
         name: &str,
@@ -335,7 +337,8 @@ impl Controller {
         None
     }
 
-    /// Ends an application's operation, if it has one, and responds. Status 422 includes the replicas' output.
+    /// Ends an application's operation, if it has one, and responds to the client that requested it. Status 422 means that
+    /// replicas did not become healthy, and such a response includes their output.
     pub(super) fn end_operation(&mut self, name: &str, outcome: Result<(), Refusal>, cx: &mut impl Context) {
         let Some(Operation { order, requester, output, .. }) = self.app_mut(name).operation.take() else {
             return;
@@ -371,8 +374,8 @@ impl Controller {
     }
 }
 
-/// Explains why a version cannot have this many replicas. The check precedes the save, because a number that cannot be
-/// reached would also make every later deploy fail.
+/// Returns the reason why a version cannot have this many replicas, or `None` if it can. This must be checked before the number
+/// is saved: later deploys use the saved number too, so an unreachable number would make all of them fail.
 fn scale_problem(config: &Config, replicas: usize) -> Option<String> {
     let (option, max) = match (&config.algorithm, &config.driver) {
         (Algorithm::Slots512(_), _) if replicas > hash_ring::REPLICAS_MAX => {
@@ -393,8 +396,8 @@ fn success_body(message: &str, app: &App) -> String {
     )
 }
 
-/// Returns the check for a candidate without a health path. Accepting connections proves too little, because servers
-/// such as gunicorn listen before they load the application.
+/// Returns the health check for a candidate that has no configured health check path. The check sends a real request. It is not
+/// enough that the candidate accepts connections, because servers such as gunicorn listen before they load the application.
 fn first_request(route: &Route) -> HealthCheck {
     let prefix = if route.strips_path { "" } else { &route.path };
     let host = route.hosts.first().map(|host| host.replace('*', "www").into());

@@ -1,4 +1,4 @@
-//! Runs the blocking methods of the [`Host`] on the thread pool.
+//! Runs the blocking methods of the [`Host`] trait on the thread pool. Each such call is a *host call*.
 
 use super::{Controller, Process, log};
 use crate::config::{History, Host, Output, OutputQuery};
@@ -9,7 +9,7 @@ use machine::{Parcel, Ticket, Work};
 use serde_json::json;
 use std::collections::VecDeque;
 
-/// Requests for output are refused while this many host calls are in progress.
+/// Requests for an application's output are refused with status 503 while this many host calls are in progress.
 const PENDING_MAX: usize = 256;
 
 /// The result of a host call.
@@ -17,7 +17,7 @@ const PENDING_MAX: usize = 256;
 pub(super) enum Outcome {
     /// The files of a process are ready. The path is the FIFO for its output.
     Prepared(Process, Option<Box<str>>),
-    /// A call without a result has ended for this pool.
+    /// A call that was made for this pool has ended. The call has no result.
     Done(PoolId),
     Saved(Result<(), String>),
     Response(Requester, u16, String),
@@ -115,7 +115,7 @@ impl Controller {
         );
     }
 
-    /// Responds with an error and the output that explains it.
+    /// Responds with status 422, the error `why`, and the lines of the replicas' output that `query` selects.
     pub(super) fn send_failure(
         &mut self,
         app: &str,

@@ -1,7 +1,8 @@
 //! Passes all applications to a new process in a hot upgrade.
 //!
-//! A balancer without applications exports only the state of its one registry, as earlier releases did. Pools that are
-//! draining stay with the old process, and a deploy whose candidate is still starting fails.
+//! A balancer without applications has a single pool, and exports only the state of that pool's registry. Earlier releases use
+//! the same format. Pools that are draining stay with the old process, and if the new version of a deploy is still starting,
+//! that deploy fails.
 
 use super::{App, Controller, Phase};
 use crate::config::History;
@@ -11,7 +12,8 @@ use crate::replicas::ReplicaRegistry;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The two processes may be different versions, so the field names must not change.
+/// The state that is passed to the new process. The old and the new process may be different releases of the balancer, so the
+/// field names must not change.
 #[derive(Default, Serialize, Deserialize)]
 struct Exported {
     apps: BTreeMap<Box<str>, ExportedApp>,
@@ -43,7 +45,8 @@ impl Controller {
         }
     }
 
-    /// Returns the state for the new process, once per upgrade, as soon as no save or launch is in progress.
+    /// Returns the state for the new process, once per upgrade. Returns `None` while a history is being saved or a replica is
+    /// being launched, so the caller must try again later.
     pub(crate) fn export_state(&mut self) -> Option<String> {
         if self.phase != Phase::Upgrading
             || self.host_calls.is_saving()
@@ -69,12 +72,13 @@ impl Controller {
     }
 
     pub(crate) fn import_state(&mut self, state: &[u8]) {
-        // Only core 0 exports anything.
+        // Only core 0 exports any state, so appending never mixes the states of several cores.
         self.imported.extend_from_slice(state);
     }
 
-    /// Opens the pools of the previous process, and the default pool if there are no applications. Replicas that are not
-    /// taken over, because their application was removed, are ended by the supervisor when the previous process exits.
+    /// Opens a pool for each pool that the previous process exported. If there are no applications, opens the default pool
+    /// instead. If an application has been removed from the configuration, its replicas are not taken over, and the supervisor
+    /// stops them when the previous process exits.
     pub(super) fn take_over(&mut self, cx: &mut impl Context) {
         let state = core::mem::take(&mut self.imported);
         let mut exported: Exported = serde_json::from_slice(&state).unwrap_or_default();

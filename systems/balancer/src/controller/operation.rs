@@ -8,7 +8,7 @@ use machine::Instant;
 /// An operator's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// Deploys the configured version, as a canary if a share is given.
+    /// Deploys the configured version, as a canary if a share of the requests is given.
     Deploy(Option<u32>),
     Rollback,
     /// Returns to the earlier version with this number, and ends the canary.
@@ -24,17 +24,18 @@ pub(crate) struct Operation {
     pub(super) requester: Requester,
     pub(super) stage: Stage,
     pub(super) candidate: Option<PoolId>,
-    /// Selects the output that explains a failure.
+    /// Selects the lines of the replicas' output that are included in the response if the operation fails.
     pub(super) output: OutputQuery,
 }
 
 #[derive(Debug)]
 pub(super) enum Stage {
-    /// The current history is being saved before a deploy. This matters if the first deploy fails: without a saved
-    /// history, a restarted balancer would run the broken version, which is still in the configuration.
+    /// Before a deploy starts its new version, the current history is being saved with the new version's number reserved. This
+    /// matters if the first deploy fails: without a saved history, a restarted balancer would run the broken version, which is
+    /// still in the configuration.
     Reserving { next: History },
-    /// The candidate, which is the new version, is starting without traffic. Static replicas may fail their checks
-    /// until `patient_until`.
+    /// The candidate, which is the new version, is starting without traffic. Until `patient_until`, failed health checks do not
+    /// fail the operation. Only static replicas get this grace period.
     Starting { next: History, patient_until: Instant, healthy_since: Option<Instant> },
     /// The candidate has failed. The response waits until its replicas have stopped, so that their output is complete.
     Failing { why: String },

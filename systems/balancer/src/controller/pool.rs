@@ -1,4 +1,6 @@
-//! A pool: the replicas of one version of one application. This module executes the actions of a pool's registry.
+//! A pool: the replicas of one version of one application. A pool's registry tracks the replicas and decides what to do with
+//! them, and this module executes the registry's actions. A balancer without applications has a single pool, the *default
+//! pool*.
 
 use super::{Controller, Phase, log};
 use crate::config::{Driver, HealthCheck, Run, Settings, Version};
@@ -18,14 +20,16 @@ pub(crate) struct Pool {
     pub(crate) settings: Settings,
     pub(crate) registry: ReplicaRegistry,
     probes: Probes,
-    /// The pool's entries in the controller's indices of probes and deadlines.
+    /// This pool's entries in `Controller::probe_owners` and `Controller::deadlines`. They are recorded here so that they can
+    /// be removed from those indices.
     indexed_probes: Vec<ConnId>,
     indexed_deadline: Option<Instant>,
-    /// When the WebSockets of a retired pool are closed.
+    /// If the pool is being retired, the time at which its remaining WebSockets are closed.
     tunnel_deadline: Option<Instant>,
     /// The number of replica changes that were sent to the cores.
     changes: u64,
-    /// The number of host calls in progress for the pool's processes. The pool stays open until they end.
+    /// The number of calls to the `Host` that are in progress for the pool's processes. The pool stays open until these calls
+    /// end.
     pub(super) host_calls: usize,
     pub(super) has_stopped: bool,
 }
@@ -51,7 +55,8 @@ impl Pool {
 }
 
 impl Controller {
-    /// Creates a pool and starts its replicas. If `imported` is not empty, the pool takes over the replicas in it.
+    /// Creates a pool and starts its replicas. After a hot upgrade, `imported` holds the state that the previous process
+    /// exported, and the pool takes over the replicas listed there. Otherwise `imported` is empty.
     pub(super) fn open_pool(
         &mut self,
         app: &str,
@@ -129,7 +134,8 @@ impl Controller {
         }
     }
 
-    /// Executes a changed pool's actions, updates the indices, and continues the operation that waits for the pool.
+    /// Executes a changed pool's actions, updates the indices of probes and deadlines, and continues the operation that waits
+    /// for the pool.
     pub(super) fn settle(&mut self, id: PoolId, cx: &mut impl Context) {
         let Some(mut pool) = self.pools.remove(&id) else { return };
         for action in pool.registry.take_actions() {

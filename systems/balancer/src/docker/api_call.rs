@@ -1,7 +1,7 @@
-//! One call of the engine's API: its request, and the response as it arrives.
+//! One call of the Docker Engine API: its request, and the response as it arrives.
 //!
-//! Calls are rare, so each uses its own connection. Responses have size and time limits. A stream has no time limit,
-//! and only the line that is still arriving is buffered.
+//! Calls are rare, so each uses its own connection. Responses have size and time limits. The exception is a streamed response,
+//! such as the event stream. It has no time limit, and only its last, incomplete line is buffered.
 
 use machine::Instant;
 use serde_json::Value;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 /// The settings that differ between the containers of one engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Template {
-    /// The source of the image, the port and the seccomp profile.
+    /// Only the image, the port and the seccomp profile are read from these settings.
     pub(crate) docker: Docker,
     pub(crate) stop_signal: Signal,
     pub(crate) hostname: Box<str>,

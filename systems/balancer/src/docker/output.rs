@@ -1,7 +1,7 @@
 //! The output of containers, copied to the balancer's log line by line.
 //!
 //! The engine sends a container's standard output and standard error as one stream of frames. A frame can end within a line,
-//! and a read can end within a frame.
+//! and the bytes of one socket read can end within a frame.
 
 use super::api_call::{Call, FRAME_HEADER_LEN};
 use super::{Engine, Step};

@@ -32,7 +32,7 @@ pub enum ProbeResult {
 pub enum CheckFailure {
     /// The action that the replica failed to perform, such as `accept a connection at 127.0.0.1:20001`.
     DidNot(String),
-    /// The replica's wrong behaviour, such as `answered GET /up with status 404, expected 200 to 399`.
+    /// What the replica did wrong, such as `answered GET /up with status 404, expected 200 to 399`.
     Did(String),
 }
 
@@ -45,7 +45,7 @@ impl CheckFailure {
         })
     }
 
-    /// Describes this failure for a replica that did not become healthy within the start timeout, `start`.
+    /// Describes this failure for a replica that did not become healthy in time. `start` is the start timeout.
     pub(crate) fn within(&self, start: Duration) -> String {
         let limit = format!("within {} s (--start-timeout)", start.as_secs_f64());
         match self {
@@ -155,7 +155,7 @@ impl Probes {
         self.check_health_over(Dial { to: at, from: None, tls: None, by }, false, replica, check, cx);
     }
 
-    /// Starts a health check on a connection with these parameters.
+    /// Starts a health check on the connection that `dial` describes, using HTTP/2 if `is_http2` is set.
     pub(crate) fn check_health_over(
         &mut self,
         dial: Dial,

@@ -25,7 +25,8 @@ impl Multiplexer {
         self.counters.clients += 1;
     }
 
-    /// Assigns a request to an idle stream of its session, or to a new one.
+    /// Assigns a request to a stream, which is the virtual HTTP/1.1 connection that the service sees. An idle stream of the
+    /// session `conn` is reused if there is one. Otherwise a new stream is created.
     pub(super) fn accept_request(&mut self, conn: ConnId, (request, mut responder): Accepted) {
         let Some(session) = self.sessions.get_mut(conn) else { return };
         let Peer::Client(_, opened) = &session.peer else { return };
@@ -121,7 +122,7 @@ impl Stream {
         DisconnectReason::Reset
     }
 
-    /// Passes the part of the response that the service has written to `h2`.
+    /// Takes the response bytes that the service has written so far, and passes them to `h2`.
     fn send_response(&mut self) -> Result<(), Malformed> {
         let Role::Client(Some(responder)) = &mut self.role else { return Ok(()) };
         let outgoing = &mut self.outgoing;

@@ -1,4 +1,5 @@
-//! The context that the wrapped service sees. It handles calls about streams, and passes all others to the runtime.
+//! The context that the wrapped service sees. It handles the calls that refer to a stream, which is a virtual HTTP/1.1
+//! connection on top of HTTP/2. It passes all other calls to the runtime.
 
 use super::PROTOCOL;
 use super::multiplexer::Multiplexer;
@@ -113,7 +114,7 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
         }
     }
 
-    /// Has no effect on a stream, because the framing of its messages marks their end.
+    /// Has no effect on a stream, because the end of each message is already known from its HTTP/1.1 framing.
     fn close_write(&mut self, conn: ConnId) {
         if !is_stream(conn) {
             self.runtime.close_write(conn);

@@ -1,7 +1,8 @@
 //! Translates heads and trailers between HTTP/2 and HTTP/1.1 (RFC 9113 section 8).
 //!
-//! The types of the `http` crate cannot hold a line break, a space in a method or path, or a colon in a header name.
-//! Each field therefore becomes exactly one line. Framing headers are never copied: this module chooses the framing,
+//! The types of the `http` crate cannot hold a line break, a space in a method or path, or a colon in a header name. A peer
+//! therefore cannot inject extra lines: each HTTP/2 field becomes exactly one HTTP/1.1 line. The headers that determine the
+//! framing (`Content-Length` and `Transfer-Encoding`) are never copied into an HTTP/1.1 head: this module chooses the framing,
 //! and `incoming` enforces it.
 
 use h2::Reason;
@@ -83,7 +84,8 @@ pub(super) fn write_response<T>(
     Ok(framing)
 }
 
-/// Keeps a declared length unless trailers are expected, which HTTP/1.1 can carry only after a chunked body.
+/// Chooses the HTTP/1.1 framing of a body. The declared length is used if there is one, unless trailers are expected. HTTP/1.1
+/// can carry trailers only after a chunked body.
 fn body_framing(headers: &HeaderMap, length: Option<u64>) -> Framing {
     match length {
         Some(length) if !headers.contains_key(TRAILER) && !has_grpc_type(headers) => Framing::Length(length),
@@ -91,7 +93,7 @@ fn body_framing(headers: &HeaderMap, length: Option<u64>) -> Framing {
     }
 }
 
-/// Appends all fields except the declared length, which it returns.
+/// Appends all fields except `Content-Length`, and returns the value of `Content-Length`.
 fn write_fields(
     into: &mut Vec<u8>,
     headers: &HeaderMap,
@@ -155,7 +157,7 @@ fn append<const N: usize>(into: &mut Vec<u8>, parts: [&[u8]; N]) {
     }
 }
 
-/// Converts the head of a request to a replica.
+/// Converts an HTTP/1.1 request head to HTTP/2, for sending to a replica.
 pub(super) fn to_request(head: &RequestHead<'_>, is_tls: bool) -> Result<Request<()>, Malformed> {
     let mut headers = to_headers(&head.fields)?;
     for name in [TE, CONTENT_LENGTH] {
@@ -173,16 +175,18 @@ pub(super) fn to_request(head: &RequestHead<'_>, is_tls: bool) -> Result<Request
     Ok(request)
 }
 
-/// Converts a request target. The `http` crate rejects a few characters that HTTP/1.1 clients send unencoded.
+/// Converts a request target. The `http` crate rejects a few characters that HTTP/1.1 clients send unencoded, so those are
+/// percent-encoded if parsing fails.
 fn to_path(target: &str) -> Result<PathAndQuery, Malformed> {
     let encoded = || target.replace('"', "%22").replace('<', "%3C").replace('>', "%3E").replace('`', "%60");
     Ok(target.parse().or_else(|_| encoded().parse())?)
 }
 
-/// Converts the head of a response to a client.
+/// Converts an HTTP/1.1 response head to HTTP/2, for sending to a client.
 pub(super) fn to_response(head: &ResponseHead<'_>) -> Result<Response<()>, Malformed> {
     let mut headers = to_headers(&head.fields)?;
-    // A gRPC client would report the length of a trailers-only response as metadata.
+    // `Content-Length: 0` is omitted from a gRPC response. A response without a body is a trailers-only response in gRPC, and
+    // the client would report the header as metadata of the call.
     if let Some(length) = head.length.filter(|length| *length > 0 || !has_grpc_type(&headers)) {
         headers.insert(CONTENT_LENGTH, HeaderValue::from_str(itoa::Buffer::new().format(length))?);
     }

@@ -1,4 +1,4 @@
-//! A message from an HTTP/2 peer, as the HTTP/1.1 bytes that the service reads.
+//! Translates a message from an HTTP/2 peer into HTTP/1.1 bytes, and buffers them until the wrapped service reads them.
 
 use super::heads::{self, Malformed};
 use h2::RecvStream;
@@ -17,7 +17,8 @@ const SMALL_CHUNK: usize = 128;
 pub(super) struct Incoming {
     /// The bytes that the service has not consumed.
     pub(super) buffer: Vec<u8>,
-    /// Whether the buffer has grown, or the service has asked for it again, since its last delivery.
+    /// Whether the buffer must be passed to the service again. This is set when the buffer grows, and when the service resumes
+    /// a paused stream.
     pub(super) needs_delivery: bool,
     /// The body, until its end has arrived.
     body: Option<RecvStream>,
@@ -43,8 +44,8 @@ impl Incoming {
         self.needs_delivery = true;
     }
 
-    /// Moves the received frames into the buffer. The stream's flow-control window limits the size of that buffer. Frames
-    /// are not left in `h2`, because it closes a connection on which many small frames are waiting.
+    /// Moves the received frames into the buffer. The stream's flow-control window limits the size of that buffer. The frames
+    /// must not stay queued in `h2`, because `h2` closes a connection on which many small frames are waiting.
     pub(super) fn receive(&mut self, task: &mut Context<'_>) -> Result<(), h2::Error> {
         let Some(body) = &mut self.body else { return Ok(()) };
         loop {
@@ -90,12 +91,12 @@ impl Incoming {
             self.buffer = Vec::new();
         }
         if let Some(body) = &mut self.body {
-            // This fails only for more bytes than `h2` is holding, in which case the window is already open.
+            // The call fails only if it releases more bytes than `h2` is holding. In that case the window is already open.
             let _ = body.flow_control().release_capacity(std::mem::take(&mut self.unreleased));
         }
     }
 
-    /// Drops the data that has arrived. Returns whether more may follow.
+    /// Drops the data that has arrived. Returns whether more data may follow.
     pub(super) fn discard(&mut self, task: &mut Context<'_>) -> bool {
         let is_intact = self.receive(task).is_ok();
         self.consume(self.buffer.len());

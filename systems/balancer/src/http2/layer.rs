@@ -1,4 +1,5 @@
-//! Routes each event to a session or to the wrapped service, and generates the events of streams.
+//! Routes each event from the runtime either to a session (an HTTP/2 connection) or to the wrapped service. It also generates
+//! the service's events for streams, which are the virtual HTTP/1.1 connections that the service sees.
 
 use super::PROTOCOL;
 use super::multiplexer::Multiplexer;
@@ -166,8 +167,9 @@ impl<S: Service<Config = Settings, Message = Message>> Service for Http2<S> {
 }
 
 impl<S: Service<Message = Message>> Http2<S> {
-    /// Polls the woken sessions and streams until none is left. No input arrives meanwhile, so the buffered data bounds
-    /// the work. The streams of one batch wake their session only once.
+    /// Polls the woken sessions and streams until none is left. The loop ends because no new input arrives while it runs, so it
+    /// has only the buffered data to process. Polling in batches means that when several streams of one batch wake the same
+    /// session, that session is polled only once.
     fn run_ready(&mut self, cx: &mut impl Context) {
         let mut batch = std::mem::take(&mut self.batch);
         loop {

@@ -3,22 +3,24 @@
 use std::time::Duration;
 use wire::http::Limits;
 
-/// The maximum number of concurrent streams of a session. A client's further streams are refused, and further requests
-/// to a replica use another session.
+/// The maximum number of concurrent streams of a session. If a client opens more streams, they are refused. If a session to a
+/// replica is full, further requests use another session.
 pub(super) const STREAMS_MAX: usize = 128;
 
 /// The number of body bytes that a client may send on a stream before the service has consumed them. An upload moves at
 /// most this many bytes per round trip.
 pub(super) const CLIENT_WINDOW: u32 = 512 * 1024;
 
-/// The same limit for a replica. It is lower, because replicas are nearby and every slow download fills this window.
+/// The number of body bytes that a replica may send on a stream before the service has consumed them. It is lower than
+/// `CLIENT_WINDOW`, because the round trip to a replica is short, and because every slow download keeps this many bytes in
+/// memory.
 pub(super) const REPLICA_WINDOW: u32 = 128 * 1024;
 
-/// Backpressure applies to a stream that has this many unsent bytes.
+/// Once a stream has this many unsent bytes, the service sees it as not writable.
 pub(super) const UNSENT_MAX: usize = 128 * 1024;
 
-/// The maximum number of 1xx responses that are forwarded for one request. Flow control does not apply to them, so
-/// further ones are dropped.
+/// The maximum number of 1xx responses that are forwarded for one request. Further 1xx responses are dropped. The limit is
+/// needed because flow control does not apply to these responses.
 pub(super) const INTERIM_MAX: u8 = 16;
 
 /// How long a session without requests stays open. This applies to sessions with replicas, and to client sessions on
@@ -30,11 +32,13 @@ pub(super) const LINGER: Duration = Duration::from_secs(1);
 /// response.
 pub(super) const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A stream that the service has closed is reset if the client accepts none of its remaining output for this long.
+/// After the service has closed a stream, the remaining output is still sent. If the client accepts none of that output for
+/// this long, the stream is reset.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The number by which a client's reset streams may exceed its completed streams within [`RESET_PERIOD`]. A client
-/// that resets more is disconnected, because resets would let it start requests without limit (CVE-2023-44487).
+/// A client is disconnected if, within [`RESET_PERIOD`], its reset streams outnumber its completed streams by more than this. A
+/// reset stream does not count towards `STREAMS_MAX`, so a client could otherwise start requests without limit by resetting
+/// each one (CVE-2023-44487).
 pub(super) const RESETS_MAX: u32 = 500;
 pub(super) const RESET_PERIOD: Duration = Duration::from_secs(10);
 
@@ -43,26 +47,30 @@ pub(super) const RESET_PERIOD: Duration = Duration::from_secs(10);
 /// many.
 pub(super) const LIFETIME_RESETS_MAX: u32 = 10_000;
 
-/// A client is disconnected if it opens this many streams while it reads nothing.
+/// A client is disconnected if it opens more than this many streams while its connection is not writable, which means that it
+/// is not reading its responses.
 pub(super) const UNREAD_STREAMS_MAX: usize = 8 * STREAMS_MAX;
 
-/// A request of up to this many bytes is kept until its response begins, so that it can be sent again if refused.
+/// A request of up to this many bytes is kept until its response begins, so that it can be sent again if the replica refuses
+/// it.
 pub(super) const REPLAY_MAX: usize = 64 * 1024;
 
-/// A request fails if it has been refused, or has found its session full, this many times.
+/// A request is assigned to a session again each time that the replica refuses it or its session turns out to be full. When
+/// that has happened this many times, the request fails.
 pub(super) const REFUSALS_MAX: u8 = 12;
 
-/// If a request is cancelled on a session that has received nothing for this long, the session gets no new requests,
-/// because its network path may be dead.
+/// If a request to a replica is cancelled before its response begins, and its session has received nothing for this long, the
+/// network path may be dead. The session then gets no new requests.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(2);
 
-/// Returns a session's window. It covers the windows of all streams, so stalled streams cannot block the others.
+/// Returns the flow-control window of a whole session. It is the sum of the windows of all streams, so stalled streams cannot
+/// block the others.
 pub(super) fn session_window(stream_window: u32) -> u32 {
     stream_window * STREAMS_MAX as u32
 }
 
-/// Returns the limit on a decoded header block, in which each field counts 32 extra bytes. It is higher than the
-/// parser's limit, because clients send each cookie as a separate field. `h2` derives its limit on CONTINUATION frames
+/// Returns the size limit for a decoded header block. HTTP/2 counts 32 extra bytes for each field, and clients send each cookie
+/// as a separate field, so this limit is higher than that of the HTTP/1.1 parser. `h2` derives its limit on CONTINUATION frames
 /// from this value.
 pub(super) fn header_list_max(limits: &Limits) -> u32 {
     (2 * limits.head_max + 32 * limits.fields_max) as u32

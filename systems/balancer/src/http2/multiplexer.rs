@@ -1,4 +1,5 @@
-//! The sessions (HTTP/2 connections) and streams of one core. This file polls sessions, times them out and ends them.
+//! The sessions (HTTP/2 connections) of one core, and its streams (the virtual HTTP/1.1 connections that the wrapped service
+//! sees). This file polls sessions, times them out and ends them.
 
 use super::limits::STALL_TIMEOUT;
 use super::session::{Peer, Session};
@@ -46,7 +47,8 @@ pub(super) struct Multiplexer {
     pub(super) options: Options,
     pub(super) sessions: ConnectionTable<Session>,
     pub(super) streams: Streams,
-    /// Plain connections whose first bytes have not yet shown their protocol. The service owns them meanwhile.
+    /// Connections without TLS that have not yet sent enough bytes to show whether they speak HTTP/2. Until then, the service
+    /// treats them as HTTP/1.1 connections.
     pub(super) undecided: ConnectionTable<Opened>,
     /// The sessions to each replica.
     pub(super) by_address: BTreeMap<Address, Vec<ConnId>>,
@@ -54,9 +56,9 @@ pub(super) struct Multiplexer {
     pub(super) transport: Transport,
     pub(super) counters: Counters,
     pub(super) is_shutting_down: bool,
-    /// The destination of the service's `ClientsGone` message, while that message is held back. The message lets core 0
-    /// stop the replicas. It is sent only after the last client session has closed, because a request may still arrive
-    /// after GOAWAY.
+    /// The service sends `ClientsGone` to tell core 0 that it may stop the replicas. A request may still arrive after GOAWAY,
+    /// so the layer holds the message back until the last client session has closed. In the meantime, this field holds the
+    /// message's destination.
     pub(super) report_clients_gone_to: Option<machine::Peer>,
     /// Whether the service has completed its shutdown. The runtime is notified when the last client has gone.
     pub(super) is_service_done: bool,
@@ -144,7 +146,8 @@ impl Multiplexer {
         Poll::Ready(Ok(()))
     }
 
-    /// Makes sure that the timer fires no later than the deadline. A timer that fires early is set again.
+    /// Makes sure that the session's timer fires no later than the session's deadline. If the timer is already set to an
+    /// earlier time, it is left alone, and `on_timer` sets it again when it fires.
     pub(super) fn set_session_timer(&mut self, conn: ConnId, cx: &mut impl Context) {
         if let Some(session) = self.sessions.get_mut(conn)
             && let Some(deadline) = session.deadline(self.options.timeouts.idle)
@@ -185,7 +188,8 @@ impl Multiplexer {
         true
     }
 
-    /// Closes a session. Its streams end when they are polled, after a replica's complete responses are delivered.
+    /// Closes a session. Its streams are only woken here, and each ends at its next poll. A complete response that a replica
+    /// has already sent is therefore still delivered.
     pub(super) fn end_session(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context) {
         let Some(session) = self.sessions.remove(conn) else { return };
         cx.cancel_timer(TimerId(conn.to_bits()));

@@ -1,7 +1,8 @@
-//! A message that the service writes as HTTP/1.1, on its way to an HTTP/2 peer.
+//! Buffers a message that the wrapped service writes as HTTP/1.1, and sends its body to an HTTP/2 peer.
 //!
-//! Body bytes are queued in `h2` without reserving a part of the peer's window, so a quiet stream holds no capacity that
-//! another stream needs. Each queued [`Payload`] counts towards its stream's backpressure until `h2` drops it.
+//! Body bytes are queued in `h2` without reserving a part of the peer's flow-control window, so a quiet stream holds no
+//! capacity that another stream needs. Each queued [`Payload`] counts as unsent output of its stream until `h2` drops the
+//! payload. When a stream has too much unsent output, the service sees it as not writable.
 
 use super::heads::{self, Malformed};
 use super::limits::UNSENT_MAX;
@@ -21,11 +22,11 @@ const FRAME_OVERHEAD: usize = 256;
 /// The initial size of the buffer for a message, which is enough for a head and a small body.
 const FIRST_CAPACITY: usize = 2048;
 
-/// The number of spare buffers that a core keeps. Further ones are freed.
+/// The number of spare buffers that a core keeps. Any further buffers are freed.
 const SPARE_BUFFERS_MAX: usize = 128;
 
-/// A core's empty buffers of [`FIRST_CAPACITY`] bytes. Unlike a new allocation, the most recently used buffer is likely
-/// to be in the CPU's cache.
+/// A core's empty buffers of [`FIRST_CAPACITY`] bytes. The most recently used buffer is reused first, because it is likely to
+/// be in the CPU's cache, whereas a new allocation is not.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SpareBuffers(Arc<Mutex<Vec<Vec<u8>>>>);
 

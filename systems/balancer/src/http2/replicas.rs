@@ -1,9 +1,9 @@
 //! Sends the service's requests to HTTP/2 replicas, and receives their responses.
 //!
-//! A replica limits the number of concurrent streams on each session (HTTP/2 connection). This module counts a stream
-//! towards that limit even while the stream is idle in the service's pool, so a request never has to wait for room in
-//! its session. A request that the replica refuses without processing it is sent again, whatever its method (RFC 9113
-//! section 8.7).
+//! A replica limits the number of concurrent streams on each session (HTTP/2 connection). The wrapped service sees each stream
+//! as an HTTP/1.1 connection, and keeps it in its connection pool between requests. This module counts even such an idle stream
+//! towards the limit, so a request on a pooled stream never has to wait for room in its session. If the replica refuses a
+//! request without processing it, the request is sent again, whatever its method (RFC 9113 section 8.7).
 
 use super::PROTOCOL;
 use super::heads::{self, Malformed};
@@ -41,9 +41,9 @@ impl Multiplexer {
         id
     }
 
-    /// Returns a session that has room for another stream. `refusals` is the number of times that the request was
-    /// refused. Each refusal halves the number of streams that the chosen session may have, because some replicas
-    /// accept only the first few requests of each connection.
+    /// Returns a session that has room for another stream. `refusals` is the number of times that the request was refused. Some
+    /// replicas accept only the first few requests of each connection, so a refused request looks for a less busy session: each
+    /// refusal halves the number of streams that the chosen session may have.
     fn find_or_dial_session(
         &mut self,
         to: &Target,
@@ -84,7 +84,8 @@ impl Multiplexer {
         }
     }
 
-    /// Chooses a session again for a stream whose request is unsent.
+    /// Detaches a stream from its session and chooses a session for it again. The stream's request must be unsent. Each call
+    /// counts as a refusal, and the call fails when the count reaches `REFUSALS_MAX`.
     fn reassign(&mut self, id: ConnId, cx: &mut impl Context) -> Result<(), DisconnectReason> {
         let Some(Stream { role: Role::Replica(call), session, .. }) = self.streams.get_mut(id) else {
             return Ok(());
@@ -156,14 +157,15 @@ impl Multiplexer {
     }
 }
 
-/// Returns whether the replica guarantees that it has not processed the request. `h2` reports a GOAWAY only to streams
-/// after the last one that the replica has accepted.
+/// Returns whether the replica guarantees that it has not processed the request. A GOAWAY error gives that guarantee, because
+/// `h2` reports it only to the streams that come after the last stream that the replica has accepted.
 fn is_refusal(error: &h2::Error) -> bool {
     error.is_remote() && (error.is_go_away() || error.reason() == Some(Reason::REFUSED_STREAM))
 }
 
 impl Stream {
-    /// Completes the dial, and sends the next request if the service has written its head.
+    /// On the first call, schedules the `on_open` event that completes the service's dial. Then sends the next request, if the
+    /// service has written that request's head.
     fn begin_request(&mut self, sender: &SendRequest<Payload>) -> Result<(), h2::Error> {
         let Role::Replica(call) = &mut self.role else { return Ok(()) };
         if !std::mem::replace(&mut call.is_connected, true) {

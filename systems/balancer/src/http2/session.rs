@@ -48,8 +48,8 @@ impl Peer {
         let mut builder = client::Builder::new();
         builder
             .enable_push(false)
-            // The limit stays 0 until the replica's SETTINGS arrive, so a higher limit shows that the replica
-            // speaks HTTP/2.
+            // The limit on streams stays 0 until the replica's SETTINGS frame arrives. `Session::poll` therefore takes a limit
+            // above 0 as proof that the replica speaks HTTP/2.
             .initial_max_send_streams(0)
             .initial_window_size(REPLICA_WINDOW)
             .initial_connection_window_size(session_window(REPLICA_WINDOW))
@@ -65,7 +65,8 @@ impl Peer {
     }
 }
 
-/// Counts the streams with which a client causes work without receiving a response.
+/// Detects a client that floods the balancer with requests whose responses it never receives, either because it resets the
+/// streams or because it does not read from its connection.
 #[derive(Debug, Default)]
 pub(super) struct FloodGuard {
     period_end: Instant,
@@ -92,7 +93,7 @@ pub(super) struct Session {
     pub(super) task: Task,
     pub(super) peer: Peer,
     pub(super) streams: Vec<ConnId>,
-    /// The streams of a client that are free for its next requests.
+    /// In a client's session, the streams that have no request in progress and can be reused.
     pub(super) idle: Vec<ConnId>,
     /// The number of streams that a replica allows. It is an estimate until the replica's preface arrives.
     pub(super) streams_max: usize,
@@ -159,7 +160,7 @@ impl Session {
         }
     }
 
-    /// Writes the queued frames and the final GOAWAY to a client.
+    /// If the peer is a client, writes the queued frames and then the final GOAWAY.
     pub(super) fn go_away(&mut self, reason: Reason) {
         let task = &mut self.task.context();
         if let Peer::Client(connection, _) = &mut self.peer
@@ -199,7 +200,8 @@ impl Session {
         self.task.wake();
     }
 
-    /// Returns when the session times out. While it has requests, the service's timeouts apply instead.
+    /// Returns when the session times out. A session with requests in progress has no idle timeout, because the service's
+    /// timeouts apply to those requests.
     pub(super) fn deadline(&self, idle_timeout: Duration) -> Option<Instant> {
         let span = if self.is_client() && !self.is_draining { idle_timeout } else { LINGER };
         let unused_by = (self.streams.len() == self.idle.len()).then(|| self.used_at + span);

@@ -1,4 +1,5 @@
-//! The virtual connections that the service sees, and their ids.
+//! Streams and their ids. A stream is a virtual HTTP/1.1 connection that the wrapped service sees. It carries one HTTP/2
+//! request at a time, over a real HTTP/2 connection called a session.
 
 use super::incoming::Incoming;
 use super::outgoing::{Outgoing, Payload, SpareBuffers};
@@ -10,7 +11,8 @@ use machine::{Address, ConnId, DisconnectReason, Opened, ShardInfo, Slab, Tls};
 use std::time::Duration;
 use wire::http::Asked;
 
-/// This bit is set in the index of a stream's id. The runtime's indices are far smaller.
+/// This bit is set in the index of a stream's id. The indices of real connections are far smaller, so they never have this bit
+/// set.
 const STREAM_BIT: u32 = 1 << 31;
 
 /// Returns whether the connection is a virtual one that carries HTTP/2 streams.
@@ -19,7 +21,8 @@ pub(crate) fn is_stream(conn: ConnId) -> bool {
     conn.0.index & STREAM_BIT != 0
 }
 
-/// Converts between the key of a stream's id and its key in the slab.
+/// Converts the key in a stream's `ConnId` to the stream's key in the slab, or the reverse. The two differ only in
+/// `STREAM_BIT`.
 fn toggle_stream_bit(key: Key) -> Key {
     Key { index: key.index ^ STREAM_BIT, ..key }
 }
@@ -30,7 +33,8 @@ pub(super) enum State {
     Open,
     /// The service has closed the stream.
     Closed,
-    /// The stream is closed and is sending its remaining output. It had sent this many bytes when its timer was set.
+    /// The stream is closed and is sending its remaining output. The value is the number of bytes that had been sent when the
+    /// stall timer was set. If no more have been sent when the timer fires, the stream is aborted.
     Flushing(u64),
     /// The stream is closed and its response is complete, but the client is still sending the request.
     Discarding,
@@ -87,7 +91,7 @@ pub(super) struct Stream {
     pub(super) asked: Asked,
     /// The number of 1xx responses to the current request.
     pub(super) interim_count: u8,
-    /// The argument of an `on_open` event that is due.
+    /// If the service has yet to receive `on_open` for this stream, the argument for that event.
     pub(super) opened: Option<Opened>,
     pub(super) is_paused: bool,
     /// Whether backpressure has applied since the last `on_writable` event.

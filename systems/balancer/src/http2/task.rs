@@ -1,4 +1,5 @@
-//! The queue of sessions and streams that must be polled. A `Waker` must be thread-safe, but only one core uses these.
+//! The queue of sessions and streams that must be polled. Only one core uses each queue. The mutex and the atomics exist only
+//! because a `Waker` must be thread-safe.
 
 use machine::ConnId;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

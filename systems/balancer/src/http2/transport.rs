@@ -1,4 +1,5 @@
-//! The in-memory socket on which `h2` runs. Its buffers are empty between polls, so all sessions of a core share them.
+//! The in-memory socket on which `h2` runs. Its buffers are empty between polls, so all sessions (HTTP/2 connections) of a core
+//! can share one transport.
 //!
 //! The transport stores no waker, because a session is polled whenever its connection has input or becomes writable.
 //! Its mutex is never contended, and exists because a service must be `Send`.
@@ -25,7 +26,8 @@ impl Transport {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Prepares a poll, in which `h2` can read `input`, and can write until it has written at least `writable` bytes.
+    /// Prepares a poll. During the poll, `h2` can read `input`, and its writes succeed until the output has reached `writable`
+    /// bytes. The last write may exceed that number.
     pub(super) fn begin(&self, input: &[u8], writable: usize) {
         let mut buffers = self.lock();
         buffers.input.extend_from_slice(input);

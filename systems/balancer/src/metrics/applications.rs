@@ -9,12 +9,13 @@ use std::time::Duration;
 
 pub(crate) const APP_REQUEST_TIME: &str = "balancer_app_request_us";
 
-/// Returns the name of an application's series of a metric.
+/// Returns the metric's name with an `app` label, such as `balancer_app_version{app="shop"}`.
 pub(crate) fn of_app(metric: &str, app: &str) -> String {
     format!("{metric}{{app=\"{app}\"}}")
 }
 
-/// Returns the labels that precede a replica's name. They are empty without applications.
+/// Returns the `app` and `version` labels, which precede the `replica` label in the name of a response counter. The result is
+/// empty if the balancer has no applications.
 pub(crate) fn version_labels(app: &str, version: u32) -> String {
     if app.is_empty() { String::new() } else { format!("app=\"{app}\",version=\"{version}\",") }
 }
@@ -24,7 +25,7 @@ fn status_prefix(app: &str) -> String {
     format!("balancer_app_responses_total{{app=\"{app}\",status=\"")
 }
 
-/// One core's counters for an application. An application without requests takes no memory for them.
+/// One core's counters for an application. Nothing is allocated until the application gets its first request.
 #[derive(Debug, Default)]
 pub(crate) struct AppMetrics {
     /// The number of responses for each three-digit status that has occurred.

@@ -1,8 +1,9 @@
 //! One core's applications and pools, and the routing of a request to them.
 //!
-//! A *pool* holds the replicas of one version of one application. Routes and settings arrive with a reload, whereas
-//! pools and their shares of the traffic arrive as messages from core 0. The two can arrive in either order, so an
-//! application exists here as long as it is configured or has a pool. Its requests wait until both have arrived.
+//! A *pool* holds the replicas of one version of one application. Routes and settings arrive with a reload, whereas pools and
+//! their shares of the traffic arrive as messages from core 0. The reload and the messages can arrive in either order, so an
+//! application exists here as long as it is configured or has a pool. Requests for an application wait until both its
+//! configuration and its pool have arrived.
 
 use super::client::Phase;
 use super::retries::RetryBudget;
@@ -30,7 +31,7 @@ pub(crate) struct App {
     pub(super) retry_budget: RetryBudget,
     pub(super) is_configured: bool,
     pub(super) active: Option<PoolId>,
-    /// The canary's pool, and its part of [`WHOLE_SHARE`].
+    /// The canary's pool and its share of the requests, where [`WHOLE_SHARE`] means all requests.
     canary: Option<(PoolId, u32)>,
     open_pools: usize,
 }
@@ -164,7 +165,7 @@ impl Pools {
 }
 
 impl Proxy {
-    /// Assigns the request to an application. If there is none, sends an error and returns false.
+    /// Assigns the request to an application. If no application matches, sends an error and returns false.
     pub(super) fn route(&mut self, conn: ConnId, head: &RequestHead<'_>, cx: &mut impl Context) -> bool {
         let Some(router) = &mut self.apps.router else { return true };
         let Some(client) = self.clients.get_mut(conn) else { return false };

@@ -68,13 +68,13 @@ pub(super) struct Client {
     pub(super) own_request: Option<OwnRequest>,
     /// The value of the `Allow` header, for a request to the balancer itself.
     pub(super) allowed_methods: &'static str,
-    /// The path of the last control request, for a redirect.
+    /// The path of the last control request. It is needed if the response is a redirect to the same URL.
     pub(super) control_path: &'static str,
     pub(super) app: AppIndex,
     /// The pool to which `tried` and `queued_for` refer.
     pub(super) pool: PoolId,
     pub(super) key: Key,
-    /// The client's cookie or a new one, if the application uses cookie affinity.
+    /// If the application uses cookie affinity, the cookie that the client sent, or a new cookie if the client sent none.
     pub(super) affinity: Option<Affinity>,
     /// Whether the visitor uses HTTPS. This is determined only if a rule needs it.
     pub(super) is_https: bool,
@@ -94,17 +94,17 @@ pub(super) struct Client {
     pub(super) is_chunked: bool,
     /// The trailers received so far after a chunked body.
     pub(super) trailers: Vec<u8>,
-    /// Part of the body was forwarded to a replica. It is not stored, so the request cannot be retried.
+    /// Whether part of the body has been forwarded to a replica. The body is not stored, so the request then cannot be retried.
     pub(super) is_body_sent: bool,
     pub(super) tried: [ReplicaIndex; ATTEMPTS_MAX],
     pub(super) attempts: usize,
-    /// The number of entries at the start of `tried` that a retry does not have to avoid. For example, those replicas
-    /// may have been replaced since they were tried.
+    /// A retry avoids the replicas in `tried`, except for this many entries at the start. Those replicas may be chosen again,
+    /// for example because they have been replaced since they were tried.
     pub(super) attempts_forgiven: usize,
     pub(super) upstream: Option<ConnId>,
-    /// The client's input is left unread until [`Client::resume`].
+    /// Whether reading is paused. If so, the client's input is left unread until [`Client::resume`] is called.
     pub(super) is_paused: bool,
-    /// The client will send nothing more.
+    /// Whether the client has closed its sending side.
     pub(super) is_read_closed: bool,
     /// The replica in whose queue the request is waiting, if any.
     pub(super) queued_for: Option<ReplicaIndex>,
