@@ -92,7 +92,7 @@ pub struct Dht {
     acl_log: AclLog,
     failed_logins: web::FailedLogins<LoginSource>,
     tls: TlsSetup,
-    /// The sources of Sentinel's events for plain clients and for TLS clients, which get different addresses.
+    /// These produce the Sentinel events. Plain clients and TLS clients are given different addresses, so each group has its own announcer.
     announcer: Announcer,
     tls_announcer: Announcer,
     started_at: Instant,
@@ -123,7 +123,7 @@ struct Listeners {
     links: Option<ListenerId>,
 }
 
-// `with_settings.rs` forwards each of these events.
+// The wrapper in `with_settings.rs` forwards each of these methods. A method that is added here must also be added there.
 impl Service for Dht {
     type Config = Config;
     type Message = Message;
@@ -507,7 +507,7 @@ impl Dht {
         }
     }
 
-    /// Gives the limits, which may have changed, to the parts that enforce them.
+    /// Passes the current limits to the components that enforce them. It must be called whenever the limits change.
     fn apply_limits(&mut self, cx: &mut impl DhtContext) {
         self.engine.configure(&self.config.limits, &self.settings, self.encoding);
         self.engine

@@ -17,9 +17,10 @@ use operation::Operation;
 use rkyv::{Archive, Deserialize, Serialize};
 use slot_ranges::SlotRanges;
 
-/// The name of a first shard that was started without `--shard`.
+/// The name that the first shard gets if it is started without `--shard`.
 pub(crate) const DEFAULT_NAME: &str = "main";
-/// The maximum number of shards. Every leader has a link to every other leader, and the map must fit into one log entry.
+/// The maximum number of shards. The limit exists because every leader has a link to every other leader, and because the map must fit into
+/// one log entry.
 pub(crate) const SHARDS_MAX: usize = 256;
 
 /// The number of a shard. Numbers are never reused.
@@ -67,7 +68,7 @@ pub(crate) enum Usage {
     /// No operation has involved the shard, so it cannot hold any keys.
     New,
     Active,
-    /// The shard gets no slots unless a rebalance names it.
+    /// The shard has been drained. It gets slots again only if the operator explicitly includes it in a rebalance.
     Drained,
 }
 
@@ -85,7 +86,7 @@ pub(crate) struct ShardMember {
 }
 
 impl ShardMap {
-    /// Returns the map of a cluster that has never stored one.
+    /// Returns the implicit map (epoch 0) of a cluster that has never stored a map. Its only shard owns all slots.
     pub(crate) fn of_first_shard(name: String, group: u64, members: Vec<ShardMember>) -> Self {
         let id = ShardId::FIRST;
         let slots = SlotRanges::all();
@@ -141,7 +142,7 @@ impl ShardMap {
             || self.shards.iter().filter(|shard| !shard.slots.is_empty()).nth(1).is_some()
     }
 
-    /// Adds a shard without slots. An error is a sentence for the operator.
+    /// Adds a shard without slots. On failure, returns a message for the operator.
     pub(crate) fn add(&mut self, name: String, group: u64, founder: ShardMember) -> Result<(), String> {
         if self.shards.len() >= SHARDS_MAX {
             return Err(format!("a cluster has at most {SHARDS_MAX} shards"));
@@ -161,7 +162,8 @@ impl ShardMap {
         Ok(())
     }
 
-    /// Removes a shard that the cluster does not need. An error is a sentence for the operator.
+    /// Removes a shard. It fails with a message for the operator if the shard is the coordinator, owns slots, or takes part in the running
+    /// operation.
     pub(crate) fn remove(&mut self, name: &str) -> Result<(), String> {
         let shard = self.find(name)?;
         let id = shard.id;

@@ -40,9 +40,9 @@ pub(crate) struct Stats {
     pub(crate) slow_request: SlowRequest,
     pub(crate) slowlog: Slowlog,
     pub(crate) latency: LatencyMonitor,
-    /// The denials of commands that running scripts have called. Each is paired with the connection of the script's client.
+    /// The ACL denials that occurred when running scripts called commands. Each is paired with the connection of the script's client.
     pub(crate) script_denials: Vec<(ConnId, Denial)>,
-    /// The total bytes read and sent at the end of the last event.
+    /// The running totals of bytes read and bytes sent, as they were at the end of the last event.
     bytes_until: (u64, u64),
 }
 
@@ -170,7 +170,7 @@ impl Stats {
     /// event.
     #[inline]
     pub(crate) fn work_for_core(&mut self, request: &Request<'_>, from: CoreId) {
-        // A request that the current event has read is counted already.
+        // If the current event reads from a client, the request was already counted when it was read.
         if !matches!(self.slow_request.source, Some(Source::Client(_))) {
             self.times.count(request.command.parent);
             let weight = if matches!(request.command.handler, Handler::Stores(..)) {

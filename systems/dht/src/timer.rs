@@ -24,15 +24,15 @@ pub(crate) enum Timer {
     LastSnapshot,
     /// Continues the survey of the keys.
     Survey,
-    /// Produces the parts of exports that were requested.
+    /// Produces the next requested parts of the running RDB exports.
     ExportStep,
     /// Ends the exports of clients that have left or do not read.
     ExportCheck,
     /// Ends the blocking commands whose timeouts have passed.
     Waits,
-    /// Begins a turn in which the link to a Redis primary is dialled or checked.
+    /// Wakes the core, so that it dials or checks the link to a Redis primary at the end of the turn.
     PrimaryLink,
-    /// Begins a turn for the next batch from a Redis primary.
+    /// Wakes the core, so that it applies the next batch of changes from a Redis primary.
     PrimaryBatch,
     /// Ends CLIENT PAUSE.
     Pause,
@@ -40,19 +40,20 @@ pub(crate) enum Timer {
     LongScript,
     /// Drives the Raft group and the links to the other members.
     Replica,
-    /// Ends a wait for the acknowledgements of other shards, or repeats a job on the definitions.
+    /// Ends a wait for the acknowledgements of other shards, or retries a job that shares definitions (scripts, functions and users)
+    /// between shards.
     Broadcast,
     /// Retries the requests that wait for a leader or a lease.
     Access,
     /// Ends the pipes to a former leader.
     OutdatedPipes,
-    /// Hashes the next keys for the comparison with the other nodes.
+    /// Hashes the next keys for the checksum that is compared with those of the other nodes.
     CheckStep,
     /// Ages the pending jobs of job queues, and requeues the jobs that earlier leaders popped.
     JobReview,
-    /// Causes a step of the migration of slots.
+    /// Wakes the core, so that it continues a migration of slots.
     Migration,
-    /// Checks whether the transactions from before the closing of slots have ended.
+    /// After slots have been closed for a migration, checks whether the transactions that began before then have ended.
     SlotDrain,
     /// Closes the accepted pipes that have not sent their token in time.
     OpeningPipes,

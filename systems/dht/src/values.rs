@@ -117,7 +117,7 @@ impl<'a> ValueRef<'a> {
     }
 }
 
-/// Returns the collection of an object whose tag is that of `C`.
+/// Downcasts an object to the collection type `C`. The object's type tag must be `C::TYPE`.
 #[inline]
 fn downcast<C: Collection>(object: &dyn Object) -> &C {
     (object as &dyn Any).downcast_ref().expect("the tag names the type")
@@ -146,7 +146,7 @@ pub(crate) trait Collection: Object + Default {
     /// Frees a bounded part of a collection that was removed. Returns whether anything is left to free.
     fn free_some(&mut self) -> bool;
 
-    /// A time, in Unix milliseconds, before which no element expires. `None` if none has an expiry.
+    /// Returns a lower bound on the earliest expiry of any element, in Unix milliseconds. Returns `None` if no element has an expiry.
     fn next_expiry(&self) -> Option<u64> {
         None
     }

@@ -1,7 +1,7 @@
-//! Streams the leader's snapshot to followers that are too far behind for the log.
+//! Streams the leader's snapshot to followers that are too far behind to catch up from the log.
 //!
-//! The leader takes an ordinary snapshot, and sends each chunk to those followers as it writes the chunk to its own disk. The slowest of
-//! them limits the speed of the copy, so the memory of a transfer does not depend on the size of the data.
+//! The leader takes an ordinary snapshot, and sends each chunk to those followers as it writes the chunk to its own disk. The slowest
+//! follower limits the speed at which the snapshot is taken, so the memory that a transfer needs does not depend on the size of the data.
 
 use super::{PIECE_MAX, Replica};
 use crate::log::record::RecordWriter;
@@ -12,10 +12,11 @@ use core::time::Duration;
 use machine::{ConnId, Instant, NodeId};
 use std::collections::VecDeque;
 
-/// The most bytes that are sent but not acknowledged. Heartbeats wait behind them.
+/// The leader stops sending to a follower while this many bytes are unacknowledged. Heartbeats use the same link, so they can be delayed by
+/// this much data.
 const WINDOW: u64 = 2 * 1024 * 1024;
-/// Writes can force keys to be copied faster than a follower accepts them. The follower's transfer is abandoned when this many bytes are
-/// waiting.
+/// A write to a key that the snapshot has not copied yet forces that key to be copied at once, so chunks can be produced faster than a
+/// follower accepts them. The transfer to a follower is abandoned when more than this many bytes are queued for it.
 const QUEUED_MAX: u64 = 256 * 1024 * 1024;
 /// A transfer is abandoned if the follower acknowledges nothing for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -30,11 +31,12 @@ pub(super) struct Transfer {
     pub(super) link: ConnId,
     /// The number of the snapshot.
     number: u64,
-    /// The follower continues with the entries after this index.
+    /// The log index of the snapshot. After the transfer, the follower continues with the entries after this index.
     pub(super) index: u64,
     stage: Stage,
     queue: VecDeque<Vec<u8>>,
-    /// The pieces of a record that is incomplete at `index`. They are sent last.
+    /// A long record is split into pieces over several log entries. If `index` falls inside such a record, these are the pieces up to
+    /// `index`. They are sent after the rest of the snapshot.
     incomplete: Vec<Vec<u8>>,
     /// The bytes of records that were queued, sent and acknowledged so far.
     queued: u64,
@@ -46,7 +48,7 @@ pub(super) struct Transfer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Copying,
-    /// The leader's snapshot is complete, and the rest of it is in the queue.
+    /// The leader's snapshot is complete, and all its unsent records are in the queue.
     Copied,
     /// Nothing more is sent. The transfer is kept until its deadline only so that the follower is not offered another snapshot too soon.
     Ended,
@@ -77,9 +79,9 @@ impl Replica {
         nodes
     }
 
-    /// A snapshot is complete only when the writes in it are committed. If they cannot be committed without a voter that needs the
-    /// snapshot, the leader steps down. It then discards those writes from memory, is elected again, and sends a snapshot of the committed
-    /// data.
+    /// Resolves a deadlock. A snapshot is complete only when the writes in it are committed, but committing them may require a voter that
+    /// is waiting for that same snapshot. In that case the leader steps down. It then discards the uncommitted writes from memory, is
+    /// elected again, and sends a snapshot of the committed data.
     fn step_down_if_stuck(&mut self, cx: &mut impl DhtContext) {
         let Some(leadership) = &self.leadership else { return };
         let awaits_commit = matches!(self.point, SnapshotPoint::Unconfirmed { .. })
@@ -170,7 +172,7 @@ impl Replica {
         }
     }
 
-    /// Sends as much as each follower accepts, and slows the copy down to match.
+    /// Sends as much as each follower accepts, and throttles the snapshot while any follower still has records queued.
     pub(super) fn continue_transfers(&mut self, cx: &mut impl DhtContext) {
         let mut is_throttled = false;
         for transfer in self.transfers.iter_mut().filter(|transfer| transfer.is_running()) {

@@ -17,7 +17,8 @@ impl Replica {
             MemberView {
                 node: member.node,
                 disk: member.disk,
-                // A member that has moved is reachable at its new address before the member list is updated.
+                // Prefer the address that the member reports itself. If its address has changed, the member list may still have the old
+                // one.
                 endpoint: [is_me.then_some(&self.links.endpoint), status.map(|status| &status.endpoint)]
                     .into_iter()
                     .flatten()

@@ -1,7 +1,9 @@
-//! Follows the role of a replicated node, and keeps the requests that it can neither execute nor forward at the moment.
+//! Tracks whether a replicated node is the leader or a follower, and delays the requests that the node can neither execute nor forward at
+//! the moment.
 //!
-//! Such a request stays in its connection's input. It is [routed](super::routing) again when the view or the lease changes, and at growing
-//! intervals. It is refused if the client has waited for too long, or if the node has been without a leader for that long.
+//! Such a request stays in its connection's input. It is [routed](super::routing) again when the view or the lease changes, and also on a
+//! timer with growing intervals. It is refused if the client has waited for too long, or if the node has been without a leader for too
+//! long.
 
 use super::Dht;
 use super::dial_queue::DialQueue;
@@ -20,21 +22,24 @@ const PATIENCE_TIMEOUTS: u32 = 6;
 /// For this long after start-up, a node that has not yet seen a leader lets requests wait instead of refusing them, because it may still be
 /// creating or joining a cluster.
 const START_UP_PATIENCE: Duration = Duration::from_secs(4);
-/// On the leader, requests wait this long before they are refused, because no lease is granted while core 0 runs a long command. A leader
-/// without a majority steps down sooner.
+/// On the leader, requests wait this long for a lease before they are refused. The limit is high because core 0 grants the leases, and
+/// cannot do so while it runs a long command. If the lease is missing because the leader has lost its majority, the leader steps down well
+/// before this limit.
 const LEADER_PATIENCE: Duration = Duration::from_secs(30);
-/// The interval between attempts is a quarter of the time since the wait began or the leader last changed, within these bounds.
+/// The bounds of the retry interval. Within them, the interval is a quarter of the time that the client has waited. A change of leader
+/// resets that time to zero.
 const RETRY_MIN: Duration = Duration::from_millis(1);
 const RETRY_MAX: Duration = Duration::from_millis(100);
-/// The grace period in which pipes to a former leader may deliver their last replies, in tenths of an election timeout. It begins when the
-/// new leader is known.
+/// Once a new leader is known, the pipes to the former leader stay open for this long, so that they can deliver their last replies. The
+/// unit is a tenth of the election timeout.
 const HANDOVER_GRACE_TENTHS: u32 = 4;
-/// Pipes stay open for longer while no leader is known, because the same leader may become reachable again.
+/// The grace period that applies instead when the leader becomes unknown. It is longer, because the same leader may become reachable again.
 const LEADERLESS_GRACE_TENTHS: u32 = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Access {
-    /// The requests of the current event must be routed one by one, because this core has no lease or their client has a pipe.
+    /// Whether the requests of the current event must be routed one by one. This is the case if this core has no lease, if the client has a
+    /// pipe to the leader, or if the node has not received the cluster's users yet.
     pub(super) needs_routing: bool,
     pub(super) token: Token,
     pub(super) dial_queue: DialQueue,
@@ -104,9 +109,9 @@ impl Dht {
         self.engine.replicated.as_ref().is_some_and(|state| state.term() != 0)
     }
 
-    /// On a follower, blocks a session that wants to log in until this node has applied all acknowledged changes to the users. Returns
-    /// false if the login may proceed. Operators must be able to log in without a leader, so a login waits for at most one election
-    /// timeout.
+    /// On a follower, blocks a session that wants to log in. The session stays blocked until this node has applied all acknowledged changes
+    /// to the ACL users. Returns false if the login may proceed. Operators must be able to log in when there is no leader, so a login waits
+    /// for at most one election timeout.
     pub(super) fn await_current_users(&mut self, session: &mut Session, cx: &mut impl DhtContext) -> bool {
         let since = session.unserved_since.take().unwrap_or(cx.now());
         let view = self.view();
@@ -128,7 +133,7 @@ impl Dht {
         self.schedule_retry(session.conn, since.unwrap_or(cx.now()), cx);
     }
 
-    /// Arranges for [`retry_client`](Self::retry_client) for a client that has waited since `since`.
+    /// Schedules a call of [`retry_client`](Self::retry_client) for a client that has waited since `since`.
     pub(super) fn schedule_retry(&mut self, conn: ConnId, since: Instant, cx: &mut impl DhtContext) {
         let waited = cx.now().since(since.max(self.access.leader_changed_at));
         let at = cx.now() + (waited / 4).clamp(RETRY_MIN, RETRY_MAX);
@@ -182,7 +187,7 @@ impl Dht {
     }
 
     /// Ends the pipes from followers that have become unreachable. Such a follower disconnects its clients, but cannot notify the leader.
-    /// Blocked commands on its pipes would otherwise pop elements that no client receives.
+    /// If its pipes stayed open, the commands that are blocked on them would pop elements that no client receives.
     fn dismiss_lost_followers(&mut self, new: &View, cx: &mut impl DhtContext) {
         let is_reachable = |view: &View, node| view.member(node).is_some_and(|member| member.is_reachable);
         let Some(state) = &self.engine.replicated else { return };

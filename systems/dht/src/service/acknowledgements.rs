@@ -1,8 +1,9 @@
 //! WAIT and WAITAOF. Without replication there are no replicas, so a client that asks for a replica's acknowledgement waits until its
 //! timeout.
 //!
-//! These commands are read only when the client's earlier requests have their replies. Under `sync`, its writes are durable by then. Under
-//! `batch`, their effects have been sent to the log, so it is enough to wait for the next batch of this core.
+//! These commands are not read until the client's earlier requests have their replies. With `sync` durability, the client's writes are
+//! durable by then. With `batch` durability, their effects have been sent to the log, so it is enough to wait until this core's next batch
+//! is durable.
 
 use super::Dht;
 use crate::clients::session::{Awaited, Session};
@@ -45,7 +46,7 @@ impl Dht {
             if !view.is_leader() {
                 return Err("ERR WAIT cannot be used with replica instances.".into());
             }
-            // The client's writes are committed, so a majority has them. Inside EXEC, the command must not wait for more.
+            // The client's writes are committed, so a majority has them. Inside EXEC, the command must not wait for further followers.
             let followers = view.majority() as u64 - 1;
             if session.is_in_transaction {
                 return self.reply_resp(session, |writer| wanted.write_reply(true, followers, writer));

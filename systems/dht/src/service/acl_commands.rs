@@ -152,12 +152,14 @@ impl Dht {
         reply_to: ReplyTo,
     ) {
         let request = Request::internal(&COMMANDS[command], words, reply_to);
-        // If this command is part of an EXEC, the barrier keeps the client from continuing as soon as the EXEC ends.
+        // The client's next request must wait for this change. If this command is part of an EXEC, the client would be unblocked as soon as
+        // the EXEC ends, so a barrier is needed as well.
         session.is_at_barrier = true;
         self.submit(session, Transaction::for_command(&request, self.shard.core, self.engine.router(false)));
     }
 
-    /// After the recovery, warns if the replicated users differ from the configured ones, which the operator may just have edited.
+    /// Warns if the users in the replicated data differ from the users in the configuration. The replicated users take precedence, which
+    /// would surprise an operator who has just edited the configuration. It is called after recovery.
     pub(super) fn warn_of_overridden_users(&self) {
         const NAMES_MAX: usize = 10;
         let (Some(store), Some(warn), 0) = (self.engine.store(), self.config.warn, self.shard.core.0) else {

@@ -45,7 +45,7 @@ impl Dht {
         }
     }
 
-    /// Lets the owners of the awaited keys remove the waiters whose waits have ended.
+    /// For each wait that has ended, notifies the cores that own the awaited keys, so that those cores remove the waiter from their queues.
     #[inline]
     pub(super) fn remove_ended_waiters(&mut self, cx: &mut impl DhtContext) {
         while let Some(waiter) = self.clients.take_ended_wait() {
@@ -63,7 +63,8 @@ impl Dht {
         }
     }
 
-    /// Removes a waiter whose wait has ended from the queues of this core's keys. A key may be lent, so this uses an internal command.
+    /// Removes a waiter from the queues of this core's keys after its wait has ended. A key may currently be lent to a transaction, so the
+    /// removal is submitted as an internal command, which can wait for the key.
     pub(super) fn remove_waiter(&mut self, waiter: &Waiter) {
         let nobody =
             ReplyTo { conn: ConnId::from_bits(u64::MAX), ticket: Ticket(0), format: ReplyFormat::Silent };

@@ -1,4 +1,5 @@
-//! Connects the [broadcaster](crate::broadcast) of core 0 with the links and the cores, and keeps clients out of a shard that has no users yet.
+//! Connects the [broadcaster](crate::broadcast) of core 0 with the links to other shards and with the other cores. It also delays the
+//! requests of clients while this shard has not received the cluster's users.
 
 use super::Dht;
 use crate::broadcast::jobs::Work;
@@ -30,7 +31,7 @@ impl Dht {
             ShardEvent::Topology(topology) => broadcaster.on_topology(topology),
             ShardEvent::Up(shard) => broadcaster.on_link_up(*shard),
             ShardEvent::Down(shard) => broadcaster.on_link_down(*shard),
-            // The broadcaster gets the free space before a migration can fill the link again.
+            // Flush at once, so that the broadcaster can use the link's free buffer space before a migration fills it again.
             ShardEvent::Writable => _ = broadcaster.flush(replica, cx),
             ShardEvent::Message { from, channel: Channel::Definitions, bytes } => {
                 broadcaster.on_definitions(*from, bytes)
@@ -81,8 +82,8 @@ impl Dht {
         self.engine.submit(Transaction::for_command(&request, self.shard.core, self.engine.router(false)));
     }
 
-    /// Whether a request must wait until this node has the users of the cluster, which may be stricter than the configured ones. The
-    /// exceptions let an operator inspect and recover a node that cannot get them.
+    /// Whether a request must wait until this node has the users of the cluster, which may be stricter than the configured ones. A few
+    /// commands are exempt, so that an operator can inspect and recover a node that cannot get the users.
     pub(super) fn needs_missing_users(&self, command: Option<&'static Command>, words: &[&[u8]]) -> bool {
         let is_exempt = |command: &Command| {
             matches!(

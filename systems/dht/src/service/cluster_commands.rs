@@ -40,7 +40,8 @@ impl Dht {
     }
 }
 
-/// If a request is one with which Redis Cluster is administered, returns an error that names the equivalent for a replicated node.
+/// If the request is an administration command of Redis Cluster, such as CLUSTER MEET, returns an error that explains how to do the same
+/// with `dht`.
 pub(super) fn explain_administration(words: &[&[u8]]) -> Option<Error> {
     let subcommand =
         shown(words.get(1).filter(|_| words[0].eq_ignore_ascii_case(b"CLUSTER"))?).to_uppercase();

@@ -4,8 +4,8 @@ use crate::message::DhtContext;
 use machine::{ConnId, Instant};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The maximum number of pipes that a follower's core opens at a time. After a failover, all clients need a pipe at once, and that many
-/// interleaved handshakes would all finish too late.
+/// The maximum number of pipes that a follower's core opens at a time. After a failover, all clients need a pipe at once, and if all their
+/// handshakes ran concurrently, they would all time out.
 const DIALS_MAX: usize = 32;
 
 /// Makes the clients of a follower's core take turns in opening their pipes.
@@ -13,7 +13,7 @@ const DIALS_MAX: usize = 32;
 pub(super) struct DialQueue {
     /// The pipes that the leader has yet to accept, each with the leader's term.
     dials: BTreeMap<ConnId, u64>,
-    /// The clients that wait for their turn. They are also among the clients that wait for access.
+    /// The clients that wait for their turn. Each of them is also in `Access::waiting`.
     pub(super) clients: BTreeSet<ConnId>,
     /// The time at which a waiting client last got its turn.
     pub(super) advanced_at: Option<Instant>,

@@ -22,7 +22,7 @@ use state::table::EntryLocation;
 /// A request as it was read.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Parsed<'r> {
-    /// The command that the first word names.
+    /// The command whose name is the first word, or `None` if there is no such command.
     pub(super) command: Option<&'static Command>,
     pub(super) words: &'r [&'r [u8]],
     pub(super) blob: Option<&'r Blob>,
@@ -73,7 +73,7 @@ impl Dht {
     pub(super) fn dispatch(&mut self, session: &mut Session, parsed: Parsed<'_>, cx: &mut impl DhtContext) {
         session.last_command = parsed.command;
         match parsed.command {
-            // Nearly all requests need none of the other checks.
+            // The fast path, which nearly all requests take. It skips the checks in `check_and_route`.
             Some(command)
                 if command.has_one_key
                     && session.is_ordinary()
@@ -191,7 +191,8 @@ impl Dht {
                 self.execute_here(session, request, None)
             }
             Handler::Keys(_) | Handler::Blocking(_) | Handler::Stores(..) => {
-                // Another shard may execute the next request, which must not overtake a new script, function or user.
+                // This command may change a script, a function or a user. The client's next request may run on another shard, so it must
+                // wait until the change is complete.
                 session.is_at_barrier |= command.has(NOSCRIPT) && self.is_routed(session);
                 let reply_to = session.reserve_reply();
                 let router = self.engine.router(session.is_at_core_port);
@@ -204,7 +205,7 @@ impl Dht {
         Ok(())
     }
 
-    /// Executes a request whose only key is word 1 and belongs to this node.
+    /// Executes a request that has a single key, in `words[1]`. The key must belong to this node.
     #[inline]
     pub(super) fn execute_on_key(
         &mut self,

@@ -1,9 +1,10 @@
 //! Opens a [pipe](crate::clients::pipe) with the mutual TLS of the cluster. Such a pipe goes to the leader's link port, so the
 //! certificates and limits of the client ports do not apply to it.
 //!
-//! The follower sends [`UPGRADE`] instead of a hello. Only core 0 listens on the link port, so it moves each pipe to the next core in
-//! turn. That core answers with `UPGRADE`, and both ends start TLS. The follower then sends its token, and a byte that is 1 if its client
-//! uses TLS. The connection becomes a session that begins with the [preamble](super::preamble).
+//! The follower sends [`UPGRADE`] instead of the hello that begins an ordinary link. Only core 0 listens on the link port, so it
+//! distributes the pipes among the cores in round-robin order. The core that gets the pipe answers with `UPGRADE`, and both ends start TLS.
+//! The follower then sends its token, and a byte that is 1 if its client uses TLS. The connection becomes a session that begins with the
+//! [preamble](super::preamble).
 
 use super::Dht;
 use crate::clients::Port;
@@ -17,7 +18,7 @@ use wire::link_tls::LinkTls;
 
 /// No hello, TLS record or text protocol begins with this byte.
 pub(super) const UPGRADE: &[u8] = &[0xF5];
-/// The maximum number of pipes on a core that have not sent their token. At the limit, the oldest pipe is closed, so that
+/// Each core keeps at most this many pipes that have not sent their token yet. Beyond the limit, the oldest pipe is closed, so that
 /// connections that never finish cannot lock out the followers.
 const OPENING_MAX: usize = 1024;
 /// The time that a pipe has to complete its handshake and send its token.
@@ -32,7 +33,8 @@ pub(super) struct OpeningPipes {
 }
 
 impl OpeningPipes {
-    /// Closes the oldest pipes while they are overdue or too many, and sets the timer for the next deadline.
+    /// Closes the pipes that have missed their deadline, and the oldest pipes in excess of `OPENING_MAX`. Then sets the timer for the next
+    /// deadline.
     pub(super) fn evict(&mut self, cx: &mut impl DhtContext) {
         while let Some((deadline, conn)) = self.sources.iter().map(|(conn, (_, at))| (*at, *conn)).min() {
             if cx.now() < deadline && self.sources.len() <= OPENING_MAX {

@@ -19,7 +19,7 @@ use std::collections::VecDeque;
 
 /// The interval between checks for clients that have left or do not read.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a client may accept no bytes. It equals the default of `repl-timeout` in Redis.
+/// A client that accepts no bytes for this long is disconnected. The value equals the default of `repl-timeout` in Redis.
 const STALL_MAX: Duration = Duration::from_secs(60);
 
 const TOO_MANY: Error = Error::new("ERR too many clients are reading an RDB file, try again later");
@@ -39,7 +39,7 @@ struct Export {
     reply_to: ReplyTo,
     end_mark: String,
     file: FileWriter,
-    /// The cores that have more keys. The first is asked next.
+    /// The cores that still have keys to export. The next part is requested from the first core in the queue.
     cores: VecDeque<CoreId>,
     /// The total bytes that the client has accepted, and the time at which that total last changed. This is set only while the connection
     /// has no room.
@@ -75,7 +75,7 @@ impl Dht {
         let id = ExportId { home: self.shard.core, number: self.exports.last_number };
         let mut random = cx.seed().stream(&format!("export {}", id.number));
         let end_mark = (0..40).map(|_| char::from(b'a' + random.below(26) as u8)).collect();
-        // A cluster client reads the port of every core, so each port has only its own keys.
+        // A cluster client reads the port of every core, so a core's own port exports only that core's keys.
         let is_included = |core: &CoreId| !session.is_at_core_port || *core == id.home;
         let mut cores: VecDeque<CoreId> = self.shard.all_cores().filter(is_included).collect();
         self.engine.begin_export(id, cores.iter().copied(), session.last_request_at);

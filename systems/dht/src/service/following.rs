@@ -1,4 +1,4 @@
-//! The clients' side of [REPLICAOF](crate::replicaof).
+//! Handles the client commands that control [REPLICAOF](crate::replicaof), and unblocks waiting clients when this node becomes a replica.
 
 use super::Dht;
 use crate::clients::session::Session;
@@ -21,7 +21,8 @@ impl Dht {
         if matches!(change, RoleChange::Follow(_)) && self.engine.cluster.has_other_nodes() {
             return Err(STATIC_NODES);
         }
-        // Close the connection of a former primary after its FAILOVER. This node sends it no writes, so it must not report a working link.
+        // After a FAILOVER, the former primary expects to replicate from this node over this connection. This node will send it no writes,
+        // so close the connection. Otherwise the former primary would report a working link.
         session.is_closing |= matches!(change, RoleChange::TakeOver { .. });
         session.is_at_barrier = true;
         self.engine.change_role(change, session.reserve_reply());

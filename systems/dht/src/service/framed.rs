@@ -1,4 +1,5 @@
-//! Reads framed text, and forwards its requests to the static node that owns their key.
+//! Reads requests in the framed text protocol. If another static node (see `--nodes`) owns a request's key, the request is forwarded to
+//! that node.
 
 use super::Dht;
 use super::dispatch::Parsed;
@@ -71,7 +72,8 @@ impl Dht {
             frame::Request::Put { key, value } if !session.must_authenticate => (SET, key, Some(value)),
             frame::Request::Get { key } if !session.must_authenticate => (GET, key, None),
             frame::Request::Rem { key } if !session.must_authenticate => (DEL, key, None),
-            // A forwarded request may have to be sent again, which must not happen as another user.
+            // This frame may change the client's user, so it waits for the replies to all forwarded requests. Such a request may have to be
+            // sent again, and must then still run as the original user.
             _ if session.routing.has_forwarded_requests() => {
                 session.is_at_barrier = true;
                 return Ok(());
@@ -132,7 +134,7 @@ impl Dht {
         Ok(())
     }
 
-    /// Handles a frame that is not a valid request of an authenticated client.
+    /// Handles a greeting from another node, a login, an invalid request, or any frame from a client that has yet to authenticate.
     fn execute_other_frame(
         &mut self,
         session: &mut Session,

@@ -1,8 +1,8 @@
 //! Delivers invalidations to the tracking clients of this core, or to the clients to which they are redirected.
 //!
-//! An invalidation must not overtake the reply to the read that it invalidates, so it is written after all outstanding replies. The reply
-//! to a blocking command, or to an EXEC with server commands, has no reserved place. Invalidations are postponed while such a reply is on
-//! its way.
+//! An invalidation must not overtake the reply to the read that it invalidates, so it is written after all outstanding replies. Most
+//! outstanding replies have a reserved place in the client's output, which keeps that order. The reply to a blocking command, or to an EXEC
+//! with server commands, has no reserved place. While a client waits for such a reply, its invalidations are postponed.
 
 use super::Dht;
 use crate::clients::session::Session;
@@ -71,7 +71,8 @@ impl Dht {
     }
 
     fn on_invalidations(&mut self, invalidations: Vec<Invalidation>, cx: &mut impl DhtContext) {
-        // A key that several clients have changed has no single writer, so NOLOOP does not hide it.
+        // Maps each changed key to the client that changed it. NOLOOP hides a change from that client. If several clients have changed the
+        // key, the value is `None`, and all clients are notified.
         let mut changed: BTreeMap<Box<[u8]>, Option<Tracker>> = BTreeMap::new();
         for invalidation in invalidations {
             match invalidation {
@@ -95,7 +96,7 @@ impl Dht {
         self.broadcast_invalidations(&changed, cx);
     }
 
-    /// Sends each client one message for each of its prefixes that has changed keys.
+    /// Groups the changed keys by registered prefix, and sends one message per prefix to each client that has registered it.
     fn broadcast_invalidations(
         &mut self,
         changed: &BTreeMap<Box<[u8]>, Option<Tracker>>,

@@ -12,7 +12,7 @@ use crate::message::DhtContext;
 const EXEC: usize = id_of("exec");
 
 impl Dht {
-    /// Begins a pause of this core, or ends it with `None`.
+    /// Begins a pause on this core. If `pause` is `None`, ends the current pause instead.
     pub(super) fn set_pause(&mut self, pause: Option<Pause>, cx: &mut impl DhtContext) {
         match pause {
             Some(pause) => self.clients.begin_pause(pause, cx),

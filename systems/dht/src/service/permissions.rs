@@ -25,7 +25,7 @@ const NO_PASSWORD: &str = "ERR AUTH <password> called without any password confi
     configuration is correct?";
 
 impl Dht {
-    /// Logs a session in. After a failure, the session keeps its user. `command` names the request in the ACL LOG.
+    /// Logs a session in. After a failure, the session keeps its user. `command` is the command name that the ACL LOG shows for a failure.
     pub(super) fn authenticate(
         &mut self,
         session: &mut Session,

@@ -1,4 +1,5 @@
-//! The follower's side of a [pipe](crate::clients::pipe): it opens the link, forwards requests and relays replies.
+//! The follower's side of a [pipe](crate::clients::pipe): it opens the pipe's connection to the leader (its *link*), forwards requests and
+//! relays replies.
 //!
 //! Each client has its own link, so transactions, blocking commands and subscriptions need no special treatment on the leader. No request
 //! is sent before the leader has accepted the [preamble](super::preamble), so a link that fails to open can always be tried again.
@@ -122,7 +123,8 @@ impl Dht {
         }
     }
 
-    /// Asks the leader to end an opaque pipe. The replies on such a pipe cannot be counted, so only its end shows that all have arrived.
+    /// Asks the leader to end an opaque pipe, which is a pipe whose replies cannot be counted. The follower knows that all replies have
+    /// arrived only when such a pipe ends.
     pub(super) fn request_end(&self, pipe: &mut Pipe, cx: &mut impl DhtContext) {
         let is_current = self.is_current(pipe);
         if let Some(link) = pipe.link.as_mut().filter(|link| is_current && link.phase == Phase::Open) {
@@ -187,7 +189,7 @@ impl Dht {
         }
     }
 
-    /// Closes the link of a session or handles its end, and decides whether the client can stay connected.
+    /// Cleans up the link of a session, whether this node or the leader is ending it, and decides whether the client can stay connected.
     pub(super) fn end_link(
         &mut self,
         mut session: Box<Session>,

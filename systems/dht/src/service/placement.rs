@@ -1,7 +1,8 @@
 //! Decides which shard executes a request.
 //!
 //! If this node cannot execute a request, a cluster client is redirected with MOVED, and the request of any other client is
-//! [forwarded](super::shard_requests). A request that another node has forwarded is declined instead, so it never travels further.
+//! [forwarded](super::shard_requests). If the request was itself forwarded by another node, this node declines it instead, so a request is
+//! never passed along a chain of nodes.
 
 use super::Dht;
 use crate::clients::relay::{Target, WatchState};
@@ -60,8 +61,8 @@ impl Dht {
 
     /// Returns true, and blocks the session, if its next request must wait for the replies to all earlier ones.
     ///
-    /// An earlier request may have to be sent again. By then, the client must not have changed its user, blocked in a later command, or run
-    /// a command on all keys.
+    /// A request that was forwarded to another shard may have to be sent again. Until its reply has arrived, the client therefore must not
+    /// change its user, block in a later command, or run a command on all keys.
     pub(super) fn postpone_for_shards(
         &self,
         session: &mut Session,
@@ -80,8 +81,8 @@ impl Dht {
         must_wait
     }
 
-    /// Redirects, forwards or declines a request of a [routed](Self::is_routed) session, unless it belongs here. Returns the command that
-    /// the caller must execute or queue, if any.
+    /// Routes a request of a [routed](Self::is_routed) session. If the request belongs on this node, returns the command that the caller
+    /// must execute or queue. Otherwise the request is redirected, forwarded or declined.
     pub(super) fn route_to_shard(
         &mut self,
         session: &mut Session,
@@ -104,12 +105,12 @@ impl Dht {
         Ok(None)
     }
 
-    /// Must be called after a request has been dispatched with all checks.
+    /// Must be called after every request that did not take the fast path of `dispatch`.
     pub(super) fn end_placement(&self, session: &mut Session) {
         let command = session.last_command;
         session.routing.follows_cluster_nodes &= command.is_some_and(|command| command.name == "cluster");
-        // Another node that sends a command to several shards requests the slot digest next (see `cluster::gathering`). The barrier ensures
-        // that the digest is computed after the command has run.
+        // When another node sends a command to several shards, it follows the command with a request for a digest of the slots that each
+        // shard serves (see `cluster::gathering`). The barrier ensures that the digest is computed after the command has run.
         session.is_at_barrier |= session.routing.entry_node.is_some()
             && session.is_pipelining()
             && command.and_then(Combination::of).is_some();
@@ -165,7 +166,8 @@ impl Dht {
         })
     }
 
-    /// Returns the first of the slots. Different slots are an error for a cluster client, or if they might belong to different shards.
+    /// Returns the first of the slots. Fails with CROSSSLOT if the slots are not all equal, and either the client is a cluster client or
+    /// different slots may belong to different shards.
     pub(super) fn common_slot(
         &self,
         session: &Session,
@@ -180,7 +182,7 @@ impl Dht {
         }
     }
 
-    /// Returns the slot that determines the shard of a request without keys.
+    /// For a request without keys, returns the slot by which the request is routed, if there is one.
     pub(super) fn implied_slot(&self, session: &Session, command: &Command, words: &[&[u8]]) -> Option<Slot> {
         match command.name {
             _ if self.scans_slots(session, command, words) => {
@@ -236,7 +238,7 @@ impl Dht {
     }
 }
 
-/// Returns the slots of a request's keys. Shard channels are bound to their slots only for cluster clients.
+/// Returns the slots of a request's keys. For a cluster client, the slots of the request's shard channels are included too.
 pub(super) fn slots_of<'r>(
     session: &Session,
     command: &Command,
@@ -258,7 +260,8 @@ fn concerns_all_keys(command: &Command) -> bool {
         || Combination::of(command).is_some_and(|combination| combination != Combination::Minimum)
 }
 
-/// Fails if a queued request would change the state of the connection, because that would affect only the pipe to one shard.
+/// Fails if a request in a forwarded transaction would change the state of the connection. The change would apply only to the pipe to one
+/// shard, and not to the client's own connection.
 pub(super) fn check_forwardable(request: &Request<'_>) -> Result {
     let preferences = Preferences { accepts_stale_reads: false, is_sentinel_client: false };
     match classify(request.command, request.words, preferences).1 {

@@ -1,15 +1,17 @@
-//! The hidden command `DHT.PIPE`. A follower sends it to the leader, so that the leader treats the connection as that of one
-//! of the follower's clients.
+//! The preamble of a pipe, which is the hidden command `DHT.PIPE`. A follower sends it to the leader to describe one of its clients. The
+//! leader then treats the pipe as if it were that client's own connection.
 //!
-//! `DHT.PIPE token member address login database protocol name library version` is the first request of a pipe, and gets `+OK`. The follower
-//! repeats it when the client has changed a setting, but a repeated request gets no reply. The first request already has the maximum number
-//! of words that a connection may send before AUTH. `DHT.PIPE token` asks the leader to end the pipe after its last reply.
+//! `DHT.PIPE token member address login database protocol name library version` is the first request of a pipe, and gets `+OK`. The
+//! follower sends it again when the client has changed a setting, but a repeated preamble gets no reply. No more words can be added to this
+//! request, because it already has the maximum number that a connection may send before AUTH. The short form `DHT.PIPE token` asks the
+//! leader to end the pipe after its last reply.
 //!
 //! `login` is the client's user name, a NUL, and the hash of its password. The leader checks the hash, because the users of a follower may
-//! be out of date. A follower of a version without ACLs sends only the name.
+//! be out of date. A follower that runs a version without ACLs sends only the name.
 //!
-//! A [pipe to a shard](crate::clients::relay) begins in the same way, with the disk ID of its node as `member`. Its token does not depend on
-//! the term, which that node may not know. Such a token never expires, so it is accepted only together with a password hash.
+//! A [pipe to a shard](crate::clients::relay) begins in the same way, but `member` is the disk ID of the node that opens the pipe. That
+//! node may not know the shard's current term, so the token of such a pipe does not depend on the term. Such a token never expires, so it
+//! is accepted only together with a password hash.
 
 use super::Dht;
 use crate::acl::user::{PasswordHash, User, hexadecimal};
@@ -31,7 +33,7 @@ use wire::resp::{Version, Writer};
 
 pub(super) const ACCEPTED: &[u8] = b"+OK\r\n";
 
-/// Replaces the term in the token of a pipe to a shard.
+/// The token of a pipe to a shard is computed from this value instead of the real term.
 const ANY_TERM: u64 = u64::MAX;
 
 const REFUSED: Error = Error::new("ERR this node is not the leader for which the token was made");
@@ -58,7 +60,7 @@ impl Token {
         &self.0
     }
 
-    /// Returns the request that describes a session of the node `member`.
+    /// Returns the preamble that describes `session`. `member` is the ID of the node to which the client is connected.
     pub(super) fn preamble(&self, member: u16, session: &Session) -> Vec<u8> {
         let protocol =
             if session.is_framed() { b"framed" } else { protocol_word(session, session.version()) };
@@ -148,7 +150,7 @@ impl Dht {
         Ok(())
     }
 
-    /// Executes the hidden command on the leader. `words` follow its name.
+    /// Executes the hidden command on the leader. `words` are the arguments after the command name.
     pub(super) fn accept_preamble(&mut self, session: &mut Session, words: &[&[u8]]) -> Result {
         if let Some(control) = session.routing.entry_node.and(Control::parse(words)) {
             return self.execute_control(session, control);
@@ -185,7 +187,7 @@ impl Dht {
             _ => return Err(Error::SYNTAX),
         };
         let login = self.check_login(session, login);
-        // A new leader may not have applied the log entry for this user yet. The follower tries again.
+        // A new leader may not have applied the log entry for this user yet. Refuse the pipe, so that the follower tries again.
         if session.origin == Origin::Direct && !self.has_leader_data() && login.is_none() {
             return Err(REFUSED);
         }

@@ -40,7 +40,7 @@ pub(super) struct PendingQuery {
 enum Asker {
     Client(ReplyTo),
     StatusPage(RequestId),
-    /// The coordinator, with its number for the key count.
+    /// The coordinator shard, which wants a key count. The number identifies its request.
     Coordinator(u64),
 }
 
@@ -56,7 +56,7 @@ struct Results {
     slowlog: Vec<SlowEvent>,
     acl_log: Vec<AclLogEntry>,
     latency: Vec<LatencySeries>,
-    /// `None` if a core has no report.
+    /// The merged key surveys of the cores. It is `None` if any core has no survey to report.
     keys: Option<KeyReport>,
 }
 
@@ -207,7 +207,7 @@ impl Dht {
         self.query_for(Asker::Coordinator(number), Query::CountKeys(slots), cx);
     }
 
-    /// Passes a request to the replica on core 0. Its answer is JSON, like that to REPLICATION STATUS.
+    /// Passes a request to the replica on core 0. The replica answers with JSON, as it does for REPLICATION STATUS.
     pub(super) fn change_shards(
         &mut self,
         session: &mut Session,

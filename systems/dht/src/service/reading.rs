@@ -1,8 +1,8 @@
 //! Reads RESP requests.
 //!
-//! Short requests that arrived together are parsed ahead in a batch, so that the memory of all their keys is fetched at once. Each is
-//! still dispatched and checked against the limits by itself. When a client has too much outstanding, reading stops, and the runtime
-//! delivers the rest again once the connection is resumed.
+//! Short requests that arrived together are parsed ahead in a batch, so that the memory of all their keys is fetched at once. Each request
+//! is still dispatched and checked against the limits individually. When a client has too many outstanding requests or buffered replies,
+//! reading stops, and the runtime delivers the unread input again once the connection is resumed.
 
 use super::Dht;
 use super::dispatch::Parsed;
@@ -191,8 +191,8 @@ impl Dht {
     }
 }
 
-/// Consumes a request of `used` bytes. If its last word, at `last`, is long, the word is returned as a blob. The blob is usually the
-/// receive buffer itself.
+/// Consumes a request of `used` bytes. `last` is the byte range of its last word. If that word is long, the word is returned as a blob. The
+/// blob is usually the receive buffer itself.
 pub(super) fn consume(
     input: &mut Input<'_>,
     used: usize,

@@ -1,5 +1,5 @@
 //! Decides where a request goes when this core does not hold the leader's lease: it is executed here, forwarded through the client's
-//! [pipe](super::pipes), left in the input until [access](super::access) is possible, or refused.
+//! [pipe](super::pipes), left in the input to be [retried later](super::access), or refused.
 //!
 //! A client's requests are in progress either here or on the leader, but never in both places, so its replies keep their order.
 
@@ -82,8 +82,8 @@ impl Dht {
                 self.forward(session, link, change, input, length, cx);
             }
             Route::Postponed => {}
-            // If MULTI were refused, the commands after it would run individually. So the transaction begins on this node, which then
-            // refuses its commands.
+            // If MULTI were refused, the commands after it would run individually. So MULTI is executed on this node, which then refuses
+            // the commands of the transaction.
             Route::Refuse(_) if change == Change::Multi => {
                 self.clients.remove_pipe(session, cx);
                 return false;
@@ -99,7 +99,7 @@ impl Dht {
         true
     }
 
-    /// Like [`divert`](Self::divert), for malformed input. Its error must follow the replies to all forwarded requests.
+    /// Like [`divert`](Self::divert), for malformed input. The protocol error must be sent after the replies to all forwarded requests.
     pub(super) fn divert_fault(&mut self, session: &mut Session, cx: &mut impl DhtContext) -> bool {
         !matches!(self.route(session, Need::NoPipe, Change::None, cx), Route::Here)
     }
@@ -114,7 +114,8 @@ impl Dht {
     /// Like [`route`](Self::route), for a session whose requests are [assigned to shards](super::placement) when they are dispatched.
     ///
     /// A follower queues the transactions of such a session itself, and uses the pipe to its own leader only for requests without keys.
-    /// However, once the leader holds state for the client, such as a subscription, all requests use that pipe and the leader assigns them.
+    /// However, once the leader holds state for the client, such as a subscription, all requests use that pipe, and the leader decides
+    /// which shard executes them.
     fn route_among_shards(
         &mut self,
         session: &mut Session,
@@ -130,7 +131,8 @@ impl Dht {
             if !self.awaits_slot(session, command, words) {
                 return self.route(session, need, change, cx);
             }
-            // An arriving slot becomes available only when its source shard releases it, so do not wait if that shard is down.
+            // A slot that is moving to this shard becomes available only when the source shard releases it, so do not wait if the source is
+            // down.
             if let Some(source) = self.engine.source_of_arriving_slots()
                 && let Err(error) = self.check_shard(source, cx.now())
             {
@@ -216,7 +218,7 @@ impl Dht {
         self.wait_or_refuse(session, need, cx)
     }
 
-    /// Returns `None` unless the request must use the session's existing pipe, or wait for it.
+    /// Returns a route if the request must use the session's existing pipe, or must wait for that pipe. Otherwise returns `None`.
     fn route_by_pipe(
         &mut self,
         session: &mut Session,
@@ -253,7 +255,7 @@ impl Dht {
         } else if pipe.is_opaque() {
             self.request_end(pipe, cx);
         }
-        // The next event of the link wakes the session.
+        // The next event on the pipe's connection wakes the session.
         session.awaits_access = true;
         Some(Route::Postponed)
     }
@@ -266,7 +268,8 @@ impl Dht {
     ) -> Route {
         match command.map(|command| command.name) {
             _ if self.await_access(session, cx) => Route::Postponed,
-            // The login is checked again when the users arrive, and allows only the exempt commands until then.
+            // Allow the login. It is checked again when the cluster's users arrive. Until then, the client can use only the commands that
+            // `needs_missing_users` exempts.
             Some("auth" | "hello") => Route::Here,
             _ => Route::Refuse(JOINING),
         }
@@ -300,8 +303,8 @@ impl Dht {
         }
     }
 
-    /// Handles the server commands that affect the routing of a replicated node, or depend on it. Returns whether the reply has been
-    /// written.
+    /// Handles the server commands that change how a replicated node routes a client's requests, and refuses those that must not arrive
+    /// through a pipe. Returns whether the reply has been written.
     pub(super) fn execute_routing_command(&mut self, session: &mut Session, command: &Command) -> bool {
         session.is_sentinel_client |= command.name.starts_with("sentinel");
         match command.name {

@@ -14,7 +14,7 @@ use state::Slot;
 /// The maximum number of scripts in one transaction, which bounds the time for which it holds its locks.
 const BATCH_MAX: usize = 64;
 
-/// The scripts that the current event has read, and that have not been submitted yet.
+/// The scripts that were read during the current event and have not been submitted yet.
 #[derive(Debug, Default)]
 pub(super) struct ScriptBatch {
     requests: Buffer,

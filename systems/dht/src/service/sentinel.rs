@@ -45,7 +45,7 @@ impl Dht {
         }
     }
 
-    /// Begins a transfer of the leadership, to the member with the given host and port, if any.
+    /// Begins a transfer of the leadership. If `to` is given, it is the host and port of the member that should become the leader.
     pub(super) fn fail_over(
         &mut self,
         session: &mut Session,
@@ -67,8 +67,8 @@ impl Dht {
         self.query_every_core(session, Query::ChangeCluster(ClusterChange::Transfer(successor)), cx)
     }
 
-    /// Whether a client that has not authenticated may send this request, because Sentinel clients need it. Such a client receives no
-    /// messages other than Sentinel's events.
+    /// Whether a request is allowed without authentication, which is the case for the few commands that Sentinel clients need. An
+    /// unauthenticated client receives no messages other than Sentinel's events.
     pub(super) fn is_open_to_sentinel_clients(
         &self,
         session: &Session,
@@ -95,7 +95,8 @@ impl Dht {
             }
     }
 
-    /// Publishes the events that a new view causes to the subscribers of this core. It must be called before the view is stored.
+    /// Compares a new view with the current one, and publishes the resulting Sentinel events to the subscribers on this core. It must be
+    /// called before the new view is stored.
     pub(super) fn announce_view(&mut self, new: &View, cx: &mut impl DhtContext) {
         let (Some(state), Some(replication)) = (&self.engine.replicated, &self.replication) else { return };
         for (announcer, is_tls) in [(&mut self.announcer, false), (&mut self.tls_announcer, true)] {

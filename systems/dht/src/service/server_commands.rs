@@ -178,7 +178,7 @@ impl Dht {
         if let Some(word) = hello.unknown {
             return Err(format!("ERR Syntax error in HELLO option '{}'", shown(word)).into());
         }
-        // Sentinel clients select RESP3 without a password.
+        // A replicated node allows HELLO before authentication, because Sentinel clients select RESP3 without a password.
         if session.must_authenticate && self.replication.is_none() {
             return Err(HELLO_NOAUTH.into());
         }

@@ -19,8 +19,8 @@ use machine::blob::BLOB_MIN;
 use machine::{Input, Instant};
 use std::collections::BTreeMap;
 
-/// A forwarded request is retried for the usual time limit on waiting for a leader, multiplied by this factor, because a move of slots may
-/// involve several elections.
+/// A forwarded request is retried for this many times as long as a request normally waits for a leader, because a move of slots may involve
+/// several elections.
 const PATIENCE_FACTOR: u32 = 4;
 
 impl Dht {
@@ -35,7 +35,8 @@ impl Dht {
         if is_down && !self.is_starting(now) { Err(routes.unavailable(shard)) } else { Ok(()) }
     }
 
-    /// Adds a request to the session's pipe to a shard. The request is returned if no pipe can take it now.
+    /// Adds a request to the session's pipe to a shard. If no pipe can take the request now, it is put in the relay's `returned` list, to
+    /// be sent again later.
     pub(super) fn send_to_shard(
         &mut self,
         session: &mut Session,
@@ -224,8 +225,8 @@ impl Dht {
         self.clients.release(session, cx);
     }
 
-    /// Schedules [`review_relay`](Self::review_relay) if requests wait to be repeated. It does the same if requests are in a pipe that is
-    /// still opening, or whose node may no longer be the leader.
+    /// Schedules [`review_relay`](Self::review_relay) if any request is waiting to be sent again, or is in a doubtful pipe. A pipe is
+    /// doubtful if it is still opening, or if its node may have lost the leadership.
     pub(super) fn schedule_relay(&mut self, session: &Session, cx: &mut impl DhtContext) {
         let Some(relay) = &session.routing.relay else { return };
         let is_doubtful =
@@ -236,7 +237,7 @@ impl Dht {
         }
     }
 
-    /// Closes the pipes that do not lead to a leader, and repeats the returned requests.
+    /// Closes the pipes that do not lead to a leader, and resends the requests in the relay's `returned` list.
     pub(super) fn review_relay(&mut self, session: &mut Session, cx: &mut impl DhtContext) {
         let pipes = session.relay().pipes.iter_mut();
         let lost: Vec<_> = pipes
@@ -261,7 +262,8 @@ impl Dht {
         self.schedule_relay(session, cx);
     }
 
-    /// Whether a pipe must be given up. A node that may have been deposed first gets time to deliver its last replies.
+    /// Whether a pipe must be given up. If its node may have lost the leadership, the pipe is kept for a while, so that the node has time
+    /// to deliver its last replies.
     fn is_lost(&self, shard: ShardId, pipe: &mut ShardPipe, now: Instant) -> bool {
         let routes = self.routes();
         let is_opening = pipe.link.phase == Phase::Opening;

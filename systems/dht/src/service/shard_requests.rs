@@ -18,7 +18,8 @@ use machine::{Instant, Piece};
 use state::Slot;
 use wire::resp::{self, write_request};
 
-/// When a client's unanswered requests reach this many bytes, no further request is read until they have their replies.
+/// Forwarded requests are kept until they are answered. When those of one client add up to this many bytes, no further request is read from
+/// the client until all of them have their replies.
 const KEPT_BYTES_MAX: usize = 512 * 1024;
 
 impl Dht {
@@ -254,7 +255,7 @@ impl Dht {
     }
 }
 
-/// Translates the RESP reply to a GET, SET or DEL.
+/// Converts the RESP reply of a GET, SET or DEL into a reply of the framed text protocol.
 fn write_as_frame(mut bytes: &[u8], reply: &mut Reply<'_>) -> Result {
     match take_reply(&mut bytes)?.0 {
         resp::Reply::Bulk(value) => reply.bulk(value),

@@ -9,7 +9,7 @@ use crate::message::{DhtContext, Message, ToSequencer};
 use crate::timer::Timer;
 use machine::Instant;
 
-/// The states of a core, in their order. `saves` is false after SHUTDOWN NOSAVE.
+/// The stages of a core's shutdown, in the order in which they occur. `saves` is false after SHUTDOWN NOSAVE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shutdown {
     Running {
@@ -48,7 +48,8 @@ impl Dht {
         self.clients.shut_down(cx);
     }
 
-    /// Takes the next step at the end of a turn, after the turn's effects have been sent.
+    /// Advances the shutdown if its current stage is complete. It must be called at the end of a turn, after the turn's effects have been
+    /// sent.
     #[inline]
     pub(super) fn continue_shutdown(&mut self, cx: &mut impl DhtContext) {
         match self.shutdown {

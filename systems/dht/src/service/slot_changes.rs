@@ -1,4 +1,4 @@
-//! Keeps the routes of a core current, and lets its clients follow the slots that move.
+//! Keeps a core's routes up to date, and handles the requests, blocked commands and subscriptions whose slots move to another shard.
 
 use super::Dht;
 use super::placement::slots_of;
@@ -21,9 +21,9 @@ use wire::resp::{integer, write_request};
 pub(super) struct SlotChanges {
     /// The number of times that this core has received a topology or a view.
     updates: u64,
-    /// The version of the ownership for which the subscriptions were last checked.
+    /// The engine's `ownership_version` at the time when the shard channel subscriptions were last checked for moved slots.
     checked_version: u64,
-    /// A version of the ownership, and the digest of the slots that this shard serves in that version.
+    /// The cached digest of the slots that this shard serves, preceded by the `ownership_version` for which it was computed.
     digest: Option<(u64, i64)>,
 }
 
@@ -44,14 +44,16 @@ impl Dht {
             &*self.engine.cluster.routes.insert(Routes::new(topology, own_disk, old.as_ref(), cx.now()));
         self.slot_changes.updates += 1;
         if !new.is_sole_owner() && old.as_ref().is_none_or(Routes::is_sole_owner) {
-            // These clients would miss the invalidations of other shards. A disconnect makes them clear their caches.
+            // Other shards may own keys from here on. A tracking client that is not a cluster client would miss the invalidations of those
+            // keys. Disconnect it, so that it clears its cache.
             self.clients.close_matching(
                 |session| session.tracking.is_some() && !session.routing.is_cluster_client,
                 cx,
             );
         }
         let Some(old) = old.filter(|old| old.topology.states != new.topology.states) else { return };
-        // A blocked command from a lost node would pop an element that no client receives.
+        // End the pipes from nodes that have become unreachable, if they hold a blocked command. That command would otherwise pop an
+        // element that no client receives.
         let is_lost = |disk| !new.is_reachable(disk) && old.is_reachable(disk);
         self.clients.dismiss_pipes_if(
             |session| session.waiter().is_some() && session.routing.entry_node.is_some_and(is_lost),
@@ -81,8 +83,8 @@ impl Dht {
             && (!self.view().is_leader() || routing.follows_cluster_nodes || !routing.declined.is_empty());
     }
 
-    /// Returns the shard that should receive the requests on a slot. While the slot is leaving or arriving, that is this node's shard,
-    /// whose leader makes the requests wait.
+    /// Returns the shard that should receive the requests on a slot. While the slot is moving to or from this node's shard, the result is
+    /// this node's shard, whose leader delays the requests until the slot has moved.
     pub(super) fn owner(&self, slot: Slot) -> ShardId {
         match self.engine.slot_state(slot) {
             SlotState::Served | SlotState::Changing => self.routes().own,
@@ -90,7 +92,7 @@ impl Dht {
         }
     }
 
-    /// Whether a request must wait on the leader until a slot has left or arrived.
+    /// Whether a request must wait on the leader because it needs a slot that is moving to or from this shard.
     pub(super) fn awaits_slot(&self, session: &Session, command: &Command, words: &[&[u8]]) -> bool {
         let must_wait = |command: &Command, words: &[&[u8]]| {
             slots_of(session, command, words)
@@ -114,7 +116,7 @@ impl Dht {
         self.slot_changes.digest.get_or_insert_with(compute).1
     }
 
-    /// Ends the subscriptions of cluster clients to the shard channels whose slots have left.
+    /// Ends the subscriptions of cluster clients to the shard channels whose slots have moved to another shard.
     #[inline]
     pub(super) fn end_moved_subscriptions(&mut self, cx: &mut impl DhtContext) {
         let version = self.engine.ownership_version();
@@ -153,9 +155,9 @@ impl Dht {
     }
 }
 
-/// Returns the index of a blocking command's timeout, and the word that stands for `timeout`.
+/// Returns the index of a blocking command's timeout argument, and `timeout` formatted as a replacement for that argument.
 fn timeout_word(request: &Request<'_>, waiter: &Waiter, timeout: Duration) -> Option<(usize, String)> {
-    // A timeout of 0 would never end.
+    // Round up, because a timeout of 0 means that the command waits forever.
     let millis = timeout.as_millis() + 1;
     let seconds = format!("{}.{:03}", millis / 1000, millis % 1000);
     match request.command.name {

@@ -126,7 +126,7 @@ impl Dht {
                 (Some(RequestOutcome::Started), ..) => {
                     self.answer_waiter(key, error.map_or(Ok("OK"), Err), cx)
                 }
-                // SHUTDOWN SAVE has waited for another snapshot to end.
+                // This is a SHUTDOWN SAVE that arrived during another snapshot. That snapshot has ended, so ask again.
                 (Some(RequestOutcome::Busy | RequestOutcome::Scheduled), ..) => {
                     self.ask_sequencer(key, request, cx)
                 }

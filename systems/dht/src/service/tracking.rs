@@ -33,7 +33,8 @@ impl Dht {
             },
             TrackingCommand::Caching(answer) => {
                 check_caching(session.tracking.as_ref().map(|tracking| tracking.mode), answer)?;
-                // Inside EXEC, the commands to which CLIENT CACHING applies have been executed already.
+                // CLIENT CACHING applies to the commands that follow it. Inside EXEC, it is carried out after the transaction's data
+                // commands have run, so the flag is not set. Otherwise it would apply to the first command after EXEC.
                 session.set_caching(self.shard.core, !session.is_in_transaction);
             }
             TrackingCommand::GetRedirect => {
@@ -52,7 +53,8 @@ impl Dht {
         self.reply_resp(session, |writer| writer.ok())
     }
 
-    /// Completes a CLIENT TRACKING with REDIRECT. `target` is the connection of the named client on `core`, if that client exists.
+    /// Completes a CLIENT TRACKING with REDIRECT. `target` is the connection on `core` that has the client ID given after REDIRECT, or
+    /// `None` if there is no such client.
     pub(super) fn on_client_found(
         &mut self,
         reply_to: ReplyTo,
@@ -105,8 +107,8 @@ impl Dht {
         }
     }
 
-    /// Adds or removes the prefixes of a client. Delivery between cores is causal, so all cores know a prefix before any write that is sent
-    /// after the client has received its reply.
+    /// Adds or removes the prefixes of a client. Delivery between cores is causal, so if a write is sent after the client has received its
+    /// reply, the core that executes the write already knows the prefix.
     fn register_prefixes(&mut self, conn: ConnId, prefixes: &BTreeSet<Box<[u8]>>, is_registered: bool) {
         for prefix in prefixes {
             if self.invalidations.prefixes.set(prefix, conn, is_registered) {

@@ -78,7 +78,7 @@ impl Dht {
         Ok(true)
     }
 
-    /// Refuses a request that did not pass the checks. Inside MULTI, that makes the whole transaction fail.
+    /// Refuses a request that failed a check before it could be executed or queued. Inside MULTI, that makes the whole transaction fail.
     pub(super) fn refuse_unqueued(&mut self, session: &mut Session, error: Error) {
         if session.last_command.is_some_and(|command| usize::from(command.id) == EXEC) {
             self.end_multi(session);

@@ -1,6 +1,7 @@
 //! Assigns slots to shards by consistent hashing with bounded loads.
 //!
-//! Each shard has a quota. Only the slots that exceed a quota move, and each goes to the first shard on the ring that is below its quota.
+//! Each shard has a quota, which is the number of slots that it should own. Slots are taken only from shards that are above their quota.
+//! Each such slot goes to the first shard on the hash ring that is below its quota.
 
 use super::ShardId;
 use core::cmp::Reverse;
@@ -8,13 +9,14 @@ use machine::{CoreId, NodeId};
 use state::{Ring, Slot};
 use std::collections::{BTreeMap, BinaryHeap};
 
-/// This many consecutive slots share a position on the ring. Cluster clients download one entry for each range, so ranges must be few.
+/// This many consecutive slots share a position on the ring. Cluster clients download one entry for each range, so the slots of a shard
+/// should form few ranges.
 const BLOCK: usize = 256;
 
 /// A number of slots for each shard.
 pub(super) type Counts = BTreeMap<ShardId, usize>;
 
-/// Returns equal quotas for the shards. The remainder stays with the shards that have the most slots.
+/// Returns equal quotas for the shards. If the slots cannot be divided evenly, the shards that own the most slots get one more each.
 pub(super) fn equal_quotas(counts: &Counts) -> Counts {
     let mut shards: Vec<_> = counts.keys().copied().collect();
     shards.sort_by_key(|id| Reverse(counts[id]));
@@ -32,13 +34,14 @@ pub(super) fn filled_quotas(counts: &Counts) -> Counts {
     shards.into_iter().map(|Reverse((count, id))| (id, count)).collect()
 }
 
-/// Returns the new owner of each slot. The quotas must add up to all slots, and a shard without a quota loses all its slots.
+/// Returns the new owner of each slot. The quotas must add up to the total number of slots. A shard without a quota loses all its slots.
 pub(super) fn assign(owners: &[ShardId], quotas: &Counts) -> Vec<ShardId> {
     let mut surplus: BTreeMap<_, _> = quotas.iter().map(|(id, quota)| (*id, -(*quota as isize))).collect();
     owners.iter().for_each(|owner| *surplus.entry(*owner).or_default() += 1);
     let ring = Ring::new(&quotas.keys().map(|id| (NodeId(id.0), CoreId(0))).collect::<Vec<_>>());
     let mut owners = owners.to_vec();
-    // The first pass moves slots only to their first shard on the ring, and the second pass evens out the rest.
+    // The first pass moves a slot only to the first shard after the slot's position on the ring. The second pass walks further along the
+    // ring to place the remaining surplus.
     for points_max in [1, usize::MAX] {
         for (index, block) in owners.chunks_mut(BLOCK).enumerate() {
             let points = ring.walk(index as u64 * (u64::MAX / (Slot::COUNT / BLOCK) as u64)).take(points_max);

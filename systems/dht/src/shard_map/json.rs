@@ -1,4 +1,5 @@
-//! The replies of the SHARDING command. `dht cluster` of another release may read them, so their fields are never renamed or removed.
+//! The replies of the SHARDING command. The `dht cluster` tool of a different release may read them, so their fields are never renamed or
+//! removed.
 
 use super::operation::{Move, Operation};
 use super::plan::Plan;

@@ -1,4 +1,4 @@
-//! A rebalance or a drain, as the map records it. All of its state is in the map, so any leader of the coordinator can continue it.
+//! A rebalance or a drain, as the map records it. All of its state is in the map, so a new leader of the coordinator shard can continue it.
 
 use super::request::Goal;
 use super::slot_ranges::SlotRanges;
@@ -21,7 +21,7 @@ pub(crate) struct Operation {
     pub(crate) keys: u64,
     /// The reason why the running move makes no progress.
     pub(crate) obstacle: Option<String>,
-    /// The data that the ended moves have sent, and the data that the running move has sent.
+    /// `earlier` is the amount of data that the finished moves have sent. `current` is the amount that the running move has sent.
     earlier: Volume,
     current: Volume,
 }
@@ -44,11 +44,11 @@ pub(crate) struct Move {
     pub(crate) keys: u64,
 }
 
-/// The source's report about a move.
+/// A report about the progress of a move, which the source shard sends to the coordinator.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MoveProgress {
     pub(crate) id: u64,
-    /// All slots of the move whose release is committed.
+    /// All slots of the move that the source has released so far. A slot is included only once its release is committed.
     pub(crate) moved: SlotRanges,
     pub(crate) keys: u64,
     pub(crate) bytes: u64,
@@ -115,7 +115,7 @@ impl ShardMap {
 
         let operation = self.operation.as_mut().expect("a move belongs to an operation");
         operation.slots_done += moved.len() as u64;
-        // A new leader of the source may count from zero again.
+        // Keep the maximum, because a new leader of the source shard may start counting from zero again.
         operation.current.keys = operation.current.keys.max(progress.keys);
         operation.current.bytes = operation.current.bytes.max(progress.bytes);
         operation.obstacle = progress.obstacle.clone().filter(|_| !progress.has_ended);

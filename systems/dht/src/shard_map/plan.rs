@@ -6,7 +6,7 @@ use super::request::Goal;
 use super::{Shard, ShardMap, Usage};
 use std::collections::BTreeMap;
 
-/// The rate of an operation for which the operator has set none, in bytes per second.
+/// The transfer rate in bytes per second that an operation uses unless the operator sets a rate.
 pub(crate) const DEFAULT_RATE: u64 = 16 * 1024 * 1024;
 
 /// The reply to a request for an operation.
@@ -23,7 +23,7 @@ pub(crate) struct Plan {
 }
 
 impl ShardMap {
-    /// Returns the moves that reach a goal, without their numbers and key counts. An error is a sentence for the operator.
+    /// Returns the moves that reach a goal, without their numbers and key counts. On failure, returns a message for the operator.
     pub(crate) fn moves_for(&self, goal: &Goal) -> Result<Vec<Move>, String> {
         let old = self.owners();
         let new = assignment::assign(&old, &self.quotas(goal)?);

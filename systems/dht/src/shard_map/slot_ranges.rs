@@ -50,7 +50,8 @@ impl SlotRanges {
         Self::all().without(self)
     }
 
-    /// Returns the slots whose membership in the two sets satisfies `is_kept`. Only the ends of ranges are examined.
+    /// Returns the slots for which `is_kept(is in self, is in other)` is true. The result can change only where a range begins or ends, so
+    /// only those slots are examined.
     fn combine(&self, other: &Self, is_kept: fn(bool, bool) -> bool) -> Self {
         let mut edges: Vec<_> = self
             .0

@@ -23,7 +23,7 @@ pub(crate) struct ShardState {
 pub(crate) type ShardStates = BTreeMap<ShardId, Arc<ShardState>>;
 
 impl ShardState {
-    /// Returns the state of a shard from which nothing has been received.
+    /// Returns the state that is assumed for a shard until this node receives a report about it.
     pub(crate) fn unknown(shard: &Shard) -> Self {
         let Shard { generation, group, .. } = *shard;
         let members = shard.members.clone();
@@ -62,7 +62,7 @@ pub(crate) struct Topology {
 }
 
 impl Topology {
-    /// The table of owners is shared with `previous` if that has the same map.
+    /// Creates a topology. If `previous` has the same map, its table of slot owners is reused.
     pub(crate) fn new(
         own: ShardId,
         map: Arc<ShardMap>,
@@ -77,7 +77,8 @@ impl Topology {
         Self { own, map, states, owners }
     }
 
-    /// Returns the owner of a slot according to the map, which records a move shortly after it has happened.
+    /// Returns the owner of a slot according to the map. The result can be briefly out of date, because the map records a move only after
+    /// the slot has moved.
     #[inline]
     pub(crate) fn owner(&self, slot: Slot) -> ShardId {
         self.owners[usize::from(slot.number())]

@@ -1,8 +1,8 @@
 //! Estimates the time spent on each command.
 //!
-//! The clock is not read between requests. The runtime times each event, which may contain many requests from a
-//! connection or another core, and that time is divided equally among them. The total is exact, but a command's average
-//! is blurred when it shares events with other commands.
+//! The clock is not read between requests. Instead, the runtime measures the duration of each event. An event may contain many requests
+//! from a connection or from another core, and its duration is divided equally among those requests. The total is exact, but a command's
+//! average is blurred when it shares events with other commands.
 
 use crate::commands::table::COMMANDS;
 use core::time::Duration;

@@ -35,8 +35,8 @@ pub struct CoreStats {
     pub subscribers: u64,
     /// The channels, patterns and shard channels that have subscribers on any core.
     pub topics: [u64; 3],
-    /// This field and the next three count the clients with CLIENT TRACKING, the tracked keys, the pairs of a tracked key and a client that
-    /// tracks it, and the node's broadcast prefixes.
+    /// The first of four counters for CLIENT TRACKING. `tracking_clients` counts the clients that use it, and `tracking_keys` the tracked
+    /// keys. `tracking_items` counts each key once per client that tracks it. `tracking_prefixes` counts the node's broadcast prefixes.
     pub tracking_clients: u64,
     pub tracking_keys: u64,
     pub tracking_items: u64,
@@ -67,8 +67,8 @@ pub struct CoreStats {
     pub client_bytes: u64,
     pub evicted: u64,
     pub evicted_scripts: u64,
-    /// This field counts the elements of `--job-queues` that were pushed back after a change of the leader. The next field counts those
-    /// that were popped without keeping a copy for that purpose. CONFIG RESETSTAT resets neither.
+    /// `requeued_jobs` counts the elements of `--job-queues` that were pushed back after a change of leader. `unprotected_jobs` counts the
+    /// elements that were popped without keeping a copy, and so could not be pushed back. CONFIG RESETSTAT resets neither.
     pub requeued_jobs: u64,
     pub unprotected_jobs: u64,
     pub programs: ProgramStats,
@@ -86,7 +86,7 @@ pub struct CoreStats {
     pub log_replayed: u64,
     /// Incomplete transactions that the recovery undid.
     pub log_undone: u64,
-    /// Writes are refused because of the disk.
+    /// Whether writes are being refused because the log cannot be written.
     pub is_log_refused: bool,
     /// Bytes of the log that a restart would read after the last snapshot.
     pub log_bytes: u64,
@@ -95,8 +95,8 @@ pub struct CoreStats {
     /// Snapshots finished since the start, and the bytes of the last one.
     pub snapshots: u64,
     pub snapshot_bytes: u64,
-    /// For the current or last snapshot: the keys copied, those copied early because they were about to change, and the
-    /// peak memory use.
+    /// These three fields describe the running snapshot, or else the last one. They are the number of keys copied, the number of keys that
+    /// were copied early because they were about to change, and the peak memory use.
     pub snapshot_keys: u64,
     pub snapshot_keys_ahead: u64,
     pub snapshot_memory: u64,
@@ -181,7 +181,8 @@ impl CoreStats {
         }
     }
 
-    /// Counts error replies whose first word is `code`. Scripts can invent codes, so only the first `ERROR_CODES_MAX` codes are counted.
+    /// Counts error replies whose first word is `code`. Scripts can invent codes, so only the first `ERROR_CODES_MAX` distinct codes are
+    /// counted.
     pub(crate) fn count_errors(&mut self, code: &str, count: u64) {
         let is_code = code.len() <= ERROR_CODE_BYTES_MAX
             && code.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');

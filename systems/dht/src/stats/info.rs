@@ -45,7 +45,8 @@ pub(crate) struct ServerInfo {
 pub(crate) struct SnapshotInfo {
     /// The running time of the current snapshot, if there is one.
     pub(crate) running_seconds: Option<u64>,
-    /// The Unix time in seconds at which the last snapshot finished, or else at which the server started.
+    /// The Unix time in seconds at which the last snapshot finished. Until a snapshot has finished, it is the time at which the server
+    /// started.
     pub(crate) last_second: u64,
     /// The number of snapshots finished since startup.
     pub(crate) finished: u64,
@@ -54,7 +55,7 @@ pub(crate) struct SnapshotInfo {
 }
 
 impl InfoSections {
-    /// Whether a section was requested. `is_default` is true for sections that are shown without being named.
+    /// Whether a section was requested. `is_default` is true for sections that INFO shows when it has no arguments.
     pub(crate) fn has(&self, section: &str, is_default: bool) -> bool {
         match self {
             Self::Default => is_default,
@@ -100,7 +101,7 @@ pub(crate) fn text(sections: &InfoSections, info: &ServerInfo, mut cores: Vec<Co
     text
 }
 
-/// Returns the text of INFO in a script. A script cannot wait for the other cores, so it gets only the fields that never change.
+/// Returns the text of INFO when a script calls it. A script cannot wait for the other cores, so it gets only the fields that never change.
 pub(crate) fn for_script(sections: &InfoSections) -> Result<String, &'static str> {
     if let InfoSections::Named(names) = sections
         && !names.iter().all(|name| matches!(name.as_str(), "server" | "replication" | "default"))
@@ -297,7 +298,7 @@ fn replication(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     }
 }
 
-/// Two lines for each core: its counters, and those of its event loop.
+/// Writes two lines for each core. The first has the counters of the store, and the second has the counters of the event loop.
 fn each_core(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     for stats in cores {
         let _ = write!(
@@ -344,7 +345,7 @@ fn event_loop(text: &mut String, stats: &CoreStats, runtime: &CoreRuntimeStats) 
     );
 }
 
-/// The times are those of [`command_times`](crate::stats::command_times).
+/// Writes the section `commandstats`. Its times are estimates, as [`command_times`](crate::stats::command_times) explains.
 fn commands(text: &mut String, _: &ServerInfo, cores: &[CoreStats]) {
     for (index, entry) in COMMANDS.iter().enumerate() {
         let of = |of: fn(&CoreStats) -> &Vec<u64>| {
@@ -380,7 +381,8 @@ fn cluster(text: &mut String, info: &ServerInfo, _: &[CoreStats]) {
     line(text, "cluster_enabled", u8::from(info.limits.cluster_enabled));
 }
 
-/// A core's own port reports only that core's keys, as DBSIZE does, because cluster clients add up all nodes.
+/// A core's own port reports only that core's keys, as DBSIZE does, because a cluster client treats each such port as a node, and adds up
+/// their counts.
 fn keyspace(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     let cores: Vec<_> =
         cores.iter().filter(|stats| !info.is_at_core_port || stats.core == info.core).collect();

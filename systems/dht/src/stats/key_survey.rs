@@ -1,7 +1,7 @@
 //! The status page's view of the keys: their number and memory by type, the largest keys and the most used keys.
 //!
-//! Keeping these figures up to date would slow down every write. So they are collected only while the page asks for them, by a scan in
-//! bounded steps and by a random sample of the requests during that scan.
+//! Keeping these figures up to date would slow down every write. So they are collected only while the page asks for them. A *survey* scans
+//! the keys in bounded steps, and takes a random sample of the key accesses during that scan.
 
 use crate::keyspace::databases::Databases;
 use crate::values::{Type, ValueRef};
@@ -10,11 +10,11 @@ use machine::{Rng, WallTime};
 use rkyv::{Archive, Deserialize, Serialize};
 use state::{Entry, Slot};
 
-/// The length of the lists of the largest and of the most used keys.
+/// The page lists at most this many of the largest keys, and this many of the most used keys.
 const LISTED_MAX: usize = 10;
-/// Longer names are cut to this many bytes.
+/// Longer key names are truncated to this many bytes.
 const NAME_MAX: usize = 128;
-/// The entries that one step looks at, which takes about 50 µs.
+/// One step of the scan stops after this many entries, which takes about 50 µs.
 const STEP_ENTRIES: usize = 1024;
 /// The number of key accesses in the sample. A key that gets 1 % of a core's accesses appears in the sample about ten times.
 const SAMPLE_MAX: usize = 1024;
@@ -23,7 +23,7 @@ const OCCURRENCES_MIN: usize = 4;
 /// A survey lasts at least this long, so that the sample covers enough requests.
 pub(crate) const DURATION_MIN_MS: u64 = 1000;
 
-/// The result of a survey, on one core or on all.
+/// The result of a survey, either for one core or merged from all cores.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyReport {
     /// The number of keys and their bytes, by type tag.
@@ -89,7 +89,7 @@ fn shortened(name: &[u8]) -> Vec<u8> {
     name[..name.len().min(NAME_MAX)].to_vec()
 }
 
-/// A survey in progress. Keys may change during it, so its figures belong to no single moment.
+/// A survey in progress. Keys may change during it, so its figures are not a consistent snapshot.
 #[derive(Debug)]
 pub(crate) struct KeySurvey {
     report: KeyReport,
@@ -118,7 +118,7 @@ impl KeySurvey {
         }
     }
 
-    /// Records an access to a key, which is added to the sample at random.
+    /// Records an access to a key. Reservoir sampling decides whether the access enters the sample.
     pub(crate) fn record_use(&mut self, database: u8, name: &[u8]) {
         let used = || (database, shortened(name), state::hash::hash64(name, 0));
         self.uses += 1;
@@ -142,7 +142,7 @@ impl KeySurvey {
                 continue;
             };
             let cursor = if self.slot == Some(slot) { self.within_slot } else { 0 };
-            // A segment costs a cache miss even if all its keys have expired.
+            // Count the table segment itself as an entry, because it costs a cache miss even if all its keys have expired.
             seen += 1;
             self.within_slot = table.scan(slot, cursor, now, |entry| {
                 self.report.add(self.database, &entry);

@@ -1,4 +1,5 @@
-//! LATENCY: samples of events that reached `latency-monitor-threshold`, by kind and second, in Redis's reply formats.
+//! The LATENCY command. It records the events that took at least `latency-monitor-threshold`, with one sample per kind of event and per
+//! second. The replies have Redis's formats.
 
 use crate::commands::server_command::LatencyQuery;
 use core::fmt::Write as _;
@@ -16,7 +17,7 @@ pub struct LatencySeries {
     pub event: String,
     /// The longest event ever sampled, in milliseconds.
     pub longest_ms: u64,
-    /// Pairs of a Unix time in seconds and the longest event of that second in milliseconds, oldest first.
+    /// The samples, oldest first. Each is a Unix time in seconds, and the duration in milliseconds of the longest event in that second.
     pub samples: Vec<(u64, u64)>,
 }
 
@@ -58,7 +59,7 @@ impl LatencyMonitor {
         self.series[index].truncate();
     }
 
-    /// Removes the series of these kinds, or all when none is named, and returns them.
+    /// Removes and returns the series of the given kinds of event. If `events` is empty, all series are removed.
     pub(crate) fn reset(&mut self, events: &[String]) -> Vec<LatencySeries> {
         let is_named = |series: &LatencySeries| events.is_empty() || events.contains(&series.event);
         let (removed, left) = core::mem::take(&mut self.series).into_iter().partition(is_named);

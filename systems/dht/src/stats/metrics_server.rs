@@ -1,5 +1,5 @@
-//! The HTTP server for operators, which serves the status page, `/metrics` and `/healthz` on a separate port. Any core
-//! can respond, and it collects the metrics of all cores on demand.
+//! The HTTP server for operators, which serves the status page, `/metrics` and `/healthz` on a separate port. Any core can serve a request.
+//! That core collects the metrics of all cores on demand.
 
 use crate::stats::key_survey::KeyReport;
 use crate::stats::runtime_stats::RuntimeStats;

@@ -35,7 +35,7 @@ pub struct ReplicaOfStatus {
     pub counters: LinkCounters,
     /// The bytes of commands that have been received but not applied.
     pub lag_bytes: u64,
-    /// The time since the link was last up with no backlog.
+    /// The time since this node was last caught up, that is, since the link was last up with no backlog.
     pub lag_ms: u64,
     pub silent_seconds: u64,
     pub snapshot_read_bytes: u64,
@@ -68,7 +68,8 @@ impl ReplicaOfStatus {
         true
     }
 
-    /// Adds fields to the lines of INFO's section `replication`, and replaces the lines with the same names.
+    /// Adds the fields of REPLICAOF to `lines`, which hold the `replication` section of INFO. An existing line for the same field is
+    /// replaced.
     pub(crate) fn amend_info(&self, lines: &mut Vec<String>) {
         let Some(primary) = &self.upstream.primary else { return };
         let mut own = self.connects_to().map_or_else(Vec::new, |(host, port)| self.link_lines(host, port));

@@ -12,7 +12,7 @@ pub(crate) fn role(view: Option<&View>) -> &'static str {
     if view.is_none_or(View::is_leader) { "master" } else { "slave" }
 }
 
-/// Returns the host and the port of the leader. If there is none, they are Redis's placeholders for an unknown address.
+/// Returns the host and the port of the leader. If no leader is reachable, returns Redis's placeholders for an unknown address.
 fn leader_address(view: &View) -> (&str, u16) {
     view.reachable_leader().map_or(("?", 0), |leader| (&leader.endpoint.host, leader.endpoint.port))
 }
@@ -96,7 +96,8 @@ pub(crate) fn info_lines(view: Option<&View>) -> Vec<String> {
     lines
 }
 
-/// Returns the parameter `replicaof` under both its names. The followers of a shard report their leader.
+/// Returns the value of the parameter `replicaof` for CONFIG GET, under that name and under `slaveof`. The followers of a shard report
+/// their leader.
 pub(crate) fn replicaof_parameter(
     view: Option<&View>,
     primary: Option<&Primary>,
@@ -123,7 +124,7 @@ fn lag(view: &View, member: &MemberView) -> u64 {
     view.committed.saturating_sub(member.index)
 }
 
-/// Writes the metrics of the node. Only one core may do so, because the values of all cores are added up.
+/// Writes the metrics of the node. Only one core may write them, because the values of all cores are added up.
 pub(crate) fn write_metrics(view: &View, into: &mut Metrics) {
     let has_leader = view.reachable_leader().is_some();
     into.gauge("ringwise_dht_is_leader", "1 if this node is the leader", view.is_leader().into());

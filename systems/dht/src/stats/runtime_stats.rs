@@ -31,7 +31,7 @@ pub struct CoreRuntimeStats {
     pub hops: u64,
     pub hop_median_ns: u64,
     pub hop_late_ns: u64,
-    /// Events and steps that took longer than the stall threshold.
+    /// The number of events, and of steps of the event loop, that took longer than the stall threshold.
     pub stalls: u64,
     /// The duration and the name of the longest event or step.
     pub longest_us: u64,

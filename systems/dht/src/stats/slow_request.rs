@@ -14,7 +14,8 @@ const LONG_COPY_MAX: usize = 8 * 1024;
 /// The request with the highest weight is shown. A request's weight is usually its length, but a command on all keys has this weight.
 pub(super) const ALL_KEYS: usize = usize::MAX;
 
-/// The command prefixes whose remaining arguments may contain secrets. `nodes` is the greeting of a static node.
+/// If a request begins with one of these sequences of words, its remaining arguments may contain secrets, so SLOWLOG hides them. `nodes` is
+/// the greeting of a static node.
 const SECRET_REQUESTS: &[&[&str]] = &[
     &["auth"],
     &["hello"],

@@ -4,8 +4,8 @@
 /// The bytes that the allocation of an `Arc` needs besides its contents: two reference counts.
 pub(super) const ARC_OVERHEAD: usize = 2 * size_of::<usize>();
 
-/// The mean size of some blocks, in bytes. The stored mean is updated only when the true mean differs from it by more than a quarter.
-/// Otherwise a mean that hovers between two size classes would start one pass of compaction after another.
+/// The mean size of a collection's blocks, in bytes. The stored mean is updated only when the true mean differs from it by more than a
+/// quarter. Otherwise a mean that hovers between two size classes would start one pass of compaction after another.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct BlockSize(usize);
 

@@ -1,4 +1,4 @@
-//! Operations on the eight bytes of a word at once.
+//! Operations that process all eight bytes of a `u64` at once.
 
 /// Adds the eight bytes of a word.
 #[inline]

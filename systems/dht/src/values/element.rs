@@ -1,7 +1,7 @@
 //! The encoding of a member of a packed set or an element of a list. The text of an integer is stored in binary.
 //!
-//! An element consists of a one-byte *mark* and a *body*. Given the mark, the body can be read from either end. Sets and lists each store
-//! the marks in their own way.
+//! An element consists of a one-byte *mark*, which encodes its kind and length, and a *body*. Given the mark, the body can be read from
+//! either end. Sets and lists each store the marks in their own way.
 //!
 //! ```text
 //!                           mark                body
@@ -16,8 +16,8 @@ const LONG: u8 = 240;
 const INTEGER: u8 = 248;
 const VALID: &str = "a stored element is valid";
 
-/// A byte string that may be stored as a number. An element is *canonical* if it is stored as a number whenever possible. Two elements are
-/// comparable only if both are canonical or both are text.
+/// A byte string that may be stored as a number. An element is *canonical* if it is stored as a number whenever possible. Comparing two
+/// elements gives a meaningful result only if both are canonical or both are text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Element<'a> {
     Text(&'a [u8]),

@@ -8,7 +8,8 @@
 //! value     text or a signed integer
 //! ```
 //!
-//! The bytes after the head are the *body*. The value extends to the end of the record, so the owner of a record must store its length.
+//! The bytes after the head are the *body*. The value extends to the end of the record, so the container must store the record's length
+//! separately.
 
 use crate::values::element::Element;
 use crate::values::{signed, varint};
@@ -16,7 +17,8 @@ use std::sync::Arc;
 
 const HAS_EXPIRY: u8 = 0x80;
 const IS_INTEGER: u8 = 0x40;
-/// A name of this length or more is long. This is also the mask for the length in the first byte.
+/// If a name has at least this many bytes, the rest of its length is stored in a varint. This constant is also the mask for the length bits
+/// of the head.
 const LONG_NAME: usize = 0x3f;
 const EXPIRY_BYTES: usize = size_of::<u64>();
 const VALID: &str = "a stored field is valid";
@@ -109,7 +111,8 @@ impl<'a> Field<'a> {
     }
 }
 
-/// A stored field with eight bits of its name's hash. Fields move between the segments of a large collection in this form.
+/// A stored field together with its tag, which is eight bits of its name's hash. Fields move between the segments of a large collection in
+/// this form.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Record<'a> {
     Inline { tag: u8, head: u8, body: &'a [u8] },

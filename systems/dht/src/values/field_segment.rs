@@ -29,8 +29,8 @@ const INLINE_MAX: usize = u8::MAX as usize;
 /// The number of slots is a multiple of this.
 const GROUP: usize = 8;
 const CACHE_LINE: usize = 64;
-/// The value of `shared_head` when each record stores its own head. A real head of 0 is never shared, because such a record may have an
-/// empty body, and a stored length of 0 marks a long record.
+/// The value of `shared_head` when each record stores its own head. A real head of 0 is never shared. A record with that head may have an
+/// empty body, so without its head it would have a stored length of 0, which is reserved for long records.
 const MIXED: u8 = 0;
 
 #[derive(Clone, Debug, Default)]
@@ -45,7 +45,7 @@ pub(super) struct Segment {
     shared_head: u8,
 }
 
-/// The place of a field. It is valid until a field is added or removed.
+/// The location of a field in its segment. It is valid until a field is added or removed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Slot {
     index: usize,
@@ -238,14 +238,14 @@ impl Segment {
         self.record_bytes -= slot.length as u16;
     }
 
-    /// Moves to a smaller block if more than a third of the current one is unused.
+    /// Moves the contents to a smaller block if more than a third of the current one is unused.
     pub(super) fn shrink(&mut self) {
         if block_length(self.len(), self.record_bytes as usize) * 3 < self.block.len() * 2 {
             self.reallocate(self.len(), self.record_bytes as usize);
         }
     }
 
-    /// Relocates the blocks that no copy shares.
+    /// Relocates the segment's blocks for compaction, except those that are shared with a copy of the segment.
     pub(super) fn relocate(&mut self, relocator: &mut Relocator) {
         relocator.counted(&mut self.block);
         if let Some(long) = self.long.as_mut().and_then(Arc::get_mut) {
@@ -338,7 +338,7 @@ impl Segment {
         self.index_bytes() + self.record_bytes as usize
     }
 
-    /// Fills the next slot, and returns the place of its record.
+    /// Fills the next slot, and returns the bytes into which the caller must write the record.
     #[inline]
     fn push_slot(&mut self, tag: u8, length: usize) -> &mut [u8] {
         if self.len == self.slots || self.end() + length > self.block.len() {
@@ -353,7 +353,8 @@ impl Segment {
         &mut block[start..start + length]
     }
 
-    /// Adds a record to the block, and returns the place of its body. The shared head must be `head` or [`MIXED`].
+    /// Adds a record to the block, and returns the bytes into which the caller must write its body. The shared head must be `head` or
+    /// [`MIXED`].
     #[inline]
     fn push_inline(&mut self, tag: u8, head: u8, body_length: usize) -> &mut [u8] {
         let head_bytes = self.head_bytes();
@@ -382,7 +383,8 @@ impl Segment {
     }
 }
 
-/// The length of a block for this many fields and bytes of records. It includes the bytes that the allocator would waste anyway.
+/// The length of a block for this many fields and bytes of records. It is rounded up to the allocator's size class, because the extra bytes
+/// would be allocated anyway.
 fn block_length(len: usize, record_bytes: usize) -> usize {
     size_class(ARC_OVERHEAD + 2 * len.next_multiple_of(GROUP) + record_bytes) - ARC_OVERHEAD
 }

@@ -1,13 +1,14 @@
-//! The fields of a large hash, or the members of a large set. A keyed hash function of the names divides them into copy-on-write
+//! The fields of a large hash, or the members of a large set. The fields are distributed by a keyed hash of their names over copy-on-write
 //! [`Segment`]s.
 //!
 //! Each segment covers a range of hash values. The table grows by splitting one segment at its median, so it never rehashes as a whole, and
-//! it stays balanced even if fields are added or removed in the order of a scan. The directory has two levels, a root and copy-on-write
-//! pages. With 10 million short fields, the first write after a copy duplicates about 1,300 entries of the root, one page and one segment.
+//! it stays balanced even if fields are added or removed in the order of a scan. The directory that finds a segment has two levels: a root,
+//! and copy-on-write pages that each list many segments. For example, after a table with 10 million short fields has been cloned, the first
+//! write duplicates only the root (about 1,300 entries), one page and one segment.
 //!
-//! A scan proceeds in the order of hash values, so a hash value stays valid as a cursor however the table changes between calls. The cursor
-//! also contains a fingerprint of the hash seed. If RENAME or a restart has replaced the table with a table that has another seed and thus
-//! another order, the fingerprint differs and the scan starts again.
+//! A scan proceeds in the order of hash values, so a hash value stays valid as a cursor, no matter how the table changes between calls. The
+//! cursor also contains a fingerprint of the hash seed. RENAME or a restart can replace the table with one that has another seed, and thus
+//! another order. The fingerprint then differs, and the scan starts again.
 
 use crate::values::block_size::{ARC_OVERHEAD, BlockSize};
 use crate::values::field::{Field, Record};
@@ -23,7 +24,8 @@ use std::sync::Arc;
 
 /// A page with this many segments is split. Neighbouring pages are merged if together they have at most half as many.
 const PAGE_MAX: usize = 256;
-/// With this many bits of fingerprint, a JavaScript number can still represent a cursor exactly.
+/// The number of bits of the seed's fingerprint in a scan cursor. It is small enough for a JavaScript number to represent every cursor
+/// exactly.
 const FINGERPRINT_BITS: u32 = 20;
 /// The approximate number of bytes that one call of [`FieldTable::free_some`] frees. The number is small, because the allocator returns all
 /// memory pages that were freed in the last 100 ms to the operating system at once. Returning 150 MB blocks the core for 10 ms.
@@ -41,7 +43,7 @@ pub(crate) struct FieldTable {
     seed: u64,
     hasher: RandomState,
     root: Root,
-    /// A time before which no field expires. It is the minimum of the due times in the root.
+    /// The table's *due time*, which is a lower bound on the earliest expiry of any field. It is the minimum of the due times in the root.
     due: u64,
     totals: Totals,
     block: BlockSize,
@@ -101,7 +103,7 @@ impl FieldSearch<'_> {
 }
 
 impl FieldTable {
-    /// Clients choose the names, so `seed` must be unknown to them.
+    /// Creates an empty table. `seed` must be unknown to clients, because they could otherwise choose names whose hashes collide.
     pub(super) fn new(seed: u64) -> Self {
         let segment = Segment::gather(core::iter::empty());
         let mut totals = Totals::default();
@@ -146,7 +148,7 @@ impl FieldTable {
         FieldSearch { segment, tag }
     }
 
-    /// Returns whether the field is new.
+    /// Adds or replaces a field. Returns whether the field is new.
     pub(super) fn set(&mut self, field: Field<'_>) -> bool {
         let (position, tag) = self.locate(field.name);
         let old = match self.segment(position).find(tag, field.name) {
@@ -231,7 +233,8 @@ impl FieldTable {
     /// Returns the names that both tables have. Returns `None` if the tables have different seeds or `other` is much larger, in which case
     /// the caller must look up each name.
     ///
-    /// Tables with the same seed have the same order. Only segments whose ranges overlap are compared, and no name is hashed.
+    /// Tables with the same seed store their names in the same order, so only segments whose hash ranges overlap need to be compared, and
+    /// no name needs to be hashed.
     pub(super) fn common_names<'a>(&'a self, other: &'a Self) -> Option<impl Iterator<Item = &'a [u8]>> {
         /// Every segment of the other table is read, so that table may be at most this many times as large as `self`.
         const RATIO_MAX: usize = 4;
@@ -355,7 +358,8 @@ impl FieldTable {
         self.block.get()
     }
 
-    /// Relocates the segments from the hash `from` on, except those that a copy shares. Returns the hash at which to continue.
+    /// Relocates segments for compaction, beginning with the segment that covers the hash `from`. Segments that are shared with a copy of
+    /// the table are skipped. Returns the hash at which to continue.
     pub(super) fn relocate(&mut self, from: usize, relocator: &mut Relocator) -> Option<usize> {
         let from = u32::try_from(from).ok()?;
         let first_page = self.root.index_of(from);
@@ -374,7 +378,7 @@ impl FieldTable {
         None
     }
 
-    /// Returns the hash of a name and its tag, which is not 0.
+    /// Returns the hash and the tag of a name. The tag is never 0.
     #[inline]
     fn hash(&self, name: &[u8]) -> (u32, u8) {
         let hash = self.hasher.hash_one(name);
@@ -429,7 +433,7 @@ impl FieldTable {
     fn split(&mut self, position: Position) {
         let records = self.sorted(self.segment(position), 0);
         let start = records[records.len() / 2].0;
-        // Equal hashes stay together.
+        // Records with equal hashes must stay in the same segment.
         let (lower, upper) = records.split_at(records.partition_point(|(hash, _)| *hash < start));
         if lower.is_empty() {
             return;

@@ -7,7 +7,7 @@
 use core::f64::consts::PI;
 use core::ops::Range;
 
-/// The bits of each axis in a score.
+/// A score has this many bits for each axis.
 const STEP_MAX: u32 = 26;
 const LONGITUDE_MAX: f64 = 180.0;
 /// The limit of the Web Mercator projection.
@@ -49,7 +49,8 @@ impl Position {
         Cell::containing(self, STEP_MAX, LATITUDE_MAX).scores().start
     }
 
-    /// Returns the standard geohash, whose grid extends to the poles. A score has too few bits for the last character, which is `0`.
+    /// Returns the standard geohash, whose grid extends to the poles. A score has too few bits to determine the last character, so that
+    /// character is always `0`.
     pub(crate) fn geohash(self) -> [u8; 11] {
         const ALPHABET: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
         let bits = Cell::containing(self, STEP_MAX, 90.0).bits();

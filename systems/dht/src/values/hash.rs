@@ -26,7 +26,7 @@ pub(crate) enum HashRef<'a> {
     Table(&'a FieldTable),
 }
 
-/// Returns the records of a packed hash with their byte ranges, which include the lengths.
+/// Returns the records of a packed hash with their byte ranges. Each range includes the varint that precedes the record.
 #[inline]
 fn packed_records(bytes: &[u8]) -> impl Iterator<Item = (Range<usize>, &[u8])> {
     let mut rest = bytes.get(HEADER..).unwrap_or_default();
@@ -92,7 +92,7 @@ impl<'a> HashRef<'a> {
         }
     }
 
-    /// A time before which no field expires, or `None` if no field has an expiry.
+    /// Returns a lower bound on the earliest expiry of any field, or `None` if no field has an expiry.
     #[inline]
     pub(crate) fn next_expiry(self) -> Option<u64> {
         match self {

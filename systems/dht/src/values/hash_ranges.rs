@@ -2,7 +2,7 @@
 
 use state::table::Relocator;
 
-/// The due time of an item in which nothing expires.
+/// The value in `dues` for an item that has no field with an expiry.
 pub(super) const NEVER: u64 = u64::MAX;
 
 /// Items that cover consecutive ranges of hashes. The vectors have no spare capacity, so their memory use can be computed from their
@@ -11,7 +11,7 @@ pub(super) const NEVER: u64 = u64::MAX;
 pub(super) struct HashRanges<T> {
     /// The least hash that belongs to each item.
     pub(super) starts: Vec<u32>,
-    /// For each item, a time before which none of its fields expires.
+    /// The *due time* of each item, which is a lower bound on the earliest expiry of its fields.
     pub(super) dues: Vec<u64>,
     pub(super) items: Vec<T>,
 }
@@ -20,7 +20,7 @@ impl<T> HashRanges<T> {
     /// The bytes that each item occupies in the vectors.
     pub(super) const ENTRY_BYTES: usize = size_of::<u32>() + size_of::<u64>() + size_of::<T>();
 
-    /// Returns one item that covers all hashes.
+    /// Creates a level with a single item, which covers all hashes.
     pub(super) fn new(item: T) -> Self {
         Self { starts: vec![0], dues: vec![NEVER], items: vec![item] }
     }

@@ -1,8 +1,8 @@
 //! HyperLogLogs in the format of Redis. They are ordinary strings, so clients can copy them between servers with GET and SET.
 //!
-//! The header has 16 bytes: `HYLL`, the encoding, three unused bytes, and the cached cardinality in little-endian order, whose highest
-//! bit marks it as stale. 16,384 registers follow. The dense encoding has six bits for each, and the [`sparse`] encoding has runs.
-//! A client can store any bytes, so nothing here may rely on their validity.
+//! The header has 16 bytes: `HYLL`, the encoding, three unused bytes, and the cached cardinality in little-endian order, whose highest bit
+//! marks it as stale. The header is followed by 16,384 registers. The dense encoding uses six bits for each register, and the [`sparse`]
+//! encoding stores runs of equal registers. A client can store any bytes, so this code must not assume that a stored string is valid.
 
 pub(crate) mod sparse;
 #[cfg(test)]
@@ -168,7 +168,7 @@ impl HyperLogLog {
         Ok(())
     }
 
-    /// Raises the registers to those of a union that includes this HyperLogLog.
+    /// Sets each register to its value in `union`. This HyperLogLog must have been added to `union`, so that no register decreases.
     pub(crate) fn raise_to(&mut self, union: &Union, sparse_max: usize) -> Result {
         if union.has_dense {
             self.set_dense(union);

@@ -1,7 +1,9 @@
 //! Lists: a queue of copy-on-write chunks. A short list is packed, which means that it is stored as the bytes of one chunk.
 //!
-//! A chunk holds the bodies of its [`Element`]s, with a one-byte *link* between neighbours and at both ends. A link is the XOR of the marks
-//! on its two sides, and the mark beyond an end is 0. One byte for each element thus suffices to read a chunk from either end.
+//! A chunk holds the bodies of its [`Element`]s, with a one-byte *link* between neighbours and at both ends. Each element has a one-byte
+//! mark, which is needed to decode its body. A link is the XOR of the marks of the two elements next to it, where a missing element at
+//! either end counts as 0. A reader that knows one mark can compute the next, so one byte per element suffices to read a chunk from either
+//! end.
 
 use crate::values::block_size::{ARC_OVERHEAD, BlockSize, size_class};
 use crate::values::element::Element;
@@ -10,7 +12,7 @@ use state::table::{Object, Relocator};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// The maximum size of a packed list, in bytes. A change copies all of them.
+/// The maximum size of a packed list, in bytes. The limit is low because every change copies the whole packed list.
 const PACKED_BYTES_MAX: usize = 1024;
 /// The maximum size of a chunk, in bytes. A longer element has a chunk of its own.
 const CHUNK_BYTES_MAX: usize = 4096;
@@ -19,8 +21,8 @@ const CAPACITY_STEP: usize = 64;
 /// In a list with fewer chunks than this, a chunk's buffer grows in small steps. In a longer list the unused bytes hardly matter, so a new
 /// chunk is allocated at its full size.
 const GROWING_CHUNKS_MAX: usize = 8;
-/// The size at which a growing chunk stops taking short elements. Above it, the allocator's size classes are so far apart that they waste
-/// more than another chunk costs.
+/// A chunk that grows in small steps takes no more short elements once it has this many bytes. Above this size, the allocator's size
+/// classes are so far apart that rounding up wastes more memory than starting another chunk.
 const GROWING_BYTES_MAX: usize = 2048;
 /// The bytes that a chunk costs besides its buffer.
 const CHUNK_OVERHEAD: usize = size_of::<Arc<Chunk>>() + ARC_OVERHEAD + size_of::<Chunk>();
@@ -436,7 +438,8 @@ impl List {
     }
 }
 
-/// Frees the spare capacity of a queue that has lost most of its chunks, because the size of a list does not include that capacity.
+/// Frees the spare capacity of a queue that has lost most of its chunks. The reported memory use of a list does not include that capacity,
+/// so it must stay small.
 fn shrink_if_sparse(chunks: &mut VecDeque<Arc<Chunk>>) {
     let needed = chunks.len().max(GROWING_CHUNKS_MAX);
     if chunks.capacity() > 4 * needed {

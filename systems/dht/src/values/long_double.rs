@@ -1,9 +1,8 @@
 //! The number type of INCRBYFLOAT: an x87 `long double` with a 64-bit mantissa, as Redis uses.
 //!
-//! Rust has no such type, and with the 53 bits of an `f64`, `0.1 + 0.2` would print as `0.30000000000000004`. This
-//! module therefore implements parsing, addition and formatting. Each rounds once, to nearest with ties to even (IEEE
-//! 754 double extended). An input may have 5,119 digits or be as large as 2^16383, so its digits are held in a
-//! [`BigNatural`].
+//! Rust has no such type, and with the 53 bits of an `f64`, `0.1 + 0.2` would print as `0.30000000000000004`. This module therefore
+//! implements parsing, addition and formatting. Each operation rounds once, to nearest with ties to even (IEEE 754 double extended). An
+//! input may have 5,119 digits or be as large as 2^16383, so its digits are held in a [`BigNatural`].
 
 mod big_natural;
 
@@ -25,7 +24,8 @@ const TEXT_MAX: usize = 5119;
 const TOP_MAX: i32 = 16_384;
 /// Numbers below 2^-16446 underflow.
 const TOP_MIN: i32 = -16_446;
-/// A decimal exponent beyond this limit is out of range for any digits, because there are at most `TEXT_MAX` of them.
+/// If the magnitude of a decimal exponent exceeds this limit, the number is out of range whatever its nonzero digits are, because an input
+/// has at most `TEXT_MAX` digits.
 const POWER_MAX: i64 = 20_000;
 /// Digits written after the point.
 const DIGITS: u32 = 17;

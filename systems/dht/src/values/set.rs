@@ -1,8 +1,9 @@
 //! Sets. The members of a small set have the same order as in Redis, because applications come to rely on that order.
 //!
 //! A small set of integers is packed as [`SortedIntegers`]. Any other small set is packed as a sequence in insertion order: a zero byte,
-//! one byte for the number of members, one byte for their shared mark, and then the members as [`Element`]s. Members such as UUIDs all have
-//! the same mark, so only their bodies are stored. Otherwise the shared mark is [`MIXED`], and each body is preceded by its own mark.
+//! one byte for the number of members, one byte for their shared mark, and then the members as [`Element`]s. A mark encodes an element's
+//! kind and length. If all members have the same mark, as UUIDs do, only their bodies are stored. Otherwise the byte for the shared mark is
+//! [`MIXED`], and each body is preceded by its own mark.
 //!
 //! A large set is a [`FieldTable`] with empty values.
 
@@ -26,8 +27,8 @@ const SEQUENCE_MAX: usize = 128;
 const LISTPACK_MEMBER_MAX: usize = 64;
 const SEQUENCE_BYTES_MAX: usize = EMPTY_SEQUENCE.len() + SEQUENCE_MAX * (1 + LISTPACK_MEMBER_MAX);
 
-/// The value that replaces the shared mark when each member stores its own mark. The empty string has the same mark, so its mark is never
-/// shared.
+/// The value that replaces the shared mark when each member stores its own mark. The mark of the empty string is also 0, so that mark is
+/// never shared.
 const MIXED: u8 = 0;
 const EMPTY_SEQUENCE: &[u8] = &[0, 0, MIXED];
 
@@ -186,7 +187,7 @@ impl<'a> SetRef<'a> {
     }
 }
 
-/// Returns the range of a canonical element among the encoded members of a sequence.
+/// Searches a sequence for a canonical element, and returns its byte range within the encoded members.
 #[inline]
 fn find(mut sequence: Sequence<'_>, wanted: Element<'_>) -> Option<Range<usize>> {
     let length = sequence.members.len();

@@ -1,5 +1,5 @@
-//! The messages on the links between shards. Each is one byte for its kind, followed by an rkyv archive or by the bytes of a [`Channel`].
-//! The layout of an archive is fixed within a protocol version.
+//! The messages on the links between shards. Each message begins with one byte that gives its kind. The rest is either an rkyv archive or
+//! the payload of a [`Channel`]. The layout of an archive is fixed within a protocol version.
 
 use crate::log::replicated::Placement;
 use crate::shard_map::operation::MoveProgress;
@@ -10,7 +10,8 @@ use core::ops::RangeInclusive;
 use rkyv::{Archive, Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The name in the handshake. It distinguishes these links from those between members, which use the same port.
+/// The system name that these links send in their handshake. The links between the members of one shard use the same port, so the name is
+/// needed to tell the two kinds apart.
 pub(super) const SYSTEM: &str = "dht-shards";
 pub(super) const VERSIONS: RangeInclusive<u16> = 1..=1;
 
@@ -40,7 +41,7 @@ impl Channel {
 pub(super) enum NodeMessage {
     Greeting(Greeting),
     Hello(Box<Hello>),
-    /// The sender has this map.
+    /// Announces which version of the shard map the sender has.
     Version(MapVersion),
     WantMap,
     Map(Arc<ShardMap>),
@@ -48,7 +49,7 @@ pub(super) enum NodeMessage {
     Refusal(String),
 }
 
-/// A message between the leader of the coordinator and another leader.
+/// A message between the leader of the coordinator shard and the leader of another shard.
 #[derive(Archive, Serialize, Deserialize, Debug)]
 pub(super) enum LeaderMessage {
     Progress(MoveProgress),
@@ -60,13 +61,13 @@ pub(super) enum LeaderMessage {
 #[derive(Archive, Serialize, Deserialize, Debug, Default)]
 pub(super) struct Greeting {
     pub(super) process: u64,
-    /// If the sender has accepted this link, the IP address from which it came.
+    /// The receiver's IP address, as the sender sees it. It is set only if the sender is the side that accepted this link.
     pub(super) seen_from: Option<String>,
     /// If the sender has dialled this link to reach a member of a shard, the name of that shard.
     pub(super) expected: Option<String>,
 }
 
-/// The description of a node, which is repeated only when it changes.
+/// A node's description of itself. The node sends it again only when it changes.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum Hello {
     /// The node does not know its shard yet.
@@ -80,7 +81,7 @@ pub(super) enum Hello {
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(super) struct Application {
     pub(super) name: String,
-    /// The number of the Raft group that the sender would create. It is different after every start.
+    /// The ID of the Raft group that the sender would create. The sender picks a different ID each time it starts.
     pub(super) group: u64,
     pub(super) founder: ShardMember,
 }
@@ -108,12 +109,12 @@ impl MapVersion {
     }
 }
 
-/// The message in which a leader passes changed states of shards to a follower, over their member link.
+/// Informs a follower of the shards whose states have changed. The follower's leader sends it over the link between the two members.
 #[derive(Archive, Serialize, Deserialize, Debug)]
 pub(super) struct Relay {
     pub(super) term: u64,
-    /// Present in the first message on a link, and when the map changes while the follower needs a snapshot. In both cases, the log might
-    /// not deliver the map soon.
+    /// The shard map, for a follower that might not get it from the log soon. It is present in the first `Relay` on a link, and whenever
+    /// the map changes while the follower needs a snapshot.
     pub(super) placement: Option<Placement>,
     pub(super) states: Vec<(ShardId, Arc<ShardState>)>,
 }

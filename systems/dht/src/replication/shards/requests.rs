@@ -1,5 +1,5 @@
-//! Serves the operator's requests on the coordinator's leader, one at a time. A request that changes the map is answered once the new map
-//! is committed.
+//! Serves the operator's requests to change the shard map. The leader of the coordinator shard handles them one at a time. A request that
+//! changes the map is answered once the new map is committed.
 
 use super::protocol::{Identity, LeaderMessage};
 use crate::message::{DhtContext, Message, QueryResult};
@@ -22,13 +22,13 @@ pub(super) struct Requests {
     queue: VecDeque<Request>,
     /// The stage of the first request.
     stage: Stage,
-    /// The number of the last request for a key count.
+    /// The sequence number of the last `CountKeys` message that was sent.
     last_count: u64,
 }
 
 #[derive(Debug)]
 struct Request {
-    /// The client's core, and its number for the query.
+    /// The client's core, and the ID that this core has given to the query.
     asker: (CoreId, u64),
     body: ShardRequest,
     deadline: u64,
@@ -38,7 +38,8 @@ struct Request {
 enum Stage {
     #[default]
     Waiting,
-    /// The sources count their keys. `missing` maps the number of each unanswered count to the index of its move.
+    /// The source shard of each planned move is counting the keys that would move. `missing` maps the number of each unanswered `CountKeys`
+    /// message to the index of its move in the plan.
     Counting { plan: Plan, missing: BTreeMap<u64, usize> },
     /// The reply is sent once the map has reached this epoch.
     Committing { epoch: u64, reply: Value },
@@ -48,7 +49,7 @@ enum Stage {
 type Step = Result<Stage, String>;
 
 impl Requests {
-    /// Whether a plan depends on the current map.
+    /// Whether a plan that was made from the current map is still waiting for key counts. The map must not change during that time.
     pub(super) fn is_planning(&self) -> bool {
         matches!(self.stage, Stage::Counting { .. })
     }
@@ -70,7 +71,7 @@ impl Requests {
 }
 
 impl Replica {
-    /// Takes a request, which is answered with the result of the query `id` on `core`.
+    /// Queues a request. Its answer is sent to `core` as the result of the query `id`.
     pub(crate) fn on_shard_request(
         &mut self,
         core: CoreId,
@@ -97,8 +98,8 @@ impl Replica {
         }
     }
 
-    /// Answers all requests with an error. If this node was deposed, a proposed change may still be committed. The error cannot mislead the
-    /// clients in that case, because they have already been disconnected.
+    /// Answers all requests with an error. If this node has lost the leadership, a change that it has proposed may still be committed, so
+    /// the error may be wrong. No client is misled, because the waiting clients were disconnected when the leadership was lost.
     pub(super) fn refuse_requests(&mut self, cx: &mut impl DhtContext) {
         while !self.shards.requests.queue.is_empty() {
             self.shards.requests.finish(QueryResult::Error(NOT_COORDINATING.to_owned()), cx);
@@ -220,7 +221,8 @@ impl Replica {
     }
 }
 
-/// Returns the rest of the running operation if it has the requested goal, and applies a new rate to it.
+/// Handles a request that arrives while an operation is running. If the operation has the requested goal, this returns its remaining moves,
+/// and applies the requested rate to it. Otherwise it fails.
 fn attach(start: &Start, map: &mut ShardMap) -> Result<Plan, String> {
     let operation = map.operation.as_mut().expect("an operation is running");
     if operation.is_cancelled {
@@ -248,7 +250,8 @@ fn attach(start: &Start, map: &mut ShardMap) -> Result<Plan, String> {
     })
 }
 
-/// Returns the warnings about a move between the shards of two leaders, or an error if the target could not serve all keys.
+/// Checks a move of slots, given the identities of the leaders of its source and target shards. Returns the warnings for the operator, or
+/// an error if the two shards have different numbers of databases, because the target might then be unable to serve some keys.
 fn check_move(source: &Identity, target: &Identity) -> Result<Vec<String>, String> {
     let mut warnings = Vec::new();
     if target.state.tolerated_failures() == 0 {

@@ -1,5 +1,5 @@
-//! Tracks the leaders and the reachable members of all shards. A leader collects these states from its links, and relays each change to
-//! its followers.
+//! Tracks the leaders and the reachable members of all shards. A leader collects this information from its links to the other shards, and
+//! relays each change to its followers.
 
 use super::ShardEvent;
 use super::mesh::Contacts;
@@ -15,7 +15,8 @@ use machine::{ConnId, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A shard keeps its state for this many ticks without any link to it, which is long enough to dial its members.
+/// When this node has no link to a shard, it keeps using the shard's last known state for this many ticks, which is long enough to dial the
+/// shard's members. After that, the shard counts as disconnected.
 const GRACE_TICKS: u64 = 8;
 /// The options that affect which keys a shard accepts, or how it treats them.
 const SHARED_OPTIONS: [&str; 6] =
@@ -28,9 +29,9 @@ pub(super) struct States {
     /// The states that this node's leader has relayed, and that leader's term.
     relayed: ShardStates,
     relayed_in: u64,
-    /// For each shard whose leader this node is looking for, the tick at which it began.
+    /// For each shard whose leader this node is looking for, the tick at which the search began.
     missing_since: BTreeMap<ShardId, u64>,
-    /// The topology that the cores have.
+    /// The topology that was last sent to the cores.
     published: Option<Arc<Topology>>,
     /// The topology that was last relayed over each link to a follower.
     followers: BTreeMap<ConnId, Arc<Topology>>,
@@ -106,7 +107,7 @@ impl Replica {
         shard.members.iter().find(|member| member.disk == disk)
     }
 
-    /// Returns the time for which this node has been looking for the leader of a shard.
+    /// Returns the number of ticks for which this node has been looking for the leader of a shard.
     pub(super) fn ticks_without_leader(&self, shard: ShardId) -> u64 {
         self.shards.states.missing_since.get(&shard).map_or(0, |since| self.shards.ticks - since)
     }

@@ -21,7 +21,7 @@ const JOIN_ATTEMPTS: usize = 5;
 pub(crate) struct Run {
     pub(crate) rank: u8,
     pub(crate) length: usize,
-    /// The size of the run's encoding, which is 1 or 2.
+    /// The size of the run's encoding in bytes, which is 1 or 2.
     pub(crate) bytes: usize,
 }
 

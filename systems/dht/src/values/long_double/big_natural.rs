@@ -1,6 +1,6 @@
 //! An arbitrary-precision natural number, with the operations needed to parse and format decimals.
 
-/// Stored as 32-bit limbs, least significant first, without leading zeros.
+/// A natural number, stored as 32-bit limbs, least significant first, without leading zeros.
 #[derive(Clone, Debug, Default)]
 pub(super) struct BigNatural {
     limbs: Vec<u32>,
