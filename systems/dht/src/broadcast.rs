@@ -2,9 +2,10 @@
 //!
 //! A command queues an [`Outbound`] event, which reaches core 0 when the command's writes are committed. The command's reply is held until
 //! every linked shard has acknowledged the event. The client's next request therefore cannot overtake the event, even if another shard
-//! executes that request, and a publisher cannot outrun the links.
+//! executes that request, and a client cannot publish faster than the links between the shards deliver its messages.
 //!
-//! Every message goes to every shard, as in Redis Cluster. A subscription is thus effective at once, without being announced to other shards.
+//! As in Redis Cluster, every published message goes to every shard. The other shards therefore need not learn about a new subscription,
+//! and the subscription takes effect at once.
 
 pub(crate) mod jobs;
 pub(crate) mod publications;
@@ -29,19 +30,20 @@ const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug, Default)]
 pub(crate) struct Broadcaster {
     peers: BTreeMap<ShardId, Peer>,
-    /// The coordinator and its successor, according to the map.
+    /// The coordinator shard and its successor, according to the shard map.
     roles: Option<(ShardId, Option<ShardId>)>,
     is_coordinator: bool,
-    /// The publications of this turn.
+    /// The encoded messages that were published in this turn. They are sent to the other shards as one batch.
     batch: Vec<u8>,
-    /// The number of the last message. Publications and definitions are numbered in one sequence.
+    /// The sequence number of the last message that was queued for other shards. Batches of publications and updates of definitions share
+    /// one sequence.
     last_number: u64,
-    /// `new_events` counts the events that the cores have sent in this turn. `waiting_events` has the counts of earlier turns, each with
-    /// the number of the last message that must be acknowledged before their replies are sent.
+    /// `new_events` counts the events that the cores have sent in this turn. `waiting_events` holds the counts of earlier turns, each with
+    /// a sequence number. The replies that wait for a turn's events are sent once all messages up to that number are acknowledged.
     new_events: EventCounts,
     waiting_events: VecDeque<(u64, EventCounts)>,
     pub(crate) jobs: Jobs,
-    /// Something has happened since the last call of [`flush`](Self::flush).
+    /// Whether [`flush`](Self::flush) must be called, because something has happened since its last call.
     pub(crate) has_work: bool,
 }
 
@@ -165,7 +167,7 @@ impl Broadcaster {
         Message { number: self.last_number, queued_at: now, bytes }
     }
 
-    /// Sends as much as the links accept. Returns the time at which it must be called again.
+    /// Sends as much as the links accept. Returns the time at which `flush` must be called again.
     pub(crate) fn flush(&mut self, replica: &mut Replica, cx: &mut impl DhtContext) -> Option<Instant> {
         self.has_work = false;
         if !self.batch.is_empty() {
@@ -185,8 +187,8 @@ impl Broadcaster {
             .min()
     }
 
-    /// Queues a job that sends all definitions over each link to or from the coordinator that still needs them. Also allows the
-    /// coordinator's successor to take over once the successor has committed those definitions.
+    /// Each link to or from the coordinator must carry a full copy of the definitions. This function queues a job for each such link that
+    /// still needs its copy. On the coordinator, it also allows the successor to take over once the successor has committed its copy.
     fn advance_full_copies(&mut self, replica: &mut Replica) {
         let Some((coordinator, successor)) = self.roles else { return };
         for (shard, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.is_linked) {
@@ -209,7 +211,7 @@ impl Broadcaster {
         }
     }
 
-    /// Removes the events whose replies need not wait any longer, and returns them in order.
+    /// Removes the events whose replies need not wait any longer. Returns pairs of a core and a number of that core's events, oldest first.
     pub(crate) fn take_delivered(&mut self, now: Instant) -> impl Iterator<Item = (CoreId, u64)> {
         let streams = self
             .peers

@@ -46,7 +46,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tracking::Tracking;
 
-/// A blocked client is paused only once it has sent this many further bytes. Until then, a disconnect is noticed at once.
+/// While a client waits in a blocking command, its connection is still read, so that a disconnect is noticed at once. The connection is
+/// paused once this many bytes of further requests have accumulated.
 const INPUT_DURING_WAIT_MAX: usize = 1024 * 1024;
 
 /// The port that a client has connected to.
@@ -56,7 +57,7 @@ pub(crate) enum Port {
     Resp,
     /// This core's own RESP port.
     Core,
-    /// The port of a replicated node that redirects clients instead of forwarding their requests.
+    /// The port for cluster clients. On this port, a replicated node redirects clients instead of forwarding their requests.
     ClusterClient,
     FramedText,
 }
@@ -79,13 +80,13 @@ pub(crate) struct Clients {
     pub(crate) is_forwarding_blocked: bool,
     is_log_congested: bool,
     pub(crate) pause: Option<Pause>,
-    /// A client's next request is read only when the previous one has its reply.
+    /// If this is set, a client's next request is read only after its previous request has been answered.
     pub(crate) is_order_strict: bool,
     /// Clients that are resumed in the next turn of the event loop.
     next_turn: Vec<ConnId>,
     is_shutting_down: bool,
     has_idle_timer: bool,
-    /// The time for which the timer of blocked clients is set.
+    /// The time at which the timer for the timeouts of blocked clients fires, if that timer is set.
     wait_timer: Option<Instant>,
     warn: Option<fn(&str)>,
 }
@@ -278,8 +279,7 @@ impl Clients {
         self.sessions.get(conn)
     }
 
-    /// Returns the connections of the sessions that match `predicate`, except a session that the current event has taken out of the
-    /// collection.
+    /// Returns the connections of the sessions that match `predicate`. A session that is currently taken out of `Sessions` is omitted.
     pub(crate) fn find(&self, predicate: impl Fn(&Session) -> bool) -> Vec<ConnId> {
         self.sessions.conns(predicate)
     }
@@ -296,8 +296,8 @@ impl Clients {
         self.sessions.abandoned_watches.pop()
     }
 
-    /// Discards the replies between two marks of `source`, because their client has disconnected. The copies of collections that those
-    /// replies hold are kept so that they can be freed later.
+    /// Discards the replies between two marks of `source`, because their client has disconnected. A long reply may hold a copy of a
+    /// collection. Such copies are set aside, and are freed later through `take_unused_copy`.
     pub(crate) fn discard_replies(&mut self, source: &Buffer, from: Mark, to: Mark) {
         self.sessions
             .unused_copies
@@ -355,8 +355,8 @@ impl Clients {
         true
     }
 
-    /// Returns a session to the collection at the end of an event, and sends its replies. The connection is then closed if the session is
-    /// finished, or resumed if it can be.
+    /// Puts a session back into `Sessions` at the end of an event, and sends its replies. If the session is finished, its connection is
+    /// closed instead. A paused connection is resumed if the client is no longer blocked.
     pub(crate) fn release(&mut self, mut session: Box<Session>, cx: &mut impl Context) {
         self.writer.end_event(&mut session, cx);
         session.is_at_barrier &= session.is_pipelining();
@@ -381,7 +381,7 @@ impl Clients {
         self.sessions.put_back(session);
     }
 
-    /// Returns this core's client load for the other cores, if it has changed significantly.
+    /// If this core's client load has changed significantly, returns the new load, which the caller sends to the other cores.
     #[inline]
     pub(crate) fn take_changed_load(&mut self) -> Option<ClientLoad> {
         let (clients, waiting) = (self.sessions.len(), self.sessions.waiting_bytes());
@@ -435,8 +435,7 @@ impl Clients {
         selected.map(|session| session.describe(now, self.shard.core.0)).collect()
     }
 
-    /// Executes CLIENT KILL on all sessions except the one, if any, that is currently taken out of [`Sessions`]. Returns how many were
-    /// closed.
+    /// Executes CLIENT KILL, and returns the number of closed sessions. A session that is currently taken out of [`Sessions`] is skipped.
     pub(crate) fn kill(&mut self, filter: &ClientFilter, cx: &mut impl Context) -> usize {
         let killed = self
             .sessions

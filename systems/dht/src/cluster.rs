@@ -110,9 +110,11 @@ impl Cluster {
         self.cache.reply(view, query, version)
     }
 
-    /// Fails if this node cannot execute a command with keys in these slots. With static nodes and at a core's own port, all keys
-    /// of a command must be in one slot, as in any cluster. `tls` returns `None` for a plain client. It is called only for a redirect, so
-    /// that other requests do not read the rarely used part of the session.
+    /// Fails if this node cannot execute a command with keys in these slots. If static nodes are configured, or if the client is connected
+    /// to a core's own port, all keys of a command must be in one slot, as in Redis Cluster.
+    ///
+    /// `tls` returns `None` for a client without TLS. It is a closure that is called only for a redirect, so that other requests do not
+    /// read the rarely used part of the session.
     pub(crate) fn check_slots<'t>(
         &self,
         slots: &[Slot],

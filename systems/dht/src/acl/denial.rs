@@ -4,8 +4,8 @@ use crate::acl::user::WORD_MAX;
 use crate::protocol::errors::Error;
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// The part of a request that the user may not use. If the selectors of a user give different reasons, the one that is declared last in
-/// this enum is reported.
+/// The part of a request that the user may not use. Each of a user's selectors may refuse a request for a different reason. In that case,
+/// the reason that comes last in this enum is reported.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
     Auth,
@@ -31,7 +31,7 @@ pub struct Denial {
 }
 
 impl Denial {
-    /// The names come from clients, so they are truncated.
+    /// Creates a denial. `object` and `user` come from a client and may have any length, so they are truncated to `WORD_MAX` bytes.
     pub(crate) fn new(reason: Reason, object: &[u8], user: &[u8]) -> Self {
         let [object, user] = [object, user].map(|name| &name[..name.len().min(WORD_MAX)]);
         Self { reason, object: object.to_vec(), user: String::from_utf8_lossy(user).into_owned() }

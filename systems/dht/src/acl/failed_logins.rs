@@ -1,7 +1,8 @@
 //! Identifies the address and the user name for which failed logins are counted.
 //!
-//! Failures are counted for each pair of an address and a user name, so a client cannot lock out another machine or another user. Names
-//! that do not exist are counted too, so that the limit does not reveal which users exist. Each core counts the failures of all cores.
+//! Failures are counted for each pair of an address and a user name, so a client cannot lock out another machine or another user. Failures
+//! for a user name that does not exist are counted too, so that the limit on failed logins does not reveal which users exist. Each core
+//! counts the failures of all cores.
 
 use machine::Address;
 use sha2::{Digest as _, Sha256};

@@ -5,7 +5,7 @@ use crate::acl::table::{USERS_MAX, UserTable};
 use crate::acl::user::{InvalidRule, User, parse_name, words};
 use std::collections::BTreeSet;
 
-/// Parses a file. The error names the first invalid line, and contains no password.
+/// Parses a file. An error gives the number of the first invalid line, and never contains a password.
 pub(crate) fn parse(text: &[u8], context: RuleContext) -> Result<Vec<User>, String> {
     let mut users = Vec::new();
     let mut names = BTreeSet::new();
@@ -45,13 +45,14 @@ pub(crate) fn parse_user(name: &[u8], rules: &[&[u8]], context: RuleContext) -> 
         InvalidRule::Rejected { rule, reason } if rule.starts_with(['+', '-', '~', '%', '&']) => {
             format!("user {name}: rule '{rule}': {reason}")
         }
-        // Any other word may be a password.
+        // Any other rule may be a password, so the error does not quote it.
         InvalidRule::Rejected { reason, .. } => format!("user {name}: {reason}"),
     })?;
     Ok(user)
 }
 
-/// Returns the text of a file. Fails if a user would not be read back unchanged, because the format has no quoting.
+/// Returns the contents of an ACL file that defines `users`. The format has no quoting, so it cannot represent every pattern. This function
+/// fails if parsing a user's line would not give the same rules again.
 pub(crate) fn write(users: &UserTable, context: RuleContext) -> Result<String, String> {
     let line_of = |user: &User| {
         let line = String::from_utf8(user.line()).ok()?;

@@ -6,8 +6,8 @@ use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::VecDeque;
 use wire::resp::Writer;
 
-/// The number of recent entries that are searched for a duplicate. As in Redis, a new denial is merged into a matching entry that was
-/// updated within the last minute.
+/// As in Redis, a repeated denial is merged into its existing entry. That entry must be among the newest `MERGE_DEPTH` entries, and must
+/// have been updated within the last `MERGE_AGE_MAX_MS` milliseconds.
 const MERGE_DEPTH: usize = 10;
 const MERGE_AGE_MAX_MS: u64 = 60_000;
 

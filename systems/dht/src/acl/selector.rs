@@ -17,7 +17,7 @@ const AFTER_ALL_CHANNELS: &str = "Adding a pattern after the * pattern (or the '
 pub(crate) struct RuleContext {
     /// Whether a new selector may use all channels (`acl-pubsub-default`).
     pub(crate) grants_all_channels: bool,
-    /// Fails if a rule names no command or category.
+    /// Returns an error if the name in a rule is not a known command or category.
     pub(crate) check_name: fn(&CommandRule) -> RuleResult,
 }
 
@@ -48,9 +48,9 @@ pub(crate) struct KeyAccess {
 pub(crate) struct Selector {
     /// Whether a command that no rule matches is allowed.
     pub(crate) allows_other_commands: bool,
-    /// The last rule that matches a command decides.
+    /// If several rules match a command, the last of them decides whether the command is allowed.
     pub(crate) command_rules: Vec<CommandRule>,
-    /// A cache of the result of the rules, by command ID. It is filled at the first check.
+    /// Caches whether the rules allow each command, indexed by command ID. The first permission check fills the cache.
     pub(crate) allowed_commands: OnceLock<Box<[bool]>>,
     pub(crate) has_all_keys: bool,
     keys: Vec<(Box<[u8]>, KeyAccess)>,
@@ -58,7 +58,7 @@ pub(crate) struct Selector {
     channels: Vec<Box<[u8]>>,
 }
 
-/// Whether a word cannot be written to an ACL file, which has no quoting.
+/// Whether a word contains whitespace or a NUL byte. Such a word cannot be written to an ACL file, because the format has no quoting.
 pub(super) fn has_separator(word: &[u8]) -> bool {
     word.iter().any(|byte| matches!(byte, 0 | b' ' | b'\t'..=b'\r'))
 }

@@ -33,7 +33,7 @@ impl UserTable {
         self.0.values()
     }
 
-    /// Whether a new connection is logged in as the default user.
+    /// Whether the default user is enabled and needs no password. If so, a new connection is logged in as that user automatically.
     pub(crate) fn is_open(&self) -> bool {
         self.default_user().accepts(PasswordHash::default())
     }

@@ -11,7 +11,8 @@ pub(crate) const DEFAULT: &str = "default";
 
 /// The maximum length of a user name, and of a password in the configuration, in bytes.
 pub(crate) const WORD_MAX: usize = 1024;
-/// The maximum number of passwords, selectors, patterns and command rules of one user. It bounds the cost of a permission check.
+/// A user may have at most this many passwords, selectors, patterns and command rules in total. The limit bounds the cost of a permission
+/// check.
 const RULES_MAX: usize = 4096;
 /// The maximum length of a rule, or of a selector in parentheses, in bytes.
 const RULE_BYTES_MAX: usize = 64 * 1024;
@@ -120,7 +121,8 @@ impl User {
         self.is_enabled && (self.accepts_any_password || (is_known && given != PasswordHash::default()))
     }
 
-    /// Applies rules in order. A selector may be spread over several words. After an error, the caller must discard the user.
+    /// Applies rules in order. A selector in parentheses may span several words. After an error, the user may be partly changed, so the
+    /// caller must discard it.
     pub(crate) fn apply_all(&mut self, mut words: &[&[u8]], context: RuleContext) -> Result<(), InvalidRule> {
         let mut rules = Vec::new();
         while let Some(first) = words.first() {

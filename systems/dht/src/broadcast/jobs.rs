@@ -1,4 +1,5 @@
-//! The queue of work on the [definitions](crate::keyspace::definitions). Each job is a transaction on all stores, and one runs at a time.
+//! The queue of work on the [definitions](crate::keyspace::definitions). Each job is a transaction on all stores, and only one job runs at
+//! a time.
 //!
 //! The queue is bounded: an update is acknowledged only when its job is done, and the sending shard limits its unacknowledged bytes.
 
@@ -22,7 +23,7 @@ pub(crate) struct Job {
 pub(crate) enum Work {
     /// Sends all definitions to the shard.
     Share,
-    /// Installs the shard's message with this number.
+    /// Installs an update that the shard has sent. `number` is the sequence number to acknowledge afterwards.
     Install { number: u64, update: Vec<u8> },
 }
 
@@ -49,7 +50,7 @@ impl Jobs {
         self.queue.front().map(|job| job.retry_at.unwrap_or(now))
     }
 
-    /// Removes a job that is done. Returns `None` if it was cancelled or has been reported before.
+    /// Removes a job that is done. Returns `None` if the job was cancelled, or if an earlier call has already removed it.
     pub(super) fn finish(&mut self, id: u64) -> Option<Job> {
         self.queue.pop_front_if(|job| job.id == id)
     }

@@ -1,4 +1,5 @@
-//! The encoding of a batch of published messages. Each has a flag for SPUBLISH, and then its channel and its text with their lengths.
+//! The encoding of a batch of published messages. Each message begins with a byte that is 1 for SPUBLISH and 0 for PUBLISH. The channel and
+//! the payload follow, each preceded by its length.
 
 use crate::keyspace::directory::TopicKind;
 use crate::values::varint;
@@ -11,7 +12,7 @@ pub(super) fn write(kind: TopicKind, channel: &[u8], message: &[u8], into: &mut 
     }
 }
 
-/// Removes the first message from a batch, and returns its kind, its channel and its text.
+/// Removes the first message from a batch, and returns its kind, its channel and its payload.
 pub(crate) fn read<'a>(batch: &mut &'a [u8]) -> Option<(TopicKind, &'a [u8], &'a [u8])> {
     let kind = if *batch.split_off_first()? == 0 { TopicKind::Channel } else { TopicKind::ShardChannel };
     let mut read_bytes = || {

@@ -5,16 +5,16 @@ use machine::Instant;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// A stream refuses messages while this many bytes are unacknowledged. The streams to all shards share the memory of a message.
+/// A stream refuses messages while this many bytes are unacknowledged. A message that is queued for several shards is stored only once.
 const BACKLOG_MAX: usize = 64 << 20;
-/// The bytes that each message counts towards `BACKLOG_MAX` in addition to its length.
+/// Each message counts towards `BACKLOG_MAX` with its length plus this many bytes.
 const OVERHEAD_BYTES: usize = 64;
 /// The maximum payload of a frame, in bytes.
 const FRAME_MAX: usize = 256 << 10;
-/// Without a link, a message is kept for this long, which covers a failover of either shard.
+/// While the link is down, a queued message is dropped after this long. That is enough time for a failover of either shard.
 const RETENTION: Duration = Duration::from_secs(5);
 
-// A frame is one of these bytes, the number of a message, and a payload.
+// A frame consists of one of these type bytes, the sequence number of a message, and a payload.
 const PART: u8 = 0;
 const LAST_PART: u8 = 1;
 const ACKNOWLEDGEMENT: u8 = 2;
@@ -32,12 +32,12 @@ pub(super) struct Message {
 pub(super) struct Stream {
     unacknowledged: VecDeque<Message>,
     pub(super) backlog_bytes: usize,
-    /// The number of unacknowledged messages that have been sent completely, and the sent bytes of the next one.
+    /// The first `sent` messages in `unacknowledged` have been sent completely. Of the message after them, `offset` bytes have been sent.
     sent: usize,
     offset: usize,
     /// The parts of the message that is arriving.
     incoming: Vec<u8>,
-    /// The number of messages that were given up without an acknowledgement.
+    /// The number of messages that were dropped without an acknowledgement.
     pub(super) dropped: u64,
 }
 
@@ -73,7 +73,7 @@ impl Stream {
         Some((header(LAST_PART, message.number), rest))
     }
 
-    /// Handles a frame, and returns the message that it completes, with its number.
+    /// Handles a received frame. If the frame is the last part of a message, returns the sequence number and the whole message.
     pub(super) fn receive(&mut self, frame: &[u8]) -> Option<(u64, Vec<u8>)> {
         let ([kind, number @ ..], payload): (&Header, _) = frame.split_first_chunk()?;
         let number = u64::from_le_bytes(*number);

@@ -16,7 +16,7 @@ pub(crate) struct ClientInfo {
     /// The address of the listener.
     pub(crate) listener: Option<SocketAddr>,
     pub(crate) user: Arc<User>,
-    /// The password with which the client has logged in. A follower presents it to the leader.
+    /// The hash of the password with which the client has logged in. A follower uses the hash to log the client in on the leader.
     pub(crate) password: PasswordHash,
     /// The name from CLIENT SETNAME. The library's name and version come from CLIENT SETINFO.
     pub(crate) name: Box<[u8]>,
@@ -29,8 +29,8 @@ pub(crate) struct ClientInfo {
 
 /// Whether a client uses a replicated node as a Sentinel or as a data server. The node acts as both.
 ///
-/// StackExchange.Redis sends SENTINEL and INFO on both kinds of connection, and requires INFO to report the matching `redis_mode`. It sends
-/// CLIENT or CONFIG first only on a data connection, which distinguishes the two kinds.
+/// StackExchange.Redis sends SENTINEL and INFO on both kinds of connection, and requires INFO to report the matching `redis_mode`. The two
+/// kinds can be told apart by the order of the commands: only on a data connection does the library send CLIENT or CONFIG before SENTINEL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Purpose {
     #[default]
@@ -56,7 +56,7 @@ impl ClientInfo {
         now.since(self.connected_at).as_secs() >= filter.age_min_s
     }
 
-    /// Whether the filter selects this client. The caller handles the client that sent the command.
+    /// Whether the filter selects this client. If the client that sent the command must be skipped, the caller has to check that.
     pub(crate) fn matches(&self, filter: &ClientFilter) -> bool {
         let is_text =
             |wanted: &Option<String>, text: String| wanted.as_ref().is_none_or(|wanted| *wanted == text);

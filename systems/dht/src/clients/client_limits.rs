@@ -11,7 +11,8 @@ use machine::{ConnId, Context, CoreId, ShardInfo};
 /// The interval between checks for idle and stuck clients. A client can exceed its timeout by this long.
 pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A number is broadcast when it has changed by `1 / STEPS` of a core's share of the limit.
+/// A core broadcasts its load when its client count or its waiting bytes have changed by `limit / cores / STEPS`, where `limit` is
+/// `maxclients` or `maxmemory-clients` respectively.
 const STEPS: usize = 64;
 
 /// This core's view of the clients on the whole node.
@@ -45,7 +46,7 @@ impl ClientCounts {
         own + self.others_clients >= clients_max as usize
     }
 
-    /// Bytes of replies that wait for clients of other cores.
+    /// Returns the bytes of replies that are waiting to be sent to the clients of other cores.
     pub(super) fn others_waiting(&self) -> usize {
         self.others_waiting
     }

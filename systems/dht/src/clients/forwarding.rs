@@ -6,10 +6,10 @@
 
 use crate::commands::row::{COPIES, Command, FAST, READONLY};
 
-/// The initial window, which is the number of requests that may be outstanding. A command such as HGET also narrows the window to this
-/// size.
+/// The initial window, which is the number of requests that may be outstanding. A command that copies an element into its reply, such as
+/// HGET, also narrows a larger window to this size.
 const WINDOW_FIRST: usize = 64;
-/// The window after a command such as LRANGE or HGETALL, whose reply can be as long as a whole collection.
+/// A command such as LRANGE or HGETALL narrows the window to this size, because its reply can be as long as a whole collection.
 const WINDOW_SLOW: usize = 16;
 /// The window is sized so that the outstanding replies total about this many bytes. Blobs are shared with the table, so they do not count.
 const WINDOW_BYTES: usize = 8 * 1024 * 1024;
@@ -52,7 +52,8 @@ impl Forwarding {
         }
     }
 
-    /// Makes the next send wait for the requests that this event forwarded. If a send is already waiting, its wait is not extended.
+    /// Delays the next write to the client until the requests that this event forwarded have been answered. If a write is already being
+    /// delayed, the delay is not extended.
     #[inline]
     pub(super) fn end_reading(&mut self) {
         let forwarded = core::mem::take(&mut self.in_event);

@@ -52,8 +52,8 @@ impl Session {
 }
 
 impl Clients {
-    /// Gives each session the new rules of its user, and returns the sessions whose user has changed. Clients of deleted users, and
-    /// subscribers that have lost access to a channel, are closed after their outstanding replies.
+    /// Gives each session the new rules of its user, and returns the sessions whose user has changed. If a client's user was deleted, or if
+    /// the client has lost access to a subscribed channel, the client is closed after its outstanding replies have been sent.
     ///
     /// `were_outdated` means that the previous user table was stale, so a client may have logged in with a password that had already been
     /// removed. In that case, all clients whose password is no longer valid are closed too.
@@ -76,12 +76,13 @@ impl Clients {
             let is_revoked =
                 new.as_ref().is_none_or(|new| must_recheck && !new.accepts(session.info.password));
             session.set_user(new.unwrap_or_else(|| old.revoked().into()));
-            // Only direct clients are logged in automatically. A pipe whose login the leader has rejected must not continue as another
-            // user.
+            // If the default user needs no password, clients that have yet to authenticate are logged in as that user. Pipes are excluded:
+            // if the leader has rejected a pipe's login, the pipe must not continue as the default user.
             if session.must_authenticate && session.origin == Origin::Direct && self.users.is_open() {
                 session.require_authentication(false);
             }
-            // The leader closes an opaque pipe itself. Only the leader knows the pipe's user, because AUTH is forwarded on such a pipe.
+            // An opaque pipe forwards every request, including AUTH, so only the leader knows the client's current user. If that user is
+            // revoked, the leader closes the pipe.
             let is_opaque = session.pipe.as_ref().is_some_and(|pipe| pipe.is_opaque());
             if (is_revoked && !is_opaque) || session.has_forbidden_subscription() {
                 session.is_closing = true;

@@ -1,8 +1,8 @@
 //! Limits how much of a client's input is read per turn, and detects clients that do not read their replies.
 //!
-//! A client may send a million requests at once. They are read in steps, between which the core serves other clients.
-//! Such a client may also read nothing until it has sent all requests. If the server has paused it, both sides are
-//! deadlocked, and the only sign of this is that the client accepts no bytes for a long time.
+//! A client may send a million requests at once. They are read in steps, between which the core serves other clients. Such a client may
+//! also read nothing until it has sent all requests. If the server stops reading from that client because too many replies are waiting, the
+//! two sides are deadlocked. The only sign of the deadlock is that the client accepts no bytes for a long time.
 
 use crate::config::output_limits::OutputLimit;
 use core::time::Duration;
@@ -69,7 +69,7 @@ impl Pace {
         now.since(since) >= timeout
     }
 
-    /// Whether the waiting bytes have exceeded the soft limit for longer than its time limit.
+    /// Whether the waiting bytes have stayed above `limit.soft` for longer than `limit.soft_seconds`.
     pub(super) fn is_over(&mut self, now: Instant, waiting: usize, limit: OutputLimit) -> bool {
         if limit.soft == 0 || waiting as u64 <= limit.soft {
             self.over_since = None;

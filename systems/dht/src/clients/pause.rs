@@ -7,7 +7,7 @@ use crate::timer::Timer;
 use machine::{Context, Instant};
 
 impl Clients {
-    /// Begins a pause. If there is one already, the later end and the stricter mode apply.
+    /// Begins a pause. If a pause is already in effect, the two are merged by taking the later end time and the stricter mode.
     pub(crate) fn begin_pause(&mut self, new: Pause, cx: &mut impl Context) {
         let old = self.pause.unwrap_or(new);
         let pause = Pause { until_ns: old.until_ns.max(new.until_ns), is_all: old.is_all || new.is_all };

@@ -2,16 +2,16 @@
 //! follower to the leader, which is called a *pipe*.
 //!
 //! The record decides what happens when the connection to the leader ends. If the leader holds no state for the client and owes it no
-//! reply, the client notices nothing. If the leader has declared that it did not execute the unanswered requests, they are sent to its
-//! successor. In all other cases the outcome is unknown, and the client is disconnected.
+//! reply, the client notices nothing. If the leader has declared that it did not execute the unanswered requests, those requests are sent
+//! to the next leader. In all other cases the outcome is unknown, and the client is disconnected.
 
 use crate::commands::needs::Change;
 use crate::protocol::reply_counter::{Farewell, ReplyCounter};
 use machine::{ConnId, Context, Instant};
 use std::collections::VecDeque;
 
-/// The maximum bytes of unanswered requests that are kept so that they can be sent again to a new leader. A client with more unanswered
-/// bytes than this is disconnected when the leader hands over.
+/// Up to this many bytes of unanswered requests are kept, so that they can be sent again to a new leader. If a client has more unanswered
+/// bytes when the leader hands over its leadership, the client is disconnected.
 const KEPT_BYTES_MAX: usize = 1024 * 1024;
 /// The capacity, in bytes, that an idle pipe keeps in its buffers of unanswered requests.
 const IDLE_CAPACITY_MAX: usize = 4096;
@@ -54,7 +54,7 @@ pub(crate) struct Link {
     /// The token and the preamble that open the pipe. They are kept here until the connection has switched to TLS.
     pub(crate) after_upgrade: Option<Vec<u8>>,
     pub(crate) counter: ReplyCounter,
-    /// Reading is paused until the client has accepted the replies so far.
+    /// Whether reading from the leader is paused until the client has accepted the replies that have already arrived.
     pub(crate) is_paused: bool,
 }
 
@@ -70,7 +70,8 @@ impl Link {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// The leader has yet to accept the preamble, so no request has been sent.
+    /// The leader has yet to accept the preamble, so no request has been sent. The preamble is the first message on a pipe, and carries the
+    /// client's login and settings.
     Opening,
     Open,
     /// The leader has been asked to end the pipe after its last reply.
@@ -119,7 +120,8 @@ impl Pipe {
         let state = &mut self.state;
         match change {
             Change::Blocks => self.may_block = true,
-            // A command that changes a setting is forwarded only within MULTI, and takes effect only if EXEC succeeds.
+            // A command that changes a setting is forwarded only within MULTI, and takes effect only if EXEC succeeds. The follower then
+            // cannot know the client's settings, so the pipe becomes opaque.
             Change::Setting | Change::Uncountable => state.is_opaque = true,
             Change::Multi => state.is_in_multi = true,
             Change::EndOfMulti if state.is_in_multi => {
@@ -181,7 +183,8 @@ impl Pipe {
         self.link.as_ref().is_none_or(|link| link.counter.is_between_replies())
     }
 
-    /// Whether the leader may owe the client any bytes. An opaque pipe is always busy.
+    /// Whether the leader may still have to send all or part of a reply. An opaque pipe is always busy, because its replies are not
+    /// counted.
     pub(crate) fn is_busy(&self) -> bool {
         self.unanswered > 0 || !self.is_between_replies()
     }

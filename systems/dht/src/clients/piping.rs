@@ -7,7 +7,7 @@ use crate::protocol::reply_counter::Farewell;
 use machine::{ConnId, Context};
 
 impl Clients {
-    /// Gives a session's pipe a new link.
+    /// Gives a session's pipe a new link, which is the pipe's connection to the leader.
     pub(crate) fn link(&mut self, session: &mut Session, link: Link) {
         self.sessions.link_owners.insert(link.conn, session.conn);
         session.pipe.as_mut().expect("a link belongs to a pipe").link = Some(link);
@@ -39,8 +39,8 @@ impl Clients {
     /// Passes the client's back-pressure, and the end of its input, on to the leader.
     pub(super) fn regulate_pipe(&self, session: &mut Session, cx: &mut impl Context) {
         let has_ended = session.is_read_closed || self.is_shutting_down;
-        // Many clients read nothing until they have sent a whole pipeline. While one of their requests waits for the link, the follower
-        // must keep reading the leader's replies, or neither side could continue.
+        // Many clients read nothing until they have sent a whole pipeline. So while a request of the client is waiting to be forwarded, the
+        // follower must keep reading the leader's replies, or neither side could continue.
         let is_full = if session.awaits_access {
             self.reply_room(session, cx) == 0
         } else {
@@ -105,9 +105,10 @@ impl Clients {
         }
     }
 
-    /// Returns a session to the collection, and lets it read the request that was waiting for access.
+    /// Puts a session back into `Sessions`. If the client's next request was waiting for access to the data, that request is read again.
     pub(crate) fn retry_request(&mut self, mut session: Box<Session>, cx: &mut impl Context) {
-        // The runtime delivers unread input again only when a paused connection is resumed.
+        // The runtime delivers unread input again only when a paused connection is resumed. So the connection is paused here, and `release`
+        // resumes it.
         if core::mem::take(&mut session.awaits_access) && session.has_unread {
             session.pause(cx);
         }

@@ -20,7 +20,8 @@ const SUBSCRIPTIONS_MAX: usize = 1 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Audience {
     Users,
-    /// Either the plain or the TLS subscribers, including Sentinel clients that have not authenticated.
+    /// All subscribers on TLS connections if `is_tls` is set, and otherwise all subscribers on plain connections. This includes Sentinel
+    /// clients that have not authenticated.
     Anyone {
         is_tls: bool,
     },
@@ -79,8 +80,8 @@ impl Clients {
         session.subscriptions.take_if(|all| TopicKind::ALL.iter().all(|kind| all[*kind].is_empty()));
     }
 
-    /// Unsubscribes the cluster clients from the shard channels that `has_left` selects. The confirmation makes them subscribe again at the
-    /// new owner.
+    /// Unsubscribes the cluster clients from the shard channels that have moved to another owner, according to `has_left`. When such a
+    /// client receives the `sunsubscribe` confirmation, it subscribes again at the new owner.
     pub(crate) fn end_shard_subscriptions(
         &mut self,
         has_left: impl Fn(&[u8]) -> bool,
@@ -131,9 +132,10 @@ impl Clients {
         self.writer.keep_order(session, start);
     }
 
-    /// Sends an event to its receivers on this core. Returns the number of receivers that were closed because they do not read.
+    /// Sends an event to its receivers on this core. Returns the number of receivers that were closed because they had too many unread
+    /// messages.
     ///
-    /// The caller must first put back any session that it has taken out of the collection.
+    /// The caller must first put back any session that it has taken out of `Sessions`.
     pub(crate) fn deliver_event(&mut self, event: &Event, cx: &mut impl Context) -> usize {
         match event {
             Event::Outbound(_) => unreachable!("the broadcaster receives these events"),
@@ -247,7 +249,7 @@ fn encode(words: &[&[u8]], version: Version) -> Vec<u8> {
 }
 
 /// Returns a push in the form in which it is sent to each receiver. A long push is shared by all receivers, and a short push is copied,
-/// because that is cheaper.
+/// because copying a few bytes is cheaper than sharing them.
 fn shared(push: &Blob) -> Piece<'_> {
     if push.len() < BLOB_MIN { Piece::Bytes(push) } else { Piece::Blob(push.clone()) }
 }

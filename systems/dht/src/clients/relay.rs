@@ -1,11 +1,12 @@
 //! The record of the requests that a node has forwarded to the leaders of shards for one client.
 //!
-//! The client has one pipe to each shard that it uses. Each request has a reserved place among the client's replies, and is kept until it is
-//! answered. A request that is known not to have been executed is *returned*, and is sent again later.
+//! The node opens one connection, called a *pipe*, to each shard that the client uses. Each request has a reserved place among the client's
+//! replies, and is kept until it is answered. A request that is known not to have been executed is *returned*, and is sent again later.
 //!
 //! Three rules keep the requests on one slot in order while the slot moves:
 //!
-//! - A leader that has declined a request also declines the pipe's later requests for that slot, until the pipe is resumed.
+//! - A leader *declines* a request if its shard does not serve the slot. It then also declines the pipe's later requests for that slot,
+//!   until the forwarding node sends `Control::Resume`.
 //! - Once a request has been returned or the routes have changed, nothing is read from the client until all its requests are answered.
 //! - Returned requests are sent again in their original order, and only when no request is left in any pipe.
 
@@ -23,22 +24,25 @@ use wire::resp::Version;
 pub(crate) struct Routing {
     /// The client follows MOVED, so its requests on keys are not forwarded.
     pub(crate) is_cluster_client: bool,
-    /// The previous request was CLUSTER NODES.
+    /// The previous request was CLUSTER NODES. `redis-cli --cluster` sends DBSIZE and SYNC right after that command, and they are then
+    /// treated specially.
     pub(crate) follows_cluster_nodes: bool,
-    /// The version of the routes with which the client's last request was read.
+    /// The version that the routing table had when the client's last request was read.
     pub(crate) version: u64,
-    /// Every request must go through `service::placement`, because even a request on one of this shard's slots may have to run elsewhere.
+    /// If this is set, every request of the client must go through `service::placement`, because even a request on one of this shard's
+    /// slots may have to run elsewhere.
     pub(crate) needs_placement: bool,
     pub(crate) watch: WatchState,
     pub(crate) relay: Option<Box<Relay>>,
     /// If the session is the leader's end of a [`ShardPipe`], the disk ID of the node at the other end.
     pub(crate) entry_node: Option<u64>,
-    /// The slots for which this leader has declined a request since the pipe was last resumed.
+    /// The slots for which this leader has declined a request since the last `Control::Resume` on this pipe.
     pub(crate) declined: BTreeSet<Slot>,
 }
 
 impl Routing {
-    /// Returns the shard to which a link of the session leads, or `None` for the link of a follower's ordinary pipe.
+    /// Returns the shard to which the connection `link` leads. Returns `None` if `link` belongs to the ordinary pipe from a follower to its
+    /// own leader.
     pub(crate) fn shard_of_link(&self, link: ConnId) -> Option<ShardId> {
         self.relay.as_ref()?.shard_of(link)
     }
@@ -72,7 +76,7 @@ pub(crate) struct Relay {
     pub(crate) kept_bytes: usize,
     /// The only unanswered request is a blocking command or a WAIT.
     pub(crate) may_block: bool,
-    /// The shards to which the client may have written. WAIT covers them.
+    /// The shards to which the client may have written. WAIT must wait for the replicas of each of these shards.
     pub(crate) written: BTreeSet<ShardId>,
     pub(crate) gathering: Option<Gathering>,
     /// A reply can never be completed, so the client must be disconnected.
@@ -87,17 +91,18 @@ pub(crate) struct ShardPipe {
     pub(crate) node: u64,
     /// The unanswered requests. They are written once the link is open.
     pub(crate) requests: VecDeque<Forwarded>,
-    /// The settings of the last preamble, or `None` if the preamble must be repeated.
+    /// The client's settings as they were last sent to the leader in a preamble (see `service::preamble`). `None` means that the preamble
+    /// must be sent again.
     pub(crate) settings: Option<Settings>,
-    /// The leader has declined a request.
+    /// The leader has declined a request, so `Control::Resume` must be sent before that request's slot is used on this pipe again.
     pub(crate) must_resume: bool,
-    /// The number of complete replies to the first request.
+    /// How many complete replies have arrived for the first entry of `requests`. A forwarded transaction has several replies.
     pub(crate) replies: usize,
     /// The bytes of those replies, if they cannot be passed to the client unchanged.
     pub(crate) collected: Vec<u8>,
     /// The time at which the pipe last received bytes or became busy.
     pub(crate) active_at: Instant,
-    /// The time since which `node` has not been known as the shard's leader.
+    /// If the routing table has stopped listing `node` as the shard's leader, the time at which this was first noticed.
     pub(crate) doubted_since: Option<Instant>,
 }
 
@@ -120,7 +125,8 @@ pub(crate) struct Forwarded {
     pub(crate) replies: usize,
     /// Executing the request twice is harmless.
     pub(crate) is_read: bool,
-    /// The slot's owner according to the leader that declined the request. It may be newer than this node's routes.
+    /// The slot's owner according to the leader that declined the request. That leader may have newer information than this node's routing
+    /// table.
     pub(crate) hint: Option<ShardId>,
     /// The time since which the request has waited for a leader that accepts it.
     pub(crate) since: Instant,
@@ -138,7 +144,7 @@ pub(crate) enum Target {
 pub(crate) enum Purpose {
     Command,
     Watch(Slot),
-    /// A transaction that is valid only on the link that holds its watches.
+    /// A transaction that depends on WATCH. It may be sent only on this connection, because the watches were set on it.
     WatchedExec(ConnId),
     /// One shard's part of a [`Gathering`].
     Part,
@@ -191,7 +197,7 @@ impl Relay {
         self.pipes.values().any(|pipe| !pipe.requests.is_empty())
     }
 
-    /// Makes each pipe repeat its preamble before its next request.
+    /// Makes each pipe send the client's login and settings again before its next request.
     pub(crate) fn forget_settings(&mut self) {
         self.pipes.values_mut().for_each(|pipe| pipe.settings = None);
     }

@@ -35,8 +35,8 @@ impl Session {
 
     /// Whether the client's only unanswered request has been forwarded, so that its reply does not depend on this node's role.
     ///
-    /// A leader that is handing over must not wait for such a request. It forwards a command on all keys to every shard, including its own,
-    /// so the request may itself be waiting for the handover.
+    /// A leader that is handing over its leadership must not wait for such a request. A command on all keys, such as DBSIZE, is forwarded
+    /// to every shard, including the leader's own shard. The request may therefore itself be waiting for the handover to finish.
     pub(crate) fn awaits_only_relay(&self) -> bool {
         self.routing.has_forwarded_requests()
             && self.replies.len() == 1
@@ -58,8 +58,8 @@ impl Clients {
         session.relay().pipes.insert(shard, pipe);
     }
 
-    /// Closes a session's pipe to a shard. Its requests are returned if they can safely be sent again, and otherwise the client is
-    /// disconnected. `is_unexecuted` means that the leader has declared that it did not execute them.
+    /// Closes a session's pipe to a shard. If the pipe's unanswered requests can safely be sent again, they are kept for another attempt.
+    /// Otherwise the client is disconnected. `is_unexecuted` means that the leader has declared that it did not execute those requests.
     pub(crate) fn close_shard_pipe(
         &mut self,
         session: &mut Session,
@@ -111,9 +111,11 @@ impl Clients {
         let is_backlogged = session.replies.buffered_bytes() >= self.limits.buffered_max;
         let is_overfull = is_backlogged && !self.has_room_for_push(session);
         let Some(relay) = &mut session.routing.relay else { return true };
-        // Returned requests wait until the pipes are empty, so later replies must be buffered meanwhile.
+        // Returned requests are sent again only when every pipe is empty. So the pipes must still be read, although the replies to later
+        // requests cannot be sent to the client yet and must be buffered.
         let must_drain = !relay.returned.is_empty();
-        // A blocking command that was sent again for a departed client could pop an element that nobody receives.
+        // If the client has gone, its blocking command must not be sent again, because the command could pop an element that nobody
+        // receives.
         let is_abandoned = has_ended && relay.may_block;
         if relay.has_failed || (must_drain && (is_overfull || is_abandoned)) {
             return false;

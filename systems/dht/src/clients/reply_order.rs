@@ -1,8 +1,10 @@
 //! The order of replies: every client gets them in the order of its requests, even if a later reply is ready first.
 //!
-//! The replies of one event are appended to one buffer, which is written once. A reply that must wait for earlier ones is moved from
-//! there to the session's [`ReplyQueue`](machine::ReplyQueue). A send costs far more than a hop between cores, so the first replies
-//! of a pipeline also wait until its forwarded requests have been answered.
+//! The replies of one event are appended to one buffer, which is written once. A reply that must wait for earlier ones is moved from there
+//! to the session's [`ReplyQueue`](machine::ReplyQueue).
+//!
+//! Sending to a socket costs far more than passing a message between cores. So if some requests of a pipeline were forwarded to other
+//! cores, the replies that precede them are withheld until the forwarded requests have been answered, and are then sent with them.
 
 use crate::clients::session::Session;
 use crate::protocol::buffer::{Buffer, Mark};
@@ -17,7 +19,7 @@ const WITHHELD_MAX: usize = 16 * 1024;
 #[derive(Debug, Default)]
 pub(crate) struct ReplyWriter {
     pub(crate) buffer: Buffer,
-    /// The bytes that this event may write.
+    /// The number of reply bytes that the current event may write.
     room: usize,
 }
 

@@ -43,8 +43,8 @@ pub(crate) struct Session {
     pub(super) pace: Pace,
     /// Reading is paused because too much is outstanding.
     pub(super) is_paused: bool,
-    /// The input may contain complete requests that were left because the session was blocked. They are delivered again
-    /// after a resume, even if the client has closed its side.
+    /// The input may contain complete requests that were not read because the session was blocked. The runtime delivers them again when the
+    /// connection is resumed, even if the client has shut down its write side.
     pub(super) has_unread: bool,
     /// During an event, the size of its input in bytes. Between events, the number of bytes that the previous event left unread.
     unread: usize,
@@ -56,9 +56,10 @@ pub(crate) struct Session {
     pub(crate) is_closing: bool,
     /// One of the client's transactions or blocking commands is running. No request is read, because it could overtake the running one.
     pub(crate) is_in_transaction: bool,
-    /// The client's next request must not overtake a SAVE or a CONFIG SET, so no request is read until all replies have arrived.
+    /// No request is read until all outstanding replies have arrived. This is set after a request such as SAVE or CONFIG SET, which the
+    /// client's next request must not overtake.
     pub(crate) is_at_barrier: bool,
-    /// The next request waits until this node may serve it, or until the pipe can take it.
+    /// The next request waits until this node may serve it, or until it can be forwarded to the leader.
     pub(crate) awaits_access: bool,
     /// The time at which the client's requests began to wait for a leader or a lease.
     pub(crate) unserved_since: Option<Instant>,
@@ -113,17 +114,17 @@ pub(crate) struct Multi {
     pub(crate) queued: Queued,
     /// The database that the next queued command uses.
     pub(crate) database: u8,
-    /// The queued connection and server commands, which do not access keys.
+    /// The queued commands that concern the connection or the server. They do not access keys.
     pub(crate) deferred: Buffer,
     /// At least one queued command uses a key that this core does not own, or is not a plain command on keys.
     pub(crate) needs_transaction: bool,
-    /// A CLIENT command that may turn tracking on has been queued. That command is executed only after the transaction's reads, so every
-    /// read that is queued after it is tracked as a precaution.
+    /// A CLIENT command that may turn tracking on has been queued. EXEC executes that command only after the commands on keys, which would
+    /// be too late to track their reads. So every read that is queued after the CLIENT command is tracked as a precaution.
     pub(crate) tracks_all_reads: bool,
     /// A command was refused, so EXEC will fail.
     pub(crate) has_failed: bool,
-    /// The reply to the EXEC of a failed transaction that another node has forwarded. It names the first refusal, because the client
-    /// receives no other reply from this node.
+    /// If another node has forwarded this transaction and a command in it was refused, the error reply for EXEC. The error includes the
+    /// reason for the first refusal, because the forwarding node passes only the reply to EXEC on to the client.
     pub(crate) forwarded_abort: Option<Error>,
 }
 
@@ -132,7 +133,7 @@ pub(crate) struct Multi {
 pub(super) struct Wait {
     pub(super) awaited: Awaited,
     pub(super) token: WaitToken,
-    /// The waiter of the command. It is `None` until the command's first attempt has blocked.
+    /// The command's entry in the wait queues of its keys. It is `None` until the command's first attempt has blocked.
     pub(super) waiter: Option<Arc<Waiter>>,
     pub(super) deadline: Option<Instant>,
     /// Whether this core has cancelled the wait by taking its token, because the client has gone.
@@ -155,7 +156,7 @@ pub(crate) enum Awaited {
     Acknowledgements {
         wanted: Acknowledgements,
         is_durable: bool,
-        /// The number of the journal batch on this core that follows the client's writes. It is cleared once that batch is durable.
+        /// The client's writes are durable once this core's journal batch with this number is durable. The field is then set to `None`.
         batch: Option<u64>,
     },
     /// WAIT or WAITAOF on the leader of a replicated cluster.
@@ -168,7 +169,7 @@ pub(crate) enum Awaited {
     },
 }
 
-/// The connection and server commands of a running EXEC.
+/// The commands of a running EXEC that concern the connection or the server.
 #[derive(Debug, Default)]
 pub(crate) struct Deferred {
     pub(crate) requests: Buffer,
@@ -250,7 +251,8 @@ impl Session {
         self.protocol = Protocol::FramedText;
     }
 
-    /// Returns the RESP limits if short requests may be parsed ahead. That requires an authenticated client and no partly read request.
+    /// Returns the RESP limits if short requests may be parsed ahead of their execution. Returns `None` if the client has yet to
+    /// authenticate, or if a request has been read only in part.
     #[inline]
     pub(crate) fn short_request_limits(&self) -> Option<resp::Limits> {
         let Protocol::Resp { reader, .. } = &self.protocol else { return None };
@@ -393,8 +395,8 @@ impl Session {
     #[inline]
     pub(super) fn end_reading(&mut self, before: usize, unread: usize) {
         self.unread = unread;
-        // Reset the time for which the client has waited for a leader, unless more requests are already in the input. Those requests have
-        // been waiting too, so they do not get a new timeout.
+        // The client's next request gets a new timeout for waiting for a leader. The exception is a request that is already in the input:
+        // it has been waiting too, so the current timeout keeps running.
         if !self.has_unread {
             self.unserved_since = None;
         }

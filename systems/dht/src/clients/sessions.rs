@@ -29,7 +29,7 @@ pub(super) struct Sessions {
     pub(super) deadlines: BTreeSet<(Instant, ConnId)>,
     /// The clients in WAITAOF, each with the batch that must become durable.
     pub(super) awaited_batches: BTreeSet<(u64, ConnId)>,
-    /// The clients that wait until followers have their writes.
+    /// The clients in WAIT or WAITAOF that wait for followers to acknowledge their writes.
     pub(super) awaiting_followers: BTreeSet<ConnId>,
     /// Waiters whose waits have ended, and which have yet to be removed from the queues of their keys.
     pub(super) ended_waits: Vec<Arc<Waiter>>,
@@ -105,8 +105,9 @@ impl Sessions {
         }
     }
 
-    /// Ends the wait of a session, if it has one. If the waiter was served, the core that served it removes it from the queue of the ready
-    /// key.
+    /// Ends the wait of a session, if it has one. The waiter is added to `ended_waits`, so that it is later removed from the queues of its
+    /// keys. That is unnecessary for a served waiter with a single key, because the core that serves a waiter removes it from that key's
+    /// queue.
     pub(super) fn end_wait(&mut self, session: &mut Session, is_served: bool) {
         let Some(wait) = session.wait.take() else { return };
         session.is_in_transaction = false;

@@ -1,9 +1,9 @@
 //! Handles clients that read replies more slowly than they send requests. Most libraries read nothing until they have
 //! sent a whole pipeline.
 //!
-//! The requests of such a client are still executed, and the replies wait in memory. At the memory limits, a client is paused until it
-//! reads. If it will not read before it has sent everything, both sides are deadlocked, so a paused client that accepts
-//! no bytes for a long time is closed.
+//! The requests of such a client are still executed, and the replies wait in memory. When the waiting replies reach a memory limit, the
+//! client is paused until it reads some of them. If the client will not read before it has sent everything, the two sides are deadlocked. A
+//! paused client that accepts no bytes for a long time is therefore closed.
 
 use super::Clients;
 use super::session::Session;
@@ -18,7 +18,8 @@ use machine::Context;
 const REPLIES_PER_EVENT: usize = 256 * 1024;
 /// How long a paused client may accept no bytes before it is closed.
 const STUCK_MAX: Duration = Duration::from_secs(10);
-/// Replaces [`STUCK_MAX`] during a shutdown. This value leaves half of the default drain timeout for the remaining steps.
+/// Replaces [`STUCK_MAX`] during a shutdown. It is half of the default drain timeout, which leaves the other half for the rest of the
+/// shutdown.
 const STUCK_AT_SHUTDOWN_MAX: Duration = Duration::from_secs(5);
 /// Replaces [`STUCK_MAX`] for a client that is not paused, but whose reply keeps an old version of a collection in memory.
 const STUCK_IN_LONG_REPLY_MAX: Duration = Duration::from_secs(60);

@@ -10,7 +10,8 @@ impl Clients {
         self.sessions.get(conn).is_some()
     }
 
-    /// Whether a client's connection has room for another part. If it has no room, the service gets `on_writable` later.
+    /// Whether a client's connection has room for another part. If it has no room, the runtime calls the service's `on_writable` once there
+    /// is room again.
     pub(crate) fn has_room(&self, conn: ConnId, cx: &impl Context) -> bool {
         self.sessions.get(conn).is_some_and(|session| session.waiting.is_empty())
             && cx.writable_bytes(conn) > 0

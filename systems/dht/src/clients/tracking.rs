@@ -32,7 +32,7 @@ pub(crate) struct Tracking {
     pub(crate) mode: Mode,
     pub(crate) is_no_loop: bool,
     pub(crate) redirect: Option<Redirect>,
-    /// An invalidation could not be delivered, because the client that `redirect` names has disconnected.
+    /// An invalidation could not be delivered, because the client given in `redirect` has disconnected.
     pub(crate) is_redirect_broken: bool,
     pub(crate) prefixes: BTreeSet<Box<[u8]>>,
 }

@@ -1,9 +1,11 @@
 //! Buffers replies that a client has not read yet. The runtime accepts a limited number of bytes per connection, and
 //! the rest waits here.
 //!
-//! Small replies are packed into large pieces, so that a million five-byte replies do not need a million entries. Each
-//! piece is moved to the runtime without a copy, and freed once it is sent. The rest of a
-//! [long reply](crate::protocol::continuation) is written only when all earlier replies have been sent and the connection has room.
+//! Small replies are packed into large pieces, so that a million five-byte replies do not need a million entries. Each piece is moved to
+//! the runtime without a copy, and freed once it is sent.
+//!
+//! A [long reply](crate::protocol::continuation) is not encoded all at once. A *marker* holds the place of the missing part among the
+//! pieces, and a *continuation* encodes that part when all earlier replies have been sent and the connection has room.
 
 use crate::protocol::buffer::Marked;
 use machine::reply_queue::Piece;
@@ -35,7 +37,7 @@ struct LongReplies {
     /// The continuations of unfinished long replies. Each continuation has a marker, which is either among the buffered pieces or still
     /// queued behind earlier replies.
     unfinished: VecDeque<Marked>,
-    /// The total bytes that the continuations in `unfinished` count towards the limits on unread replies.
+    /// The total size with which the continuations in `unfinished` count towards the limits on unread replies, in bytes.
     bytes: usize,
     unused_copies: Vec<Box<dyn Object>>,
 }
@@ -107,7 +109,7 @@ impl WaitingReplies {
         }
     }
 
-    /// Moves the collection copies that finished long replies no longer need to `into`.
+    /// A long reply is written from a copy of its collection. This function moves the copies of finished replies to `into`.
     #[inline]
     pub(super) fn take_unused_copies(&mut self, into: &mut Vec<Box<dyn Object>>) {
         if let Some(long) = &mut self.long_replies {

@@ -1,6 +1,6 @@
 //! Clients whose blocking command is waiting: timeouts, disconnects and CLIENT UNBLOCK.
 //!
-//! A waiting client has no place reserved among its replies, so that push messages still reach it.
+//! A waiting client has no place reserved among its replies, because push messages would be held up behind that place.
 
 use super::Clients;
 use crate::clients::session::{Awaited, Session, Wait};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 const TIMEOUTS_PER_EVENT: usize = 1024;
 
 impl Clients {
-    /// Records that a client's blocking command is being executed. No further request is read until it has a reply.
+    /// Records that a client's blocking command is being executed. No further request is read until that command has been answered.
     pub(crate) fn begin_wait(&mut self, session: &mut Session, token: WaitToken) {
         self.begin_wait_for(session, Awaited::Keys, token);
     }
@@ -127,8 +127,8 @@ impl Clients {
         }
     }
 
-    /// Ends the wait of a blocked client as if it had timed out, or with an error. Returns false if the client is not blocked, is paused,
-    /// or is already being served.
+    /// Ends the wait of a blocked client. The client gets `error`, or the reply for a timeout if `error` is `None`. Returns false if the
+    /// client is not blocked, is waiting for the end of CLIENT PAUSE, or is already being served.
     pub(crate) fn interrupt_wait(
         &mut self,
         conn: ConnId,

@@ -1,7 +1,8 @@
-//! Combines the replies of several shards to one command, such as DBSIZE.
+//! Combines the replies to a command that several shards execute, such as DBSIZE.
 //!
 //! The shards execute the command at different moments, so a moving slot could be covered twice or not at all. Each shard therefore reports
-//! a digest of its slots before and after the command. The result is exact if no digest has changed and together they cover every slot.
+//! a digest of its slots before and after the command. The result is exact if no shard's digest has changed, and the digests add up to the
+//! digest of all slots.
 
 use crate::cluster::shard_protocol::Control;
 use crate::commands::row::Command;
@@ -34,7 +35,7 @@ pub(crate) enum Combination {
 }
 
 impl Combination {
-    /// Returns `None` unless the command concerns several shards.
+    /// Returns how the replies to a command are combined, or `None` if the command is not one that is sent to several shards.
     pub(crate) fn of(command: &Command) -> Option<Self> {
         match command.name {
             "dbsize" => Some(Self::Sum),
@@ -100,7 +101,7 @@ impl Gathering {
         self.attempt = Attempt::default();
     }
 
-    /// Adds the replies of one shard. The combined reply may have `reply_max` bytes.
+    /// Adds the replies of one shard. If the combined reply would exceed `reply_max` bytes, the command fails.
     pub(crate) fn add(&mut self, replies: Result<&[u8]>, reply_max: usize) {
         self.missing -= 1;
         if let Err(error) = replies.and_then(|replies| self.combine(replies, reply_max)) {
@@ -202,7 +203,8 @@ mod tests {
 
     #[test]
     fn a_result_is_exact_only_if_every_slot_was_covered_once() {
-        // The first shard serves the slots below `before` and later those below `after`. The second serves the slots from `start` on.
+        // The first shard serves slots `0..before` at its first digest, and `0..after` at its second digest. The other shard serves the
+        // slots from `start` on.
         for (before, after, start, is_exact) in
             [(9, 9, 9, true), (8, 8, 9, false), (9, 9, 8, false), (8, 9, 9, false)]
         {

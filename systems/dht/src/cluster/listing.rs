@@ -77,7 +77,8 @@ impl Listing {
         self.nodes.iter().filter(|node| node.master.as_ref() == Some(&master.id))
     }
 
-    /// The state is `ok` while any slot is served, because some clients refuse to connect otherwise.
+    /// Returns the text of CLUSTER INFO. As long as at least one slot is served, failed masters do not change the state from `ok`, because
+    /// some clients refuse to connect to a cluster in any other state.
     fn info(&self) -> String {
         let slots = |node: &ListedNode| -> usize {
             node.ranges.iter().map(|(first, last)| last.index() - first.index() + 1).sum()
@@ -97,7 +98,7 @@ impl Listing {
         )
     }
 
-    /// As in Redis, failed replicas are left out.
+    /// Writes the reply to CLUSTER SLOTS. As in Redis, failed replicas are left out.
     fn write_slots(&self, into: &mut Writer<'_>) {
         let healthy_replicas = |master| self.replicas_of(master).filter(|node| !node.has_failed);
         let shards: Vec<Vec<&ListedNode>> = self
@@ -177,7 +178,7 @@ fn write_range((first, last): (Slot, Slot), into: &mut Writer<'_>) {
     into.integer(i64::from(last.number()));
 }
 
-/// Appends a range to ascending ranges, and merges it with the last one if they are adjacent.
+/// Appends a range to a sorted list of ranges. If the new range directly follows the last range in the list, the two are merged.
 pub(super) fn push_range(ranges: &mut Vec<(Slot, Slot)>, first: Slot, last: Slot) {
     match ranges.last_mut() {
         Some((_, before)) if before.number() + 1 == first.number() => *before = last,

@@ -4,10 +4,11 @@
 //! clients expect. Framed text has no redirection, so this core forwards the request, acting as a client of the other
 //! node. The connection is opened on first use and then kept.
 //!
-//! When a connection is lost, its pending requests get `FAILURE`, although the other node may have executed them or may
-//! still do so. Two nodes with different lists could forward a request to each other forever. To prevent this, the
-//! first frame on a connection is `nodes` with the list's fingerprint, and credentials if there are users. A node with
-//! a different list refuses the connection, and requests that arrive from another node are never forwarded again.
+//! When a connection is lost, its pending requests get `FAILURE`, although the other node may have executed them or may still do so.
+//!
+//! Two nodes with different lists of nodes could forward a request to each other forever. To prevent this, every connection begins with a
+//! greeting frame, which contains the word `nodes`, the fingerprint of the sender's list, and credentials if users are configured. A node
+//! with a different list refuses the connection, and requests that arrive from another node are never forwarded again.
 
 use crate::config::Config;
 use crate::config::auth::Users;

@@ -21,8 +21,8 @@ pub(crate) struct Routes {
     pub(crate) is_split: bool,
     /// The shards that are known to have no reachable leader, and since when.
     leaderless: BTreeMap<ShardId, Instant>,
-    /// Whether this node's shard has a leader. A node learns the state of other shards from its leader, so without one that state is
-    /// unknown.
+    /// Whether this node's shard has a leader. A node learns the state of other shards from its leader, so that state is unknown while the
+    /// node has no leader.
     is_informed: bool,
 }
 
@@ -160,12 +160,14 @@ fn node_id(disk: u64) -> String {
     id_of(&disk.to_le_bytes())
 }
 
-/// Returns the node that clients are given as a shard's master. Clients need one even while the shard has no leader.
+/// Returns the node that clients are given as a shard's master. Clients need a master even while the shard has no leader, so in that case
+/// another member is returned, preferably a reachable one.
 fn master_of(state: &ShardState) -> Option<&ShardMember> {
     state.leader().or_else(|| state.members.iter().min_by_key(|node| !state.is_reachable(node)))
 }
 
-/// Returns the host and the port at which a cluster client reaches a node. A cluster client port accepts TLS whenever its node does.
+/// Returns the host and the port at which a cluster client reaches a node. If the node has a port for cluster clients, TLS clients get that
+/// port too, because it accepts TLS whenever the node has TLS enabled.
 fn address(node: &ShardMember, client: Client<'_>) -> (String, u16) {
     let tls = client.tls.map(|_| &node.tls_address);
     let host = tls.and_then(|tls| tls.host.clone());

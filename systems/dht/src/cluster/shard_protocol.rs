@@ -4,7 +4,7 @@ use crate::commands::needs::PIPE_COMMAND;
 use crate::shard_map::ShardId;
 use wire::resp::write_request;
 
-/// A request of the forwarding node itself, to which the permissions of its client do not apply.
+/// A request that the forwarding node sends on its own behalf. The permissions of the pipe's client do not apply to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Control {
     /// Makes the leader resume executing requests on the slots that it has declined on this pipe. There is no reply.
@@ -31,17 +31,19 @@ impl Control {
     }
 }
 
-/// The reply to a request that the leader has not executed, because its shard does not serve the slot. An error reply could not prove that
-/// nothing was executed, because a script can write and then return any error.
+/// The reply to a request that the leader has not executed, because its shard does not serve the slot. This is not an ordinary error reply,
+/// because an error would not prove that nothing was executed: a script can write and then return any error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Decline<'a> {
     pub(crate) owner: ShardId,
-    /// For a command that had blocked, the request that continues the wait. Otherwise it is empty.
+    /// If the declined command was already blocked, this is the request that continues its wait on the slot's new owner. Otherwise it is
+    /// empty.
     pub(crate) continuation: &'a [u8],
 }
 
 impl<'a> Decline<'a> {
-    /// Neither a reply nor a farewell begins with this byte. The owner and the length of the continuation follow it.
+    /// The first byte of an encoded decline, which is followed by the owner and the length of the continuation. No RESP reply begins with
+    /// this byte, and it differs from the `Farewell` bytes that end a pipe.
     pub(crate) const MARK: u8 = 0xfc;
     const HEADER: usize = 7;
 

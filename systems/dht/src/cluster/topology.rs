@@ -1,16 +1,15 @@
-//! The nodes that CLUSTER lists without replication. Each core is presented as a separate node with its own port, so that cluster
-//! clients connect directly to a key's owner and no request crosses cores.
+//! Determines the nodes that the CLUSTER commands list on a server without replication. Each core is presented as a separate node with its
+//! own port, so that cluster clients connect directly to a key's owner and no request crosses cores.
 //!
-//! The shared port serves all of the node's keys without redirecting to a core. It owns no slots, but tools expect to
-//! find the node that they are connected to in CLUSTER NODES, so that command lists the shared port to the clients that
-//! use it. It appears as a replica of the first core, because tools add up the keys of all masters and would otherwise
-//! count keys twice.
+//! The port that all cores share serves all of the node's keys, without redirecting to a core, and owns no slots. Tools expect CLUSTER
+//! NODES to list the node that they are connected to, so clients of the shared port also see an entry for that port. The entry appears as a
+//! replica of the first core. If it were a master, tools that add up the keys of all masters would count every key twice.
 //!
-//! Static nodes know only each other's shared ports. On those ports CLUSTER NODES lists whole nodes, so that all nodes
-//! give the same answer.
+//! Static nodes know only each other's shared ports. With static nodes, CLUSTER NODES on a shared port therefore lists whole nodes instead
+//! of cores, so that all nodes give the same answer.
 //!
-//! A node may have several addresses. Replies use the one that the client connected to, so that it can reach all cores.
-//! A TLS client gets TLS ports, and host names where they are known, because it checks the certificate against the host.
+//! A node may have several addresses. Replies use the address that the client connected to, because the client is known to be able to reach
+//! that address. A TLS client gets TLS ports, and host names where they are known, because it checks the certificate against the host.
 //!
 //! With several cores there are about 8,000 slot ranges, and clients request them whenever they connect. These replies
 //! are therefore cached per placement epoch and address.
@@ -61,8 +60,8 @@ struct ReplyKey {
     own_host: Option<String>,
 }
 
-/// The number of cached replies, each of about 1 MiB, or 3 MiB with the longest host name. This covers all variants for one
-/// address. The oldest is evicted first.
+/// The cache holds at most this many replies, and evicts the oldest first. That is enough for every variant of the replies for one address.
+/// A reply has about 1 MiB, or 3 MiB with the longest possible host name.
 const REPLIES_MAX: usize = 12;
 
 /// The cached replies of the current placement epoch.
@@ -162,7 +161,7 @@ impl View<'_> {
         id(self.shard.node.0, core)
     }
 
-    /// Returns a member's address and the core number for its ID, or `None` if the node's RESP port is unknown.
+    /// Returns a member's address, and the core number from which its ID is derived. Returns `None` if the node's RESP port is unknown.
     fn address(&self, (node, core): Member, names_cores: bool) -> Option<((String, u16), u16)> {
         if node != self.shard.node {
             return static_address(&self.config.nodes, node, self.client.tls).map(|at| (at, SHARED));
@@ -185,7 +184,8 @@ impl View<'_> {
 
     /// Returns the host name or IP address that replaces the listener's address when a reply describes this node.
     fn own_host(&self) -> Option<String> {
-        // With several nodes, the requested name may resolve to any of them.
+        // The host name from the TLS handshake is used only if there is a single node. With several nodes, that name may resolve to any of
+        // them.
         let requested = self.client.server_name.filter(|_| self.config.nodes.len() <= 1);
         let announced = self.client.tls.and_then(|tls| tls.announced.host.clone());
         announced

@@ -22,7 +22,7 @@ use wire::resp::Writer;
 const OPEN: Flags = NOSCRIPT | LOADING | STALE;
 const OPERATOR: Flags = OPEN | ADMIN;
 const CHANGES: Flags = OPERATOR | IRREVERSIBLE | CHANGES_USERS;
-/// All stores have the same users, so the client's own core can read them.
+/// All stores have the same users, so a command that only reads users can run on the client's own core.
 const ANY_STORE: Reach = Reach::One(|_| None);
 
 #[rustfmt::skip]
@@ -101,8 +101,8 @@ fn log(args: Args<'_>) -> Result<ServerCommand<'_>> {
 
 /// `ACL SETUSER name [rule …]`. After an error, nothing has changed.
 fn set_user(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
-    // A cluster client sends the request to every core or node. The request must take effect only once, because some rules are not
-    // idempotent.
+    // A cluster client sends the same request to every core or node. The request must take effect only once, because some rules are not
+    // idempotent. So a request from such a client is skipped if its hash equals the hash of the last request that changed the users.
     let request = keyspace.may_be_repeated.then(|| args.from(1).fold(0, XxHash3_64::oneshot_with_seed));
     if request.is_none() || request != keyspace.users().last_request {
         let new_id = keyspace.random().next_u64();

@@ -8,7 +8,8 @@ use crate::commands::table::{self, COMMANDS};
 use crate::config::access_control::AccessControl;
 use crate::config::settings::Settings;
 
-/// The commands of Redis 7.4 and the categories of Redis 8 that this server lacks. Rules may name them, so that existing ACL files load.
+/// The commands of Redis 7.4 and the categories of Redis 8 that this server lacks. Rules may still refer to them, so that ACL files that
+/// were written for Redis can be loaded.
 const ABSENT: &str = "cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|count-failure-reports cluster|delslots \
     cluster|delslotsrange cluster|failover cluster|flushslots cluster|forget cluster|meet cluster|myshardid cluster|replicate \
     cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot lolwut migrate module|help module|load module|loadex \
@@ -44,8 +45,7 @@ fn check_name(CommandRule { is_grant, name }: &CommandRule) -> RuleResult {
 impl AccessControl {
     /// Defines a user by the rules of ACL SETUSER, replacing any user of that name.
     ///
-    /// # Errors
-    /// Returns a message, which contains no password, if the name or a rule is invalid.
+    /// # Errors Returns a message if the name or a rule is invalid. The message never contains a password.
     pub fn define(&mut self, name: &str, rules: &[&str], settings: &Settings) -> Result<(), String> {
         let rules: Vec<&[u8]> = rules.iter().map(|rule| rule.as_bytes()).collect();
         let context = rule_context(settings.grants_all_channels);
@@ -53,10 +53,10 @@ impl AccessControl {
         Ok(())
     }
 
-    /// Defines the users in the text of an ACL file.
+    /// Parses `text` as an ACL file, and defines the users that it lists.
     ///
-    /// # Errors
-    /// Returns a message, which contains no password, about the first invalid line. In that case, no user is changed.
+    /// # Errors If a line is invalid, no user is changed, and a message about the first such line is returned. The message never contains a
+    /// password.
     pub fn define_all(&mut self, text: &str, settings: &Settings) -> Result<(), String> {
         let users = file::parse(text.as_bytes(), rule_context(settings.grants_all_channels))?;
         users.into_iter().for_each(|user| self.users.insert(user.into()));

@@ -14,7 +14,7 @@ pub(crate) struct Args<'r> {
     pub(crate) words: &'r [&'r [u8]],
     /// The last word as a blob, if it is long enough to be stored without a copy. The word is in `words` too.
     pub(crate) blob: Option<&'r Blob>,
-    /// The location of word 1, if the caller has already located that key.
+    /// If word 1 is a key that the caller has already located in the table, its location.
     pub(crate) first_key: Option<EntryLocation>,
     pub(crate) limits: &'r Limits,
 }
@@ -53,7 +53,7 @@ impl<'r> Args<'r> {
         choices.iter().find(|(name, _)| self.is(index, name)).map(|(_, choice)| *choice)
     }
 
-    /// The word at `index` as a key. The command's row must declare it as one.
+    /// Returns the word at `index` as a key. The command's row in the command table must declare that this word is a key.
     #[inline]
     pub(super) fn key(&self, index: usize, keyspace: &Keyspace<'_>) -> Key<'r> {
         match self.first_key {
@@ -89,13 +89,13 @@ impl<'r> Args<'r> {
         if number == i64::MIN { Err(OUT_OF_RANGE.into()) } else { Ok(number) }
     }
 
-    /// Parses a count of at least `least`. Any other word gives `error`.
+    /// Parses the word at `index` as a count. Returns `error` if the word is not an integer or is less than `least`.
     pub(super) fn count(&self, index: usize, least: usize, error: &'static str) -> Result<usize> {
         let count = integer(self.at(index)).and_then(|count| usize::try_from(count).ok());
         count.filter(|count| *count >= least).ok_or(Error::new(error))
     }
 
-    /// Parses the number of items that follow, which Redis 8 limits to a positive 32-bit integer.
+    /// Parses an argument that says how many items follow it. As in Redis 8, it must be a positive 32-bit integer.
     pub(super) fn item_count(&self, index: usize, error: &'static str) -> Result<usize> {
         let count = self.count(index, 1, error)?;
         if i32::try_from(count).is_ok() { Ok(count) } else { Err(Error::new(error)) }
@@ -151,7 +151,7 @@ impl<'r> Args<'r> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TimeUnit {
     pub(super) millis: i64,
-    /// The time counts from 1970 and not from now.
+    /// Whether the time is a Unix timestamp. Otherwise it is relative to the current time.
     pub(super) is_absolute: bool,
 }
 

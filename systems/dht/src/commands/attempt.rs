@@ -1,7 +1,8 @@
 //! The logic that all blocking commands share.
 //!
-//! A blocking command is an ordinary function that is called again whenever one of its keys is ready. Each call is an [`Attempt`]. The
-//! function either [claims](Attempt::claim) the wait and then replies, or calls [`Attempt::block`].
+//! A blocking command is an ordinary function that is called again whenever one of its keys is ready. Each call is an [`Attempt`]. If the
+//! function can produce a result, it [claims](Attempt::claim) the wait, so that no other core can also end it, and then replies. Otherwise
+//! it calls [`Attempt::block`].
 
 use crate::commands::args::Args;
 use crate::keyspace::waiters::{Condition, WaitToken};
@@ -29,7 +30,8 @@ pub(crate) enum Attempt<'a> {
 #[derive(Debug)]
 pub(crate) struct Blocked {
     pub(crate) condition: Condition,
-    /// In later attempts, these words replace the last words of the request. XREAD uses them to pin the meaning of `$`.
+    /// In later attempts, these words replace the last words of the request. XREAD uses them to replace `$` with the ID that was the
+    /// stream's last when the command blocked.
     pub(crate) last_words: Vec<Vec<u8>>,
 }
 
@@ -65,7 +67,8 @@ impl Attempt<'_> {
         }
     }
 
-    /// Returns the first awaited key that has elements, and claims the wait. If there is none, the command blocks.
+    /// Returns the first awaited key that has elements, and claims the wait. If no key has elements, the command blocks and `None` is
+    /// returned. `None` is also returned if the wait has already ended elsewhere.
     pub(super) fn source<'r>(
         &mut self,
         condition: Condition,

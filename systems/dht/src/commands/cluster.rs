@@ -30,14 +30,14 @@ pub(super) const FAMILY: Family = Family { group: "cluster", categories: &[], co
     on_server("cluster|shards", 2, LOADING | STALE, |args| query(&args, ClusterQuery::Shards), "Returns the nodes, each with its slots."),
     on_server("cluster|slaves", 3, ADMIN | STALE, |args| query(&args, ClusterQuery::Replicas(args.at(1))), "Returns the replicas of a node."),
     on_server("cluster|slots", 2, LOADING | STALE, |args| query(&args, ClusterQuery::Slots), "Returns the ranges of slots, each with its node."),
-    // A replicated node executes these two commands before they are parsed.
+    // A replicated node handles READONLY and READWRITE itself, without calling the parsers in these two rows.
     on_server("readonly", 1, LOADING | STALE | FAST, |args| enabled(&args, ServerCommand::Ok),
         "Lets a follower answer reads from its own data, which may be a second old.").in_categories(CONNECTION),
     on_server("readwrite", 1, LOADING | STALE | FAST, |args| enabled(&args, ServerCommand::Ok),
         "Ends the effect of READONLY.").in_categories(CONNECTION),
 ]};
 
-/// Returns `value` unless the server presents itself as a standalone Redis.
+/// Returns `value`, or an error if the server presents itself as a standalone Redis.
 fn enabled<T>(args: &Args<'_>, value: T) -> Result<T> {
     if args.limits.cluster_enabled {
         Ok(value)

@@ -143,7 +143,7 @@ fn list(args: Args<'_>) -> Result<ServerCommand<'_>> {
     Ok(ServerCommand::Query(Query::ListClients(filter)))
 }
 
-/// Restricts a filter to the client type that `word` names. No client of this server is a master or a replica.
+/// Restricts a filter to the client type given in `word`. No client of this server is a master or a replica.
 fn with_type(filter: ClientFilter, word: &[u8]) -> Result<ClientFilter> {
     let is_subscriber = match &word.to_ascii_lowercase()[..] {
         b"normal" => Some(false),
@@ -154,8 +154,8 @@ fn with_type(filter: ClientFilter, word: &[u8]) -> Result<ClientFilter> {
     Ok(ClientFilter { is_none: is_subscriber.is_none(), is_subscriber, ..filter })
 }
 
-/// CLIENT KILL address, or CLIENT KILL [ID number] [TYPE type] [USER name] [ADDR address] [LADDR address]
-/// [MAXAGE seconds] [SKIPME YES|NO]. The first form can close the client itself, the second only with SKIPME NO.
+/// CLIENT KILL address, or CLIENT KILL [ID number] [TYPE type] [USER name] [ADDR address] [LADDR address] [MAXAGE seconds] [SKIPME YES|NO].
+/// The first form can close the calling client's own connection. The second form skips that connection unless SKIPME NO is given.
 fn kill(args: Args<'_>) -> Result<ServerCommand<'_>> {
     let text = |word: &[u8]| String::from_utf8_lossy(&word[..word.len().min(WORD_MAX)]).into_owned();
     if args.len() == 2 {

@@ -13,7 +13,8 @@ use crate::protocol::glob_pattern;
 use crate::protocol::reply::write_field;
 use wire::resp::Writer;
 
-/// The maximum number of names that one COMMAND INFO or COMMAND DOCS considers. It exceeds the number of commands, and bounds the reply.
+/// COMMAND INFO and COMMAND DOCS ignore all names after this many, which bounds the size of the reply. The limit is higher than the number
+/// of commands.
 const NAMES_MAX: usize = 1024;
 
 /// All ACL categories, in the order in which Redis lists them.
@@ -149,7 +150,7 @@ pub(super) fn categories(command: &Command) -> impl Iterator<Item = &'static str
     })
 }
 
-/// Returns the reply to ACL CAT: all categories, or the commands of one.
+/// Returns the reply to ACL CAT: the commands in the category `wanted`, or all categories if `wanted` is `None`.
 pub(crate) fn list_category(wanted: Option<&[u8]>) -> Result<Vec<&'static str>> {
     let Some(wanted) = wanted else { return Ok(CATEGORIES.split(' ').collect()) };
     let is_wanted = |category: &str| wanted.eq_ignore_ascii_case(category.as_bytes());

@@ -12,7 +12,7 @@ pub(super) const FAMILY: Family = Family { group: "generic", categories: &["keys
     on_keys("dump", 2, READONLY | COPIES, READS, dump, "Returns a value in the format of RESTORE."),
 ]};
 
-/// The maximum size in bytes of a payload that is copied into the reply. A longer payload is moved instead.
+/// A payload of up to this many bytes is copied into the reply buffer. A longer payload is attached to the reply as a blob, without a copy.
 const COPIED_MAX: usize = 16 * 1024;
 
 fn dump(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {

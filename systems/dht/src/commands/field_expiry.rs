@@ -1,4 +1,4 @@
-//! The hash commands whose requests name fields with `FIELDS numfields`. All but HGETDEL are about the expiry of fields.
+//! The hash commands that take their fields in the form `FIELDS numfields field …`. All but HGETDEL are about the expiry of fields.
 
 use crate::commands::args::{Args, MILLIS, SECONDS, TIME_OPTIONS, TimeUnit, UNIX_MILLIS, UNIX_SECONDS};
 use crate::commands::expiry::CONDITIONS;
@@ -73,7 +73,7 @@ fn expire_field(hash: &mut HashEditor<'_, '_>, name: &[u8], at_ms: u64, now: Wal
     CHANGED
 }
 
-/// The notification for fields that were given this expiry.
+/// Returns the keyspace event to publish after fields were given the expiry `at_ms`. A time in the past deletes the fields.
 fn expiry_event(at_ms: u64, now: WallTime) -> &'static str {
     if at_ms <= now.millis() { "hdel" } else { "hexpire" }
 }

@@ -92,7 +92,8 @@ fn check_name_is_free(code: &[u8], existing: &Libraries) -> Result {
     }
 }
 
-/// Fails if a function of `library` has the name of a function of an existing library that is not being replaced.
+/// Fails if an existing library already defines a function with the same name as a function in `library`. Existing libraries for which
+/// `is_replaced` returns true are ignored.
 fn check_functions_are_free(
     library: &Library,
     existing: &Libraries,

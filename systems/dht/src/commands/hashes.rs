@@ -38,7 +38,7 @@ pub(super) const FAMILY: Family = Family { group: "hash", categories: &["hash"],
     on_keys("hvals", 2, READONLY, READS, |a, k, r| all_fields(a, k, r, |field| field.value), "Returns the values of all fields."),
 ]};
 
-/// Returns the value of the field that word 2 names.
+/// Returns the value of the field whose name is word 2 of the request.
 #[inline]
 fn value<'k>(args: &Args<'_>, keyspace: &'k mut Keyspace<'_>) -> Result<Option<Element<'k>>> {
     Ok(keyspace.hash(args.key(1, keyspace))?.get(args.at(2)).map(|field| field.value))

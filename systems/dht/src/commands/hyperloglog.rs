@@ -31,8 +31,8 @@ fn pfadd(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) ->
     let sparse_max = keyspace.sparse_max();
     let mut updates = args.from(2).map(Update::of);
     let mut has_changed = false;
-    // A dense HyperLogLog is patched in place. The key must be looked up again after each patch. That is cheap, because few elements change
-    // a register.
+    // A dense HyperLogLog is patched in place. The key must be looked up again after each patch. These lookups cost little in total,
+    // because most elements change no register and so need no patch.
     let stored = loop {
         let stored = for_update(key, keyspace)?;
         let Some(dense) = stored.filter(|stored| stored.is_dense()) else { break stored };
@@ -142,8 +142,8 @@ fn pfdebug(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) 
     Ok(())
 }
 
-/// Adds the same elements to a sparse and a dense HyperLogLog. The estimates must agree, and must be within 5 % of the true count, which is
-/// six standard errors.
+/// Adds the same elements to a sparse and a dense HyperLogLog. The estimates must agree, and must be within 5 % of the true count. That
+/// tolerance is six standard errors.
 fn pfselftest(_: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     let [mut sparse, mut dense] = [EMPTY; 2].map(HyperLogLog::from);
     dense.make_dense()?;

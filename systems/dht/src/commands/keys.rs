@@ -166,7 +166,7 @@ fn swapdb(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
     Ok(())
 }
 
-/// Replies with a number about a key, or with null if the key does not exist.
+/// Replies with the number that `describe` computes from the key's entry, or with null if the key does not exist.
 pub(super) fn describe_entry(
     args: &Args<'_>,
     keyspace: &mut Keyspace<'_>,

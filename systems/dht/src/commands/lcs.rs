@@ -11,11 +11,11 @@ pub(super) const FAMILY: Family = Family { group: "string", categories: &["strin
     on_keys("lcs", -3, READONLY, &[KeySpec { begin: 1, find: Find::Two, usage: "RO access" }], lcs, "Finds the longest common subsequence of two strings."),
 ]};
 
-/// The maximum number of table cells, which is about the product of the two string lengths. A table of this size takes 128 MiB, and filling
-/// it blocks the core for a fraction of a second.
+/// LCS fails if its table would have more cells than this. The number of cells is about the product of the two string lengths. A table of
+/// this size takes 128 MiB, and filling it blocks the core for a fraction of a second.
 const CELLS_MAX: usize = 64 << 20;
 
-/// Consecutive bytes of the subsequence that are consecutive in both strings.
+/// A part of the common subsequence that is contiguous in both strings.
 struct Run {
     starts: [usize; 2],
     length: usize,
@@ -87,7 +87,7 @@ fn common_runs(first: &[u8], second: &[u8]) -> Result<Vec<Run>> {
     if cells > CELLS_MAX {
         return Err("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len".into());
     }
-    // The shorter string has at most 8,192 bytes, so a length fits into 16 bits.
+    // Because of `CELLS_MAX`, the shorter string has at most 8,192 bytes. The length of a common subsequence therefore fits into 16 bits.
     let mut lengths = vec![0_u16; cells];
     for (row, one) in first.iter().enumerate() {
         for (column, other) in second.iter().enumerate() {

@@ -209,8 +209,8 @@ fn move_element(
     let source = args.key(1, keyspace);
     let element = keyspace.list_end(source, from)?.map(Element::to_vec);
     if let Some(element) = &element {
-        // Push before popping, for two reasons. The push fails if the destination has another type. Also, a list that is rotated must
-        // never become empty, or it would lose its expiry.
+        // Push before popping, for two reasons. The push fails if the destination has another type, and the source must then be unchanged.
+        // Also, if the source and the destination are the same list, popping first could empty the list, which would then lose its expiry.
         let destination = args.key(2, keyspace);
         keyspace.edit_list(destination, |list| {
             list.push(to, element);

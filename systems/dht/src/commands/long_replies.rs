@@ -1,9 +1,11 @@
 //! Replies that list the elements of one stored collection, and so can have any length.
 //!
 //! Such a command has a *step*: a closure that writes the next elements and remembers its position. The command calls the step once, which
-//! completes all but very long replies. If elements remain, the command passes the step to [`continue_later`]. Hashes and sets work
-//! differently, because they have no position at which a reader could resume. Their commands check the size of the collection first. A
-//! large collection is written entirely in later steps, which consume a copy of it.
+//! is enough unless the reply is very long. If elements remain, the command passes the step to [`continue_later`].
+//!
+//! Hashes and sets work differently, because they have no position at which a reader could resume. Their commands check the size of the
+//! collection first. A small collection is written at once. A large collection is copied, and later steps remove the elements from the copy
+//! as they write them.
 
 use crate::keyspace::{Key, Keyspace};
 use crate::protocol::continuation::{Output, Portable};
@@ -14,7 +16,8 @@ use state::table::Object;
 /// Arranges for `step` to write the rest of a reply later. `left` is the number of remaining elements. They are read from a copy of the
 /// key's current value. `step` returns whether the reply is complete.
 ///
-/// The value must be an object. A packed value always fits into the first step.
+/// Panics if the value is packed instead of being stored as an `Object`. A packed value is small, so the first call of `step` always writes
+/// all of it.
 #[cold]
 pub(super) fn continue_later<C: Collection>(
     key: Key<'_>,

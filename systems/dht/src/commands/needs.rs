@@ -16,7 +16,7 @@ const SENTINEL_EVENTS: &str = "switch-master sdown odown slave sentinel reboot n
 /// The role or the data that a node needs in order to answer a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// The request concerns the node that the client is connected to.
+    /// The request concerns the node that the client is connected to, so that node answers it in any role.
     Nothing,
     /// Every node gives the same reply, so the request is forwarded only if the client's pipe is in use.
     AnyNode,
@@ -24,7 +24,7 @@ pub(crate) enum Need {
     Events,
     /// The request discards all state of the connection, so the client's pipe must be closed first.
     NoPipe,
-    /// The data of a follower are sufficient, if they are recent.
+    /// A follower may answer the request if its data is recent enough.
     RecentData,
     /// The request concerns the leader, but reads no data.
     Leader,
@@ -45,7 +45,7 @@ pub(crate) enum Change {
     Watch,
     Unwatch,
     Tracking,
-    /// Requests and replies no longer correspond one to one.
+    /// After this request, requests and replies do not correspond one to one. Examples are SUBSCRIBE and CLIENT REPLY.
     Uncountable,
 }
 
@@ -56,7 +56,7 @@ pub(crate) struct Preferences {
     pub(crate) is_sentinel_client: bool,
 }
 
-/// Classifies a request. `command` is its resolved row.
+/// Classifies a request. `command` is the request's row in the command table, or the subcommand's row if the request has a subcommand.
 pub(crate) fn classify(command: &Command, words: &[&[u8]], preferences: Preferences) -> (Need, Change) {
     match command.handler {
         Handler::Server(_) | Handler::Container => classify_server_command(command, words, preferences),
@@ -136,7 +136,7 @@ pub(crate) fn is_for_coordinator(command: &Command, words: &[&[u8]]) -> bool {
     }
 }
 
-/// Whether a request has credentials.
+/// Whether a request is AUTH, or HELLO with the option AUTH.
 pub(crate) fn is_login(command: &Command, words: &[&[u8]]) -> bool {
     matches!(command.name, "auth" | "hello") && words.iter().any(|word| word.eq_ignore_ascii_case(b"AUTH"))
 }
@@ -145,7 +145,7 @@ pub(crate) fn is_login(command: &Command, words: &[&[u8]]) -> bool {
 pub(crate) fn is_sentinel_topic(name: &[u8], is_sentinel_client: bool) -> bool {
     match name {
         b"*" => is_sentinel_client,
-        // node-redis subscribes to this pattern, and to those that begin with `[-+]`.
+        // node-redis subscribes to this pattern without a sign, and also to patterns that begin with `[-+]`.
         b"switch-master" => true,
         [b'+' | b'-', event @ ..] | [b'[', b'-', b'+', b']', event @ ..] => {
             event == b"*" || SENTINEL_EVENTS.split(' ').any(|known| known.as_bytes() == event)

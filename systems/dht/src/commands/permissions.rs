@@ -9,7 +9,8 @@ use crate::commands::sort::options::first_pattern_option;
 use crate::commands::table::COMMANDS;
 use crate::protocol::errors::Result;
 
-/// Checks a request that has the right arity. `command` is the request's resolved row in the command table.
+/// Checks a request that has the right arity. `command` is the request's row in the command table, or the subcommand's row if the request
+/// has a subcommand.
 pub(crate) fn check(user: &User, command: &Command, words: &[&[u8]]) -> core::result::Result<(), Denial> {
     let mut furthest = (Reason::Command, 0);
     for selector in user.selectors() {
@@ -21,7 +22,8 @@ pub(crate) fn check(user: &User, command: &Command, words: &[&[u8]]) -> core::re
     Err(Denial::new(reason, object, user.name.as_bytes()))
 }
 
-/// Checks the options BY and GET of SORT. Their keys depend on the data, so the user must be allowed to read all keys.
+/// Checks the options BY and GET of SORT. The keys that these options read depend on the sorted elements and cannot be checked in advance,
+/// so the user must be allowed to read all keys.
 pub(crate) fn check_sort_patterns(user: &User, command: &Command, words: &[&[u8]]) -> Result {
     if matches!(command.name, "sort" | "sort_ro")
         && let Some(option) = first_pattern_option(words)
@@ -32,7 +34,7 @@ pub(crate) fn check_sort_patterns(user: &User, command: &Command, words: &[&[u8]
     Ok(())
 }
 
-/// Whether a selector allows the request and may also read all keys.
+/// Whether the user has a selector that both allows the request and grants read access to all keys.
 pub(crate) fn allows_on_all_keys(user: &User, command: &Command, words: &[&[u8]]) -> bool {
     user.selectors()
         .any(|selector| selector.may_read_all_keys() && first_obstacle(selector, command, words).is_none())
@@ -76,7 +78,7 @@ fn allows_command(selector: &Selector, command: &Command, first_argument: Option
     deciding.map_or(selector.allows_other_commands, |rule| rule.is_grant)
 }
 
-/// Converts the flags of a key specification, such as `RW access update`.
+/// Returns the access that a key needs, given the flags of its key specification, such as `RW access update`.
 fn needed_access(usage: &str) -> KeyAccess {
     let mut needed = KeyAccess::default();
     for flag in usage.split_ascii_whitespace() {

@@ -35,7 +35,8 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    /// `option` is the word that asks for values, such as `WITHSCORES`. The request must have a count.
+    /// Parses the arguments. `option` is the keyword that adds values to the reply, such as `WITHSCORES`. Panics if the request has no
+    /// count.
     pub(super) fn parse(args: &Args<'_>, option: &str) -> Result<Self> {
         let count = args.negatable_integer(2)?;
         let with_values = args.len() > 3;

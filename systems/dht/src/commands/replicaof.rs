@@ -25,7 +25,7 @@ pub(super) fn psync(args: Args<'_>) -> Result<ServerCommand<'_>> {
     Ok(ServerCommand::ChangeRole(RoleChange::TakeOver { id: args.at(1).into(), next_offset }))
 }
 
-/// Parses the arguments of a CONFIG SET that names `replicaof`. Returns `None` for any other CONFIG SET.
+/// Parses the arguments of a CONFIG SET that sets the parameter `replicaof`. Returns `None` for any other CONFIG SET.
 pub(crate) fn in_config_set(words: &[&[u8]]) -> Option<Result<RoleChange>> {
     let mut names = words.iter().step_by(2);
     names.find(|name| name.eq_ignore_ascii_case(b"replicaof") || name.eq_ignore_ascii_case(b"slaveof"))?;

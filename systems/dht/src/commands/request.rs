@@ -1,7 +1,8 @@
-//! A request whose command is known, and the encoding in which it is sent to another core or queued in a transaction.
+//! A request whose command has been found in the command table. This file also defines how a request is encoded when it is sent to another
+//! core or queued in a transaction.
 //!
 //! The encoding never leaves the process. It is a fixed header followed by the words, each with a 32-bit length. If the last word is long,
-//! it is not copied but attached to the buffer as a blob.
+//! that word is attached to the buffer as a blob instead of being copied.
 
 use crate::commands::args::Args;
 use crate::commands::row::Command;
@@ -21,7 +22,7 @@ pub(crate) struct Request<'r> {
     /// The last word as a blob, if it is long. The word is in `words` too.
     pub(crate) blob: Option<&'r Blob>,
     pub(crate) database: u8,
-    /// The slot of the key, if there is exactly one.
+    /// The slot of the request's key. It is meaningful only if the request has exactly one key.
     pub(crate) slot: Slot,
     /// The destination of the reply. Its ticket, which identifies a place in the connection's reply queue, is valid only after that place
     /// has been reserved.

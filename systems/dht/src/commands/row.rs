@@ -11,7 +11,8 @@ use core::iter::StepBy;
 use core::ops::Range;
 use state::Slot;
 
-/// Executes a data command. An error replaces any partial reply, but does not undo changes.
+/// Executes a data command. If the function returns an error, that error replaces any reply that was partly written. Changes to the data
+/// are not undone.
 pub(crate) type Execute = fn(&Args<'_>, &mut Keyspace<'_>, &mut Reply<'_>) -> Result;
 pub(crate) type ExecuteOrBlock = fn(&Args<'_>, &mut Keyspace<'_>, &mut Reply<'_>, &mut Attempt<'_>) -> Result;
 pub(crate) type Parse = for<'r> fn(Args<'r>) -> Result<ServerCommand<'r>>;
@@ -29,7 +30,7 @@ pub(crate) struct Command {
     /// The command's ACL categories, other than those that its flags imply.
     pub(crate) categories: Option<&'static [&'static str]>,
     pub(crate) group: &'static str,
-    /// The index in the table. The table sets this and the following fields.
+    /// The index of this row in the command table. This field and the following fields are filled in when the table is built.
     pub(crate) id: u16,
     /// For a subcommand, the index of its parent command. For any other command, it equals `id`. Statistics are kept under this index.
     pub(crate) parent: u16,
@@ -53,7 +54,7 @@ pub(crate) enum Handler {
     Container,
 }
 
-/// How word 1 of a request identifies the program to run.
+/// How word 1 of a request identifies the script or function to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProgramName {
     Body,
@@ -139,7 +140,7 @@ pub(super) const fn blocking(
     row(name, arity, flags | BLOCKING, Handler::Blocking(execute), summary).with_keys(keys)
 }
 
-/// The row of a command that runs a program. With the flag `READONLY`, the program must not write.
+/// The row of a command that runs a script or a function. If `flags` include `READONLY`, the script or function must not write.
 pub(super) const fn running(
     name: &'static str,
     flags: Flags,
@@ -209,7 +210,7 @@ impl Command {
         self.has(WRITE | UPDATES_CACHE)
     }
 
-    /// Calls the function of a data command. A blocking command does not wait.
+    /// Calls the function of a data command. A blocking command that is called in this way never waits, but replies at once.
     #[inline]
     pub(crate) fn execute(
         &self,
@@ -309,7 +310,8 @@ pub(crate) const NO_MULTI: Flags = 1 << 15;
 pub(crate) const ALLOW_BUSY: Flags = 1 << 16;
 /// Only the service itself sends the command. Clients can neither use it nor see it.
 pub(crate) const INTERNAL: Flags = 1 << 17;
-/// Word 2 is a field or a member of the collection that word 1 names, so it can be prefetched.
+/// Word 1 is the key of a collection, and word 2 is a field or a member of that collection. The memory of that field or member can
+/// therefore be prefetched.
 pub(crate) const ON_FIELD: Flags = 1 << 18;
 /// The command copies elements into its reply without removing them. A short pipeline can therefore repeat the command and produce very
 /// long replies.
@@ -319,8 +321,8 @@ pub(crate) const COPIES: Flags = 1 << 19;
 pub(crate) const UPDATES_CACHE: Flags = 1 << 20;
 /// With `ON_FIELD`, the last word is prefetched instead of word 2.
 pub(crate) const FIELD_IS_LAST: Flags = 1 << 21;
-/// The changes of the command cannot be rolled back. When a script is involved, the command is therefore executed only in the script's last
-/// attempt, which is never retried.
+/// The changes of the command cannot be rolled back. An attempt to run a script may be rolled back and repeated. So a script, or a
+/// transaction that contains a script, executes such a command only in its last attempt, which is never retried.
 pub(crate) const IRREVERSIBLE: Flags = 1 << 22;
 /// The command is not a write, but Redis may replicate it. Read-only scripts cannot use it, and CLIENT PAUSE WRITE delays it.
 pub(crate) const MAY_REPLICATE: Flags = 1 << 23;
@@ -350,7 +352,7 @@ pub(super) const FLAG_NAMES: [&str; 17] = [
     "allow_busy",
 ];
 
-/// Describes which words are keys, as a key specification of Redis does.
+/// Describes which words of a request are keys. It corresponds to a key specification in Redis.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KeySpec {
     /// The index of the first key, or of the word that counts the keys.

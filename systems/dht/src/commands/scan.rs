@@ -104,12 +104,12 @@ fn scan(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> 
     scan_with(args, reply, |cursor, visit| keyspace.scan(cursor.into(), visit).map(u64::from))
 }
 
-/// SCAN for a client that sees the keys of all shards.
+/// The form of SCAN for a client that scans the keys of all shards through one connection.
 fn scan_slots(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     scan_with(args, reply, |cursor, visit| keyspace.scan_slots(cursor.into(), visit).map(u64::from))
 }
 
-/// Writes one page. `walk` visits the keys from a cursor on, and returns the next cursor.
+/// Writes one page. `walk` takes a cursor, visits the keys from that position until the visitor returns false, and returns the next cursor.
 fn scan_with(
     args: &Args<'_>,
     reply: &mut Reply<'_>,

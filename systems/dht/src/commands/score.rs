@@ -10,8 +10,8 @@ pub(crate) fn parse_score(text: &[u8]) -> Option<f64> {
     parse_number(text).filter(|number| number.is_in_range).map(|number| number.value)
 }
 
-/// Parses one end of a range of scores, for which Redis is more lenient. The text ends at a zero byte, and may begin with white space.
-/// An empty text is zero, and a number that is out of range becomes zero or an infinity.
+/// Parses one end of a range of scores. Redis is more lenient here than for a score: the text may begin with white space, and everything
+/// after a NUL byte is ignored. An empty text is zero, and a number that is out of range becomes zero or an infinity.
 pub(super) fn parse_limit(text: &[u8]) -> Option<f64> {
     let text = text.split(|byte| *byte == 0).next()?;
     if text.is_empty() {
@@ -69,8 +69,8 @@ fn hexadecimal(digits: &str, mut exponent: i64) -> Option<f64> {
         if mantissa >> 60 == 0 {
             mantissa = mantissa << 4 | digit;
         } else {
-            // The mantissa is full. Its lowest bit lies below the rounding position, so that bit can record whether any further digit is
-            // nonzero.
+            // The mantissa has no room for this digit. Rounding only needs to know whether any dropped digit is nonzero. That is recorded
+            // in the mantissa's lowest bit (a sticky bit), which lies below the rounding position.
             mantissa |= u64::from(digit != 0);
             exponent += 4;
         }
@@ -92,11 +92,13 @@ fn rounded(mantissa: u64, exponent: i64) -> f64 {
         return 0.0;
     }
     let unit = (top - FRACTION_BITS).max(UNIT_MIN);
-    // The upper half of `fixed` counts units in the last place, and the lower half is the remainder.
+    // The upper 64 bits of `fixed` hold the number as a multiple of 2^`unit`, which is the value of the result's last bit. The lower 64
+    // bits hold the remainder.
     let fixed = u128::from(mantissa) << (64 + exponent - unit);
     let (units, remainder) = ((fixed >> 64) as u64, fixed as u64);
     let rounds_up = remainder > 1 << 63 || (remainder == 1 << 63 && units % 2 == 1);
-    // The leading bit of `units`, and any carry, add to the exponent field.
+    // The implicit leading bit in `units` is deliberately not masked off. Like a carry from rounding up, it increments the exponent field,
+    // which gives the correct exponent.
     f64::from_bits((((unit - UNIT_MIN) as u64) << FRACTION_BITS) + units + u64::from(rounds_up))
 }
 

@@ -95,7 +95,7 @@ fn query(query: Query) -> Result<ServerCommand<'static>> {
     Ok(ServerCommand::Query(query))
 }
 
-/// The maximum number of sections that one INFO may name. It exceeds the number that exist, and bounds the memory of a request.
+/// INFO ignores all section names after this many, which bounds the memory of a request. The limit is higher than the number of sections.
 const SECTIONS_MAX: usize = 64;
 
 fn info(args: Args<'_>) -> Result<ServerCommand<'_>> {
@@ -168,7 +168,7 @@ fn slowlog_get(args: Args<'_>) -> Result<ServerCommand<'_>> {
     query(Query::Slowlog(count))
 }
 
-/// The maximum number of event kinds that one LATENCY RESET may name. It exceeds the number that exist.
+/// LATENCY RESET ignores all event names after this many. The limit is higher than the number of event kinds.
 const EVENTS_MAX: usize = 64;
 
 fn latency_reset(args: Args<'_>) -> Result<ServerCommand<'_>> {

@@ -38,7 +38,7 @@ pub(crate) enum ServerCommand<'r> {
     Watch(&'r [&'r [u8]]),
     Unwatch,
     Subscribe(TopicKind, &'r [&'r [u8]]),
-    /// If no topic is named, all subscriptions of this kind end.
+    /// If the list of topics is empty, all subscriptions of this kind end.
     Unsubscribe(TopicKind, &'r [&'r [u8]]),
     Monitor,
     /// COMMAND and its subcommands.
@@ -84,9 +84,9 @@ pub(crate) enum RoleChange {
     Follow(Primary),
     /// REPLICAOF NO ONE.
     Promote,
-    /// REPLICATION PROMOTE, which also accepts an incomplete copy.
+    /// REPLICATION PROMOTE, which stops replicating even if the copy of the Redis server's data is incomplete.
     ForcePromotion,
-    /// The primary hands over its role to this node. It has sent the replication stream with this ID up to `next_offset`.
+    /// The primary hands over its role to this node. The primary has sent the replication stream with this ID up to `next_offset`.
     TakeOver {
         id: Box<[u8]>,
         next_offset: u64,
@@ -110,7 +110,7 @@ pub(crate) enum AclCommand<'r> {
 /// A change of a replicated cluster that the operator requests.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterChange {
-    /// Makes this member the leader. With `None`, the voter with the longest log becomes the leader.
+    /// Makes the member with the given number the leader. With `None`, the voter with the longest log becomes the leader.
     Transfer(Option<u16>),
     Remove(u16),
     /// Starts a new cluster with this node as its only member, after the old cluster has lost its majority.
@@ -172,7 +172,7 @@ pub(crate) struct Hello<'r> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Credentials<'r> {
-    /// `None` for the default user, who may give a password alone.
+    /// `None` if the client has given only a password, which then applies to the default user.
     pub(crate) user: Option<&'r [u8]>,
     pub(crate) secret: &'r [u8],
 }
@@ -243,7 +243,7 @@ pub(crate) struct SyncOptions {
     pub(crate) accepts_end_mark: bool,
     /// `capa one-shard`: the client knows that the file has only the keys of one shard.
     pub(crate) accepts_one_shard: bool,
-    /// `rdb-only`: the client does not expect the writes that follow the file.
+    /// `rdb-only`: the client wants only the file, and not the stream of later writes that a replica would receive.
     pub(crate) is_file_only: Option<bool>,
     /// `rdb-filter-only`: the client wants only the function libraries, and no keys.
     pub(crate) omits_keys: bool,
@@ -268,7 +268,7 @@ pub enum Query {
     ListClients(ClientFilter),
     KillClients {
         filter: ClientFilter,
-        /// The form with only an address, which replies OK or an error instead of a count.
+        /// Whether the request has the old form `CLIENT KILL address`, which replies with OK or an error instead of a count.
         is_old_form: bool,
     },
     /// CLIENT UNBLOCK.
@@ -327,7 +327,7 @@ pub enum InfoSections {
 /// Selects the clients that meet all the given conditions.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientFilter {
-    /// The filter names a client type that does not exist here, so it matches no client.
+    /// The filter matches no client, because it asks for the type MASTER or REPLICA, and this server has no such clients.
     pub is_none: bool,
     /// `Some(true)` for the type PUBSUB, and `Some(false)` for the type NORMAL.
     pub is_subscriber: Option<bool>,
@@ -349,6 +349,6 @@ pub enum LatencyQuery {
     Doctor {
         threshold_ms: u64,
     },
-    /// Removes the samples of these events, or of all events if none is named.
+    /// Removes the samples of these events, or of all events if the list is empty.
     Reset(Vec<String>),
 }

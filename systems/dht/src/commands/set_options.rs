@@ -103,7 +103,8 @@ impl SetOptions {
         Ok(options)
     }
 
-    /// Returns the expiry that was given. It is parsed last, because a syntax error takes precedence over an invalid time.
+    /// Returns the expiry that was given. The time is parsed here instead of in `parse`, because a syntax error in a later option must be
+    /// reported in preference to an invalid time.
     pub(super) fn expiry(&self, args: &Args<'_>, now_ms: i64) -> Result<Option<Expiry>> {
         Ok(Some(match self.expiry {
             None => return Ok(None),

@@ -45,7 +45,7 @@ pub(super) const FAMILY: Family = Family { group: "set", categories: &["set"], c
     on_keys("sunionstore", -3, WRITE | DENYOOM, STORES, |a, k, r| store(a, k, r, union, "sunionstore"), "Stores the union of sets."),
 ]};
 
-/// Computes a set from several sets and a hash seed.
+/// Computes a new set from several sets. The second argument is the hash seed of the new set.
 type Operation = fn(&mut [SetRef<'_>], u64) -> Set;
 
 #[inline]
@@ -230,7 +230,7 @@ fn write_members<'r>(members: &[Element<'_>], header: fn(&mut Reply<'r>, usize),
     members.iter().for_each(|member| write_member(*member, reply));
 }
 
-/// Returns the sets that the words at these indexes name.
+/// Returns the sets whose keys are the words at `indexes`.
 fn operands<'k>(args: &Args<'_>, indexes: Range<usize>, keyspace: &'k mut Keyspace<'_>) -> Result<Sets<'k>> {
     let keys: SmallVec<[Key<'_>; 4]> = indexes.map(|index| args.key(index, keyspace)).collect();
     keyspace.sets(&keys)

@@ -72,7 +72,7 @@ impl Strings {
     fn push_limited(&mut self, string: &[u8]) -> Result {
         if self.bytes.len() + size_of_val(&self.ends[..]) + string.len() > COPIES_MAX {
             return Err(
-                format!("ERR the values that the patterns of SORT name exceed {COPIES_MAX} bytes").into()
+                format!("ERR the values read by the patterns of SORT exceed {COPIES_MAX} bytes").into()
             );
         }
         self.push(string);
@@ -205,15 +205,16 @@ fn select<W>(
     items[limit].iter().map(|(_, index)| *index).collect()
 }
 
-/// Parses a number as `strtod` does with a C string, in which leading white space is allowed and an empty text is zero.
+/// Parses a number as `strtod` parses a C string: leading white space is allowed, the text ends at the first NUL byte, and an empty text is
+/// zero.
 fn parse_weight(text: &[u8]) -> Option<f64> {
     let text = text.split(|byte| *byte == 0).next()?;
     // Adding zero turns -0 into 0, so that the two are equal in the total order.
     if text.is_empty() { Some(0.0) } else { parse_score(text.trim_ascii_start()).map(|weight| weight + 0.0) }
 }
 
-/// Returns the value that a pattern names for an element. A key of the wrong type counts as missing. `name` is a buffer for the key,
-/// and for the digits of a value that is stored as an integer.
+/// Substitutes an element into a pattern, and returns the value of the resulting key or hash field. A key of the wrong type counts as
+/// missing. `name` is a buffer for the key, and for the digits of a value that is stored as an integer.
 fn look_up<'a>(
     pattern: Pattern<'_>,
     element: &'a [u8],

@@ -99,7 +99,8 @@ fn replies_use_the_address_that_the_client_connected_to() {
     check("::", Some("fd00::5"), None, "fd00::5");
     check("127.0.0.1", Some("127.0.0.1"), None, "127.0.0.1");
     check("0.0.0.0", Some("192.168.1.5"), Some("10.0.0.7"), "10.0.0.7");
-    // If the address is unknown, an empty host stands for the one that the client connected to.
+    // If the listener has a wildcard address and the connection's local address is unknown, the host is empty. Clients interpret an empty
+    // host as the host that they connected to.
     check("0.0.0.0", None, None, "");
     check("127.0.0.1", None, None, "127.0.0.1");
 }

@@ -1,4 +1,5 @@
-//! BITFIELD and BITFIELD_RO, which treat a string as big-endian integers of any width at any bit offset.
+//! BITFIELD and BITFIELD_RO, which read and write big-endian integers within a string. An integer has up to 64 bits and may begin at any
+//! bit offset.
 
 use crate::commands::args::Args;
 use crate::config::Limits;
@@ -178,7 +179,7 @@ impl Field {
         (window & !mask) | ((u128::from(number.cast_unsigned()) << self.shift()) & mask)
     }
 
-    /// The number of bits that follow the field in its window.
+    /// The number of bits that follow the field in the integer that `window` returns.
     fn shift(self) -> usize {
         128 - self.offset % 8 - self.bits
     }

@@ -19,9 +19,9 @@ enum Operation {
     Not,
     /// The bits that are in the first source and in no other.
     Diff,
-    /// The bits that are in any other source but not in the first.
+    /// The bits that are in at least one other source but not in the first.
     Diff1,
-    /// The bits that are in the first source and in any other.
+    /// The bits that are in the first source and in at least one other.
     AndOr,
     /// The bits that are in exactly one source.
     One,

@@ -33,7 +33,8 @@ const fn radius_keys<const FIRST: u8>() -> [KeySpec; 3] {
     ]
 }
 
-/// Returns the position of the key that follows the last `keyword` option. `keyword` is STORE or STOREDIST.
+/// Returns the index of the key that follows the last `keyword` option, as a range that is empty if there is no such option. `keyword` is
+/// STORE or STOREDIST.
 fn last_argument(words: &[&[u8]], first: u8, keyword: &str) -> Range<usize> {
     let mut found = 0..0;
     let mut index = usize::from(first);
@@ -66,7 +67,7 @@ pub(super) enum Order {
 pub(super) struct Options {
     pub(super) order: Option<Order>,
     pub(super) count: Option<usize>,
-    /// The search ends as soon as it has found `count` members.
+    /// The option ANY: the search ends as soon as it has found `count` members, even if they are not the nearest.
     pub(super) takes_any: bool,
     pub(super) with_distance: bool,
     pub(super) with_hash: bool,

@@ -13,7 +13,7 @@ use crate::values::sorted_set::{Element, SortedSetRef};
 struct Match<'a> {
     element: Element<'a>,
     distance_m: f64,
-    /// The number of matches that were found earlier. It orders members at equal distances.
+    /// The number of matches that were found earlier. It breaks ties when members at equal distances are sorted.
     number: usize,
 }
 

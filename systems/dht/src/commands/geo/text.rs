@@ -1,4 +1,4 @@
-//! Writes distances and positions with the digits that Redis uses.
+//! Writes distances and positions with exactly the digits that Redis would print.
 
 use crate::protocol::reply::Reply;
 use crate::values::geohash::Position;
@@ -29,7 +29,8 @@ pub(super) fn write_position(position: Position, reply: &mut Reply<'_>) {
 /// Formats a coordinate with 17 decimal places, without trailing zeros.
 fn degrees(value: f64) -> Text {
     const PLACES: u32 = 17;
-    // The product is exact, because a coordinate is the mean of two cell edges and so has no bit below 2^-62.
+    // A coordinate is the midpoint between two edges of a geohash cell, and is always a multiple of 2^-62. Multiplying it by 2^62 therefore
+    // gives an integer, and `scaled` has no rounding error.
     const FRACTION_BITS: u32 = 62;
     let scaled = (value.abs() * (1_u64 << FRACTION_BITS) as f64) as u128 * 10_u128.pow(PLACES);
     let is_odd = (scaled >> FRACTION_BITS) & 1;

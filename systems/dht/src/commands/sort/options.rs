@@ -1,4 +1,4 @@
-//! The options of SORT, and the keys that they name.
+//! The options of SORT, and the keys that they refer to.
 
 use crate::commands::args::Args;
 use crate::protocol::errors::{Error, Result};
@@ -12,7 +12,8 @@ pub(super) enum Pattern<'r> {
     Element,
     /// A pattern without `*`, which never has a value.
     Nothing,
-    /// `prefix*suffix` names a string, and `prefix*suffix->field` names a field of a hash.
+    /// The `*` is replaced with the element to form a key. `prefix*suffix` refers to the string at that key, and `prefix*suffix->field`
+    /// refers to a field of the hash at that key.
     Key { prefix: &'r [u8], suffix: &'r [u8], field: Option<&'r [u8]> },
 }
 
@@ -28,7 +29,7 @@ impl<'r> Pattern<'r> {
         }
     }
 
-    /// Whether every key that the pattern can name is in `slot`. This requires a complete hash tag before the `*`.
+    /// Whether every key that the pattern can produce is in `slot`. This requires a complete hash tag before the `*`.
     fn stays_in(self, slot: Slot) -> bool {
         let Self::Key { prefix, .. } = self else { return true };
         state::slot::hash_tag(prefix).len() < prefix.len() && Slot::of(prefix) == slot
@@ -50,7 +51,7 @@ pub(super) struct Options<'r> {
 }
 
 impl<'r> Options<'r> {
-    /// Parses a request. If `only_slot` is given, a pattern that may name a key in another slot is an error.
+    /// Parses a request. If `only_slot` is given, a pattern that could produce a key in another slot is an error.
     pub(super) fn parse(args: &Args<'r>, may_store: bool, only_slot: Option<Slot>) -> Result<Self> {
         let pattern = |option: &str, text: &'r [u8]| match Pattern::parse(text) {
             pattern if only_slot.is_none_or(|slot| pattern.stays_in(slot)) => Ok(pattern),
@@ -115,7 +116,7 @@ pub(super) fn destination(words: &[&[u8]]) -> Range<usize> {
     arguments_of("STORE", words).last().map_or(0..0, |index| index..index + 1)
 }
 
-/// Whether a BY or GET pattern names keys, which can be on any core.
+/// Whether any BY or GET pattern contains a `*`. Such a pattern refers to other keys, which can be on any core.
 pub(super) fn names_keys(words: &[&[u8]]) -> bool {
     arguments_of("BY", words).chain(arguments_of("GET", words)).any(|index| words[index].contains(&b'*'))
 }

@@ -86,7 +86,8 @@ pub(super) fn zadd(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Rep
     if u8::from(options.only_new) + u8::from(options.only_greater) + u8::from(options.only_less) > 1 {
         return Err("ERR GT, LT, and/or NX options at the same time are not compatible".into());
     }
-    // Redis parses ZINCRBY as ZADD, so ZINCRBY with an option in place of the increment is a syntax error, both in Redis and here.
+    // As in Redis, ZINCRBY goes through the parser of ZADD. If its increment is the name of an option, such as NX, the request has
+    // therefore already failed above with a syntax error.
     is_increment |= args.is(0, "ZINCRBY");
     if is_increment && pairs.len() > 1 {
         return Err("ERR INCR option supports a single increment-element pair".into());

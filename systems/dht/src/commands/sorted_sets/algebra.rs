@@ -35,7 +35,8 @@ enum Aggregate {
     Max,
 }
 
-/// A score and a member. The member is owned only if a small set stores it as an integer.
+/// A score and a member. The member is normally borrowed. It is owned only if a plain set stores it as an integer, which must be converted
+/// to text.
 type Scored<'a> = (f64, Cow<'a, [u8]>);
 
 #[derive(Clone, Copy, Debug)]
@@ -101,7 +102,7 @@ impl<'a> Input<'a> {
 }
 
 impl<'a> Job<'a> {
-    /// As in Redis, the types of the keys are checked before the options.
+    /// Parses a request and looks up its keys. As in Redis, the types of the keys are checked before the options.
     fn parse(
         args: &Args<'_>,
         keyspace: &'a mut Keyspace<'_>,
@@ -133,7 +134,8 @@ impl<'a> Job<'a> {
         };
         job.parse_options(args, end, operation, output)?;
         if operation != Operation::Difference {
-            // An intersection iterates over the smallest input. Redis adds the scores of a union in this order too, which affects rounding.
+            // Sort the inputs by size, because an intersection iterates over the smallest input. A union is sorted too, because Redis adds
+            // its scores in this order, and the order affects rounding.
             job.inputs.sort_by_key(|input| input.len());
         }
         Ok(job)

@@ -88,7 +88,8 @@ impl<'r> Interval<'r> {
         })
     }
 
-    /// Returns the positions of the interval's elements, counted in `order`, without the first `offset` of them.
+    /// Returns the positions of the interval's elements, skipping the first `offset` elements. If `order` is descending, position 0 is the
+    /// last element of the set.
     pub(super) fn positions(self, set: SortedSetRef<'_>, order: Order, offset: usize) -> Range<usize> {
         let len = set.len();
         let in_order = |ranks| order.mirror(ranks, len);
@@ -146,8 +147,8 @@ fn rank_of_member(set: SortedSetRef<'_>, cut: Cut<&[u8]>) -> usize {
     }
 }
 
-/// Finds an interval of members by linear search. If the scores differ, the members are not in order and Redis leaves the result
-/// unspecified. This search then still gives the result that Redis gives for a small set.
+/// Finds an interval of members by linear search. If the elements have different scores, the members are not in lexicographical order, and
+/// Redis documents the result as unspecified. Even in that case, this search returns the same result as Redis does for a small set.
 fn search<'a>(
     elements: impl DoubleEndedIterator<Item = Element<'a>> + Clone,
     has_begun: impl Fn(Element<'a>) -> bool,

@@ -115,7 +115,7 @@ impl<'a> Population for SortedSetRef<'a> {
     }
 
     fn elements(self) -> impl Iterator<Item = Element<'a>> {
-        // Redis returns all elements in descending order if the count is large enough.
+        // Iterate in descending order, because Redis uses that order when the count of ZRANDMEMBER covers the whole set.
         self.iter().rev()
     }
 
