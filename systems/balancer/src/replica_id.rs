@@ -12,8 +12,9 @@ impl PoolId {
     pub(crate) const DEFAULT: Self = Self(0);
 }
 
-/// The source of [`ReplicaInstance::id`]. All pools share it, so that an id can name a file or a container. Only core 0
-/// uses the counter; it is atomic so that the registry stays `Send` and `Sync`.
+/// The source of [`ReplicaInstance::id`]. All pools share one counter, so ids are unique across pools and can be used in
+/// the names of files and containers. Only core 0 uses the counter; it is atomic so that the registry stays `Send` and
+/// `Sync`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RunIds(Arc<AtomicU32>);
 

@@ -3,9 +3,10 @@
 //! The registry receives events, such as a process exit, a failed health check or an `/add` request, and produces
 //! [`Action`]s that must be executed in order.
 //!
-//! Operations overlap: a replica can die while it drains, be removed while it starts, or be added while another replica
-//! of the same name is stopping. Each replica is therefore a state machine ([`ReplicaState`]), and events from an
-//! earlier run are dropped. [`ReplicaRegistry::tick`] checks the deadlines of all replicas in one pass.
+//! Operations overlap: a replica can die while it drains, be removed while it starts, or be added while another replica of
+//! the same name is stopping. Each replica is therefore a state machine ([`ReplicaState`]), and once a replica has been
+//! restarted, late events from its earlier run are dropped. [`ReplicaRegistry::tick`] checks the deadlines of all replicas
+//! in one pass.
 
 mod addition;
 mod health_checks;
@@ -52,7 +53,7 @@ pub(crate) enum Action {
     CheckHealth(ReplicaInstance, Address, Instant),
     CancelProbes(ReplicaInstance),
     Signal(ChildId, Signal),
-    /// Take over a process that the program started before an upgrade.
+    /// Take over a replica process that the previous balancer process started before a hot upgrade.
     Adopt(ChildId),
     /// Resolve a host name, and pass the result to [`ReplicaRegistry::on_resolved`].
     LookUp(Ticket, Box<str>),
@@ -94,14 +95,14 @@ pub struct ReplicaRegistry {
     reported: Reported,
     actions: Vec<Action>,
     is_stopping: bool,
-    /// The version is not needed any more, so all replicas are being removed.
+    /// This version of the application is not needed any more, so all of its replicas are being removed.
     is_retiring: bool,
     upgrade: UpgradePhase,
     /// Replicas that were exported to the new process in a hot upgrade.
     exported: Vec<Replica>,
     /// Control requests that wait for the end of an upgrade.
     deferred: Vec<ControlRequest>,
-    /// The initial replicas were imported from the previous process.
+    /// Whether replicas were imported from the previous balancer process in a hot upgrade. If so, `begin` starts no initial replicas.
     has_imported: bool,
 }
 
@@ -169,7 +170,8 @@ impl ReplicaRegistry {
         self.listed().map(|replica| &*replica.name)
     }
 
-    /// Starts the initial replicas (`Server-1`, `Server-2` and so on), or takes over the previous process's replicas.
+    /// Starts the initial replicas (`Server-1`, `Server-2` and so on), or, after a hot upgrade, takes over the replicas of
+    /// the previous balancer process.
     pub(crate) fn begin(&mut self, now: Instant) {
         if self.has_imported {
             self.take_over(now);
@@ -264,7 +266,7 @@ impl ReplicaRegistry {
         self.replicas.iter().position(|replica| replica.instance == instance)
     }
 
-    /// Handles the expired deadlines and due checks of all replicas, and starts waiting replicas.
+    /// Handles expired deadlines, starts the health checks that are due, and starts the replicas that are waiting to be started.
     pub(crate) fn tick(&mut self, now: Instant) {
         for index in 0..self.replicas.len() {
             self.check_deadline(index, now);
@@ -311,8 +313,9 @@ impl ReplicaRegistry {
 
     /// Returns when [`ReplicaRegistry::tick`] must be called next.
     pub(crate) fn next_tick(&self) -> Option<Instant> {
-        // A replica that is held back by `start_batch` needs no timer. It can only proceed once another replica has
-        // started or stopped, and that event causes a tick anyway.
+        // `start_batch` limits how many replicas may start or stop at once. A replica that waits because of this limit
+        // needs no timer. It can only proceed once another replica has started or stopped, and that event causes a tick
+        // anyway.
         let (can_start, can_stop) = (self.room() > 0, self.room_to_stop() > 0);
         let of_replicas = self.replicas.iter().filter_map(|replica| {
             let check = replica.state.is_checked().then_some(replica.checks.next_tick);

@@ -1,17 +1,17 @@
 //! Chooses the application for a request by host and path.
 //!
-//! An exact host takes precedence over a wildcard, and a wildcard over a route without hosts. Within each of these, the
-//! longest path prefix wins. A lookup takes a few hash table probes, regardless of the number of routes.
+//! An exact host takes precedence over a wildcard, and a wildcard over a route without hosts. Among the routes for the same
+//! host pattern, the longest path prefix wins. A lookup takes a few hash table probes, regardless of the number of routes.
 //!
 //! Applications disagree on the meaning of `/a/../api`, `/%61pi` and `//api`. If the balancer guessed, a request could
-//! reach one application with a path that belongs to another. Such paths are therefore refused on hosts that have path
-//! prefixes, and are forwarded unchanged on all other hosts.
+//! reach one application with a path that belongs to another. On a host that is routed by path prefix, an ambiguous path is
+//! therefore refused. On all other hosts, it is forwarded unchanged.
 
 use state::hash::hash64;
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
-/// The requests that an application receives.
+/// Selects the requests that an application receives, by host and path prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Route {
@@ -24,14 +24,14 @@ pub struct Route {
     pub strips_path: bool,
 }
 
-/// Why a request has no application.
+/// Why a request could not be routed to an application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RouteError {
     NotFound,
     AmbiguousPath,
 }
 
-/// Only the operator inserts keys, so the hash needs no random seed.
+/// A hasher without a random seed. All keys come from the operator's routes, so clients cannot flood the table with collisions.
 #[derive(Default)]
 struct StableHasher(u64);
 
@@ -56,7 +56,7 @@ type Table<T> = HashMap<Box<[u8]>, T, BuildHasherDefault<StableHasher>>;
 struct Site<T> {
     root: Option<T>,
     prefixes: Table<T>,
-    /// The length of the longest prefix, which bounds the work for a long path.
+    /// The length of the longest prefix. A lookup tries no longer prefixes, so a long path does not need more table probes.
     longest: usize,
 }
 
@@ -149,8 +149,8 @@ pub(crate) fn host_name(host: &str) -> &str {
     host.strip_suffix('.').unwrap_or(host)
 }
 
-/// Writes the path as the most lenient application reads it: percent-decoded, with backslashes as slashes, and without
-/// repeated slashes or the part of a segment that follows `;` or `#`.
+/// Writes the path to `into` as the most lenient application would interpret it. Percent escapes are decoded, backslashes
+/// become slashes, and repeated slashes are merged. Within each segment, everything from a `;` or `#` onwards is dropped.
 fn normalize(mut path: &[u8], into: &mut Vec<u8>) {
     let digit = |byte: Option<&u8>| char::from(*byte?).to_digit(16);
     let mut is_parameter = false;

@@ -41,7 +41,8 @@ pub struct Rules {
     pub rate_limit_exempt: Vec<Network>,
     /// The maintenance mode, if it is on.
     pub maintenance: Option<Maintenance>,
-    /// Replacements for the built-in error page. The page with the narrowest range of statuses applies.
+    /// Replacements for the built-in error page. If several pages match a status, the page with the narrowest range of
+    /// statuses is used.
     pub error_pages: Vec<ErrorPage>,
 }
 
@@ -62,6 +63,7 @@ pub struct Maintenance {
     pub allowed: Vec<Network>,
     /// The value of `Retry-After`. It is rounded up to whole seconds.
     pub retry_after: Duration,
-    /// The HTML for browsers, with the placeholders of an [`ErrorPage`]. The default is the error page for status 503.
+    /// The HTML page that browsers get. It may contain the same placeholders as an [`ErrorPage`]. The default is the error
+    /// page for status 503.
     pub page: Option<Box<str>>,
 }

@@ -40,8 +40,8 @@ const SLOW_START_INTERVAL: Duration = Duration::from_millis(20);
 const UNPLACED_INTERVAL: Duration = Duration::from_millis(20);
 /// The longest time that an access log line stays buffered.
 const ACCESS_LOG_INTERVAL: Duration = Duration::from_millis(200);
-/// The time reserved at the end of a shutdown for stopping replicas. When only this much time is left, the remaining
-/// clients are disconnected even if the drain timeout has not expired.
+/// This much time at the end of a shutdown is reserved for stopping the replicas. When only this much is left, the balancer
+/// stops waiting for its clients, even if the drain timeout has not expired.
 const STOP_TIME: Duration = Duration::from_secs(1);
 
 /// One core's share of the load balancer. `C` is the type of its configuration: [`Config`] or [`Settings`].
@@ -339,7 +339,9 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
 }
 
 impl<C> Balancer<C> {
-    /// Returns the controller for handling an event. Events that only the proxy handles cost the controller nothing.
+    /// Returns the controller for handling an event. It also sets `is_controller_changed`, so that `after_event` executes
+    /// the controller's actions. Events that only the proxy handles leave that flag unset, and `after_event` then skips the
+    /// controller.
     fn controller_mut(&mut self) -> Option<&mut Controller> {
         self.is_controller_changed = true;
         self.controller.as_mut()
@@ -444,8 +446,8 @@ impl<C> Balancer<C> {
         self.proxy.place_unplaced(cx);
     }
 
-    /// Returns how long clients may take to finish during this shutdown. After a hot upgrade, clients keep their
-    /// connections until the process exits.
+    /// Returns how long clients may take to finish during this shutdown. Returns `None` if no such limit is set, or after a
+    /// hot upgrade. Clients then keep their connections until the process exits.
     fn drain_timeout(&self) -> Option<Duration> {
         self.shutdown_drain.filter(|_| !self.has_exported)
     }
@@ -460,13 +462,13 @@ impl<C> Balancer<C> {
         cx.set_timer_at(SLOW_START, next);
     }
 
-    /// The registry of replicas, on core 0 of a balancer without applications.
+    /// Returns the registry of replicas for a balancer without applications. Only core 0 has it, so other cores return `None`.
     #[must_use]
     pub fn registry(&self) -> Option<&ReplicaRegistry> {
         self.controller.as_ref()?.pools.get(&PoolId::DEFAULT).map(|pool| &pool.registry)
     }
 
-    /// The replicas as this core sees them. The replicas of applications are not included.
+    /// Returns this core's view of the replicas in the default pool, which is the only pool of a balancer without applications.
     #[must_use]
     pub fn view(&self) -> &CoreView {
         &self.proxy.pools[PoolId::DEFAULT].view

@@ -57,9 +57,9 @@ impl Proxy {
         self.finish_own_request(conn);
     }
 
-    /// Returns the error status and message if the request must be refused. A request that changes state requires a
-    /// local connection or a token. If read-only tokens exist, all requests except health checks require a token, even
-    /// on a local connection.
+    /// Returns the error status and message if the request must be refused. A request that changes state or accesses
+    /// `/apps` requires a local connection or a token. If read-only tokens are configured, every request except `/healthz`
+    /// requires a token, even on a local connection.
     fn check_access(
         &mut self,
         conn: ConnId,
@@ -69,7 +69,8 @@ impl Proxy {
     ) -> Option<(u16, &'static str)> {
         let client = self.clients.get(conn)?;
         let trusted = &self.config.trusted_proxies;
-        // Commands and output may contain secrets, so they are protected like a change.
+        // The paths under `/apps` show the applications' commands and output, which may contain secrets. Reading them
+        // therefore requires the same authorization as a request that changes state.
         let is_protected = is_change || head.path().starts_with("/apps");
         let is_open = match self.tokens.has_readers() {
             true => head.path() == "/healthz",

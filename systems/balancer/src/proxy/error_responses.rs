@@ -1,5 +1,5 @@
-//! Responses that the balancer generates: gateway errors (502, 503, 504), errors for invalid requests (4xx), responses
-//! that rules require, and responses to requests for the balancer itself.
+//! Responses that the balancer generates: gateway errors (502, 503, 504), errors for invalid requests (4xx), responses that
+//! result from an application's rules (such as redirects), and responses to requests for the balancer itself.
 
 use super::Proxy;
 use super::client::Phase;
@@ -111,7 +111,8 @@ impl Proxy {
         if matches!(client.phase, Phase::Responding | Phase::Tunnel) {
             return self.abort_client(conn, cx);
         }
-        // A client that pipelines requests without reading would otherwise fill the memory with responses.
+        // Close the connection if its output buffer is full. Otherwise, a client that pipelines requests and never reads
+        // the responses could fill the balancer's memory.
         let is_backlogged = client.is_traffic && cx.writable_bytes(conn) == 0;
         if !client.keep_alive || !client.body.is_done() || self.is_shutting_down || is_backlogged {
             self.write_response(conn, response, false, cx);
@@ -139,7 +140,8 @@ impl Proxy {
         self.scratch.clear();
         let mut writer = HeadWriter::response(&mut self.scratch, Version::Http11, status, "");
         writer.known("Content-Type", content_type);
-        // Error pages for proxied requests get no security headers, because that policy would block their inline styles.
+        // Error pages for proxied requests get no security headers, because the content security policy in those headers
+        // would block the pages' inline styles.
         if !client.is_traffic {
             page_headers(content_type).iter().for_each(|&(name, value)| writer.known(name, value));
         }

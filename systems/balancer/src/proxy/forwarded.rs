@@ -10,8 +10,8 @@ use machine::Address;
 use std::net::{IpAddr, SocketAddr};
 use wire::http::{Field, Fields, HeadWriter, RequestHead, Unsayable, tokens};
 
-/// Returns the balancer's entry in `Via` (RFC 9110 section 7.6.3). It has the protocol in which the message was
-/// received, and a pseudonym that reveals nothing about the machine.
+/// Returns the balancer's entry in `Via` (RFC 9110 section 7.6.3). The entry consists of the protocol version in which the
+/// message was received, and a pseudonym that reveals nothing about the machine.
 pub(super) const fn via(is_http2: bool) -> &'static str {
     if is_http2 { "2.0 ringwise" } else { "1.1 ringwise" }
 }
@@ -69,12 +69,13 @@ impl ClientAddress {
 #[derive(Debug, Default)]
 struct Origin<'a> {
     address: Option<&'a str>,
-    /// The entry that the proxy wrote: an address, or an element of `Forwarded`.
+    /// The header entry that describes the original client: an address in `X-Forwarded-For`, or an element of `Forwarded`.
     entry: &'a [u8],
 }
 
 impl<'a> Origin<'a> {
-    /// Finds the last entry that is not a trusted proxy, or the first entry if all are trusted.
+    /// Finds the original client in the list of forwarded addresses. This is the last entry that is not a trusted proxy. If
+    /// all entries are trusted proxies, it is the first entry.
     ///
     /// If an entry has no valid address, all entries before it are ignored. `Forwarded` is ignored if `X-Forwarded-For`
     /// is present, because a proxy that writes only `X-Forwarded-For` may pass a client's forged `Forwarded` through
@@ -95,8 +96,10 @@ impl<'a> Origin<'a> {
         origin
     }
 
-    /// Returns the first value of `own_header`. If that header is absent, returns the `Forwarded` parameter `name`. Returns
-    /// `None` if the value has characters that could break out of the header into which it is written.
+    /// Returns the scheme or the host that the original client used. `own_header` is the received `X-Forwarded-Proto` or
+    /// `X-Forwarded-Host`, and its first value is used. If that header is absent, the value comes from the parameter `name`
+    /// in this origin's `Forwarded` element. Returns `None` if the value has characters that could break out of the header
+    /// into which it is written.
     fn value_of(&self, own_header: Option<&'a [u8]>, name: &str) -> Option<&'a str> {
         let value = match own_header {
             Some(list) => tokens(list).next(),
@@ -108,7 +111,7 @@ impl<'a> Origin<'a> {
     }
 }
 
-/// Returns the visitor's scheme as the first proxy has reported it.
+/// Returns the original client's URL scheme, as reported by the first proxy.
 pub(super) fn reported_scheme<'a>(fields: &Fields<'a>) -> Option<&'a [u8]> {
     let first = |name| tokens(fields.get(name)?).next();
     first("x-forwarded-proto").or_else(|| parameter(first("forwarded")?, "proto"))
@@ -118,7 +121,7 @@ pub(super) fn is_one_of(networks: &[Network], ip: IpAddr) -> bool {
     networks.iter().any(|network| network.contains(ip))
 }
 
-/// A parameter in an element of `Forwarded` (RFC 7239 section 4).
+/// Returns the value of the parameter `name` in an element of `Forwarded` (RFC 7239 section 4).
 fn parameter<'a>(element: &'a [u8], name: &str) -> Option<&'a [u8]> {
     // The header was split into elements at commas. An unbalanced quote therefore means that a client put a comma into
     // a quoted value, such as the host. This element is then only a fragment and cannot be trusted.
@@ -200,8 +203,8 @@ impl Received {
     }
 }
 
-/// Writes the forwarding headers with the received values and our own. Applications read either `X-Forwarded-*` or
-/// `Forwarded`, so both kinds of header must carry the same information.
+/// Writes the forwarding headers, combining the values from a trusted proxy with the balancer's own values. Applications
+/// read either `X-Forwarded-*` or `Forwarded`, so both kinds of header must carry the same information.
 pub(super) fn write(
     writer: &mut HeadWriter<'_>,
     head: &RequestHead<'_>,
@@ -211,7 +214,7 @@ pub(super) fn write(
     received: &Received,
 ) -> Result<(), Unsayable> {
     let (has_for, has_forwarded) = (received.has(ProxyHeader::For), received.has(ProxyHeader::Forwarded));
-    // If only one of the two header families was received, derive the other from it.
+    // If the proxy sent only `X-Forwarded-For` or only `Forwarded`, derive the missing header from the one that it sent.
     let is_one_missing = if has_for { added.forwarded && !has_forwarded } else { has_forwarded };
     let origin = if is_one_missing { Origin::find(&head.fields, trusted) } else { Origin::default() };
     let value =

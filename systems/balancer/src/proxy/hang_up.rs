@@ -4,8 +4,9 @@
 //! the two cases apart, the proxy probes the client after a short delay, by writing bytes that every client ignores. A
 //! fully closed socket answers that write with a reset.
 //!
-//! HTTP/1.0 has no bytes that a client would ignore. Proxies that use HTTP/1.0, as nginx does by default, never
-//! half-close, so a FIN from a trusted HTTP/1.0 proxy counts as a disconnect.
+//! An HTTP/1.0 client cannot be probed, because that protocol has no bytes that a client would ignore. However, proxies
+//! that use HTTP/1.0 (as nginx does by default) never close only their sending side. A FIN from a trusted HTTP/1.0 proxy
+//! therefore counts as a disconnect.
 
 use super::Proxy;
 use super::client::Phase;
@@ -38,8 +39,9 @@ impl Proxy {
                 cx.write(conn, b"HTTP/1.1 100 Continue\r\n\r\n");
             }
             // Write a `0`, which becomes a leading zero of the next chunk's size. Leading zeros are allowed even in the
-            // last chunk (RFC 9112 section 7.1). However, if the connection closes before that chunk is sent, some
-            // clients mistake the `0` for the last chunk.
+            // last chunk (RFC 9112 section 7.1). However, if the connection closes before that chunk is sent, some clients
+            // mistake the `0` for the last chunk. If the response is truncated after the probe, the connection must
+            // therefore be reset.
             Phase::Responding if upstream.is_some_and(|upstream| upstream.is_chunked) => {
                 client.fin_hides_truncation = true;
                 cx.write(conn, b"0");

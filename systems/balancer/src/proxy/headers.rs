@@ -1,8 +1,8 @@
-//! The heads of forwarded requests and responses.
+//! Writes the heads of forwarded requests and responses.
 //!
-//! A proxy forwards unknown fields and drops hop-by-hop fields (RFC 9110 section 7.6), as
-//! [`Fields::end_to_end`](wire::http::Fields::end_to_end) implements. The `forwarded` module adds the headers about the
-//! client and the proxies.
+//! A proxy forwards unknown fields and drops hop-by-hop fields (RFC 9110 section 7.6).
+//! [`Fields::end_to_end`](wire::http::Fields::end_to_end) implements this rule. The `forwarded` module adds the headers
+//! about the client and the proxies.
 
 use super::forwarded::{self, ClientAddress, ProxyHeader, Received};
 use crate::config::{ForwardedHeaders, Network};
@@ -20,7 +20,7 @@ pub(super) struct ForwardedTarget<'a> {
 }
 
 impl<'a> ForwardedTarget<'a> {
-    /// Converts the target to origin form and removes `prefix`. A target that changes is written to `buffer`.
+    /// Converts the target to origin form and removes `prefix`. If this changes the target, the new target is stored in `buffer`.
     pub(super) fn new(head: &RequestHead<'a>, prefix: &'a str, buffer: &'a mut String) -> Self {
         if prefix.is_empty()
             && (head.target.starts_with('/') || !matches!(head.form(), Target::Absolute { .. }))
@@ -49,9 +49,10 @@ pub(super) fn write_request(
     added: ForwardedHeaders,
 ) -> Result<(), Unsayable> {
     let mut writer = HeadWriter::request(into, head.method, target.text)?;
-    // HTTP/1.0 requests may omit `Host`, but nginx and others reject HTTP/1.1 requests with an empty one.
+    // HTTP/1.0 requests may omit `Host`, but nginx and others reject HTTP/1.1 requests whose `Host` is empty.
     writer.field("Host", head.host.unwrap_or("localhost"))?;
-    // A trusted proxy may have removed a prefix of its own.
+    // A trusted proxy may already have removed a prefix from the path and reported it in `X-Forwarded-Prefix`. The prefix
+    // that the balancer removes is then appended to that value.
     let mut outer_prefix = None;
     let mut received = Received::default();
     for field in head.fields.end_to_end() {
@@ -98,7 +99,8 @@ fn accepts_trailers(head: &RequestHead<'_>) -> bool {
     head.fields.connection().names_others && has("connection", "te") && has("te", "trailers")
 }
 
-/// Whether an empty request had `Content-Length: 0`, which some servers require (RFC 9110 section 8.6).
+/// Whether a request without a body had `Content-Length: 0`. That header must be forwarded, because some servers require it
+/// even if there is no body (RFC 9110 section 8.6).
 fn has_length(head: &RequestHead<'_>) -> bool {
     !matches!(head.method, Method::Get | Method::Head) && head.fields.get("content-length").is_some()
 }

@@ -1,4 +1,4 @@
-//! Answers ACME challenges, and redirects plain requests to HTTPS.
+//! Answers ACME challenges, and redirects plain HTTP requests to HTTPS.
 
 use super::forwarded::{self, ClientAddress};
 use crate::https::Https;
@@ -15,9 +15,10 @@ pub(super) fn challenge_response(https: &Https, head: &RequestHead<'_>) -> Optio
     source.challenge_response(&host_of(head)?, token)
 }
 
-/// Returns the request's HTTPS URL, if the visitor uses plain HTTP and the host has a certificate.
+/// Returns the request's HTTPS URL, if the original client uses plain HTTP and the host has a certificate.
 pub(super) fn secure_url(https: &Https, head: &RequestHead<'_>, client: &ClientAddress) -> Option<String> {
-    // A trusted proxy that reports no scheme may have ended TLS, and a redirect would then loop.
+    // If a trusted proxy reports no scheme, it may have terminated TLS for a client that already uses HTTPS. Redirecting
+    // that client would cause a loop, so the proxy must explicitly report `http`.
     let is_plain = match client.is_trusted {
         true => forwarded::reported_scheme(&head.fields)
             .is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"http")),

@@ -1,8 +1,8 @@
 //! Access log entries. Each request on the traffic port gets an entry, regardless of how the request ends.
 //!
 //! The entry is stored in the `Client` while the request is in progress. The entry is written when the response ends,
-//! whether the response came from a replica or the balancer. An entry that remains when the connection closes is logged
-//! as `cut`.
+//! whether the response came from a replica or the balancer. If the connection closes before the response has ended, the
+//! entry is written then and is marked as `cut`.
 
 use super::Proxy;
 use super::client::{Client, ClientPort, Phase};
@@ -54,8 +54,8 @@ impl Proxy {
             });
     }
 
-    /// Logs the unfinished request of a closed connection. Closing is the normal end of a tunnel, so a tunnel is not
-    /// `cut`.
+    /// Logs the unfinished request of a closed connection. Closing is the normal end of a tunnel, so a tunnel's entry is
+    /// not marked as `cut`.
     pub(super) fn end_entry(&mut self, client: &mut Client, cx: &mut impl Context) {
         if let Some(mut entry) = client.log.take() {
             entry.is_cut = client.phase != Phase::Tunnel;

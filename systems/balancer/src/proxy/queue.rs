@@ -1,4 +1,4 @@
-//! Queues for requests whose replica is at its limit, or for which no replica is available.
+//! Queues for requests whose replica has reached its limit of requests in flight, or for which no replica is available.
 
 use super::Proxy;
 use super::client::Phase;
@@ -8,8 +8,8 @@ use crate::replica_id::{PoolId, ReplicaIndex};
 use machine::ConnId;
 
 impl Proxy {
-    /// Sends a request to a replica or queues it. If no replica is expected to serve, the request gets status 503
-    /// immediately.
+    /// Sends a request to a replica or queues it. If no replica is serving and none is expected to serve soon, the request
+    /// gets status 503 immediately.
     pub(super) fn place(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         let app = &self.apps[client.app];

@@ -37,7 +37,8 @@ impl Proxy {
 
     pub(crate) fn on_client_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
         self.read_client(conn, input, cx);
-        // The client's FIN may have been reported while these bytes were buffered.
+        // The client's FIN may have been reported earlier, while these bytes were still unread. They have been processed
+        // now, so handle the end of the input again.
         if self.clients.get(conn).is_some_and(|client| client.is_read_closed) {
             self.end_input(conn, cx);
         }
@@ -66,8 +67,9 @@ impl Proxy {
         }
     }
 
-    /// Leaves the input buffered. The connection is not paused until the buffer reaches the maximum size of a head. A
-    /// FIN is reported only after all earlier data has been received, so pausing sooner would hide a disconnect.
+    /// Leaves the input buffered. The connection keeps receiving until the buffered input reaches the maximum size of a
+    /// head, and is only paused then. The runtime reports a FIN only after it has received all earlier data, so a paused
+    /// connection would not notice that the client has disconnected.
     fn leave_unread(&mut self, conn: ConnId, input: &Input<'_>, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         client.is_paused = true;
@@ -105,8 +107,8 @@ impl Proxy {
                 false
             }
             Outcome::Fault(fault) => {
-                // Browsers can cause this error too, by sending too many cookies, so look for `Accept` in the raw
-                // head.
+                // A browser can cause a parse error, for example by sending too many cookies, and should get an HTML page.
+                // There is no parsed head, so search the raw input for `Accept`.
                 client.prefers_html =
                     client.is_traffic && values_in(input.bytes(), "accept").next().is_some_and(prefers_html);
                 input.consume(input.bytes().len());

@@ -13,7 +13,8 @@ use std::time::Duration;
 use wire::Outcome;
 use wire::http::{Asked, Body, Framing, ParseError, Version};
 
-/// How long a response head is held back to wait for the first chunk, which many servers send separately.
+/// The head of a chunked response is held back for up to this long, so that the first chunk can be validated before the
+/// client receives anything. Many servers send the head and the first chunk separately.
 const FIRST_CHUNK: Duration = Duration::from_millis(10);
 
 impl Proxy {
@@ -89,7 +90,8 @@ impl Proxy {
         client.fin_hides_truncation = framing == Framing::UntilClose;
         client.keep_alive &= !client.fin_hides_truncation;
         client.phase = if framing == Framing::Tunnel { Phase::Tunnel } else { Phase::Responding };
-        // From now on, the client's read progress is tracked instead of the replica's.
+        // So far, `reading` has tracked how much of the request the replica has read. From here on, it tracks how much of
+        // the response the client has read.
         client.reading = machine::Reader::default();
         if let Some(entry) = &mut client.log {
             entry.status = head.status;
@@ -129,7 +131,7 @@ impl Proxy {
         true
     }
 
-    /// Forwards the head without the first chunk, which has not arrived in time.
+    /// Forwards a response head that was held back, because its first chunk has not arrived within `FIRST_CHUNK`.
     pub(super) fn stop_awaiting_chunk(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(upstream) = self.upstreams.get(conn) else { return };
         if upstream.first_chunk_by.is_some() && !upstream.is_paused {
@@ -217,7 +219,8 @@ impl Proxy {
         }
     }
 
-    /// Resumes reading from the other side when `conn` becomes writable again.
+    /// Handles a connection that has become writable again. If `conn` leads to a replica, the proxy resumes reading from
+    /// the client. If `conn` leads to a client, the proxy resumes reading from the replica.
     pub(crate) fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context) {
         if let Some(upstream) = self.upstreams.get(conn) {
             if let Some(client) = upstream.client {
@@ -229,7 +232,7 @@ impl Proxy {
         if let Some(upstream) = self.upstreams.get_mut(from).filter(|upstream| upstream.is_paused) {
             upstream.is_paused = false;
             cx.resume(from);
-            // The response timeout does not run while the replica is paused.
+            // Restart the response timeout, because the time for which the replica's connection was paused must not count.
             if self.clients.get(conn).is_some_and(|client| client.phase == Phase::Responding) {
                 self.set_deadline(conn, cx.now() + self.settings_of(conn).config.timeouts.response, cx);
             }

@@ -1,7 +1,8 @@
 //! Decides whether a failed request is retried, and limits the rate of retries.
 //!
-//! Retries help when one replica dies, but they add load when all replicas are overloaded. They are therefore limited
-//! to a fifth of all requests. A reserve covers the burst of retries when a replica dies with requests in flight.
+//! Retries help when one replica dies, but they add load when all replicas are overloaded. The budget therefore allows only
+//! one retry for every five requests. Unused retries accumulate in a reserve, which covers the burst of retries when a
+//! replica dies with requests in flight.
 
 use super::Proxy;
 use super::client::{ATTEMPTS_MAX, Client, Phase};
@@ -15,7 +16,7 @@ const RESERVE_MAX: u64 = 1024;
 /// Each request adds one token to the budget, and each retry costs this many tokens.
 const COST: u64 = 5;
 
-/// The retries that a core may still make for an application.
+/// Limits how many retries one core may make for one application.
 #[derive(Debug)]
 pub(super) struct RetryBudget {
     left: u64,

@@ -1,7 +1,8 @@
 //! Applies an application's [`Rules`] to its requests and responses.
 //!
-//! Redirects come first, then the maintenance mode, and then the rate limit. If another core owns the client's bucket,
-//! the request waits for that core's decision like any queued request, with its body unread.
+//! Redirects come first, then the maintenance mode, and then the rate limit. The rate limit keeps a token bucket for each
+//! client, and each bucket belongs to one core. If another core owns the client's bucket, the request waits for that core's
+//! decision. Like any queued request, it leaves its body unread while it waits.
 
 use super::Proxy;
 use super::applications::App;
@@ -19,7 +20,8 @@ use wire::http::RequestHead;
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Proxy {
-    /// Answers or places a request whose head has been written to the client's buffer.
+    /// Applies the rules to a request. Either the balancer answers the request itself, or the request goes on to a replica.
+    /// The head for the replica must already be in the client's buffer.
     pub(super) fn apply_request_rules(
         &mut self,
         conn: ConnId,
@@ -102,7 +104,8 @@ impl Proxy {
         }
     }
 
-    /// Admits the requests that wait for other cores, which may not respond during a shutdown.
+    /// Admits all requests that are waiting for a token from another core. This is called at shutdown, when the other cores
+    /// may have stopped and would never respond.
     pub(super) fn stop_awaiting_tokens(&mut self, cx: &mut impl Context) {
         while let Some((&ticket, _)) = self.awaiting_tokens.first_key_value() {
             self.on_token_response(ticket, 0, cx);
@@ -118,8 +121,8 @@ impl Proxy {
     }
 }
 
-/// Edits the head of a response from the replica at `index`. The cookie comes last, so that no header rule can remove it
-/// or make its response public.
+/// Edits the head of a response from the replica at `index`. The affinity cookie is added after the header rules have been
+/// applied, so that no rule can remove the cookie or allow shared caches to store a response that sets it.
 pub(super) fn edit_response(
     head: &mut Vec<u8>,
     client: &Client,

@@ -1,8 +1,9 @@
 //! Timeouts of client connections.
 //!
-//! Each connection has one deadline and one timer. Extending the deadline does not touch the timer. Instead, a timer
-//! that fires before the deadline is set again, so a busy connection does not set a timer for every request. `hang_up`
-//! uses the same timer. A replica connection has a timer only while a response waits for its first chunk.
+//! Each connection has one deadline and one timer. Extending the deadline does not touch the timer. Instead, a timer that
+//! fires before the deadline is set again, so a busy connection does not set a timer for every request. The `hang_up`
+//! module uses the same timer to schedule its probe. A replica connection has a timer only while a response waits for its
+//! first chunk.
 //!
 //! Timeouts measure the time without progress. If a transfer is waiting for one side to read earlier data, the timeout
 //! applies to that side and restarts whenever that side reads more.
@@ -24,13 +25,14 @@ struct SlowReader {
     until: Instant,
 }
 
-/// Returns a connection's timer id. It is at least 2^32, so it cannot collide with the service's timers.
+/// Returns a connection's timer id. The id is at least 2^32, so it cannot collide with the ids of the service's other timers.
 pub(super) fn timer_of(conn: ConnId) -> TimerId {
     TimerId(conn.to_bits())
 }
 
 impl Client {
-    /// Returns when the current phase times out. Like a tunnel, a gRPC stream may be quiet for a long time.
+    /// Returns when the current phase times out. A gRPC stream may be idle for a long time, like a tunnel, so its deadline
+    /// is extended by `TUNNEL_IDLE`.
     pub(super) fn expires_at(&self) -> Instant {
         if self.is_streaming_call() { self.deadline + TUNNEL_IDLE } else { self.deadline }
     }
@@ -101,8 +103,8 @@ impl Proxy {
             Phase::Sent => self.send_error_response(conn, 504, "The replica did not answer in time", cx),
             Phase::Queued => self.send_error_response(conn, 503, "No replica is free", cx),
             Phase::Responding | Phase::Tunnel => self.abort_client(conn, cx),
-            // Keep waiting, because the balancer always answers a request to itself, at the latest when the replicas'
-            // start timeout expires.
+            // Keep waiting, because the balancer's own handlers always respond. In the worst case, a request waits for
+            // replicas to start, and is answered when their start timeout expires.
             Phase::AwaitingOwn => self.set_deadline(conn, cx.now() + self.config.timeouts.start, cx),
         }
     }

@@ -24,7 +24,7 @@ pub(super) struct Upstream {
     pub(super) reader: ResponseReader,
     /// The response's body, once its head has arrived.
     pub(super) body: Option<Body>,
-    /// The body is passed on in chunks.
+    /// Whether the response body is forwarded to the client in chunked encoding.
     pub(super) is_chunked: bool,
     /// The trailers received so far after a chunked body.
     pub(super) trailers: Vec<u8>,
@@ -160,8 +160,8 @@ impl Proxy {
         self.finish_request(pool, instance);
     }
 
-    /// Ends a connection to a replica, and its request if it has one. An idle connection is closed gracefully, because
-    /// many applications write a log message if an idle connection is reset.
+    /// Ends a connection to a replica, and its request if it has one. A connection with a request is reset. An idle
+    /// connection is closed gracefully, because many applications write a log message if an idle connection is reset.
     pub(super) fn end_upstream(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(upstream) = self.upstreams.remove(conn) else { return };
         if upstream.client.is_some() {
@@ -215,7 +215,7 @@ impl Proxy {
         old.into_iter().for_each(|conn| self.end_upstream(conn, cx));
     }
 
-    /// Stops new requests to a replica. Core 0 is notified when none are left in flight.
+    /// Stops new requests to a replica. Core 0 is notified once this core has no more requests in flight to the replica.
     pub(crate) fn drain_replica(&mut self, pool: PoolId, index: ReplicaIndex, cx: &mut impl Context) {
         self.pools[pool].view.set_rotation(index, Rotation::Draining);
         self.redistribute_queue(pool, index, cx);

@@ -8,8 +8,9 @@ use crate::message::{HTTP2_PREFIX, ReplicaChange};
 use machine::{Address, Instant, Now};
 use std::time::Duration;
 
-/// How long a ready replica waits for the replicas that should join before it. The wait is limited because one of those
-/// replicas may hang. Demo replicas start well within this time.
+/// With the 512-slot ring, the initial replicas join in order, because a replica's share of the ring depends on the order.
+/// A ready replica waits at most this long for the replicas before it, because one of them may hang. Demo replicas start
+/// well within this time.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl ReplicaRegistry {
@@ -63,7 +64,8 @@ impl ReplicaRegistry {
         }
     }
 
-    /// Lets ready replicas join in order. If an earlier replica is not ready, a ready replica joins after [`ORDER_TIMEOUT`].
+    /// Lets ready replicas join in order. If an earlier replica is not ready, a ready replica waits for it, but for no
+    /// longer than [`ORDER_TIMEOUT`].
     pub(super) fn join_in_order(&mut self, now: Instant) {
         let mut must_wait = false;
         for index in 0..self.replicas.len() {
@@ -120,8 +122,8 @@ impl ReplicaRegistry {
         self.actions.push(Action::SendChange(replica.instance, change));
     }
 
-    /// Rolls back an addition because one of its replicas failed to start. The response names the replica and the
-    /// reason.
+    /// Rolls back an addition because one of its replicas failed to start. The error response to `/add` contains that
+    /// replica's name and the reason.
     pub(super) fn cancel_addition(&mut self, number: u32, failed: usize, why: &str, now: Instant) {
         let name = self.replicas[failed].name.clone();
         let of_addition = self.replicas.iter().filter(|replica| replica.addition == Some(number));
@@ -139,8 +141,8 @@ impl ReplicaRegistry {
             if !is_configured && (is_new || is_further) {
                 self.drain(index, now);
             } else if is_new {
-                // The same address is now also in the configuration, because a reload added it. The replica therefore
-                // stays and is checked until it is healthy.
+                // While the addition was in progress, a reload added the same address to the configuration. The replica is
+                // therefore not removed, and is checked until it is healthy.
                 self.stop(index, now);
             }
         }

@@ -1,8 +1,8 @@
 //! Applies the results of health checks and failed requests to the registry. The rules are in [`crate::health`].
 //!
-//! The kernel reports the exit of a process at once, so health checks are needed only to find replicas that hang. A
-//! check cannot tell a replica that hangs from one that is busy with a slow request, so failed checks only stop new
-//! requests. A restart follows much later.
+//! The kernel reports the exit of a process at once, so health checks are needed only to find replicas that hang. A check
+//! cannot tell a replica that hangs from one that is busy with a slow request, so failed checks only stop new requests. The
+//! replica is restarted only if it stays unhealthy for much longer (`--restart-after`).
 
 use super::replica::{Replica, ReplicaState};
 use super::{Action, ReplicaRegistry};
@@ -179,8 +179,8 @@ impl ReplicaRegistry {
         self.restart_after.filter(|_| !self.is_static()).map(|after| replica.since + after)
     }
 
-    /// Restarts a replica that has been unhealthy for too long. A static replica cannot be restarted, so it is removed from
-    /// the cores' tables when its requests have finished.
+    /// Restarts a replica that has been unhealthy for too long. A static replica cannot be restarted, so instead the cores
+    /// remove it from their replica tables once its requests have finished.
     pub(super) fn check_unhealthy(&mut self, index: usize, now: Instant) {
         let replica = &self.replicas[index];
         if self.restart_due(replica).is_some_and(|due| due <= now) {
@@ -198,8 +198,7 @@ impl ReplicaRegistry {
         }
     }
 
-    /// Ejects a replica that has reached the limit of consecutive failures on one core, unless too many are ejected
-    /// already.
+    /// Ejects a replica that has reached the limit of consecutive failures on one core, unless too many replicas are ejected already.
     pub(crate) fn on_failing(&mut self, instance: ReplicaInstance, now: Instant) {
         let Some(index) = self.find(instance) else { return };
         let joined = self.replicas.iter().filter(|replica| replica.state.is_available()).count();

@@ -10,13 +10,13 @@ use std::time::Duration;
 /// The minimum time between two messages about a replica's failed starts.
 const FAILED_START_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The maximum number of replicas that one message names.
+/// The warning that no replica is healthy lists at most this many replicas, and only counts the rest.
 const NAMED_MAX: usize = 5;
 
 /// The state that was last reported.
 #[derive(Debug)]
 pub(super) struct Reported {
-    /// Whether the cores were last notified that some replica is serving or will serve soon. This is true initially.
+    /// The value that was last sent to the cores: whether some replica is serving or will serve soon. It is initially true.
     is_expected: bool,
     /// At least one replica has been healthy at some point.
     has_served: bool,
@@ -53,7 +53,8 @@ impl ReplicaRegistry {
         }
     }
 
-    /// Returns a message with each replica's problem, or `None` if a replica is healthy or another process has taken over the replicas.
+    /// Returns a message that explains why no replica is healthy. Returns `None` if a replica is healthy, or if another
+    /// balancer process has taken over the replicas.
     pub(crate) fn why_none_is_healthy(&self) -> Option<String> {
         if self.has_exported() || self.listed().any(|replica| replica.state.is_available()) {
             return None;

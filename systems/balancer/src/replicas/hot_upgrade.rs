@@ -1,13 +1,13 @@
-//! Hot upgrade: a new process takes over the replicas while they keep serving.
+//! Hot upgrade: a new balancer process takes over the replicas while they keep serving.
 //!
 //! The old process keeps a copy of the state and is still notified when its children exit, so it can resume control if
 //! the new process fails to start. Replicas that are being removed stay with the old process, because the old process's
 //! clients still have requests in flight to those replicas.
 //!
-//! The export waits for any `/add` in progress. Control requests that arrive in the meantime are deferred and then
-//! forwarded to the new process.
+//! The old process exports its state only after every `/add` in progress has finished. Control requests that arrive in the
+//! meantime are deferred and then forwarded to the new process.
 //!
-//! The two processes may be different versions, so the JSON field names must not change.
+//! The two processes may run different versions of the balancer, so the JSON field names must not change.
 
 use super::replica::{Replica, ReplicaState};
 use super::static_addresses::ExportedAddresses;
@@ -25,9 +25,9 @@ pub(super) enum UpgradePhase {
     /// No upgrade is in progress.
     #[default]
     None,
-    /// The new process is waiting for the state, which is exported once no addition or launch is in progress.
+    /// The new process is waiting for the state. The state is exported as soon as `can_export` returns true.
     Requested,
-    /// Another process has the state.
+    /// The state has been exported to the new process.
     Exported,
 }
 
@@ -62,7 +62,8 @@ struct ExportedReplica {
     child: Option<u64>,
     container: Option<String>,
     ejections: u32,
-    /// Earlier versions do not export this. Replicas from those versions are assumed to have the current settings.
+    /// The fingerprint of the settings with which the replica was started. Earlier versions of the balancer do not export
+    /// it, and their replicas are assumed to have the current settings.
     #[serde(default)]
     started_with: Option<u64>,
 }
@@ -82,7 +83,8 @@ impl ReplicaRegistry {
         }
     }
 
-    /// Whether no addition or launch is in progress.
+    /// Whether the state can be exported. This requires that no `/add` is in progress, and that every replica that is being
+    /// started already has its process or container.
     pub(crate) fn can_export(&self) -> bool {
         let is_launching = |replica: &Replica| match replica.state {
             ReplicaState::CheckingPort { .. } => true,
@@ -94,8 +96,8 @@ impl ReplicaRegistry {
         self.additions.is_empty() && !self.replicas.iter().any(is_launching)
     }
 
-    /// Returns the state for the new process, once per upgrade, as soon as no addition or launch is in progress. The
-    /// new process then takes over the health checks.
+    /// Exports the state for the new process, which then takes over the health checks. Returns `None` if no upgrade was
+    /// requested, if the state has already been exported, or if `can_export` is still false.
     pub(crate) fn export_state(&mut self) -> Option<String> {
         if self.upgrade != UpgradePhase::Requested || !self.can_export() {
             return None;
@@ -190,7 +192,8 @@ impl ReplicaRegistry {
         let was_started = exported.child.is_some() || exported.container.is_some();
         if self.is_static() && !was_started {
             replica.written = exported.written.as_deref().map(parse_address).or_else(|| address.clone());
-            // Earlier versions exported host names, which they resolved for each connection.
+            // An earlier version of the balancer may export a host name as the address, because it resolves the name for
+            // each connection. Discard such an address, so that the replica gets one from a DNS lookup.
             address = address.filter(|address| !matches!(address, Address::Name(..)));
         }
         let still_runs = match &self.config.driver {
@@ -215,7 +218,8 @@ impl ReplicaRegistry {
         replica
     }
 
-    /// Continues with the imported replicas.
+    /// Takes control of the imported replicas: adopts their processes, restarts their deadlines, and adds the serving
+    /// replicas to the rotation.
     pub(super) fn take_over(&mut self, now: Instant) {
         let start = self.config.timeouts.start;
         let drained_at = now + self.config.timeouts.drain;

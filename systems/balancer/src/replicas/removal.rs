@@ -15,7 +15,8 @@ impl ReplicaRegistry {
         mut selection: ReplicaSelection,
         now: Instant,
     ) -> Result<(), ControlError> {
-        // If the request names a configured or added address, all static replicas that the address resolves to are removed.
+        // The request may identify a static replica by the address with which it was configured or added. If that address
+        // is a host name, the replicas at all of its IP addresses are removed.
         let mut addresses: Vec<Address> = Vec::new();
         for named in &mut selection.hostnames {
             let is_written = |replica: &&Replica| {
@@ -58,7 +59,7 @@ impl ReplicaRegistry {
         self.replicas.iter().position(|replica| replica.is_listed() && &*replica.name == name)
     }
 
-    /// Removes a replica once nothing is in flight to it.
+    /// Removes a replica once its requests have finished or the drain timeout has expired.
     pub(super) fn drain(&mut self, index: usize, now: Instant) {
         self.replicas[index].is_leaving = true;
         self.drain_and_stop(index, now);
@@ -95,7 +96,8 @@ impl ReplicaRegistry {
 
     /// Stops the replicas that have finished draining, at most `start_batch` at a time.
     pub(super) fn stop_drained(&mut self, now: Instant) {
-        // Just after a hot upgrade, the previous process may have requests in flight that no core here has counted.
+        // Just after a hot upgrade, the previous process may have requests in flight that this process's cores know nothing
+        // about. A retiring replica is therefore not stopped early during that time, even if it seems idle.
         let is_shared = self.is_retiring && self.rollout.begins_at.is_some();
         for index in 0..self.replicas.len() {
             if let ReplicaState::Draining { until } = self.replicas[index].state

@@ -12,9 +12,9 @@ use std::time::Duration;
 /// average time between two replacements of the same replica.
 const REPLACEMENT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The burst allowance of the replacement rate limit, which permits twenty immediate replacements. An operator who
-/// kills replicas as a test stays within this allowance, but an application that crashes on its first request exceeds
-/// it.
+/// How far replacements may run ahead of a schedule of one per `REPLACEMENT_INTERVAL`. This allows a burst of twenty
+/// immediate replacements, after which replacements are delayed. An operator who kills replicas as a test stays within this
+/// allowance, but an application that crashes on its first request exceeds it.
 const REPLACEMENTS_AHEAD: Duration = Duration::from_secs(10);
 
 /// The delay after a failed start. It doubles with each consecutive failure, up to [`RETRY_MAX`].
@@ -22,7 +22,7 @@ const RETRY_FIRST: Duration = Duration::from_millis(100);
 
 const RETRY_MAX: Duration = Duration::from_secs(10);
 
-/// The beginning of the error of a process that never ran.
+/// If a process could not be started at all, its error message begins with this text.
 const UNSTARTED: &str = "could not be started";
 
 impl ReplicaRegistry {
@@ -83,8 +83,8 @@ impl ReplicaRegistry {
         self.tick(now);
     }
 
-    /// Replaces a replica that has died after passing a health check. Its requests in flight are not drained first.
-    /// `mode` applies only to containers. A process that is still running gets its stop signal.
+    /// Replaces a replica that has died after passing a health check. Its requests in flight are not drained first. `mode`
+    /// applies only to containers. If the replica is a process that is still running, it gets the configured stop signal.
     pub(super) fn mark_dead(&mut self, index: usize, why: &str, mode: StopMode, now: Instant) {
         let replica = &mut self.replicas[index];
         replica.last_error = Some(why.to_owned());

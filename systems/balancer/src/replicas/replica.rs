@@ -15,7 +15,8 @@ pub(crate) enum ReplicaState {
     CheckingPort { port: u16, tried: u16 },
     /// The replica was started and must pass a health check before `until`.
     Starting { until: Instant },
-    /// The replica is healthy, but waits for other replicas before it joins the rotation.
+    /// The replica is healthy, but has not joined the rotation yet. It is waiting for the other replicas of its `/add`, or
+    /// for the initial replicas that must join before it.
     Ready,
     /// The replica is serving.
     Healthy,
@@ -48,7 +49,7 @@ impl ReplicaState {
         matches!(self, Self::Healthy | Self::Suspect | Self::Ejected { .. })
     }
 
-    /// Whether the replica is in the cores' tables.
+    /// Whether the replica has joined the rotation and has not left yet, so every core has an entry for it.
     pub(crate) const fn has_joined(&self) -> bool {
         self.is_available() || matches!(self, Self::Unhealthy { .. } | Self::Draining { .. })
     }
@@ -121,14 +122,14 @@ pub struct Replica {
     /// earlier replacements had been evenly spaced.
     pub(super) replacements_due: Instant,
     pub(super) ejections: u32,
-    /// The `/add` request that created the replica. It is cleared when the request is answered.
+    /// The number of the `/add` request that created the replica. The field is cleared when the request is answered.
     pub(super) addition: Option<u32>,
-    /// This initial replica must join after its predecessors. Shares in the 512-slot ring depend on the join order, so
-    /// `Server-1` must join first.
+    /// Whether this initial replica must wait for the earlier initial replicas before it joins. A replica's share of the
+    /// 512-slot ring depends on the order of joining, so `Server-1` must join first.
     pub(super) joins_in_order: bool,
     /// This is the first run of an initial replica, which needs no slow start.
     pub(super) is_initial: bool,
-    /// The replica was removed, or its addition failed.
+    /// Whether the replica is being removed for good, for example by `/rm` or because its addition failed. It is not restarted.
     pub(super) is_leaving: bool,
     /// The replica's address has disappeared from the configuration or from DNS. The replica is removed once another replica serves.
     pub(super) is_obsolete: bool,
@@ -199,15 +200,17 @@ impl Replica {
         }
     }
 
-    /// Returns the reason for the replica's last failure, or else the reason why it has not passed its first check yet.
+    /// Returns the reason for the replica's last failure. If there is none and the replica is starting, returns why it has
+    /// not passed its first check yet.
     pub(crate) fn problem(&self) -> Option<String> {
         let is_starting = matches!(self.state, ReplicaState::Starting { .. });
         let pending = self.check_failure.as_ref().filter(|_| is_starting);
         self.last_error.clone().or_else(|| pending.map(ToString::to_string))
     }
 
-    /// Whether a request should wait for the replica. This is true if the replica is serving or busy. It is also true while
-    /// the replica is starting or restarting, unless a start has failed.
+    /// Whether a request should wait for the replica. This is true if the replica is serving, or if it is unhealthy but may
+    /// only be busy with slow requests. It is also true while the replica is starting or restarting, unless a start has
+    /// failed.
     pub(super) fn is_expected(&self) -> bool {
         !self.is_leaving
             && match self.state {
@@ -226,7 +229,7 @@ impl Replica {
             }
     }
 
-    /// Whether the replica belongs to this configured address or name and is not being removed.
+    /// Whether the replica was configured or added with the address or host name `written`, and is not being removed.
     pub(super) fn is_at(&self, written: &Address) -> bool {
         !self.is_leaving && self.written.as_ref() == Some(written)
     }

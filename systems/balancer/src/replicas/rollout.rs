@@ -1,8 +1,9 @@
 //! Rolls out changed settings to running replicas.
 //!
-//! A hot upgrade takes over the running replicas, although the new configuration may have another command or image. Each replica
-//! therefore carries a fingerprint of the settings with which it was started, and outdated replicas are restarted one at a
-//! time. The rollout pauses while a restarted replica is not healthy, so a broken command takes down only one replica.
+//! A hot upgrade takes over the running replicas, although the new configuration may have a different command or image.
+//! Each replica therefore carries a fingerprint of the settings with which it was started, and outdated replicas are
+//! restarted one at a time. The rollout pauses while a restarted replica is not healthy, so a broken command takes down
+//! only one replica.
 
 use super::replica::{Replica, ReplicaState};
 use super::{Action, ReplicaRegistry};
@@ -18,13 +19,15 @@ pub(super) struct Rollout {
     /// No replica is restarted before this time, because the previous balancer process may still have requests in
     /// flight to the replicas.
     pub(super) begins_at: Option<Instant>,
-    /// The value of the `replicas` setting when the balancer was first started, before any hot upgrade.
+    /// The value of the `replicas` setting when the balancer was first started, or the count that was last passed to
+    /// `scale`. A hot upgrade preserves this value.
     pub(super) initial_replicas: usize,
 }
 
 impl Rollout {
     pub(super) fn new(config: &Config) -> Self {
-        // The fingerprint is compared between versions of the program, so this text must not change.
+        // A hot upgrade compares fingerprints from different versions of the balancer. Do not change the JSON that is
+        // hashed here, or the upgrade will restart every replica.
         let settings = match &config.driver {
             Driver::Process { command, ports } => json!([command, ports]),
             Driver::Docker(Docker { socket, image, network, port, label, seccomp }) => {

@@ -1,4 +1,4 @@
-//! Operations on all replicas of one version: scaling, waiting until they are healthy, and retiring them.
+//! Operations on all replicas of one version of an application: scaling, waiting until they are healthy, and retiring them.
 
 use super::ReplicaRegistry;
 use super::replica::{Replica, ReplicaState};
@@ -24,12 +24,12 @@ impl ReplicaRegistry {
         }
     }
 
-    /// Returns the number of replicas that was last asked for, regardless of `/add` and `/rm`.
+    /// Returns the number of replicas that was configured at startup or last passed to `scale`. `/add` and `/rm` do not change it.
     pub(crate) fn wanted(&self) -> usize {
         self.rollout.initial_replicas
     }
 
-    /// Returns the numbers of serving and of listed replicas.
+    /// Returns the number of serving replicas, and the number of replicas that `/rep` lists.
     pub(crate) fn counts(&self) -> (usize, usize) {
         (self.listed().filter(|replica| replica.state.is_serving()).count(), self.listed().count())
     }

@@ -1,8 +1,8 @@
 //! Starts replicas as processes or containers, and begins checking static replicas.
 //!
-//! A port cannot be reserved for a child process, so a port counts as free if nothing accepts connections on it just
-//! before the child is started. A child that exits before its first successful check has failed, even if another
-//! program answers on its port.
+//! A port cannot be reserved for a child process, so a port counts as free if nothing accepts connections on it just before
+//! the child is started. Another program may still take the port first. If the child exits before its first successful
+//! health check, its start counts as failed, even if another program answers on the port.
 
 use super::replica::ReplicaState;
 use super::{Action, ReplicaRegistry};

@@ -1,7 +1,7 @@
 //! Static replicas, which are managed externally. Their addresses come from the configuration and from `/add`.
 //!
 //! An address may be a host name (see `watched_names.rs`). Operators can also add and remove replicas manually, so the
-//! registry never reconciles the replicas against the configuration. A reload, a hot upgrade or a DNS lookup adds or
+//! registry never forces the set of replicas to match the configuration. A reload, a hot upgrade or a DNS lookup adds or
 //! removes only the addresses that differ from the previous configuration or lookup. Manual changes are therefore
 //! preserved.
 //!
@@ -30,7 +30,7 @@ impl ReplicaRegistry {
         matches!(self.config.driver, Driver::Static(_))
     }
 
-    /// Adds a replica for each address that is new.
+    /// Adds a replica for each address that is in `after` but not in `before`.
     pub(super) fn add_new_addresses(&mut self, before: &[Address], after: &[Address], now: Instant) {
         for written in after.iter().filter(|written| !before.contains(written)) {
             let mut is_there = false;
@@ -75,7 +75,7 @@ impl ReplicaRegistry {
         }
     }
 
-    /// Handles `/add` for static replicas, where the names are addresses.
+    /// Handles `/add` for static replicas. The request's `hostnames` are the addresses of the new replicas.
     pub(super) fn add_static(
         &mut self,
         requester: Requester,
@@ -123,8 +123,8 @@ impl ReplicaRegistry {
         })
     }
 
-    /// Applies configuration changes to the imported replicas. Earlier versions export no address state, so the
-    /// previous configuration is then inferred from the imported replicas.
+    /// Applies configuration changes to the imported replicas. Earlier versions of the balancer export no address state. In
+    /// that case, the previous configuration is inferred from the imported replicas.
     pub(super) fn import_addresses(&mut self, exported: Option<ExportedAddresses>) {
         let Driver::Static(after) = &self.config.driver else { return };
         let after = after.clone();

@@ -53,8 +53,8 @@ impl WatchedName {
 }
 
 impl ReplicaRegistry {
-    /// Starts watching `written` if it is a host name. Addresses that are in `known`, or that the name's replicas already
-    /// have, do not count as new.
+    /// Starts watching `written` if it is a host name. Lookups add a replica only for a new address. The addresses in
+    /// `known` do not count as new, and neither do the addresses of the name's existing replicas.
     pub(super) fn watch_name(&mut self, written: &Address, mut known: Vec<IpAddr>, now: Instant) {
         let Address::Name(host, port) = written else { return };
         for replica in self.replicas.iter().filter(|replica| replica.is_at(written)) {

@@ -1,9 +1,9 @@
 //! The cookie that keeps a client on one replica.
 //!
-//! The cookie holds a random id and a hash that identifies the replica. The balancer stores nothing, so every core
-//! and every later process reads the cookie in the same way. Because the cookie identifies the replica, the client stays
-//! there when other replicas are added. The id is the request's key: it selects between the active version and a canary,
-//! and it selects another replica if the client's own is unavailable.
+//! The cookie holds a random id and a hash that identifies the replica. The balancer stores nothing, so every core and
+//! every later process reads the cookie in the same way. Because the cookie identifies the replica, the client stays on
+//! that replica when other replicas are added. The id serves as the request's balancing key. It decides whether the request
+//! goes to the active version or to a canary, and it selects another replica if the client's replica is unavailable.
 
 use super::headers::HeadEditor;
 use crate::balancing::{CoreView, Key, ReplicaView, Rotation};
@@ -27,7 +27,8 @@ pub enum SameSite {
     Lax,
     /// Browsers send the cookie only with the site's own requests.
     Strict,
-    /// Browsers send the cookie with all requests. They accept this only over HTTPS, so plain HTTP gets `Lax`.
+    /// Browsers send the cookie with all requests. Browsers accept this value only over HTTPS, so the balancer sends `Lax`
+    /// instead over plain HTTP.
     None,
 }
 
@@ -50,7 +51,7 @@ impl AffinityCookie {
         [&self.prefix, if app.is_empty() { "" } else { "-" }, app]
     }
 
-    /// Returns the first valid cookie of the application in a request.
+    /// Returns the application's affinity cookie from a request. If there are several, the first valid one is used.
     pub(crate) fn read(&self, app: &str, fields: &Fields<'_>) -> Option<Affinity> {
         fields.all("cookie").flat_map(|line| line.split(|byte| *byte == b';')).find_map(|pair| {
             let rest = self
@@ -79,7 +80,7 @@ impl AffinityCookie {
     }
 }
 
-/// Keeps a response out of shared caches, which would give the same cookie to all clients. Browsers may still cache it.
+/// Keeps a response out of shared caches, which would give the same cookie to all clients. Browsers may still cache the response.
 fn make_private(head: &mut HeadEditor<'_>) {
     let is_replaced = |directive: &[u8]| {
         directive.eq_ignore_ascii_case(b"public")
@@ -115,9 +116,9 @@ impl Affinity {
         Key::of_text(&self.id.to_le_bytes())
     }
 
-    /// Returns the cookie for another replica. The cookie identifies a process or container by its name, which survives
-    /// restarts. It identifies a static replica by its address, because that replica's name depends on the order of the
-    /// addresses.
+    /// Returns a cookie with the same id that points to `replica`. The cookie identifies a process or container by its
+    /// name, which survives restarts. It identifies a static replica by its address, because that replica's name depends on
+    /// the order of the addresses in the configuration.
     pub(crate) fn moved_to(self, replica: &ReplicaView, driver: &Driver) -> Self {
         let identity =
             if matches!(driver, Driver::Static(_)) { &replica.address_text } else { &replica.name };

@@ -37,7 +37,7 @@ impl Rules {
             500.. => "The site cannot respond at the moment. Please try again shortly.",
             _ => "The request could not be processed.",
         };
-        // The message is inserted last, so that placeholders within it stay text.
+        // The message is inserted last, so that any placeholders within the message are not expanded.
         html.replace("{{status}}", &status.to_string())
             .replace("{{reason}}", reason(status))
             .replace("{{advice}}", advice)

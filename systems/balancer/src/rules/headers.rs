@@ -6,7 +6,8 @@
 use std::str::FromStr;
 use wire::http::{check_field, is_host};
 
-/// Headers that frame a message or describe one connection. The proxy and its peer must agree on them.
+/// Headers that frame a message or describe one connection. Rules may not change them, because they must match how the
+/// proxy actually sends the message and uses the connection.
 const RESERVED: [&str; 12] = [
     "connection",
     "content-length",
@@ -80,7 +81,8 @@ impl FromStr for HeaderRule {
     }
 }
 
-/// Returns each name in braces, with its braces. The braces of a JSON value do not match.
+/// Returns the placeholders in a header value, such as `{client-ip}`, including their braces. A JSON object is not mistaken
+/// for a placeholder.
 fn placeholders(value: &str) -> impl Iterator<Item = &str> {
     value.split_inclusive('}').filter_map(|part| {
         let braced = &part[part.rfind('{')?..];
@@ -90,7 +92,8 @@ fn placeholders(value: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Compares header names. It treats `_` as `-` like CGI and WSGI do, so that a client cannot evade a rule by spelling.
+/// Compares header names. It treats `_` as `-` like CGI and WSGI do, so that a client cannot evade a rule for `X-User` by
+/// sending `X_User`.
 fn is_same_name(found: &[u8], name: &str) -> bool {
     let normal = |byte: u8| if byte == b'_' { b'-' } else { byte.to_ascii_lowercase() };
     found.iter().copied().map(normal).eq(name.bytes().map(normal))
@@ -100,8 +103,8 @@ fn lines(head: &[u8]) -> impl Iterator<Item = &[u8]> {
     head.split_inclusive(|byte| *byte == b'\n')
 }
 
-/// Returns the line's value if the line is a header of this name. A start line never matches, because it has a space
-/// before its first colon.
+/// Returns the line's value if the line is a header of this name. A request line or status line never matches, because the
+/// text before its first colon contains a space, unlike a header name.
 fn value_of<'a>(line: &'a [u8], name: &str) -> Option<&'a [u8]> {
     let (found, rest) = line.split_at_checked(name.len())?;
     let value = rest.strip_prefix(b":")?;

@@ -1,12 +1,12 @@
 //! Token buckets that limit each client's requests.
 //!
-//! A client's connections may be spread over the cores in any way. Dividing the limit among the cores would be too
-//! strict for a client with one connection. Giving each core the whole limit would be too lenient for a client with
-//! many. Instead, each bucket belongs to one core, and the other cores request tokens from it by message. The limit is
-//! therefore exact.
+//! A client's connections may be spread over the cores in any way. Dividing the limit among the cores would be too strict
+//! for a client with one connection. Giving each core the whole limit would be too lenient for a client with many
+//! connections. Instead, each bucket belongs to one core, and the other cores request tokens from it by message. The limit
+//! is therefore exact.
 //!
-//! A bucket is stored as the time at which it will be full again (the generic cell rate algorithm). A full bucket needs
-//! no entry, so entries become free without a timer.
+//! A bucket is stored as the time at which it will be full again (the generic cell rate algorithm). Once that time has
+//! passed, the entry is equivalent to a new bucket and can be overwritten, so no timer is needed to clean up.
 
 use machine::{CoreId, Instant};
 use state::hash::hash64;
@@ -34,7 +34,8 @@ impl RateLimit {
         Self { interval_ns, burst: burst.get() }
     }
 
-    /// Returns a client's bucket. An IPv6 client can choose any address of its /64 network, so these share a bucket.
+    /// Returns a client's bucket. An IPv6 client can choose any address of its /64 network, so all addresses of that
+    /// network share a bucket.
     pub(crate) fn bucket(self, app: &str, client: IpAddr) -> Bucket {
         let Self { interval_ns, burst } = self;
         // The id depends on the limit, so that clients start with full buckets after the limit has changed.
@@ -58,7 +59,7 @@ pub(crate) struct Bucket {
 
 impl Bucket {
     pub(crate) fn owner(self, cores: u16) -> CoreId {
-        // The low bits select the set, so the core must depend on the high bits.
+        // The low bits of the id select the set. If they also selected the core, each core might use only some of its sets.
         CoreId(((self.id >> 32) % u64::from(cores)) as u16)
     }
 }
@@ -85,8 +86,8 @@ impl Buckets {
         wait_ns
     }
 
-    /// Finds or inserts an entry. A new entry evicts the bucket that will be full first, so that a flood of new clients
-    /// does not release those that have reached their limit.
+    /// Finds or inserts an entry. A new entry evicts the bucket that will be full first, because that loses the least
+    /// state. A flood of new clients therefore does not reset the buckets of clients that have reached their limit.
     fn entry(&mut self, id: u64) -> &mut Entry {
         self.0.resize(SETS, [Entry { id: 0, full_at: Instant::ZERO }; WAYS]);
         let set = &mut self.0[id as usize % SETS];

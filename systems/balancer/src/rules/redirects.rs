@@ -1,7 +1,7 @@
 //! Redirects by host and path prefix.
 //!
-//! The host of a `Location` always comes from the rule. Text from the request is appended only after a slash or a
-//! question mark, and a path never begins with two slashes, so a request cannot select another site.
+//! The host of a `Location` always comes from the rule. Text from the request is appended only after a slash or a question
+//! mark, and a path never begins with two slashes, so a crafted request cannot cause a redirect to another site.
 
 use crate::routing::Route;
 use std::str::FromStr;
@@ -10,14 +10,15 @@ use wire::http::{RequestHead, is_host};
 const STATUSES: [u16; 5] = [301, 302, 303, 307, 308];
 /// Unlike 301, status 308 makes clients keep the method and the body.
 const DEFAULT_STATUS: u16 = 308;
-/// These extensions are not top-level domains. If a rule's host ends with one, the operator has meant a path and omitted
-/// its leading slash.
+/// A rule is rejected if its host ends with one of these file extensions. They are not top-level domains, so the operator
+/// must have meant a path and forgotten its leading slash.
 const FILE_EXTENSIONS: [&str; 6] = [".htm", ".html", ".pdf", ".php", ".txt", ".xml"];
 
 /// A redirect, written as `[FROM] TO [STATUS]`.
 ///
-/// `FROM` is a host, a path prefix or both. `TO` is a URL, a host or a path, to which the rest of the path and the query
-/// are appended. With a leading `=`, `FROM` matches only the whole path, and `TO` is used without additions.
+/// `FROM` is a host, a path prefix or both. `TO` is a URL, a host or a path. The part of the request's path that follows
+/// the `FROM` prefix is appended to `TO`, and so is the query. If `FROM` begins with `=`, it matches only that exact path.
+/// If `TO` begins with `=`, nothing is appended to it.
 #[derive(Clone, Debug)]
 pub struct Redirect {
     from: Url,
@@ -25,7 +26,7 @@ pub struct Redirect {
     pub(crate) status: u16,
 }
 
-/// One side of a redirect. Any part may be empty. Each includes its delimiter, such as `://` or `?`.
+/// One side of a redirect. Any part may be empty. A part that is present includes its delimiter, such as `://` or `?`.
 #[derive(Clone, Debug)]
 struct Url {
     is_exact: bool,

@@ -1,4 +1,5 @@
-//! Splits input at every byte offset: Docker Engine responses, heartbeat responses and the bodies of control requests.
+//! Tests the parsers with input that is split or truncated at every byte offset. The inputs are Docker Engine responses,
+//! heartbeat responses and the bodies of control requests.
 
 mod test_context;
 
@@ -29,7 +30,7 @@ fn response(status: u16, body: &str) -> Vec<u8> {
     format!("HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n{body}", body.len()).into_bytes()
 }
 
-/// Sends these bytes on a connection of the engine, in two pieces.
+/// Delivers `bytes` to `engine` as input on `conn`, in two pieces that are split at offset `cut`.
 fn send(engine: &mut Engine, cx: &mut TestContext, conn: ConnId, bytes: &[u8], cut: usize) {
     let mut left = Vec::new();
     for piece in [&bytes[..cut], &bytes[cut..]] {
@@ -116,7 +117,7 @@ fn a_response_that_ends_early_fails_the_start() {
             let mut input = Input::lent(&bytes[..cut], Instant::ZERO, None);
             engine.on_bytes(conn, &mut input, &mut cx);
             engine.on_close(conn, &mut cx);
-            // Later calls fail too. Only the event stream stays open.
+            // Make all later calls fail too, by closing their connections. Only the event stream stays open.
             let mut events = engine.take_events();
             let is_call = |(_, written): &(&ConnId, &Vec<u8>)| !written.starts_with(b"GET /v1.41/events");
             while let Some((next, _)) = cx.open.iter().find(is_call) {

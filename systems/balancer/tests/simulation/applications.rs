@@ -13,7 +13,7 @@ type Sim = Simulation<Balancer<Settings>>;
 
 const NODE: NodeId = NodeId(0);
 
-/// A host that stores the versions of one application.
+/// A fake `Host` that keeps one application's version history in memory, and can simulate a full disk.
 #[derive(Debug, Default)]
 struct Disk {
     saved: Mutex<Option<History>>,
@@ -133,7 +133,8 @@ fn requests_are_routed_by_host_and_longest_path() {
     }
 }
 
-/// The expected versions, each identified by its replica's port.
+/// A model of the versions that the balancer should have. Each version is identified by its replica's port, and the last
+/// entry of `stack` is the active version.
 #[derive(Clone)]
 struct Model {
     stack: Vec<u16>,
@@ -183,8 +184,9 @@ fn only_healthy_and_saved_versions_get_requests_and_no_request_fails() {
             disk.is_full.store(fills_disk && !is_deploy, Ordering::Relaxed);
             let order = post(&mut sim, 5001, "localhost", &format!("/apps/shop/{action}"));
             if is_deploy {
-                // A deploy requests a reload, which the simulator does not perform, so the test does. If
-                // `fills_disk` is set, the disk then becomes full while the new version is starting.
+                // A deploy makes the balancer request a reload of its configuration. The simulator does not act on that
+                // request, so the test performs the reload itself. If `fills_disk` is set, the disk then becomes full while
+                // the new version is starting.
                 sim.run_for(Duration::from_millis(100));
                 sim.reload(configured(port));
                 sim.run_for(Duration::from_millis(100));

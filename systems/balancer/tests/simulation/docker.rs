@@ -13,7 +13,8 @@ const SEEDS: u64 = 40;
 const NODE: NodeId = NodeId(0);
 pub(super) const SOCKET: &str = "/run/docker.sock";
 
-/// The fake engine's state: each container's name and running flag by id, and all calls in order.
+/// The fake engine's state. `containers` maps each id to the container's name and whether it is running. `calls` lists all
+/// API calls in order.
 #[derive(Default)]
 pub(super) struct Engine {
     containers: BTreeMap<String, (String, bool)>,

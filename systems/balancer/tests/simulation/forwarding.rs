@@ -45,7 +45,7 @@ fn simulation(seed: u64, config: Config, response: &'static str) -> (Simulation<
     (sim, received)
 }
 
-/// Sends `text` on a new connection, leaves it open, and returns the response.
+/// Sends `text` on a new connection and returns the response. The connection stays open.
 fn fetch(sim: &mut Simulation<Balancer>, text: &str) -> String {
     let client = sim.connect(NODE, 0);
     sim.send(client, text);

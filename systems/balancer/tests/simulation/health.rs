@@ -1,4 +1,4 @@
-//! Tests which replicas count as healthy, and the responses and log messages while none is.
+//! Tests which replicas count as healthy, and what the balancer responds and logs while no replica is healthy.
 
 use super::{ADMIN, TRAFFIC, at, fetch, take_head};
 use balancer::Balancer;

@@ -1,4 +1,4 @@
-//! Tests the translation of HTTP/2 with random frames. scripts/clients/balancer_http2.py tests it with real peers.
+//! Tests the translation from HTTP/2 to HTTP/1.1 with random frames. `scripts/clients/balancer_http2.py` tests HTTP/2 with real peers.
 
 use super::smuggling_oracle::check;
 use machine::Seed;
@@ -6,8 +6,8 @@ use sim::for_seeds;
 
 #[test]
 fn http2_frames_cannot_smuggle_a_request() {
-    // Each run of seven zero bytes makes `check` send one valid request. Counting all ten shows that `check`
-    // really sees the replica's input.
+    // Every seven zero bytes make `check` send one valid request, so 70 bytes send ten. This assertion shows that `check`
+    // really sees the requests that reach the replica.
     assert_eq!(check(&[0; 70]), 10);
     for_seeds(300, |seed| {
         let mut input = [0; 400];

@@ -19,7 +19,7 @@ use balancer::config::{Config, Driver};
 use machine::{Address, NodeId, Service};
 use sim::{Client, Simulation};
 
-/// The listeners of a balancer with one core, in the order in which they are opened.
+/// The numbers of the two listeners of a balancer with one core. The simulator numbers listeners in the order in which they are opened.
 const TRAFFIC: usize = 0;
 const ADMIN: usize = 1;
 

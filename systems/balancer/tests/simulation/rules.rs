@@ -19,7 +19,7 @@ fn replica_at(number: u8) -> Address {
     Address::Ip(([10, 1, 0, number + 1], 80).into())
 }
 
-/// Returns settings that trust all clients as proxies, so that a test can choose the visitor's address.
+/// Returns settings that trust all clients as proxies, so that a test can choose the client's address by sending `X-Forwarded-For`.
 fn settings(replicas: Range<u8>) -> Settings {
     let mut config = super::config(Driver::Static(replicas.map(replica_at).collect()), 1);
     config.trusted_proxies.extend(Network::new(Ipv4Addr::UNSPECIFIED.into(), 0));
@@ -49,7 +49,7 @@ fn request(target: &str, fields: &str) -> String {
     format!("GET {target} HTTP/1.1\r\nHost: WWW.shop:81\r\nConnection: close\r\n{fields}\r\n")
 }
 
-/// Sends each text on a connection of its own, all at the same time.
+/// Sends each of `texts` on its own connection, all at the same time. Returns what each connection received.
 fn exchange(sim: &mut Sim, texts: &[String]) -> Vec<String> {
     let clients: Vec<Client> = texts.iter().map(|_| sim.connect(NodeId(0), at(5000))).collect();
     for (client, text) in clients.iter().zip(texts) {

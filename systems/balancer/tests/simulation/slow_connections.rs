@@ -7,8 +7,8 @@ use sim::{Client, Faults, Say, Setup, Simulation, for_seeds};
 use std::time::Duration;
 
 const NODE: NodeId = NodeId(0);
-/// The body size in bytes. A peer that reads `PACE` bytes per second needs longer than the body timeout to read the
-/// part of the body that the balancer has buffered.
+/// The body size in bytes. The balancer buffers part of the body for a slow peer. At `PACE` bytes per second, reading just
+/// that part takes longer than the body timeout.
 const BODY: usize = 600_000;
 const PACE: usize = 2_000;
 const LONG: Duration = Duration::from_secs(2_000);
@@ -84,8 +84,8 @@ fn a_replica_that_reads_slowly_does_not_fail_its_client() {
         let before = sim.served().len();
         sim.run_until(|sim| sim.served().len() > before || !sim.received(client).is_empty());
         let replica = *sim.served().last().expect("the balancer did not connect to the replica");
-        // The whole upload takes longer than the response timeout, but reading the data that is still buffered after
-        // the balancer's last write takes less than that timeout.
+        // At this pace, the whole upload takes longer than the response timeout. However, once the balancer has written the
+        // last byte, the replica reads the remaining buffered data within that timeout.
         sim.slow_down(replica, 4 * PACE);
         sim.send(client, [b'x'; BODY]);
         sim.run_within(LONG, |sim| sim.received(client).ends_with(b"read") || sim.is_closed(client));

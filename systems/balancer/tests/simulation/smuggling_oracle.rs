@@ -1,8 +1,8 @@
 //! Checks that HTTP/2 frames cannot smuggle an HTTP/1.1 request. The fuzz target `balancer_http2` shares this file.
 //!
-//! The input bytes choose a client's frames. A lenient parser, which shares no code with the balancer, reads what the
-//! replica receives. Each request there must match exactly one stream in its method, path, fields and body, and may be
-//! complete only if that stream has ended.
+//! The input bytes determine which frames a client sends. Everything that the replica receives is then read by a lenient
+//! parser, which shares no code with the balancer. Each request that the parser finds must match exactly one HTTP/2 stream
+//! in its method, path, fields and body. A request may be complete only if the client has ended that stream.
 
 use balancer::config::{Config, Driver};
 use balancer::{Balancer, Http2, Settings};
@@ -88,7 +88,7 @@ impl Request {
     }
 }
 
-/// The input that has not been used yet. It yields zeros at its end.
+/// The input that has not been used yet. Once it is exhausted, every choice is zero.
 struct Choices<'a>(&'a [u8]);
 
 impl Choices<'_> {
@@ -184,7 +184,7 @@ fn number(digits: &[u8], radix: u32) -> usize {
     usize::from_str_radix(&String::from_utf8_lossy(digits), radix).expect("invalid number")
 }
 
-/// Reads as much of a body as there is, and returns `None` if it is incomplete.
+/// Reads the available part of a body into `request`. Returns `None` if the body is incomplete.
 fn read_body(input: &mut &[u8], request: &mut Request) -> Option<()> {
     let length = match (&request.values("content-length")[..], &request.values("transfer-encoding")[..]) {
         ([], []) => Some(0),
@@ -252,7 +252,7 @@ fn assert_matches(received: &Request, sent: &Request) {
     }
 }
 
-/// Sends the frames that `input` chooses through a balancer, and returns how many complete requests the replica received.
+/// Generates frames from `input`, sends them through a balancer, and returns how many complete requests the replica received.
 ///
 /// # Panics
 /// If the replica receives anything that the client did not send as a request.

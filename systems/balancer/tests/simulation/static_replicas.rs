@@ -13,7 +13,7 @@ const NODE: NodeId = NodeId(0);
 const PORT: u16 = 80;
 /// The number of running servers, whether or not they are configured.
 const SERVERS: u8 = 6;
-/// A time that covers enough lookups for the balancer to drop an address that has disappeared from DNS.
+/// Within this time, the balancer does enough lookups to drop an address that has disappeared from DNS.
 const LOOKUPS: Duration = Duration::from_secs(20);
 
 fn ip(number: u8) -> IpAddr {
@@ -57,7 +57,7 @@ fn names(sim: &Simulation<Balancer>) -> Vec<String> {
     registry.names().map(str::to_owned).collect()
 }
 
-/// Returns the numbers of the servers that answer requests.
+/// Sends 60 requests, and returns the identifying number of each server that answered one of them.
 fn answering(sim: &mut Simulation<Balancer>) -> BTreeSet<String> {
     (0..60)
         .map(|_| fetch(sim, TRAFFIC, "GET", "/", ""))

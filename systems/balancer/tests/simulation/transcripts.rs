@@ -1,4 +1,5 @@
-//! The control interface as a transcript. `systems/serve` runs the same file against a real process.
+//! Tests the control interface by replaying the requests in `transcripts/control.txt` and comparing the responses.
+//! `systems/serve` runs the same file against a real process.
 
 use super::{config, docker, take_head};
 use balancer::Balancer;

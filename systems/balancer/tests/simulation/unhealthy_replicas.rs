@@ -1,4 +1,5 @@
-//! A failed health check only stops new requests. A restart comes much later, and begins with the stop signal.
+//! Tests how unhealthy replicas are treated. Failed health checks only stop new requests to a replica. The replica is
+//! restarted much later, and gets its stop signal before it is killed.
 
 use super::{ADMIN, TRAFFIC, at, fetch, send_request, take_head};
 use balancer::config::{Config, Driver, HealthCheck};
