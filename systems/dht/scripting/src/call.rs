@@ -6,8 +6,8 @@ use crate::stack::{self, Built, Stack};
 use mlua::{BorrowedBytes, Error, IntoLuaMulti, Lua, MultiValue, Result, Table, Value};
 use std::fmt::Display;
 
-/// The maximum length of an error message, in characters. A message may quote text from the script, and the memory limit does not cover
-/// errors, so longer messages are truncated.
+/// The maximum length of an error message, in characters. Longer messages are truncated, because a message may quote
+/// arbitrarily long text from the script, and errors do not count toward Lua's memory limit.
 const MESSAGE_CHARS_MAX: usize = 512;
 
 /// One call of a native function. Positions of arguments start at 1.
@@ -97,7 +97,8 @@ impl Call<'_> {
     }
 }
 
-/// Returns an error whose message begins with the script's name and line, if Lua code has called the running function directly.
+/// Returns an error for the running native function. If the script called that function directly (not through `pcall`, for
+/// example), the message begins with the script's name and line.
 #[cold]
 pub(crate) fn error(lua: &Lua, message: impl Display) -> Error {
     at_caller(lua, &format!("{message:.MESSAGE_CHARS_MAX$}", message = message.to_string()))

@@ -1,7 +1,8 @@
 //! Rewrites a script so that only its first run creates its helper functions.
 //!
-//! Scripts cannot import code, so job queues put dozens of `local function` definitions in front of each script. Lua allocates a closure
-//! and an upvalue for each of them in every run. The rewritten script keeps the closures in variables outside of its body:
+//! Scripts cannot import code, so job queue libraries put dozens of `local function` definitions in front of each script.
+//! Lua allocates a closure and an upvalue for each of them in every run. The rewritten script keeps the closures in
+//! variables outside of its body:
 //!
 //! ```lua
 //! local cached_0 return function()
@@ -10,9 +11,11 @@
 //! end
 //! ```
 //!
-//! Line numbers and the names in error messages stay the same. A cached closure must not carry any state from one run to the next, so it
-//! may capture only *constants*. A constant is a top-level variable that holds a cached function or a field of the read-only table `redis`,
-//! and whose name is used only in calls. The analysis compares names and ignores most scopes, so it errs on the side of not caching.
+//! The rewrite does not change the line numbers or the names in error messages. A cached closure must not carry any state
+//! from one run to the next, so it may capture only *constants*. A top-level variable is a constant if it meets two
+//! conditions. First, it holds a cached function or a field of the read-only table `redis`. Second, after its declaration
+//! the script only ever calls it. The analysis compares variables by name and ignores most scopes. In case of doubt, a
+//! function is not cached.
 
 mod lexer;
 
@@ -20,18 +23,23 @@ use lexer::Token;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-/// A longer script is not rewritten, which bounds the time and memory of the analysis.
+/// A script that is longer than this is not rewritten, which bounds the time and memory of the analysis.
 const SOURCE_BYTES_MAX: usize = 256 * 1024;
-/// Fewer functions do not repay the second compilation.
+/// A script is rewritten only if at least this many functions can be cached. With fewer, the savings are not worth
+/// compiling the script a second time.
 const FUNCTIONS_MIN: usize = 4;
-/// Lua allows a function this many upvalues. Further functions are not cached.
+/// At most this many functions are cached. Each cached closure is an upvalue of the script's body, and Lua allows a
+/// function only 60 upvalues.
 const FUNCTIONS_MAX: usize = 60;
-/// The prefix of the added variables. A script that contains it is not rewritten.
+/// The names of the added variables begin with this prefix. To avoid name clashes, a script that already contains the
+/// prefix is not rewritten.
 const PREFIX: &str = "__cached_closure_";
 
-/// Returns a chunk that returns a function which is equivalent to `source`, or `None` if there is too little to cache.
+/// Rewrites `source` into a Lua chunk. Running that chunk once yields a function that behaves like `source`. Returns `None`
+/// if the script is too long or has too few functions to cache.
 ///
-/// `source` must be valid. The result does not compile if the script uses `...` at its top level or is close to a limit of the compiler.
+/// `source` must be valid Lua. The result may still fail to compile, namely if the script uses `...` at its top level or is
+/// close to a limit of the Lua compiler. The caller must then use the original script.
 pub(crate) fn rewrite(source: &[u8]) -> Option<Vec<u8>> {
     let count = |text: &str| memchr::memmem::find_iter(source, text).count();
     if source.len() > SOURCE_BYTES_MAX || count("function") < FUNCTIONS_MIN || count(PREFIX) > 0 {
@@ -75,10 +83,11 @@ impl<'a> Script<'a> {
     fn cacheable_functions(&self) -> Vec<RangeInclusive<usize>> {
         let uses = self.count_uses_other_than_calls();
         let is_only_called = |name| uses.get(name) == Some(&1);
-        // Declaring a variable named `redis` requires a use that no dot follows.
+        // A script could declare its own variable named `redis`, but a declaration is never followed by a dot. If every
+        // `redis` is followed by a dot, the name therefore refers to the global table.
         let is_redis_global =
             (0..self.tokens.len()).all(|at| self.text(at) != b"redis" || self.text(at + 1) == b".");
-        // The top-level variables so far that are not constants.
+        // The top-level variables that have been declared so far and are not constants.
         let mut variables = BTreeSet::new();
         let mut functions = Vec::new();
         let mut at = 0;
@@ -112,7 +121,8 @@ impl<'a> Script<'a> {
         functions
     }
 
-    /// Counts, for each name, the uses that could declare or assign a variable.
+    /// Counts how often each name occurs other than in a call. Any such occurrence might declare or assign the variable, so
+    /// a count of 1 means that the name is declared once and otherwise only called.
     fn count_uses_other_than_calls(&self) -> BTreeMap<&'a [u8], usize> {
         let mut counts = BTreeMap::new();
         for at in 0..self.tokens.len() {
@@ -133,7 +143,8 @@ impl<'a> Script<'a> {
     /// Returns the text of a token if it could be the name of a variable.
     fn variable(&self, at: usize) -> Option<&'a [u8]> {
         let is_name = |at| matches!(self.text(at), [b'a'..=b'z' | b'A'..=b'Z' | b'_', ..]);
-        // A dot that does not follow a name may belong to a number or to the operator `..`.
+        // In `a.b`, `b` is a field and not a variable. This holds only if a name precedes the dot. Otherwise the dot may
+        // belong to a number or to the operator `..`.
         let is_field = at >= 2 && self.text(at - 1) == b"." && is_name(at - 2);
         (is_name(at) && !is_field).then(|| self.text(at))
     }

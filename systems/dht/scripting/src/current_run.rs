@@ -1,4 +1,5 @@
-//! The run that is in progress on this thread: its host, its settings and its use of time, memory and stack.
+//! The state of the run (one execution of a script or function) that is in progress on this thread: its host, its settings
+//! and its use of time, memory and stack.
 //!
 //! Native functions outlive a run, so they cannot borrow the host. Instead, [`enter`] lends the host to a thread-local variable.
 
@@ -35,7 +36,7 @@ pub(crate) struct Progress {
     pub(crate) error: Option<(String, Location)>,
     /// The functions that have been registered so far. It is `None` unless a library is being loaded.
     pub(crate) registered: Option<Vec<(Function, Compiled)>>,
-    /// The line to report in an error if a tail call has removed the script from the stack.
+    /// The script's last line. An error reports this line if a tail call has removed all of the script's frames from the stack.
     last_line: Location,
     memory_max: usize,
     stack_start: usize,
@@ -44,7 +45,7 @@ pub(crate) struct Progress {
 /// A compiled Lua function that can be the entry point of a run.
 #[derive(Debug)]
 pub(crate) struct Compiled {
-    /// The function is in the registry, because mlua can hold only 8,000 direct references.
+    /// The function is stored in Lua's registry, because mlua can hold only 8,000 direct references.
     pub(crate) function: RegistryKey,
     pub(crate) last_line: usize,
 }
@@ -66,7 +67,8 @@ impl Progress {
 }
 
 impl Run<'_> {
-    /// Accounts for work, and calls [`Host::tick`] as often as that work requires. Fails if the host interrupts the script.
+    /// Adds `instructions` to the run's instruction count, and calls [`Host::tick`] once for every multiple of
+    /// `TICK_INSTRUCTIONS` that the count passes. Fails if the host interrupts the script.
     pub(crate) fn charge(&mut self, lua: &Lua, instructions: usize) -> Result<()> {
         let ticks = |progress: &Progress| progress.instructions / u64::from(TICK_INSTRUCTIONS);
         let before = ticks(self.progress);

@@ -17,11 +17,12 @@ use mlua::{Function, Lua, Result, Table, Value};
 
 /// `string.gsub` may call back into the script only while the run uses at most this much of the thread's stack.
 ///
-/// Lua allows 200 nested native calls. Each call of `gsub` has a buffer on the stack, so 200 of them would take 2 MiB. The frames of other
-/// native functions are much smaller.
+/// Lua allows 200 nested native calls. Each call of `gsub` keeps a buffer on the stack, so 200 nested calls of `gsub` would
+/// take 2 MiB. The frames of other native functions are much smaller.
 const STACK_BYTES_MAX: usize = 256 * 1024;
 
-/// An error quotes at most this much of a name, because the memory limit does not cover the errors of native functions.
+/// The error for an unknown global variable quotes at most this many bytes of the variable's name, because the memory limit
+/// does not cover the errors of native functions.
 const NAME_BYTES_MAX: usize = 256;
 
 /// The kind of code that a Lua state runs.

@@ -8,7 +8,8 @@ use crate::location::{Location, is_called_by_script, strip_sandbox_prefix};
 use mlua::{Error, Lua, Result, Table, Value};
 use std::fmt;
 
-/// The stack level of the function that has failed. Above it are mlua's message handler, the sandbox's handler and a function of this file.
+/// The stack level of the function that has failed. Levels 0 to 2 are a function of this file and the two message handlers
+/// (the sandbox's and mlua's).
 const FAILED_LEVEL: usize = 3;
 
 /// An error that scripts see as the table `{err=text}`.
@@ -25,7 +26,7 @@ impl ErrorReply {
         Self { text: format!("ERR {message}").into_bytes(), is_from_command: false }
     }
 
-    /// Returns the error with the code and the message in `text`. A single word is a message with the code `ERR`.
+    /// Parses `text` as an error code, a space and a message. If `text` has no space, all of it is the message, and the code is `ERR`.
     pub(crate) fn parse(text: &[u8]) -> Self {
         let text = until_zero(text);
         let (code, message) = match memchr::memchr(b' ', text) {
@@ -35,7 +36,7 @@ impl ErrorReply {
         Self { text: [code, b" ", trim_line_breaks(message)].concat(), is_from_command: false }
     }
 
-    /// Returns the error with which a command has replied.
+    /// Parses the text of a command's error reply.
     pub(crate) fn from_command(text: &[u8]) -> Self {
         Self { is_from_command: true, ..Self::parse(text) }
     }
@@ -113,7 +114,7 @@ pub(crate) fn record(lua: &Lua, error: Value) -> Result<()> {
     Ok(())
 }
 
-/// Returns the message of an error without the additions of mlua.
+/// Returns an error's original message, without the prefixes and tracebacks that mlua adds.
 pub(crate) fn message_of(error: &Error) -> String {
     match root_cause(error) {
         Error::RuntimeError(message) | Error::MemoryError(message) | Error::SyntaxError { message, .. } => {
@@ -123,7 +124,7 @@ pub(crate) fn message_of(error: &Error) -> String {
     }
 }
 
-/// Returns the text of the error reply for the field `err` of a table.
+/// Converts the value of a table's `err` field into the text of an error reply.
 pub(crate) fn text_of(field: &[u8]) -> String {
     String::from_utf8_lossy(until_zero(field)).into_owned()
 }

@@ -15,7 +15,8 @@ pub trait Host {
     /// The interpreter calls this method after about every [`TICK_INSTRUCTIONS`] Lua instructions, also in coroutines.
     fn tick(&mut self) -> Result<(), Interrupt>;
 
-    /// Answers `redis.acl_check_cmd`. The error is the message, such as "Invalid command passed to redis.acl_check_cmd()".
+    /// Answers `redis.acl_check_cmd`. On failure, it returns the error message for the script, such as "Invalid command
+    /// passed to redis.acl_check_cmd()".
     fn is_permitted(&mut self, words: &[&[u8]]) -> Result<bool, &'static str>;
 
     /// Logs a message for `redis.log`. The level is between 0 (debug) and 3 (warning).

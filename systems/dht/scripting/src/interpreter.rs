@@ -34,8 +34,8 @@ struct Scripts {
 
 #[derive(Debug)]
 struct Libraries {
-    /// The compiled libraries by name. Several libraries can have the same name, because the caller may reject a library after it has been
-    /// loaded.
+    /// The compiled libraries by name. One name can have several entries. For example, the caller may load a library and
+    /// then reject it because its name is already in use.
     compiled: BTreeMap<Box<str>, Vec<CompiledLibrary>>,
     /// The number of loads until the next sweep, which removes the compiled code of libraries that no longer exist.
     loads_until_sweep: usize,
@@ -45,7 +45,7 @@ struct Libraries {
 #[derive(Debug)]
 struct CompiledLibrary {
     library: Weak<Library>,
-    /// In the order of [`Library::functions`].
+    /// The compiled functions, in the same order as [`Library::functions`].
     callbacks: Vec<Compiled>,
 }
 
@@ -73,7 +73,7 @@ impl Interpreter {
         )
     }
 
-    /// Parses the shebang and compiles the script. The error is the complete text of the reply.
+    /// Parses the shebang and compiles the script. On failure, it returns the complete text of the error reply.
     pub fn load_script(&mut self, body: &[u8]) -> Result<Arc<Script>, String> {
         let script = Script { flags: shebang::script_flags(body)?, sha: sha(body), body: body.into() };
         let Scripts { compiled, state } = self.scripts();
@@ -81,9 +81,9 @@ impl Interpreter {
         Ok(Arc::new(script))
     }
 
-    /// Parses the shebang and runs the code that registers the functions. The error is the complete text of the reply.
+    /// Parses the shebang and runs the code that registers the functions. On failure, it returns the complete text of the error reply.
     ///
-    /// The caller checks whether the names of the library and of its functions are already in use.
+    /// The caller must check whether the names of the library and of its functions are already in use.
     pub fn load_library(&mut self, code: &[u8]) -> Result<Arc<Library>, String> {
         let name = shebang::library_name(code)?;
         let libraries = self.libraries();
@@ -119,14 +119,15 @@ impl Interpreter {
         *self.libraries = None;
     }
 
-    /// Runs a program, and appends its reply in the given RESP `version`. A program that another interpreter has loaded is compiled first.
+    /// Runs a program, and appends its reply in the given RESP `version`. If this interpreter has no compiled code for the
+    /// program, for example because another interpreter loaded it, the program is compiled first.
     ///
-    /// A result `{err=...}` and a reply of more than `reply_max` bytes are failures. After a failure, `reply` may end with an incomplete
-    /// reply, which the caller must remove.
+    /// The run also counts as failed if the program returns `{err=...}`, or if the reply exceeds `reply_max` bytes. After a
+    /// failure, `reply` may end with an incomplete reply, which the caller must remove.
     ///
     /// # Panics
     ///
-    /// Panics if the index of a function is out of range.
+    /// Panics if the index in `Program::Function` is out of range.
     pub fn run(
         &mut self,
         program: Program<'_>,
@@ -143,8 +144,9 @@ impl Interpreter {
                 let Scripts { compiled, state } = self.scripts();
                 let code = compiled_script(compiled, state, script).map_err(Failure::Error)?;
                 let result = state.run(code, &call(&script.sha), host, reply);
-                // A failed run can leave its arguments reachable. If memory use is high, close the state, so that those arguments cannot
-                // make later scripts run out of memory.
+                // A failed run can leave references to its arguments in the Lua state, so that the garbage collector cannot
+                // free them. If memory use is high, close the state, so that those arguments cannot make later scripts run
+                // out of memory.
                 if result.is_err() && state.memory() > state.memory_max / 2 {
                     self.forget_scripts();
                 }

@@ -1,7 +1,7 @@
 //! The libraries that Redis adds to Lua: `cjson`, `cmsgpack`, `struct` and `bit`.
 //!
-//! Their results and error messages are those of Redis 7.4 on x86-64. Unlike in Redis, their time, memory and nesting are bounded (see
-//! [`limits`]), and the settings of `cjson` last only until the script ends.
+//! Their results and error messages are those of Redis 7.4 on x86-64, with two differences. Their time, memory and nesting
+//! are bounded (see [`limits`]), and changes to the settings of `cjson` last only until the script ends.
 
 mod bit;
 mod json;

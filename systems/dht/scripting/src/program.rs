@@ -47,7 +47,8 @@ impl Flags {
     }
 }
 
-/// Validates the name of a library or a function. The error is Redis's message, which mentions only libraries.
+/// Validates the name of a library or a function. As in Redis, the error message speaks of library names, even for the name
+/// of a function.
 pub(crate) fn parse_name(name: &[u8]) -> Result<Box<str>, &'static str> {
     if name.is_empty() || !name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_') {
         return Err(

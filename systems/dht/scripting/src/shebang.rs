@@ -1,6 +1,6 @@
 //! Parses the first line of a script or a library, such as `#!lua flags=no-writes` or `#!lua name=jobs`.
 //!
-//! The errors are the complete texts of Redis's replies.
+//! Each error is the complete text of the error reply that Redis would send.
 
 use crate::program::{Flags, parse_name};
 use wire::Outcome;

@@ -7,8 +7,8 @@
 //! memory limit or in a finalizer. Two rules keep that safe:
 //!
 //! - Reading uses only operations that neither fail nor run the garbage collector.
-//! - A [`Builder`] only records [`Step`]s. [`execute`] performs them within `lua_pcall`, and owns nothing. It is the only Rust frame that
-//!   a `longjmp` can skip.
+//! - A [`Builder`] only records [`Step`]s. [`execute`] performs them within `lua_pcall`, and owns no value that has a
+//!   destructor. `execute` is the only Rust frame that a `longjmp` can skip.
 //!
 //! `RawLua` and the trait methods for the stack are public but undocumented parts of mlua. Check this module when mlua is upgraded.
 
@@ -23,7 +23,8 @@ use smallvec::SmallVec;
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 
-/// Lua gives each frame `LUA_MINSTACK` free slots. This many of them are left after mlua has taken its own.
+/// The number of stack slots that a native function can use without growing the stack. Lua guarantees `LUA_MINSTACK` free
+/// slots for each frame, and mlua uses a few of them.
 const FREE_SLOTS: c_int = ffi::LUA_MINSTACK - 4;
 
 /// A builder performs at most this many steps in one protected call.
@@ -43,8 +44,9 @@ pub(crate) fn install(lua: &Lua) -> Result<()> {
         lua.exec_raw((), |state| {
             ffi::lua_pushcfunction(state, execute);
             ffi::lua_rawsetp(state, ffi::LUA_REGISTRYINDEX, execute_key());
-            // `lua_pcall` creates this message after its protection has ended. Keeping the string in the registry ensures that creating it
-            // then cannot fail.
+            // If an error handler fails, `lua_pcall` creates this message, at a point where it cannot catch errors any
+            // more. Lua interns strings, so keeping the string in the registry means that creating it needs no allocation
+            // and cannot fail.
             ffi::lua_pushstring(state, c"error in error handling".as_ptr());
             ffi::luaL_ref(state, ffi::LUA_REGISTRYINDEX);
         })
@@ -61,7 +63,7 @@ pub(crate) fn create_function<A: FromLuaMulti>(
     })
 }
 
-/// Calls `body` with the stack of an idle state, and empties the stack afterwards.
+/// Calls `body` with the stack of a Lua state that is not running any code, and empties the stack afterwards.
 ///
 /// # Panics
 ///
@@ -137,7 +139,8 @@ impl<'l> Stack<'l> {
         self.arguments.clone().map(|position| self.item(position))
     }
 
-    /// Returns the value on top of the stack, which no builder can remove while the stack is borrowed.
+    /// Returns the value on top of the stack. The item borrows the stack exclusively, so no builder can remove the value
+    /// while the item is in use.
     pub(crate) fn last(&mut self) -> Item<'_> {
         match self.top() {
             0 => Item::Nil,
@@ -145,7 +148,8 @@ impl<'l> Stack<'l> {
         }
     }
 
-    /// Pushes the values that `body` describes. If a step fails, its error takes precedence over a later error of `body`.
+    /// Calls `body` to record steps in a builder, and performs them. The resulting values stay on the stack. If both a
+    /// recorded step and `body` fail, the step's error is returned, because the step came first.
     #[inline]
     pub(crate) fn build<'a>(&self, body: impl FnOnce(&mut Builder<'_, 'a>) -> Result<()>) -> Result<Built> {
         let mut builder = Builder { stack: self, base: self.top(), count: 0, steps: SmallVec::new() };
@@ -173,7 +177,7 @@ impl<'l> Stack<'l> {
         unsafe { ffi::lua_gettop(self.state) }
     }
 
-    /// Returns the value at a position between 1 and the top. The caller keeps the value on the stack while the item is in use.
+    /// Returns the value at a position between 1 and the top. The caller must keep the value on the stack while the item is in use.
     #[inline]
     fn item(&self, position: c_int) -> Item<'_> {
         let state = self.state;
@@ -252,17 +256,18 @@ pub(crate) enum Step<'a> {
     String(&'a [u8]),
     /// Pushes an array of strings.
     Strings(&'a [&'a [u8]]),
-    /// Pushes an empty table with room for this many array elements and other entries.
+    /// Pushes an empty table. The first field is its capacity for array elements, and the second is its capacity for other entries.
     Table(usize, usize),
-    /// Pushes a value of the registry.
+    /// Pushes the value that is stored in Lua's registry under this key.
     Registered(&'a RegistryKey),
     /// Pops a value, and stores it at this index of the table below it.
     SetElement(usize),
     /// Pops a value and then a key, and stores them in the table below them.
     SetEntry,
-    /// Moves the last value before all others.
+    /// Moves the builder's top value below all of its other values.
     MoveToFront,
-    /// Calls the first value with all others as its arguments. The first result replaces them.
+    /// Calls the builder's bottom value as a function, with all of the builder's other values as arguments. The function
+    /// and the arguments are replaced by the call's first result.
     Call,
 }
 
@@ -292,7 +297,7 @@ impl<'a> Builder<'_, 'a> {
         let value = value.into_lua(self.stack.lua)?;
         self.perform()?;
         self.reserve()?;
-        // SAFETY: there are two free slots, as this function requires.
+        // SAFETY: there are two free slots, as `push_value` requires.
         unsafe { self.stack.raw.push_value(&value) }?;
         self.count += 1;
         Ok(())
@@ -314,8 +319,9 @@ impl<'a> Builder<'_, 'a> {
         }
         self.reserve()?;
         let (state, steps) = (self.stack.state, &self.steps[..]);
-        // SAFETY: there are two free slots. Only `lua_pcall` can allocate, and it catches all errors, given the message that
-        // `install` has pinned. `steps` outlives the call.
+        // SAFETY: there are two free slots. Of these calls, only `lua_pcall` can allocate, and it catches all errors. Its
+        // own error message needs no allocation, because `install` has stored that string in the registry. `steps` outlives
+        // the call.
         let status = unsafe {
             ffi::lua_rawgetp(state, ffi::LUA_REGISTRYINDEX, execute_key());
             ffi::lua_insert(state, self.base + 1);
@@ -339,7 +345,8 @@ impl<'a> Builder<'_, 'a> {
     }
 }
 
-/// Performs the steps in its last argument on the values in its other arguments, and returns the resulting values.
+/// The Lua C function that performs a builder's steps. Its last argument points to the steps, and its other arguments are
+/// the builder's values so far. It returns the values that remain after the steps.
 ///
 /// # Safety
 ///
@@ -382,7 +389,7 @@ unsafe extern "C-unwind" fn execute(state: *mut ffi::lua_State) -> c_int {
     }
 }
 
-/// The arguments of a native function, preceded by their number. They stay on the stack.
+/// The number of a native function's arguments, and the arguments converted to `A`. The original values stay on the Lua stack.
 struct Counted<A>(c_int, A);
 
 impl<A: FromLuaMulti> FromLuaMulti for Counted<A> {

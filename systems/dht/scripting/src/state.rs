@@ -1,7 +1,7 @@
 //! One Lua state, which compiles and runs code within a memory limit.
 //!
-//! The limit is set only while Lua code is compiled or executed. The collector and the registry must keep working when the state has
-//! reached the limit.
+//! The limit is set only while Lua code is compiled or executed. At other times there is no limit, because garbage
+//! collection and updates of Lua's registry must succeed even if the state has reached the limit.
 
 use crate::closure_cache;
 use crate::conversion::to_resp::Encoder;
@@ -17,16 +17,18 @@ use mlua::{Error, HookTriggers, Lua, LuaOptions, RegistryKey, StdLib, VmState};
 use std::borrow::Cow;
 use wire::resp::Version;
 
-/// The maximum length of source code, in bytes. A string delimiter that is a gigabyte long would overflow an integer in Lua's lexer.
+/// The maximum length of source code, in bytes. The limit protects Lua's lexer, in which an integer would overflow on a
+/// long-string delimiter (`[===[`) with a gigabyte of equals signs.
 const SOURCE_BYTES_MAX: usize = 512 * 1024 * 1024;
 
 /// The first byte of compiled Lua code.
 const BYTECODE_MARK: u8 = 0x1b;
 
-/// Garbage below this size is left to the incremental collector.
+/// `collect_if_needed` leaves up to this much garbage to the incremental collector, unless the state is close to its memory limit.
 const GARBAGE_BYTES_MIN: usize = 8 * 1024 * 1024;
 
-/// The number of garbage collector steps after each compilation. Each step compensates for a kilobyte of allocations.
+/// The number of garbage collector steps after each compilation. Each step does as much work as Lua would do after
+/// allocating a kilobyte.
 const COLLECTOR_STEPS_PER_COMPILATION: usize = 3;
 
 /// The arguments of a run.
@@ -54,7 +56,7 @@ pub(crate) struct State {
 impl State {
     pub(crate) fn new(kind: Kind) -> Self {
         let create = || {
-            // With this option, scripts cannot catch a panic, and `xpcall` passes arguments on.
+            // With this option, scripts cannot catch a panic, and `xpcall` passes its extra arguments to the function that it calls.
             let options = LuaOptions::new().catch_rust_panics(false);
             let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, options)?;
             let json_settings = SharedSettings::default();
@@ -79,7 +81,7 @@ impl State {
         self.lua.used_memory()
     }
 
-    /// Compiles source code. The error is Lua's message.
+    /// Compiles source code. On failure, it returns Lua's error message.
     pub(crate) fn compile(&mut self, source: &[u8]) -> Result<Compiled, String> {
         if source.len() > SOURCE_BYTES_MAX {
             return Err("the source code is too long".into());
@@ -165,7 +167,8 @@ impl State {
         Progress::new(Location::new(self.kind.chunk_name(), code.last_line), self.memory_max)
     }
 
-    /// Returns the text of the error that the script has returned, or appends any other reply.
+    /// Runs `code` and appends its reply to `out`. If the script returns a table `{err=...}`, nothing is appended, and the
+    /// error's text is returned instead.
     fn call_and_reply(
         &self,
         code: &Compiled,
@@ -184,7 +187,8 @@ impl State {
         })
     }
 
-    /// Calls `code` through the sandbox with a table for each of `lists`, and leaves its result on the stack.
+    /// Calls `code` through the sandbox's `run` function, and leaves the result on the stack. Each of `lists` (the keys and
+    /// the arguments) is passed as a table of strings.
     fn call(&self, stack: &Stack<'_>, code: &Compiled, lists: &[&[&[u8]]]) -> mlua::Result<()> {
         let result = self.with_limit(|| {
             stack.build(|builder| {
@@ -205,10 +209,10 @@ impl State {
         result
     }
 
-    /// Collects all garbage if there may be much of it.
+    /// Runs a full garbage collection if the state has run out of memory, or if its memory use has grown a lot since the last one.
     ///
-    /// Lua 5.1 collects nothing when an allocation fails or while it is idle. Without a full collection, the garbage of one script could
-    /// stay for a long time and make later scripts fail.
+    /// Lua 5.1 does not run its collector when an allocation fails, nor while no code is executing. Without a full
+    /// collection, the garbage of one script could stay for a long time and make later scripts fail.
     fn collect_if_needed(&mut self, is_out_of_memory: bool) {
         let threshold =
             (4 * self.live_bytes + GARBAGE_BYTES_MIN).min(self.live_bytes.midpoint(self.memory_max));

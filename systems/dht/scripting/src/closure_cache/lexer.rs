@@ -1,4 +1,4 @@
-//! Splits valid Lua 5.1 source code into tokens, as far as finding names and blocks requires.
+//! Splits valid Lua 5.1 source code into tokens. The tokens are only precise enough to find names and blocks.
 
 /// A word, a string, or any other single byte. A word is a name, a keyword, or a part of a number.
 #[derive(Clone, Copy)]

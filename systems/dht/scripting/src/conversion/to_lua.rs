@@ -7,10 +7,11 @@ use smallvec::SmallVec;
 use wire::Outcome;
 use wire::resp::{Replies, Reply, ReplyLimits, Version};
 
-/// An array of at most this many strings and integers is parsed in one pass.
+/// An array with at most this many elements bypasses the general parser, if all of its elements are strings, integers or nulls.
 const SHORT_ARRAY_MAX: usize = 32;
 
-/// Pushes the reply to a command that was executed with `version`. An error reply becomes an [`ErrorReply`].
+/// Converts a command's reply to a Lua value and pushes it onto the stack. `version` is the RESP version of the reply. An
+/// error reply becomes an [`ErrorReply`].
 pub(crate) fn push_reply(stack: &Stack<'_>, bytes: &[u8], version: Version) -> Result<Built> {
     // The most frequent replies need no general parser.
     if let Some(step) = take_scalar(&mut &*bytes) {

@@ -1,6 +1,6 @@
 //! Converts the result of a script into its reply. No metamethod is called.
 //!
-//! A small table can describe an enormous reply by containing itself, so the conversion is bounded and can be interrupted.
+//! A small table that contains itself can expand to an enormous reply, so the conversion is bounded and can be interrupted.
 
 use super::truncate;
 use crate::current_run;
@@ -9,13 +9,15 @@ use crate::stack::{Item, TableItem};
 use mlua::{Error, Lua, Result};
 use wire::resp::{Version, Writer};
 
-/// A table that is nested more deeply is replaced by an error, as in Redis. Each level takes up to 2 KiB of the stack.
+/// A table that is nested more than this many levels deep is replaced by an error in the reply, as in Redis. Each level
+/// takes up to 2 KiB of the thread's stack.
 const DEPTH_MAX: usize = 256;
 
 /// The approximate cost of a conversion, in Lua instructions. It is charged once for each table and once for each entry.
 const ENTRY_INSTRUCTIONS: usize = 8;
 
-/// A field that makes a table something other than an array. If a table has several such fields, the one listed first here applies.
+/// A special field, such as `err` or `map`, that makes a table convert to a RESP type other than an array. If a table has
+/// several such fields, the one listed first here applies.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Tag {
     Error,
@@ -42,7 +44,8 @@ pub(crate) struct Encoder<'a> {
     pub(crate) end_max: usize,
     /// The protocol of the client.
     pub(crate) version: Version,
-    /// The protocol that the script has selected, which determines the meaning of booleans.
+    /// The protocol that the script has selected with `redis.setresp`. With RESP3, Lua booleans are written as booleans.
+    /// With RESP2, `true` becomes 1 and `false` becomes null.
     pub(crate) script_version: Version,
     /// If the whole result is a table `{err=...}`, its text is stored here and nothing is written.
     pub(crate) error: Option<String>,
@@ -69,7 +72,7 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    /// Visits the entries of a table, and accounts for that work. Returns the number of entries.
+    /// Visits the entries of a table, and counts that work toward the script's time limit. Returns the number of entries.
     fn scan(
         &self,
         table: TableItem<'_>,

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use std::ops::Range;
 use wire::resp::{Version, Writer};
 
-/// Commands with at most this many words need no list on the heap.
+/// For a command with at most this many words, the list of words needs no heap allocation.
 const WORDS_INLINE: usize = 16;
 
 /// The text of the numbers in a command.
@@ -44,7 +44,7 @@ pub(crate) fn with_words<R>(stack: &Stack<'_>, body: impl FnOnce(&[&[u8]]) -> Re
 /// 14.
 fn append_number(buffer: &mut Digits, number: f64) -> Range<usize> {
     const TEXT_MAX: usize = 32;
-    /// An integer below this bound is exact, and is written without an exponent.
+    /// An integer whose magnitude is below this bound is exactly representable as an `f64`, and is written without an exponent.
     const PLAIN_MAX: f64 = 1e15;
     let start = buffer.len();
     if number.abs() < PLAIN_MAX && number as i64 as f64 == number {

@@ -15,7 +15,8 @@ pub const REDIS_VERSION: &str = "7.4.0";
 /// A simple command takes about as long as this many instructions.
 const COMMAND_INSTRUCTIONS: usize = 50;
 
-/// A command of at most this size does not count toward the memory limit.
+/// A command of at most this many bytes is executed without a memory check. A larger command must fit into the memory that
+/// the script has left.
 const UNCHECKED_COMMAND_BYTES: usize = 4096;
 
 /// The maximum length of a message in `redis.log`, in bytes. Longer messages are truncated.
@@ -64,7 +65,8 @@ fn call(stack: &Stack<'_>, (): ()) -> Result<Built> {
     let lua = stack.lua;
     with_words(stack, |words| {
         current_run::with(|mut run| {
-            // A script can pass one large string thousands of times, so the size of the command needs a bound of its own.
+            // A script can pass one large string thousands of times, which takes little Lua memory but produces a huge
+            // command. The command's total size is therefore checked against the memory limit.
             let command_bytes = words.iter().map(|word| word.len()).sum();
             if command_bytes > UNCHECKED_COMMAND_BYTES {
                 run.check_memory(lua, command_bytes)?;
@@ -139,7 +141,8 @@ fn setresp(lua: &Lua, arguments: MultiValue) -> Result<()> {
     Ok(())
 }
 
-/// Only validates the mode. Every write is logged, because the log must reproduce the data.
+/// Implements `redis.set_repl`, which validates its argument but has no effect. A script cannot keep its writes out of the
+/// log, because the log must be able to reproduce the data.
 fn set_repl(lua: &Lua, arguments: MultiValue) -> Result<()> {
     let Some(argument) = only(&arguments) else { return raise("redis.set_repl() requires one argument.") };
     match integer(lua, argument)? {

@@ -1,4 +1,4 @@
-//! `redis.register_function`, with which the code of a library declares its functions.
+//! Implements `redis.register_function`, which a library calls to declare its functions.
 
 use crate::current_run::{self, Compiled};
 use crate::errors::raise;
@@ -106,7 +106,7 @@ fn parse_flags(names: &Table) -> Result<Flags> {
     Ok(flags)
 }
 
-/// Converts a string or a number. Any other value raises `message`.
+/// Converts a string or a number to a Lua string. For any other value, it raises an error with `message`.
 fn string(lua: &Lua, value: Value, message: &str) -> Result<LuaString> {
     lua.coerce_string(value)?.map_or_else(|| raise(message), Ok)
 }

@@ -62,8 +62,8 @@ fn randomseed(call: Call<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Implements `string.rep`, and checks the size of the result before building it. Lua's own function would append single bytes until the
-/// memory is full.
+/// Implements `string.rep`, and checks the size of the result before building it. For an oversized result, Lua's own
+/// implementation would keep appending bytes until it ran out of memory, and could not be interrupted meanwhile.
 fn rep(call: Call<'_>) -> Result<LuaString> {
     let lua = call.lua;
     let text = call.bytes(1)?;

@@ -12,7 +12,7 @@ use super::limits::charge_values;
 use crate::call::{Call, register, register_on_stack};
 use mlua::{Lua, Result, Table, Value};
 
-/// Creating the functions of an instance takes about as long as converting this many values.
+/// The cost of `cjson.new()` for the time limit. Creating an instance's functions takes about as long as converting this many values.
 const INSTANCE_COST_VALUES: usize = 100;
 
 /// Creates an instance of the library whose functions use `settings`.

@@ -12,7 +12,8 @@ pub(super) const NESTING_MAX: usize = 1000;
 /// The decoders track this many nested tables without an allocation.
 pub(super) const USUAL_DEPTH: usize = 4;
 
-/// The most values that a function returns. Lua gives a native function 8,000 stack slots, and `mlua` needs some of them.
+/// A library function fails instead of decoding more than this many results. Lua gives a native function 8,000 stack slots,
+/// and `mlua` needs some of them.
 pub(super) const RESULTS_MAX: usize = 7900;
 
 /// The maximum length of an encoder's output. It equals the maximum length of a stored value. A script's memory limit may allow less.
@@ -65,7 +66,8 @@ impl<'a> Output<'a> {
         self.bytes.len()
     }
 
-    /// Appends bytes. Fails if the result could not become a Lua string, or if the host interrupts the script.
+    /// Appends bytes. Fails if the output would exceed `OUTPUT_BYTES_MAX` or the script's free memory, or if the host
+    /// interrupts the script.
     #[inline]
     pub(super) fn write(&mut self, bytes: &[u8]) -> Result<()> {
         let len = self.bytes.len() + bytes.len();

@@ -177,7 +177,7 @@ fn to_unsigned(number: f64) -> u64 {
 /// `struct.pack(format, ...)`
 fn pack(mut call: Call<'_>) -> Result<LuaString> {
     let text = call.bytes(1)?;
-    // Redis reports a missing value as nil.
+    // If an argument is missing, Redis's error says "got nil" instead of "got no value". Append a nil to get the same message.
     call.arguments.push_back(Value::Nil);
     let mut format = Format::new(&call, &text)?;
     let mut output = Output::new(call.lua);

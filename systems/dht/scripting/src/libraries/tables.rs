@@ -1,11 +1,12 @@
 //! Finds out whether a table is an array, for the encoders.
 //!
-//! The encoders iterate with `Table::pairs`. `Table::for_each` makes a protected call, and Lua allows only 200 nested calls of that kind.
+//! The encoders iterate with `Table::pairs` and must not use `Table::for_each`. The latter makes a protected call, and Lua
+//! allows only 200 nested protected calls, which is too few for deeply nested tables.
 
 use super::limits::charge_values;
 use mlua::{Lua, Result, Table, Value};
 
-/// The keys of a table that has only positive 32-bit integers as keys.
+/// The number of keys and the highest key of a table whose keys are all positive 32-bit integers.
 pub(super) struct Indexes {
     pub(super) count: usize,
     /// Zero for an empty table.
@@ -16,7 +17,8 @@ pub(super) struct Indexes {
 pub(super) fn indexes(lua: &Lua, table: &Table) -> Result<Option<Indexes>> {
     let mut indexes = Indexes { count: 0, highest: 0 };
     let mut is_array = true;
-    // Every value converts to `bool`, and that conversion creates no reference to the value.
+    // Only the keys are needed. The values are read as `bool`, because that conversion works for every value and creates no
+    // mlua reference.
     for entry in table.pairs::<Value, bool>() {
         let (Value::Integer(index @ 1..=0x7fff_ffff), _) = entry? else {
             is_array = false;

@@ -1,4 +1,5 @@
-//! Runs the libraries in a plain Lua state. The expected results in the tables are those of Redis 7.4, unless a test states otherwise.
+//! Runs the libraries in a plain Lua state. The expected results of the test cases are those of Redis 7.4, unless a test
+//! states otherwise.
 
 mod binary;
 mod json;
@@ -24,7 +25,7 @@ fn new_state() -> Lua {
     lua
 }
 
-/// Returns the results of an expression or a chunk separated by spaces, or the message of its error.
+/// Evaluates an expression or a chunk, and returns its results, joined by spaces. If the code fails, returns the error message.
 fn evaluate(lua: &Lua, code: &str) -> String {
     let show = |value: &Value| match value {
         Value::String(string) => string.to_string_lossy(),

@@ -27,7 +27,7 @@ pub(super) fn decode(stack: &Stack<'_>, settings: Settings, text: &[u8]) -> Resu
     stack.build(|builder| decoder.read_document(builder))
 }
 
-/// The place of the next value in a table that is still open.
+/// Where the next decoded value is stored in an array or object whose end has not been read yet.
 enum Slot {
     Index(usize),
     /// The table is an object. The key of the next value is the last value that was added to the builder.
@@ -46,7 +46,8 @@ impl<'a> Decoder<'a> {
         let mut open = SmallVec::<[Slot; USUAL_DEPTH]>::new();
         let mut token = self.tokens.read()?;
         'values: loop {
-            // An unescaped string or an array metatable makes the builder move all open tables on the stack, which costs extra.
+            // A string that contained escapes, or an array with a metatable, is added with `add_value`. That makes the
+            // builder move all open tables on the Lua stack, so the cost grows with the nesting depth.
             let moves_tables = matches!(token, Token::Unescaped(_)) || self.array_metatable.is_some();
             charge_values(self.lua, 1 + if moves_tables { open.len() / 4 } else { 0 })?;
             if let Token::ArrayBegin | Token::ObjectBegin = token {
@@ -60,7 +61,7 @@ impl<'a> Decoder<'a> {
             } else {
                 self.add_scalar(builder, &token)?;
             }
-            // Store the value, and then each table that ends after it.
+            // Store the value in the innermost open table. If that table ends here, store the table in its parent, and so on.
             while let Some(slot) = open.last_mut() {
                 builder.add(match slot {
                     Slot::Index(index) => Step::SetElement(*index),

@@ -1,7 +1,7 @@
 //! Encodes Lua values as JSON. Metamethods are ignored, and the keys of an object are in the order of `next`.
 //!
-//! The encoder is recursive, because an iterator borrows its table. All other work is kept out of line, so that a level of nesting needs
-//! little stack.
+//! The encoder uses recursion, because each iterator borrows its table, which makes an explicit stack of iterators
+//! impractical. The helper functions are not inlined, so that each level of nesting needs only a small stack frame.
 
 use super::numbers;
 use super::settings::{ARRAY_MARKER, InvalidNumbers, Settings};

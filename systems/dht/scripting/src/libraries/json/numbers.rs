@@ -34,7 +34,7 @@ pub(super) fn parse_prefix(lua: &Lua, text: &[u8]) -> Result<Option<(f64, usize)
     let sign_len = usize::from(matches!(text, [b'+' | b'-', ..]));
     let unsigned = &text[sign_len..];
     if let Some(len) = hexadecimal_len(unsigned).or_else(|| word_len(unsigned)) {
-        // These forms are rare, so Lua's own call of `strtod` converts them.
+        // These forms are rare, so they are left to Lua, which converts them with `strtod`.
         let number = lua.coerce_number(Value::String(lua.create_string(&text[..sign_len + len])?))?;
         return Ok(number.map(|number| (number, sign_len + len)));
     }

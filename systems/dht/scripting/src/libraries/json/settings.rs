@@ -1,4 +1,5 @@
-//! The settings of `cjson` and their functions. Each function applies the arguments that are not nil, and returns the resulting values.
+//! The settings of `cjson`, and the functions with which scripts read and change them. Each function changes the settings
+//! whose arguments are not nil, and returns the settings' current values.
 
 use crate::call::{Call, register};
 use crate::errors::until_zero;
@@ -23,7 +24,8 @@ pub(super) enum InvalidNumbers {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Settings {
-    /// An array is too sparse if its highest index exceeds both `sparse_safe` and `sparse_ratio * entries`. Zero disables the check.
+    /// An array is too sparse if its highest index exceeds both `sparse_safe` and `sparse_ratio * entries`. A ratio of zero
+    /// disables the check.
     pub(super) sparse_ratio: usize,
     pub(super) sparse_safe: usize,
     /// Whether an array that is too sparse is encoded as an object. Otherwise it is an error.
@@ -58,12 +60,13 @@ impl Default for Settings {
     }
 }
 
-/// The settings that the functions of one instance of `cjson` share. The mutex is never contended, but a Lua state must be `Send`.
+/// The settings that the functions of one instance of `cjson` share. The mutex is never contended. It is needed only
+/// because a Lua state must be `Send`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SharedSettings(Arc<Mutex<Settings>>);
 
 impl SharedSettings {
-    /// Restores the settings that a script has changed.
+    /// Restores the default settings, undoing any changes that a script has made.
     pub(crate) fn reset(&self) {
         *self.lock() = Settings::default();
     }

@@ -50,7 +50,8 @@ pub(super) struct Tokens<'a> {
     lua: &'a Lua,
     len: usize,
     rest: &'a [u8],
-    /// The length of `rest` at the start of the last token, or at the error in it.
+    /// The position to report in an error message, stored as the number of input bytes that remain from there. It marks the
+    /// start of the last token, or the invalid part of a malformed string.
     marked_len: usize,
     allows_nonstandard_numbers: bool,
 }
@@ -61,7 +62,8 @@ impl<'a> Tokens<'a> {
         Self { lua, len: rest.len(), rest, marked_len: rest.len(), allows_nonstandard_numbers }
     }
 
-    /// Returns the position of the last token, or of the error in it. The first byte has position 1.
+    /// Returns the position of the last token's start, or of the invalid part if that token is a malformed string. The
+    /// first byte has position 1.
     pub(super) fn position(&self) -> usize {
         self.len - self.marked_len + 1
     }

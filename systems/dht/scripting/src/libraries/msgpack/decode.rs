@@ -1,7 +1,8 @@
 //! Decodes MessagePack into Lua values.
 //!
-//! Tables grow one entry at a time, as in Redis. Allocating them at their final size would change the order of their keys and the length
-//! of arrays that contain nil. It would also trust a count that the input merely announces.
+//! Tables grow one entry at a time, as in Redis. Allocating them at their final size would change the order of their keys
+//! and the length of arrays that contain nil. It would also let a short input cause a huge allocation, just by announcing a
+//! large count.
 
 use crate::call::{Call, error};
 use crate::libraries::limits::{NESTING_MAX, RESULTS_MAX, USUAL_DEPTH, charge_bytes, charge_values};
@@ -9,8 +10,9 @@ use crate::stack::{Builder, Built, Stack, Step};
 use mlua::{Lua, Result};
 use smallvec::SmallVec;
 
-/// Decodes up to `limit` values from the first argument, starting at `offset`. The values are preceded by the next offset, or by -1 at the
-/// end of the input. If `limit` and `offset` are both zero, all values are returned without an offset.
+/// Decodes up to `limit` values from the first argument, starting at `offset`. The first result is the offset of the next
+/// value, or -1 if the input has ended. The decoded values follow. If `limit` and `offset` are both zero, all values are
+/// returned without an offset.
 pub(super) fn unpack(call: &Call<'_>, stack: &Stack<'_>, limit: i64, offset: i64) -> Result<Built> {
     let lua = call.lua;
     let input = call.bytes(1)?;
@@ -47,7 +49,7 @@ struct OpenTable {
 }
 
 impl OpenTable {
-    /// Stores the builder's last value, unless it is a key whose value comes next.
+    /// Stores the builder's last value in this table. A map key stays on the stack until its value has been decoded too.
     fn receive(&mut self, builder: &mut Builder<'_, '_>) -> Result<()> {
         self.received += 1;
         match (self.is_map, self.received % 2) {

@@ -5,7 +5,7 @@ use crate::libraries::limits::{Output, charge_values};
 use crate::libraries::tables::indexes;
 use mlua::{Lua, LuaString, Result, Table, Value};
 
-/// Redis encodes a table that is nested more deeply as nil, so that cyclic tables can be packed.
+/// As in Redis, a table that is nested more than this many levels deep is encoded as nil, so that cyclic tables can be packed.
 const TABLE_DEPTH_MAX: usize = 16;
 
 /// `cmsgpack.pack(...)` returns the concatenated encodings of its arguments.
@@ -67,7 +67,7 @@ impl Encoder<'_> {
         self.output.write(bytes)
     }
 
-    /// Writes an array if the keys are exactly 1 to n, which includes the empty table, and otherwise a map.
+    /// Writes a table as an array if it is empty or its keys are exactly 1 to n. Any other table is written as a map.
     fn write_table(&mut self, table: &Table, depth: usize) -> Result<()> {
         if let Some(indexes) = indexes(self.lua, table)?.filter(|indexes| indexes.count == indexes.highest) {
             self.write_count(0x90, 0xdc, indexes.count)?;
@@ -81,7 +81,8 @@ impl Encoder<'_> {
         })
     }
 
-    /// Writes the header of an array or a map, given its tags for counts of 4 and 16 bits.
+    /// Writes the header of an array or a map. `tag_4` is the type's tag for a count that fits in 4 bits, and `tag_16` is
+    /// its tag for a 16-bit count. The tag for a 32-bit count is `tag_16 + 1`.
     fn write_count(&mut self, tag_4: u8, tag_16: u8, count: usize) -> Result<()> {
         let (tag, size) = match count {
             ..0x10 => (tag_4 | count as u8, 0),

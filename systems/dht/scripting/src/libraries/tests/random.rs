@@ -1,4 +1,4 @@
-//! Seeded round trips, and seeded bad input.
+//! Tests the libraries with seeded random input: values must survive encoding and decoding, and malformed input must cause no crash.
 
 use super::new_state;
 use machine::Seed;
