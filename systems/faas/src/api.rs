@@ -38,8 +38,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use web::{HttpEvent, HttpServer, Request, RequestId, ResponseBody};
 
-/// The maximum number of responses that one event sends to other cores. A limit is needed because any number of clients
-/// may wait for the same task.
+/// The maximum number of responses that are forwarded to other cores at the end of one event. The rest stay queued. A limit is needed
+/// because any number of clients may wait for the same task.
 const REPLIES_MAX: usize = 1000;
 
 /// A request that is waiting for data to be loaded.
@@ -58,10 +58,10 @@ pub(crate) struct Api {
     role: Role,
     /// The connections on which workers relay the requests of running tasks. The set may include closed connections.
     relays: BTreeSet<ConnId>,
-    /// With a shared store, this handles all requests.
+    /// Handles all requests if the service uses a shared store (Redis, Valkey or `dht`). `None` with the embedded store.
     pub shared: Option<SharedApi>,
     waiters: Waiters,
-    /// Clients that are waiting for more output.
+    /// Clients that are waiting for a task to print more output.
     followers: Waiters<(Requester, OutputQuery)>,
     /// The function registrations in progress on this core. Each has the requests that wait for it, and the number of
     /// cores that have not confirmed the function yet.
@@ -208,8 +208,8 @@ impl Api {
         Ok(())
     }
 
-    /// Runs the actions that were waiting for changes to become durable. If the disk is full, the clients that wait for
-    /// those changes get an error.
+    /// Runs the actions that were waiting for changes to become durable. If a change cannot be stored because the disk is full, the clients
+    /// that wait for it get an error.
     pub(crate) fn follow_up(&mut self, store: &mut Store, cx: &mut impl Cx) {
         while let Some(next) = store.next_committed(cx.clocks()) {
             match next {
@@ -283,7 +283,8 @@ impl Api {
         }
     }
 
-    /// Responds to clients whose wait for a result has timed out. During shutdown, clients only wait for running tasks.
+    /// Responds to clients whose wait for a result has timed out. During shutdown, also responds at once to clients whose task is not
+    /// running.
     pub(crate) fn end_waits(&mut self, store: &mut Store, cx: &mut impl Cx) {
         self.poll_questions(store, cx);
         if let Some(latest) = self.answer_by {

@@ -24,7 +24,7 @@ pub struct Config {
     pub tokens: Tokens,
     /// Whether the service accepts connections from other users of this machine when no tokens are configured.
     pub allows_other_users: bool,
-    /// Additional host names of this machine. Requests for any other host are rejected.
+    /// The service's host names, in addition to `localhost` and IP addresses. Requests for any other host are rejected.
     pub host_names: Vec<Box<str>>,
     /// Limits.
     pub limits: Limits,
@@ -51,7 +51,7 @@ pub struct Settings {
     /// The store that this service shares with others, or `None` for the embedded store. With a shared store,
     /// `is_durable` must be false, and the limits apply to the whole store instead of each core.
     pub shared_store: Option<SharedStore>,
-    /// Which connections the service accepts. Any role other than the default needs a shared store.
+    /// Which connections the service accepts. Any role other than `Role::Both` needs a shared store.
     pub role: Role,
     /// Writes a warning to the operator's log.
     pub log_warning: fn(&str),
@@ -71,15 +71,15 @@ impl Deref for Settings {
     }
 }
 
-/// A Redis, Valkey or `dht` that holds the functions, tasks and results of several services.
+/// A Redis, Valkey or `dht` server that holds the functions, tasks and results of several services.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct SharedStore {
     /// The location of the store.
     pub url: RedisUrl,
-    /// How long a dispatcher may be out of contact with the store before others take over its tasks.
+    /// How long a dispatcher may be out of contact with the store before other dispatchers take over its tasks.
     pub lease: Duration,
-    /// Called once by each core, when the core has first connected or has found every host unreachable.
+    /// Each core calls this once: when it first connects to the store, or when it has found every host of the store unreachable.
     pub on_first_attempt: fn(),
 }
 
@@ -135,9 +135,9 @@ pub struct LocalWorkers {
     pub socket_path: Box<str>,
     /// The worker executable.
     pub program: Box<str>,
-    /// The leading arguments. The service appends the number of slots and the address.
+    /// The first command-line arguments of a worker. The service appends the number of slots and the address.
     pub args: Vec<Box<str>>,
-    /// The total number of slots across all workers.
+    /// The total number of slots across all workers. A slot runs one task at a time.
     pub slots: u16,
     /// The complete environment of a worker.
     pub env: Vec<(Box<str>, Box<str>)>,
@@ -173,7 +173,7 @@ pub struct ApiCompatibility {
     pub created_status: u16,
     /// The HTTP status for an unknown function or task. Both presets use 404.
     pub unknown_status: u16,
-    /// The HTTP status for a request for the result of a task that has not ended. Both presets use 200.
+    /// The HTTP status that a client gets if it asks for a result before the task has ended. Both presets use 200.
     pub pending_status: u16,
     /// Whether registration rejects a payload that cannot be a pickled function.
     pub checks_functions: bool,
@@ -224,7 +224,7 @@ pub struct Limits {
     pub data_max: usize,
     /// The maximum bytes of large arguments and results across all cores. Unreferenced data is evicted first.
     pub data_bytes_max: usize,
-    /// The maximum bytes of large data kept in memory by a durable service. The excess is moved to files.
+    /// A durable service keeps at most this many bytes of large arguments and results in memory. The rest is only in files.
     pub data_memory_max: usize,
     /// The maximum number of functions. The least recently used are evicted. If all are in use, registration gets 429.
     pub functions_max: usize,

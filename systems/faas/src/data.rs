@@ -33,9 +33,8 @@ pub(crate) fn ids(hashes: &[[u8; 32]]) -> Arc<[DataId]> {
     if hashes.is_empty() { Arc::default() } else { hashes.iter().copied().map(DataId).collect() }
 }
 
-/// How long data is protected from eviction after it was uploaded, or after a result that refers to it was fetched. In
-/// the first case the client is about to submit a task that refers to the data. In the second case the client is about
-/// to download the data.
+/// Data is protected from eviction for this long after an upload, because the client is about to submit a task that refers to it. It is
+/// also protected for this long after a client has fetched a result that refers to it, because the client is about to download the data.
 const GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 /// Why a core needs a piece of data. If several reasons apply, the one with the highest value counts.
@@ -62,7 +61,7 @@ impl DataNeed {
 pub(crate) struct DataStore {
     entries: BTreeMap<DataId, Entry>,
     bytes: usize,
-    /// The bytes of the entries that are in memory.
+    /// The total size of the entries that are in memory, in bytes.
     memory_bytes: usize,
     /// When to look for unneeded entries next. `None` means that no check is due until something changes.
     check_at: Option<Instant>,
@@ -74,8 +73,8 @@ pub(crate) struct DataStore {
     pub outbox: VecDeque<(Option<CoreId>, Message, Option<Blob>)>,
     /// The entry that is being reassembled from log records during recovery.
     pub recovering: Option<IncomingData>,
-    /// The entries that the snapshot still has to write. They are written starting at the end of the list. The second
-    /// field counts the bytes of the last entry that have already been written.
+    /// The entries that have yet to be written to the snapshot. The last entry in the list is written first, and the second field counts
+    /// how many of its bytes have already been written.
     pub unsaved: (Vec<DataId>, usize),
 }
 
@@ -257,7 +256,7 @@ impl DataStore {
         let is_wanted = |entry: &Entry| entry.need() != DataNeed::Fetched || entry.used + GRACE_PERIOD > now;
         let count = of_results.clone().count();
         let first = of_results.map(|(id, entry)| (is_wanted(entry), entry.used, *id)).min();
-        // If only one result is left and its client may be about to fetch it, keep the result regardless of its size.
+        // If only one candidate is left and a client may still want to download it, keep it regardless of its size.
         let next =
             first.filter(|(is_wanted, ..)| self.bytes - going > bytes_max && (count > 1 || !is_wanted));
         let Some((_, _, id)) = next else {

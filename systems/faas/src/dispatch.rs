@@ -56,13 +56,13 @@ pub(crate) struct Dispatcher {
     confirmations: Confirmations,
     /// Whether the shared store owns all tasks.
     pub has_shared_store: bool,
-    /// The events that the shared store has yet to receive.
+    /// The lease events that have yet to be sent to the shared store.
     pub shared_events: Vec<LeaseEvent>,
     local_worker: LocalWorker,
     sessions: Rng,
     /// The mean run time of the function that most recently returned a result.
     last_run_us: Option<u64>,
-    /// A worker has registered or been lost since the service last cleared this flag.
+    /// Set when a worker registers or is lost. The service clears the flag.
     pub workers_changed: bool,
     /// Workers that requested tasks in this event.
     requests: Vec<ConnId>,

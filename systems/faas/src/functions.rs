@@ -14,7 +14,7 @@ pub(crate) struct FunctionSettings {
     pub queue: Option<Box<str>>,
     /// Environment variables, sorted by name. The API never returns their values.
     pub env: Arc<[(Box<str>, Box<str>)]>,
-    /// The maximum number of running tasks. Functions with the same name share the count.
+    /// The maximum number of running tasks. The tasks of all functions with the same name count towards this limit.
     pub concurrency: Option<u32>,
 }
 

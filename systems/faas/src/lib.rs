@@ -3,7 +3,7 @@
 //! A function is a pickled Python callable, which the service never unpickles. A task is one call of a function. Every
 //! core knows all functions. A consistent-hash ring maps each task's ID to the core that owns and queues it. Any core
 //! accepts any request and forwards it to the owner. A worker connects to one core, which leases tasks to it and
-//! receives its results. A core whose workers have room borrows tasks from the other cores.
+//! receives its results. A core whose workers can take more tasks borrows tasks from the other cores.
 //!
 //! Invariants:
 //! - An accepted task ends exactly once, even if the service, a worker or a function's process is killed.
@@ -20,7 +20,7 @@
 //! | which worker gets a task, leases, heartbeats, the protocol with workers | [`dispatch`] |
 //! | log, snapshots, recovery, and pipelines and concurrency limits across cores | `persistence` |
 //! | the connection to a shared store | `redis` |
-//! | the same state in Redis, Valkey or `dht`, for several services | `shared_store` |
+//! | functions, tasks and results in Redis, Valkey or `dht`, shared by several services | `shared_store` |
 //! | large arguments and results | `data` |
 //! | the worker program: connection to the service, process pool | [`worker`] |
 //! | the Python code that runs functions, and its sandbox | [`python`], `restrictions` |

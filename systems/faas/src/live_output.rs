@@ -1,5 +1,5 @@
-//! The output of running tasks. Only the most recent part of each task's output, its *window*, is kept, and only in
-//! memory.
+//! The output of running tasks. The service keeps only the most recent part of each task's output, which is called its *window*. Windows
+//! are kept only in memory.
 //!
 //! An *offset* is a position in the output of one attempt, in bytes. Offsets also apply to the output that is stored
 //! with a result. If the output is long, only its beginning and end are stored. A note between the two parts gives the
@@ -63,7 +63,7 @@ pub(crate) struct OutputWindows {
     /// Each window, with its key in `by_age`.
     windows: BTreeMap<Uuid, (u64, OutputWindow)>,
     by_age: BTreeMap<u64, Uuid>,
-    /// The tasks that have printed since the API last took this list.
+    /// The tasks that have new output. The API drains this list to wake the clients that wait for output.
     pub changed: Vec<Uuid>,
     writes: u64,
     bytes: usize,

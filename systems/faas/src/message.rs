@@ -1,7 +1,7 @@
 //! Messages between the cores of the service.
 //!
-//! A request carries its [`Requester`], so the core that answers it keeps no state for it. Small code, arguments and
-//! results are sent inline, and large ones as the message's blob.
+//! A forwarded client request carries a [`Requester`], which identifies where the response must go. The core that answers therefore needs
+//! no table of requests. Small code, arguments and results are sent inline, and large ones as the message's blob.
 
 mod tasks;
 
@@ -30,11 +30,11 @@ pub enum Message {
     Execute { requester: Requester, call: PackedCall, wait_ms: u64, key: Vec<u8> },
     /// A batch request whose idempotency key the receiver owns. `body` is the request's unparsed body.
     ExecuteBatch { requester: Requester, key: Vec<u8>, body: Vec<u8> },
-    /// A step of the submission that has this number on its coordinator.
+    /// A message about a submission. `number` identifies the submission on the core that coordinates it.
     Submission { number: u64, message: SubmissionMessage },
     /// A message about the inputs of tasks.
     Pipeline(PipelineMessage),
-    /// A message about a task's permit. `name` is the hash of its function's name.
+    /// A message about a task's permit to run under a concurrency limit. `name` is the hash of the name of the task's function.
     Permit { name: u64, task: u128, message: PermitMessage },
     /// The response to an HTTP request that arrived on the receiving core, which sends it on to the client.
     Response { requester: Requester, status: u16, body: Vec<u8> },
@@ -59,7 +59,7 @@ pub enum Message {
     LendTask { task: u128, attempt: u32, call: PackedCall },
     /// Returns an unstarted borrowed task to its owner, because the sender's workers have no room for it.
     ReturnTask { task: u128, attempt: u32 },
-    /// The result of a task that the receiver lent.
+    /// The result of a task that the receiver lent to the sender.
     AttemptResult {
         task: u128,
         attempt: u32,
@@ -101,7 +101,7 @@ pub enum Message {
     DataLoaded { id: [u8; 32], error: Option<String> },
     /// One of the receiver's tasks has a result whose data cannot be stored, because the disk is full.
     ResultStalled { task: u128 },
-    /// Lists the kinds of the sender's workers.
+    /// Lists the `WorkerKind` of each kind of worker that is connected to the sender.
     Workers { kinds: Vec<WorkerKind> },
     /// Asks for the results of these tasks, which the receiver owns. See `api/many_results.rs`.
     Results { number: u64, bytes_max: u64, inline_max: Option<u64>, tasks: Vec<u128> },
@@ -134,17 +134,17 @@ pub enum DispatchMessage {
     WorkerJoined { worker: u128 },
     /// A worker of the sender asks to continue these attempts of the receiver's tasks.
     Resume { attempts: Vec<(u128, u32)> },
-    /// The reply to `Resume`, with whether each attempt is granted.
+    /// The reply to `Resume`. For each attempt, the flag is true if the worker may continue it.
     Resumed { answers: Vec<(u128, u32, bool)> },
-    /// The worker that has this attempt of the receiver's task has left the sender, and is expected to reconnect.
+    /// A worker has disconnected from the sender while it held this attempt of the receiver's task. The worker is expected to reconnect.
     Detached { task: u128, attempt: u32 },
     /// Asks for a `ResultsStored` once all results that the sender has delivered so far are durable.
     ConfirmResults,
     /// The reply to `ConfirmResults`.
     ResultsStored,
-    /// The sender has tasks of its own, but reserves room for the receiver's tasks of at least this priority.
+    /// The sender has tasks of its own, but keeps room for `tasks` of the receiver's tasks. Their priority must be at least `priority_min`.
     Offer { tasks: u32, kinds: Vec<WorkerKind>, priority_min: i8 },
-    /// The reply to `Offer`, which follows any lent tasks.
+    /// The reply to `Offer`. It is sent after all tasks that are lent in response to the offer.
     OfferAnswered,
     /// The priority of the sender's next task, or 0 if it has no task with a positive priority.
     NextPriority { priority: i8 },
@@ -179,7 +179,8 @@ pub struct PackedCall {
     pub data: Vec<[u8; 32]>,
     /// The encoded `Links`. It is empty if the call has none.
     pub links: Vec<u8>,
-    /// The length and the data of each input's value. The values follow the arguments in `payload`.
+    /// For each input, the length of its value and the hashes of the data that the value refers to. The values themselves follow the
+    /// arguments in `payload`.
     pub values: Vec<(u32, Vec<[u8; 32]>)>,
     pub payload: Vec<u8>,
 }
@@ -203,7 +204,7 @@ pub struct GroupPart {
     pub chunksize: Option<u64>,
     /// The number of members for each `StateName`.
     pub counts: [u64; 8],
-    /// The index and the ID of the first members.
+    /// The group index and the task ID of this core's first members, up to the `members_max` of the query.
     pub members: Vec<(u64, u128)>,
 }
 

@@ -57,8 +57,8 @@ impl Ownership {
         }
     }
 
-    /// Derives all task IDs of a batch from its first ID, such that one core owns them all. The same IDs are derived
-    /// even if the number of cores changes later.
+    /// Derives all task IDs of a batch from its first ID. When the batch is created, one core owns all of these IDs. The same IDs are
+    /// derived even if the number of cores changes later.
     pub(crate) fn batch(&self, first: Uuid, count: usize) -> Vec<Uuid> {
         let cores = first.0 as u16;
         if cores != self.cores {

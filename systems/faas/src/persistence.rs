@@ -1,9 +1,9 @@
 //! Persistence: the functions and tasks that one core stores, with a log of every change and snapshots.
 //!
-//! The service never sends a response that a power failure could undo. It confirms a registration or a task, or returns
-//! a result, only once that is durable. Every change goes through [`Store`], which appends a record to the log. A
-//! change can have an action attached, such as a response. [`Store::next_committed`] returns that action once the
-//! record is durable, or immediately if there is no log.
+//! The service never sends a response that a power failure could undo. It confirms a registration, confirms a task or returns a result only
+//! once the corresponding log record is durable. Every change goes through [`Store`], which appends a record to the log. A change can have
+//! an action attached, such as a response. [`Store::next_committed`] returns that action once the record is durable, or immediately if
+//! there is no log.
 
 mod data;
 mod data_files;
@@ -45,10 +45,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use submissions::Staged;
 
-/// The core that logs data and decides what is removed.
+/// The core that logs large arguments and results, and decides which of them are removed.
 const DATA_CORE: CoreId = CoreId(0);
 
-/// The service fails tasks that no worker can run, but at most this many per event.
+/// A task that no worker can run is ended with an error. At most this many tasks are ended for that reason in one event.
 const REFUSED_MAX: usize = 1000;
 
 /// How long an idempotency key is remembered, and the maximum number of keys per core.
@@ -168,7 +168,7 @@ impl Store {
         has_room
     }
 
-    /// Makes skipped functions eligible again. Call this before assigning tasks.
+    /// Makes the tasks that `pass_next` has skipped eligible again. Call this before assigning tasks.
     pub(crate) fn end_passes(&mut self) {
         self.refused = (0, None);
         self.tasks.end_passes();
@@ -224,8 +224,8 @@ impl Store {
         }
     }
 
-    /// Ends a task with an attempt's result, or schedules a retry if it raised an exception and has retries left. A
-    /// late result is ignored.
+    /// Ends a task with an attempt's result. If the attempt raised an exception and the task has retries left, schedules a retry instead. A
+    /// result that arrives after its lease has ended is ignored.
     pub(crate) fn complete(&mut self, result: &AttemptResult, holder: LeaseHolder, cx: &mut impl Context) {
         self.stalled.remove(&result.attempt.task);
         if result.outcome == Outcome::Failed
@@ -282,7 +282,7 @@ impl Store {
         Some(state)
     }
 
-    /// Builds the result of a task that the service ends.
+    /// Builds the result for a task that the service itself fails or cancels, with an exception of the Python class `class`.
     fn failure(&self, outcome: Outcome, class: &str, message: &str, cx: &impl Context) -> TaskResult {
         let value = failure(self.config.compatibility.failure_format, class, message);
         let output = TaskOutput { error: message.into(), ..TaskOutput::default() };
@@ -335,7 +335,8 @@ impl Store {
         }
     }
 
-    /// Retries a dead task. Returns `false` if the task is not dead or the log cannot be written.
+    /// Retries a dead task, which is a task that has used up its attempts. Returns `false` if the task is not dead or the log cannot be
+    /// written.
     pub(crate) fn retry(&mut self, id: Uuid, then: AfterCommit, cx: &mut impl Context) -> bool {
         let is_retried = self.log.takes_records() && self.tasks.retry(id);
         if is_retried {

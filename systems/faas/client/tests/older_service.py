@@ -1,4 +1,7 @@
-"""A relay that makes a service look like an older one: it has no `features`, `/results`, `/cancel` and `/data`."""
+"""A relay that makes a service look like an older version.
+
+It hides the `features` field and the routes `/results`, `/cancel` and `/data`.
+"""
 
 import http.client
 import json

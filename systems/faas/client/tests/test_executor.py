@@ -32,7 +32,7 @@ def executor(request, service):
         yield executor
 
 
-def test_map_collects_its_items_at_once(executor):
+def test_map_consumes_its_iterable_before_it_returns(executor):
     count = 4200 if isinstance(executor, ringwise.Client) else 50
     items = (number for number in range(-count, 0))
     results = executor.map(abs, items)

@@ -68,7 +68,7 @@ def test_only_an_explicit_cancellation_stops_a_group_and_its_inputs(service):
     assert group.counts() == {"queued": 0, "running": 0, "completed": 0, "failed": 1, "cancelled": 2}
 
 
-def test_an_incomplete_group_does_not_pass_for_a_complete_one(ours, monkeypatch):
+def test_reading_an_incomplete_group_raises(ours, monkeypatch):
     class Unpicklable:
         def __reduce__(self):
             ours.flush()

@@ -1,4 +1,4 @@
-"""When a task exceeds a limit, the exception that the caller gets names the limit's option and its value."""
+"""When a task exceeds a limit, the caller's exception includes the option that sets the limit, and its value."""
 
 import itertools
 import mmap

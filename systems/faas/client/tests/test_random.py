@@ -1,4 +1,8 @@
-"""Tasks draw different numbers from global generators. The user's own generators advance in each slot."""
+"""Random number generators in tasks.
+
+Global generators give different numbers in different tasks. A generator that the user has created keeps its state
+between the tasks that run in the same slot (worker process).
+"""
 
 import random
 import secrets

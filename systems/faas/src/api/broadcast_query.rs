@@ -17,7 +17,7 @@ use web::{Request, RequestId};
 pub(super) const SUMMARY: u8 = 100;
 pub(super) const WORKERS: u8 = 101;
 
-/// The response that the parts of a query are joined into.
+/// The kind of a query, which determines how the cores' parts are joined into a response.
 #[derive(Debug)]
 pub(super) enum Topic {
     Summary,
@@ -28,12 +28,12 @@ pub(super) enum Topic {
     Cancelled,
     /// Like `Cancelled`, for queued tasks only. Each part lists the IDs of the cancelled tasks.
     CancelledQueued,
-    /// The deletion of this group. Each core answers with its number of members.
+    /// The deletion of this group. Each core answers with the number of its tasks that were in the group.
     ForgottenGroup(String),
 }
 
-/// In a core's answer, this character separates the list of workers from the reason why the core's local worker is not
-/// running. In a task list, it follows each task. Compact JSON never contains a newline.
+/// In a core's part of the worker list, this character separates the workers from an optional error, which explains why the core's local
+/// worker is not running. In a task list, it follows each task. A newline is safe to use because compact JSON never contains one.
 const SEPARATOR: char = '\n';
 
 /// In a core's part, each task is prefixed with its acceptance time (Unix microseconds), padded to this many digits.

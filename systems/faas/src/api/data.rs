@@ -29,8 +29,8 @@ impl Uploads {
         self.incoming.values().map(|(data, announced)| data.length().max(*announced)).sum()
     }
 
-    /// Begins an upload, if it stays within the limit on data together with `stored_bytes` and the other uploads.
-    /// Returns whether a body follows.
+    /// Begins an upload, and returns whether a body follows. Fails with 429 if this upload, the other incomplete uploads and `stored_bytes`
+    /// together exceed `data_bytes_max`.
     pub(super) fn begin(
         &mut self,
         request: &Request<'_, Endpoint>,
@@ -77,8 +77,8 @@ impl Api {
         if store.data.has(&id)
             && let Some(bytes) = store.data.get(&id)
         {
-            // The data is already stored, so the body is discarded as it arrives. Adding the data again renews it,
-            // which keeps core 0 from evicting it before a task uses it.
+            // The data is already stored, so the body is discarded as it arrives. Adding the data again marks it as newly uploaded, so that
+            // core 0, which decides on evictions, keeps it until a task can use it.
             self.uploads.stored.entry(id).or_default().push((request.id, 200));
             store.add_data(id, bytes, cx);
             return Ok(());
@@ -145,9 +145,8 @@ impl Api {
         }
     }
 
-    /// Handles data that has become durable. `core` is the core that received the upload. If the upload arrived on this
-    /// core, this method responds to it. Otherwise it does nothing, because the store notifies the receiving core with
-    /// a message.
+    /// Responds to the upload of data that has become durable, if this core received the upload. `core` is the core that received it. If
+    /// that is another core, the store sends it a message, and that core responds.
     pub(super) fn on_data_stored(&mut self, id: DataId, core: CoreId, cx: &mut impl Context) {
         if core == cx.core() {
             self.on_data_added(id, cx);

@@ -1,8 +1,7 @@
 //! `POST /execute_function` and `POST /execute_functions`.
 //!
-//! A request with an `Idempotency-Key` is submitted by the core that owns the key. That core also owns the tasks whose
-//! IDs it generates. The key and those tasks are therefore in the same log, and the key is never recovered without
-//! them.
+//! A request with an `Idempotency-Key` is submitted by the core that owns the key. That core generates task IDs that it owns too, so the
+//! key and those tasks are in the same log. After a crash, the key is therefore never recovered without its tasks.
 
 use super::responses::{DISK_FULL, queue_full, refusal, too_large};
 use super::routes::Endpoint;
@@ -17,7 +16,7 @@ use web::Request;
 /// Prefixes the keys of batches, so that they cannot collide with the keys of single calls.
 pub(super) const BATCH_PREFIX: &[u8] = b"batch ";
 
-/// The scope of the limits, as an error message names it.
+/// The words with which an error message states what a limit applies to.
 const LIMIT_SCOPE: &str = "for each core";
 
 /// The longest idempotency key, in bytes.

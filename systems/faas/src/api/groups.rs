@@ -1,5 +1,5 @@
-//! `GET /groups`, and `GET` and `DELETE /groups/{name}`. The members of a group are spread over all cores, so each core
-//! summarizes its own, and the core that received the request merges the parts.
+//! `GET /groups`, and `GET` and `DELETE /groups/{name}`. The tasks in a group are its *members*, and are spread over all cores. Each core
+//! summarizes the members that it owns, and the core that received the request merges these parts.
 
 use super::responses::{self, GroupSummary};
 use super::routes::Endpoint;

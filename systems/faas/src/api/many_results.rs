@@ -2,8 +2,8 @@
 //!
 //! The core that received the request sends a *question* to every core that owns one of the tasks. Each owner replies
 //! immediately with the results that it has. If an owner has no results, it keeps the question and replies again when
-//! the first of its tasks ends. Once the client has its response, all owners are notified. Each owner then drops the
-//! question, and marks its results as fetched only if the response included them.
+//! the first of its tasks ends. Once the client has its response, all owners are notified. Each owner then drops the question. If the
+//! response included that owner's results, the owner also marks them as fetched.
 
 use super::responses::{self, DISK_FULL, refusal};
 use super::routes::Endpoint;
@@ -43,7 +43,7 @@ pub(super) struct Questions {
     last_number: u64,
     /// Questions about this core's tasks.
     received: BTreeMap<QuestionId, Received>,
-    /// Questions that wait for the end of a task.
+    /// For each task, the questions that wait for it to end.
     by_task: BTreeMap<Uuid, Vec<QuestionId>>,
     /// Waiting questions that can now be answered.
     answerable: BTreeSet<QuestionId>,
@@ -64,9 +64,9 @@ struct Asked {
     owners: Vec<CoreId>,
     /// The number of owners that have not answered yet.
     missing: usize,
-    /// The deadline has passed, so the response is sent as soon as every owner has answered once.
+    /// Whether the deadline has passed. If so, the response is sent as soon as every owner has answered once.
     is_over: bool,
-    /// A task has ended, but its result cannot be stored because the disk is full.
+    /// Whether one of the tasks has ended with a result that cannot be stored because the disk is full.
     is_stalled: bool,
     /// The results received so far. Each part is a comma-separated list of JSON objects, with the core that sent it.
     parts: Vec<(CoreId, Blob)>,
@@ -147,8 +147,8 @@ impl Api {
 
     /// Sends the available results for a question. Returns `false` if there is nothing to send.
     ///
-    /// Some results must be read from a file. If the answer would begin with such a result, the answer waits for the
-    /// read. Otherwise that result is left for the client's next request.
+    /// Some results must first be read from a file. If such a result comes first in the answer, the answer is delayed until the read
+    /// completes. If it comes later, the answer ends before it, and the client gets it with its next request.
     fn answer(&mut self, id: QuestionId, store: &mut Store, cx: &mut impl Cx) -> bool {
         let Some(question) = self.questions.received.get_mut(&id) else { return false };
         let (mut results, mut is_stalled) = (Vec::new(), false);
@@ -203,8 +203,8 @@ impl Api {
         true
     }
 
-    /// Schedules the questions about a task that has ended to be answered at the end of this event. This is called both
-    /// when the task's result has become durable and when a full disk prevents that.
+    /// Marks the questions about `task` as answerable, so that they are answered at the end of this event. This is called when the task's
+    /// result has become durable, and also when the result cannot be stored because the disk is full.
     pub(super) fn answer_questions_about(&mut self, task: Uuid) {
         let Questions { by_task, answerable, .. } = &mut self.questions;
         answerable.extend(by_task.get(&task).into_iter().flatten());

@@ -63,7 +63,8 @@ impl Api {
         }
     }
 
-    /// Responds to the clients whose task has printed or ended, or whose wait is over. Returns when to call this again.
+    /// Responds to each waiting client whose task has new output or has ended, or whose wait has timed out. Returns when to call this
+    /// again.
     pub(crate) fn poll_followers(
         &mut self,
         dispatcher: &mut Dispatcher,

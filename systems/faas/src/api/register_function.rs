@@ -17,8 +17,8 @@ impl Api {
         cx: &mut impl Cx,
     ) -> Result<(), Response> {
         let function = requests::registration(&request.body, &self.config, cx.now())?;
-        // A program that runs regularly registers the same functions each time, so reuse an identical function if one
-        // exists.
+        // A program that runs regularly registers the same functions each time, so if the request has an idempotency key, reuse an
+        // identical function that is already registered.
         if request.head.fields.get("idempotency-key").is_some()
             && let Some(id) = store.functions.find(&function)
         {

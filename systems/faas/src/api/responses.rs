@@ -160,8 +160,7 @@ pub(super) fn status_word(compatibility: &ApiCompatibility, state: TaskState<'_>
     }
 }
 
-/// Builds the response to `GET /status/{id}`. `missing` is the reason why no worker can run the task, if there is such
-/// a reason.
+/// Builds the response to `GET /status/{id}`. If no worker can run the task, `missing` explains why.
 pub(super) fn status(
     compatibility: &ApiCompatibility,
     task: &TaskView<'_>,
@@ -359,7 +358,8 @@ pub(super) fn functions(functions: &Functions) -> Vec<u8> {
     function_list(functions.iter().map(|(id, function)| (id, function_fields(function), function.run_us)))
 }
 
-/// Like `functions`, given each function's ID, `function_fields` and mean run time.
+/// Builds the response to `GET /functions`. Each item has a function's ID, its fields as formatted by `function_fields`, and its mean run
+/// time in microseconds.
 pub(super) fn function_list(functions: impl Iterator<Item = (Uuid, String, Option<u64>)>) -> Vec<u8> {
     let rows = functions.map(|(id, fields, run_us)| {
         format!("{{\"function_id\":\"{id}\",{fields},\"ran_us\":{}}}", serde_json::Value::from(run_us))
@@ -398,7 +398,7 @@ pub(super) fn summary(mode: Mode, cores: u16, functions: usize, sums: [u64; 10])
     )
 }
 
-/// The response to `GET /readyz`. That route needs no token, so the response does not name the store.
+/// The response to `GET /readyz`. Anyone can call that route without a token, so the response reveals no details about the store.
 pub(super) fn readiness(is_ready: bool) -> Response {
     if is_ready {
         Response { status: 200, body: br#"{"ready":true}"#.into() }

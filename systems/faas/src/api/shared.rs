@@ -1,5 +1,6 @@
-//! The REST interface on a shared store. Requests are validated and responses are formatted by the same functions as
-//! with the embedded store, but the core that receives a request answers it from the store, without other cores.
+//! The REST API of a service that uses a shared store (Redis, Valkey or `dht`). It validates requests and formats responses with the same
+//! functions as the API for the embedded store. The difference is that no request is forwarded to another core: the core that receives a
+//! request queries the store itself.
 
 mod changes;
 mod views;
@@ -35,7 +36,7 @@ enum Pending {
     Group(String),
     Workers,
     Summary,
-    /// A transfer, or the length of the data for `HEAD`.
+    /// The outcome of an upload or download, or the length of the data for a `HEAD` request.
     Data(DataId),
 }
 
@@ -280,7 +281,7 @@ fn next_page(pages: Pages) -> Step {
 }
 
 impl Api {
-    /// Runs at the end of each event. Sends the requests to the shared store, if there is one, and the responses to the
+    /// Runs at the end of each event. If there is a shared store, sends the queued requests to it, and sends the finished responses to the
     /// clients. Returns when to call this again.
     pub(crate) fn poll_shared_store(
         &mut self,

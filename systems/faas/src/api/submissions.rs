@@ -1,11 +1,13 @@
 //! Accepts all calls of a request or none of them, even if their tasks belong to several cores.
 //!
 //! The service generates IDs that the receiving core owns, but an ID that a client has chosen may belong to any core.
-//! The receiving core is the *coordinator*, and sends each owner its *part*. Each owner checks its part and replies with
-//! a verdict. If all verdicts are positive, the owners log their parts, and reply again when those are durable. A
-//! request that has only one part needs only the second reply.
+//! The receiving core is the *coordinator*. It sends each owner a *part*, which consists of the calls whose tasks that core owns. Each
+//! owner checks its part and replies with a verdict. The coordinator then sends its decision, which is to accept only if all verdicts are
+//! positive. In that case the owners log their parts, and reply again when the parts are durable. If a request has only one part, its owner
+//! decides alone and sends only the second reply.
 //!
-//! The decision is not logged, so a crash can keep some parts of an unacknowledged request. A resubmission adds the rest.
+//! The decision is not logged. After a crash, an unacknowledged request may therefore have only some of its parts stored. When the client
+//! resubmits the request, the missing parts are added.
 
 mod part;
 
@@ -42,7 +44,7 @@ pub(super) struct Submissions {
     last_number: u64,
     /// The parts whose last message has not arrived yet.
     arriving: BTreeMap<SubmissionId, Vec<PartCall>>,
-    /// The last index that was given to a group member that had none.
+    /// The index that `assign_index` assigned last.
     last_index: u64,
 }
 
@@ -73,7 +75,7 @@ impl Submissions {
         }
     }
 
-    /// Returns the first ID of a pending submission that has this idempotency key.
+    /// If a pending submission has this idempotency key, returns the ID of its first task.
     fn first_of_key(&self, key: &[u8]) -> Option<Uuid> {
         let mut keys = self.pending.values().filter_map(|pending| pending.key.as_ref());
         keys.find_map(|(other, first)| (other == key).then_some(*first))
@@ -81,7 +83,7 @@ impl Submissions {
 }
 
 impl Api {
-    /// Submits calls, and responds once their tasks are durable. This core must own the idempotency key.
+    /// Submits calls, and responds once their tasks are durable. If there is an idempotency key, this core must own it.
     pub(super) fn submit(
         &mut self,
         (requester, reply): (Requester, Reply),
@@ -163,8 +165,9 @@ impl Api {
         for (Submission { id: chosen, mut call }, id) in calls.into_iter().zip(&mut ids) {
             *id = chosen.unwrap_or(*id);
             let required = call.inputs().iter().copied().filter(|input| !earlier.contains(input)).collect();
-            // A known key proves that the calls with generated IDs were accepted, because their tasks are in the same
-            // log as the key. It proves nothing about a call whose ID the client chose.
+            // If the store already has the key, an earlier request was accepted. Its tasks with generated IDs were stored too, because they
+            // are in the same log as the key. A task whose ID the client chose may belong to another core's log, so its call must be
+            // submitted again.
             let is_accepted = known.is_some() && chosen.is_none();
             if is_accepted || (has_inputs && !earlier.insert(*id)) {
                 continue;

@@ -144,7 +144,7 @@ impl Api {
         }
     }
 
-    /// Responds with the result of a task, if there is one by now.
+    /// Responds with the result of a task, or with only its status if the task has not ended.
     pub(super) fn respond_result(
         &mut self,
         id: Uuid,

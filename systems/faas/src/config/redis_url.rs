@@ -1,6 +1,6 @@
 //! The URL of a shared store, in the forms that Redis clients commonly accept.
 //!
-//! Errors never quote the URL, because any part of a malformed URL may belong to the password.
+//! Error messages never quote the URL, because any part of a malformed URL may belong to the password.
 
 use core::fmt;
 use core::str::FromStr;
@@ -14,10 +14,11 @@ const SENTINEL_PORT: u16 = 26379;
 ///
 /// | form | meaning |
 /// |---|---|
-/// | `redis://[USER:PASSWORD@]HOST[:PORT][,HOST…][/DB]` | The first server that accepts writes. |
-/// | `redis+sentinel://[USER:PASSWORD@]HOST[:PORT][,HOST…][/NAME][/DB]` | The master that these Sentinels report. |
+/// | `redis://[USER:PASSWORD@]HOST[:PORT][,HOST…][/DB]` | The service uses the first host that accepts writes. |
+/// | `redis+sentinel://[USER:PASSWORD@]HOST[:PORT][,HOST…][/NAME][/DB]` | The hosts are Sentinels, which report the master to use. |
 ///
-/// `rediss` in place of `redis` selects TLS. The parameter `?prefix=NAME` separates installations on one server.
+/// `rediss` in place of `redis` selects TLS. The parameter `?prefix=NAME` sets the prefix of all keys, so that several installations can
+/// share one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RedisUrl {
     /// The servers, or the Sentinels if there is a `master_name`. The list is never empty.
@@ -30,7 +31,7 @@ pub struct RedisUrl {
     prefix: String,
 }
 
-/// The arguments of `AUTH`. An empty field is absent.
+/// The arguments of `AUTH`. An empty field means that the argument was not given.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct Login {
     pub user: Vec<u8>,
@@ -74,7 +75,7 @@ impl RedisUrl {
 
     /// Reads the part of a URL that follows `://`, and appends its hosts, with their ports if given, to `hosts`.
     fn read(&mut self, text: &str, hosts: &mut Vec<(String, Option<u16>)>) -> Result<(), &'static str> {
-        // Splitting at the last `@` accepts most passwords that should have been percent-encoded.
+        // Split at the last `@`, so that most passwords work even if their special characters are not percent-encoded.
         let (login, rest) = text.rsplit_once('@').unwrap_or(("", text));
         if login.contains("password=") {
             return Err("an @ in a parameter must be written as %40");

@@ -1,7 +1,9 @@
-//! Acknowledges a remote worker's results once they are durable, so that the worker can resend them after a crash.
+//! Acknowledges a remote worker's results once they are durable. The worker keeps each result until then, so that it can resend the result
+//! if the service crashes.
 //!
-//! Results are not confirmed one by one. Messages between two cores arrive in order, so a single `ConfirmResults` covers
-//! all results that were delivered to an owner before it.
+//! A result is logged by the core that owns its task. The worker's core therefore sends that owner a `ConfirmResults` message, which the
+//! owner answers once the results are durable. Messages between two cores arrive in order, so one `ConfirmResults` covers all results that
+//! were delivered to the owner before it.
 
 use super::Dispatcher;
 use super::protocol::write_reports_ack;
@@ -26,7 +28,7 @@ const RESULT_BYTES_MIN: usize = 4096;
 pub(super) struct UnackedResults {
     sizes: BTreeMap<Attempt, usize>,
     bytes: usize,
-    /// The bytes of data that have arrived since the last result.
+    /// The number of bytes that have arrived in DATA frames since the last result. They count towards the size of the next result.
     pub data_bytes: usize,
     /// The acknowledgements to send at the end of this event.
     due: Vec<(Uuid, u32)>,
@@ -39,7 +41,8 @@ impl UnackedResults {
         self.bytes -= self.sizes.insert(attempt, size).unwrap_or(0);
     }
 
-    /// Acknowledges a report that has been handled, unless it has a result that must first become durable.
+    /// Schedules the acknowledgement of a report that has been handled. If the report has a result that must first become durable, does
+    /// nothing, because `acknowledge` is called later.
     pub(super) fn on_report(&mut self, attempt: Attempt) {
         if !self.sizes.contains_key(&attempt) {
             self.due.push((attempt.task, attempt.number));

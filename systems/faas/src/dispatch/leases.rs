@@ -18,7 +18,7 @@ pub(super) struct HeldResult {
     result: AttemptResult,
     owner: Owner,
     conn: ConnId,
-    /// The owner has been notified that the disk is full.
+    /// Whether a full disk has blocked the result's data. The owner is notified only once, when this is set.
     is_stalled: bool,
 }
 
@@ -39,7 +39,7 @@ impl Dispatcher {
         }
     }
 
-    /// Completes the attempts whose data is durable by now.
+    /// Completes the held results whose data has become durable. If a full disk blocks a result's data, notifies the task's owner.
     pub(crate) fn complete_held(&mut self, cx: &mut impl Cx) {
         let Self { store, held_results, .. } = self;
         for held in held_results.iter_mut().filter(|held| !held.is_stalled) {
@@ -110,7 +110,7 @@ impl Dispatcher {
             self.hand_off(cx),
             self.confirmations.poll(cx),
         ];
-        // If a worker has left, request another event immediately. The other cores are notified during that event.
+        // If a worker has left, request another event immediately, during which the other cores are notified of the change.
         due.into_iter().flatten().chain(self.workers_changed.then(|| cx.now())).min()
     }
 
@@ -133,7 +133,7 @@ impl Dispatcher {
         let mut silent = Vec::new();
         for worker in self.workers.values_mut().filter(|worker| worker.tasks() > 0) {
             if worker.last_seen + timeout <= cx.now() {
-                // A frame that is still arriving is a sign of life, too.
+                // If more bytes of an incomplete frame have arrived since the last check, the worker is still alive.
                 let unread = cx.progress(worker.conn).unread;
                 if is_late || unread > worker.unread_bytes {
                     worker.last_seen = cx.now();

@@ -1,5 +1,6 @@
-//! Lending of tasks between cores. A core whose workers have room announces this to the other cores, and cores with
-//! excess tasks then lend it some of those tasks. No messages are sent while all workers are busy.
+//! Lending of tasks between cores. A worker's *room* is the number of further tasks that it can take. A core whose workers have room
+//! announces this to the other cores. Cores with excess tasks then lend some of those tasks to the announcing core. No messages are sent
+//! while all workers are busy.
 
 use super::worker_registry::Worker;
 use super::{Dispatcher, LeaseEvent};
@@ -13,9 +14,9 @@ use std::collections::{BTreeSet, VecDeque};
 /// The maximum number of tasks lent per event. Any remaining tasks are lent in later events.
 const LEND_MAX: usize = 1024;
 
-/// While all slots are busy, a core announces room only if the room is at least `1 / ANNOUNCED_PART` of the tasks that
-/// its workers hold. Announcing after every task would wake two cores each time, and the workers have enough to do in
-/// the meantime.
+/// While all slots are busy, the only room is in the workers' reserves (see `reserve.rs`). A core then announces room only once it amounts
+/// to `1 / ANNOUNCED_PART` of the number of tasks that its workers hold. Announcing after every task would wake two cores each time, and
+/// the workers have enough to do in the meantime.
 const ANNOUNCED_PART: u32 = 4;
 
 #[derive(Debug)]
@@ -35,9 +36,9 @@ struct Announced {
     left: u32,
     /// The kinds of the workers that had room.
     kinds: BTreeSet<WorkerKind>,
-    /// Whether this core has returned a borrowed task to the other core since the announcement. The next announcement
-    /// then counts only free slots, and not room for reserve tasks. Workers hold only short tasks in reserve, so a long
-    /// task would otherwise be lent and returned forever.
+    /// Whether this core has returned a borrowed task to the other core since the announcement. If so, the next announcement counts only
+    /// free slots, and not the room in the workers' reserves. A reserve accepts only short tasks, so announcing its room again could make
+    /// the other core lend the same long task, and get it back, forever.
     is_refused: bool,
 }
 
@@ -79,7 +80,8 @@ impl Lending {
 }
 
 impl Dispatcher {
-    /// Queues a task of another owner for this core's workers, in order of priority.
+    /// Queues a task that belongs to another core or to the shared store, so that this core's workers run it. The queue is ordered by
+    /// priority.
     pub(crate) fn borrow(&mut self, task: LeasedTask) {
         let borrowed = &mut self.lending.borrowed;
         let at = borrowed.partition_point(|other| other.call.options.priority >= task.call.options.priority);
@@ -154,7 +156,8 @@ impl Dispatcher {
         true
     }
 
-    /// Lends tasks into the room that `core` has offered, and gives up the rest of that room.
+    /// Answers an offer of room from `core` by lending it tasks whose priority is at least `priority_min`. Any room that remains unused is
+    /// given up.
     pub(super) fn answer_offer(&mut self, core: CoreId, priority_min: i8, cx: &mut impl Cx) {
         for _ in 0..LEND_MAX.min(self.lending.room[core.index()] as usize) {
             if self.store.next_priority_for(core) < Some(priority_min) || !self.lend_next(core, cx) {

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// The longest line of a worker's output that is logged in one piece, in bytes.
+/// Once an incomplete line of a worker's output exceeds this many bytes, it is logged without waiting for the rest.
 const LINE_MAX: usize = 4096;
 
 /// The worker's last line of output is shown as the reason for its exit, truncated to this many characters.

@@ -1,9 +1,10 @@
-//! Lets a core that has a backlog of its own offer its workers' *room* (their capacity for more tasks) to other cores.
+//! Offers, with which a core makes its workers' *room* (their capacity for more tasks) available to other cores, even though it has queued
+//! tasks of its own.
 //!
 //! Normally, a core announces room only when none of its own tasks can use it. That rule alone would starve a task
 //! whose core has no suitable worker, for example no worker with the right label. A busy core therefore regularly
-//! offers a worker's room to each core that has no worker of that kind. It assigns none of its own tasks until the
-//! offer is answered. Among tasks of equal priority, the cores take turns.
+//! offers a worker's room to each core that has no worker of that kind. The busy core assigns none of its own tasks until the offer is
+//! answered. Among tasks of equal priority, the cores take turns.
 
 use super::Dispatcher;
 use crate::message::{Cx, DispatchMessage, Message};

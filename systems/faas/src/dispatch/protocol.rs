@@ -1,39 +1,40 @@
 //! The framed protocol between the service and its workers. It is not compatible with ZeroMQ.
 //!
-//! Each side first sends an 8-byte opening: `RWFW`, the version (2 bytes, little-endian) and two zero bytes. Frames
-//! follow. A frame consists of the body's length (4 bytes, little-endian), the kind (1 byte), three zero bytes and the
-//! body. Numbers in a body are little-endian. Text is UTF-8 with a 2-byte length prefix, and byte strings have a 4-byte
-//! length prefix. In the table, numbers in parentheses are sizes in bytes.
+//! Each side first sends an 8-byte preamble, the *opening*: `RWFW`, the version (2 bytes, little-endian) and two zero bytes. Frames follow.
+//! A frame consists of the body's length (4 bytes, little-endian), the kind (1 byte), three zero bytes and the body. Numbers in a body are
+//! little-endian. Text is UTF-8 with a 2-byte length prefix, and byte strings have a 4-byte length prefix. In the table, numbers in
+//! parentheses are sizes in bytes.
 //!
 //! | kind | from | body |
 //! |---|---|---|
-//! | 1 REGISTRATION | worker | [`Registration`]: the worker's identity and capacity. Always its first frame |
+//! | 1 REGISTRATION | worker | [`Registration`]: the worker's identity and capacity. This is always the worker's first frame |
 //! | 2 REQUEST_TASK | worker | the number of tasks requested (4), which is added to the worker's earlier requests |
 //! | 3 NEW_TASK | service | [`Task`]s, up to the body's end |
 //! | 4 NO_TASK | service | empty: no task is available, and earlier requests remain open |
 //! | 5 RESULT_READY | worker | the session in which the tasks were received (8), then [`Report`]s, up to the body's end |
 //! | 6 ACK | service | [`Ack`]: a registration is accepted or refused, or reports have arrived |
-//! | 7 HEARTBEAT | both | [`Heartbeat`]; the service sends it back |
+//! | 7 HEARTBEAT | both | [`Heartbeat`]. The worker sends it, and the service echoes it |
 //! | 8 CANCEL | service | a task ID (16) and an attempt number (4). The worker stops the attempt and reports it as cancelled |
 //! | 9 PART | both | the next bytes of a frame that is longer than [`PART_MAX`] |
 //! | 10 DATA | both | [`DataPiece`]: the next bytes of a large argument or result |
-//! | 11 and above | | [`Extension`]: labels, resumed tasks, environment variables and inputs |
+//! | 11 and above | depends on the kind | [`Extension`]: labels, resumed tasks, environment variables and inputs |
 //!
 //! Long frames and data are sent in parts as the connection becomes writable, and other frames are interleaved with the
 //! parts. This keeps heartbeats flowing and lets the peer see progress. Kinds 9 and 10 need *version 2*, and higher
-//! kinds need *version 3*. The worker offers its version in its registration, and the service names the highest common
-//! version in its *welcome*, which is the ACK that accepts the registration. The opening always carries version 1.
+//! kinds need *version 3*. The worker offers its version in its registration, and the service replies with the highest version that both
+//! support. That reply is the *welcome*: the ACK that accepts the registration. The opening always carries version 1, whichever version is
+//! negotiated.
 //!
 //! A worker in pull mode gets at most as many tasks as it has requested on this connection. A worker in push mode gets
-//! one task per free slot. If a function runs for less than a millisecond, the worker also gets extra tasks of that
-//! function, up to [`Registration::window`], so that a slot need not wait for its next task. If a worker has no room
-//! for a task after all, it returns the task: see [`AttemptEnd::Returned`].
+//! one task per free slot. If a function is short (it runs for at most a millisecond, or for up to 25 ms with a slow shared store), the
+//! worker also gets extra tasks of that function, up to [`Registration::window`], so that a slot need not wait for its next task. If a
+//! worker has no room for a task after all, it returns the task: see [`AttemptEnd::Returned`].
 //!
-//! Each connection is a *session*, identified by a random number that the service sends in its welcome. A report
-//! carries a session and is ignored in any other, so an old report cannot be mistaken for the result of a later attempt,
-//! even across a restart of the service. Before version 3, a worker that loses its connection kills its running tasks and
-//! discards its reports. With version 3, it keeps both, and asks to move them into its next session: see
-//! [`Extension::Held`]. The service then acknowledges a result only once the result is durable.
+//! Each connection is a *session*, identified by a random number that the service sends in its welcome. Each report carries a session
+//! number, and the service ignores the report unless that number is the connection's own. An old report therefore cannot be mistaken for
+//! the result of a later attempt, even across a restart of the service. Before version 3, a worker that loses its connection kills its
+//! running tasks and discards its reports. With version 3, the worker keeps its tasks and reports, and asks to move them into its next
+//! session: see [`Extension::Held`]. The service acknowledges such a worker's result only once the result is durable.
 //!
 //! A frame is fully validated when it is read, so iterating over its tasks or reports cannot fail.
 
@@ -81,11 +82,12 @@ pub const VERSION_WITH_EXTENSIONS: u16 = 3;
 /// The size of the opening, in bytes.
 pub const OPENING: usize = 8;
 
-/// A worker sends this opening on a connection that relays a task's HTTP requests. HTTP follows both sides' openings.
+/// A worker sends this opening on a connection that relays a task's HTTP requests. After both sides have sent their openings, the
+/// connection carries plain HTTP.
 pub(crate) const RELAY_OPENING: [u8; OPENING] = *b"RWFW\x01\0\x01\0";
 
-/// The longest mean run time, in microseconds, at which a worker may get more tasks than it has slots. It must be well
-/// below the time after which a worker returns its waiting tasks.
+/// If a function's mean run time exceeds this many microseconds, a worker gets its tasks only for free slots, and never as a reserve. A
+/// worker returns tasks that have waited too long for a slot, so this value must be well below that timeout.
 pub(crate) const RESERVED_RUN_MAX_US: u64 = 25_000;
 
 /// The size of a frame header, in bytes.

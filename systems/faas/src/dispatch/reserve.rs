@@ -2,7 +2,8 @@
 //!
 //! With a reserve, the worker need not wait for its next task. However, a reserved task is stuck behind the running one
 //! even if another worker is free. So only tasks of short functions are held in reserve, and their total run time is
-//! limited. Both limits grow with the round-trip time (RTT) to a shared store, which includes the store's fsync.
+//! limited. With a shared store, it takes longer to fetch the next task. The threshold for a short function and the limit on the total run
+//! time therefore both grow with the round-trip time (RTT) to the store, which includes the store's fsync.
 
 use super::protocol::RESERVED_RUN_MAX_US;
 
@@ -11,7 +12,7 @@ use super::protocol::RESERVED_RUN_MAX_US;
 const SHORT_US: u64 = 1000;
 const LOAD_US: u64 = 4000;
 
-/// A longer RTT counts as this many microseconds, which bounds the delay of a reserved task.
+/// Each measured RTT is capped at this many microseconds. The cap bounds the size of a reserve, and thus how long a task waits in it.
 const RTT_MAX_US: u64 = 20_000;
 
 /// A function is short if it runs for at most this many RTTs.

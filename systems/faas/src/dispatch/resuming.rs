@@ -1,8 +1,8 @@
 //! The dispatcher's side of resumed tasks. A worker that reconnects lists the attempts that it still holds, and each
 //! task's owner grants or refuses them.
 //!
-//! The worker gets no new tasks until it has all answers. A refused attempt therefore cannot be confused with a new
-//! attempt that has the same number, which happens when a client resubmits a task that the service has lost.
+//! The worker gets no new tasks until it has all answers. Otherwise it could confuse a refused attempt with a new attempt that has the same
+//! task ID and number. Such a duplicate arises when a client resubmits a task that the service has lost.
 
 use super::protocol::Extension;
 use super::worker_registry::Worker;
@@ -26,18 +26,19 @@ const NUMBER_MAX: u32 = u32::MAX / 2;
 /// this long, or that were resumed.
 pub(super) const RECONNECT_WAIT: Duration = Duration::from_millis(500);
 
-/// During shutdown, a worker that can resume its tasks is disconnected after this time. Short tasks finish before that,
-/// and their waiting clients get their results.
+/// During shutdown, a worker that can resume its tasks is disconnected after at most this delay. The delay lets short tasks finish, so that
+/// their waiting clients get their results.
 const HAND_OFF_DELAY: Duration = Duration::from_secs(1);
 
-/// After this time without the shared store, the service turns remote workers away, so that they try other services.
+/// Once the shared store has been unreachable for this long, the service disconnects remote workers and refuses their registrations, so
+/// that they try other services.
 const STORE_OUTAGE_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(super) struct Resuming {
-    /// The requests to other cores that are being collected for one worker.
+    /// While a worker joins, the attempts that it asks to resume are collected here by owner, so that each core gets one message.
     pub requests: BTreeMap<CoreId, Vec<(u128, u32)>>,
-    /// The attempts that are in their `RECONNECT_WAIT`, oldest first.
+    /// The attempts of disconnected workers that may still reconnect within `RECONNECT_WAIT`, oldest first.
     pub interrupted: VecDeque<Interrupted>,
     hand_off_at: Option<Instant>,
     store_lost_at: Option<Instant>,
@@ -67,7 +68,8 @@ impl Worker {
 }
 
 impl Dispatcher {
-    /// Completes a registration of version 3, and asks the owners about the attempts that the worker holds.
+    /// Completes the registration of a version 3 worker. For each attempt that the worker still holds, asks the task's owner whether the
+    /// attempt may continue.
     pub(super) fn join(&mut self, conn: ConnId, labels: &[&str], cx: &mut impl Cx) {
         let Some(info) = self.workers.get_mut(&conn).and_then(|worker| worker.joining.take()) else { return };
         let is_remote = matches!(self.config.workers, Workers::External(_));
@@ -117,7 +119,7 @@ impl Dispatcher {
 
     /// Handles an owner's answer to [`LeaseEvent::Resume`].
     pub(crate) fn on_resume_answer(&mut self, attempt: Attempt, is_granted: bool, cx: &mut impl Cx) {
-        // Before it received the request, the owner may have lent the task to this core under the same attempt number.
+        // Before the owner received the resume request, it may have lent the task to this core under the same attempt number.
         // If a worker already holds that attempt, refuse the request.
         let is_granted = is_granted && !self.workers.values().any(|worker| worker.has(attempt));
         if is_granted {

@@ -1,6 +1,6 @@
-//! Sends assigned tasks to their workers. Plain tasks share frames. If a task has large data, inputs or new environment
-//! variables, those attachments are sent before the task. They are sent only as fast as the connection drains, so that
-//! the service never buffers a second copy of all of them.
+//! Sends assigned tasks to their workers. A task may have *attachments*: large data, inputs, or environment variables that the worker does
+//! not have yet. Tasks without attachments are batched into shared frames. Attachments are sent before their task, and only as fast as the
+//! connection drains, so that the service never buffers a second copy of all of them.
 
 use super::protocol::{Extension, ITEMS_MAX, Task, TaskFrame};
 use super::worker_registry::Worker;
@@ -72,7 +72,7 @@ fn unsent_env<'s>(task: &LeasedTask, worker: &Worker, store: &'s Store) -> &'s [
     store.functions.get(task.call.function).map_or(&[], |function| &function.settings.env)
 }
 
-/// Sends everything that must precede the task, or continues to do so.
+/// Sends the attachments that must precede the task. If this returns `Unsent::Waiting`, a later call continues where this one stopped.
 fn send_attachments(
     task: &LeasedTask,
     worker: &mut Worker,

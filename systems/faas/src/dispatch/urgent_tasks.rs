@@ -1,9 +1,10 @@
 //! Applies priorities across cores while a worker has tasks that wait for other tasks.
 //!
-//! A task's children have a higher priority than the task, but they usually belong to other cores. If a worker kept
-//! taking parents from one core while their children were queued on another, it would fill up with waiting tasks. Each
-//! core therefore publishes the priority of its next task if that priority is positive. When a worker that has waiting
-//! tasks can take another task, it is offered first to the core with the highest priority.
+//! A running task (the *parent*) can submit other tasks (its *children*) and wait for them. Children have a higher priority than their
+//! parent, but they usually belong to other cores. If a worker kept taking parents from one core while their children were queued on
+//! another, the worker would fill up with waiting parents. Each core therefore publishes the priority of its next task if that priority is
+//! positive. When a worker with waiting parents has room for another task, that room is offered first to the core that has published the
+//! highest priority.
 
 use super::Dispatcher;
 use crate::message::{Cx, DispatchMessage, Message};
@@ -12,13 +13,13 @@ use std::collections::BTreeMap;
 
 #[derive(Debug, Default)]
 pub(super) struct UrgentTasks {
-    /// The priorities that other cores have published. Sending an offer to a core removes its entry, and that core
-    /// publishes the same priority again only if it has used the offer. A task that no worker here can run therefore
-    /// causes only one offer.
+    /// The priorities that other cores have published. When this core sends an offer to another core, it removes that core's entry. The
+    /// other core publishes the same priority again only if it has used the offer. A task that no worker here can run therefore causes only
+    /// one offer.
     pub priorities: BTreeMap<CoreId, i8>,
     /// The priority that this core has published, or `None` if it must publish again.
     published: Option<i8>,
-    /// An offer has not been answered yet.
+    /// Whether this core is waiting for the answer to an offer.
     pub is_offering: bool,
 }
 

@@ -31,8 +31,8 @@ impl Dispatcher {
         cx.write(conn, &opening);
     }
 
-    /// If a new connection relays a task's HTTP requests, removes it from the dispatcher, so that the REST interface
-    /// can take it over. Returns the peer's address in that case.
+    /// Checks whether a worker has opened this new connection to relay a task's HTTP requests. If so, removes the connection from the
+    /// dispatcher, so that the REST interface can take it over, and returns the peer's address.
     pub(crate) fn release_relay(&mut self, conn: ConnId, input: &mut Input<'_>) -> Option<Address> {
         if !input.bytes().starts_with(&protocol::RELAY_OPENING) || self.workers.get(&conn)?.has_opened {
             return None;
@@ -222,8 +222,8 @@ impl Dispatcher {
             }
             AttemptEnd::Returned { reason, message } => {
                 // The report lists the data that the worker lacks. Remove that data from `known_data`, so that it is
-                // sent again. This is not limited to `NeedsData`, because a worker that lacks data due to a full disk
-                // reports `SlotLost`.
+                // sent again. Do so for every return reason, and not only for `NeedsData`: a worker that could not store the data because
+                // its disk is full reports `SlotLost`.
                 for id in &*data {
                     worker.known_data.remove(id);
                 }

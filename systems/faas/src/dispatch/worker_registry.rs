@@ -62,9 +62,10 @@ pub(crate) struct Worker {
     pub done: u64,
     /// The number of finished tasks that failed.
     pub failed: u64,
-    /// Tasks to send at the end of this event, or once their data and inputs have been sent.
+    /// Tasks that are assigned but not sent yet. They are sent at the end of this event, except that a task stays here until its data and
+    /// inputs have been sent.
     pub(super) batch: Vec<LeasedTask>,
-    /// The task in `batch` whose inputs are being sent, and the number of inputs so far.
+    /// The task in `batch` whose inputs are being sent, and how many of its inputs have been sent so far.
     pub(super) inputs_sent: Option<(Attempt, usize)>,
 }
 
@@ -84,7 +85,7 @@ pub(crate) struct WorkerInfo {
     pub dill: Box<str>,
     /// A bit set of the worker's active sandbox restrictions.
     pub restrictions: u16,
-    /// Why the inactive restrictions are unavailable.
+    /// If some sandbox restrictions could not be enabled, this message explains why.
     pub remarks: Box<str>,
 }
 
@@ -161,7 +162,8 @@ impl Worker {
         self.tasks().saturating_sub(self.blocked)
     }
 
-    /// Returns the expected run time of the tasks that are not blocked. It assumes that the longest ones are blocked.
+    /// Returns the expected run time of the tasks that are not blocked. The worker reports only how many tasks are blocked, so this assumes
+    /// that they are the longest ones.
     fn active_load_us(&self) -> u64 {
         if self.blocked == 0 {
             return self.load_us;
@@ -235,7 +237,8 @@ impl Worker {
         self.load_us -= self.leases.insert(attempt, lease).map_or(0, |old| old.cost_us);
     }
 
-    /// Takes back a task that has not been sent. In pull mode, the worker's request is restored.
+    /// Takes back a task that has not been sent. In pull mode, the worker's count of requested tasks is restored, so that it gets another
+    /// task instead.
     pub(super) fn withdraw(&mut self, attempt: Attempt) {
         self.batch.retain(|task| task.attempt != attempt);
         self.inputs_sent.take_if(|(sending, _)| *sending == attempt);

@@ -8,9 +8,9 @@ use rkyv::{Archive, Serialize};
 pub enum SubmissionMessage {
     /// Calls that the receiver owns. The blob is the payload of the last call.
     Part { calls: Vec<PackedPartCall>, is_last: bool, is_whole: bool },
-    /// The reply to a `Watch` for a staged part, with the watched tasks that do not exist.
+    /// The reply to a `Watch` that was sent to check the inputs of a staged part. `absent` lists the watched tasks that do not exist.
     InputsChecked { coordinator: u16, absent: Vec<u128> },
-    /// An owner's reply to its part, or to a positive decision.
+    /// An owner's reply to a `Part`, or to a `Decision` that accepts the part.
     Verdict(Verdict),
     /// The receiver must accept or discard its staged part.
     Decision { is_accepted: bool },
@@ -42,11 +42,12 @@ impl From<Response> for Verdict {
 /// A message about the inputs of tasks. See `persistence/pipelines.rs`.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub enum PipelineMessage {
-    /// The sender needs the results of these tasks. `stage` identifies a submission that waits for `InputsChecked`.
+    /// The sender needs the results of these tasks. If `stage` is set, the receiver must reply with `InputsChecked`. It holds the
+    /// coordinator and the number of the submission that waits for that reply.
     Watch { tasks: Vec<u128>, stage: Option<(u16, u64)> },
     /// The sender no longer needs the results of these tasks.
     Unwatch { tasks: Vec<u128> },
-    /// The result of a watched task. It has a `cause` unless the task completed.
+    /// The result of a watched task. If the task did not complete, `cause` is the task in which the failure began.
     Ended {
         task: u128,
         cause: Option<u128>,
@@ -55,7 +56,7 @@ pub enum PipelineMessage {
         data: Vec<[u8; 32]>,
         value: Vec<u8>,
     },
-    /// The sender has sent the watches and taken the permits of all tasks that it recovered.
+    /// The sender has finished its recovery. For the tasks that it recovered, it has sent all `Watch` messages and taken all permits.
     Recovered,
 }
 

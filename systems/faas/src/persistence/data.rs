@@ -1,10 +1,9 @@
 //! Logging, snapshots and replication of large data across cores.
 //!
-//! The core that receives data sends it to core 0, which logs it. Once the data is durable, core 0 sends it to all
-//! cores, including any that may have just removed it. The other cores therefore hold only durable data, and every core
-//! eventually has all of it. The data must be durable before its upload is acknowledged, and before a task can end with
-//! a result that refers to it. If core 0 removes data that another core has just started to use, that core sends the
-//! data back to core 0.
+//! The core that receives data sends it to core 0, which logs it. Once the data is durable, core 0 sends it to all cores. No core is left
+//! out, because even a core that had the data may have just removed it. The other cores therefore hold only durable data, and every core
+//! eventually has all of it. The data must be durable before its upload is acknowledged, and before a task can end with a result that
+//! refers to it. If core 0 removes data that another core has just started to use, that core sends the data back to core 0.
 
 use super::record::Record;
 use super::{AfterCommit, DATA_CORE, Store};
@@ -21,7 +20,8 @@ const LARGE_RESULT_BYTES: usize = 1024 * 1024;
 /// records be written in between.
 const RECORD_BYTES: usize = 1024 * 1024;
 
-/// The number of data messages sent per event: a quarter of the runtime's limit.
+/// Once this many messages from the outbox have been sent in one event, the rest wait for the next event. The value is a quarter of the
+/// runtime's limit on messages per event.
 const SENT_MAX: usize = machine::FANOUT_MAX / 4;
 
 impl Store {
@@ -35,7 +35,7 @@ impl Store {
         }
     }
 
-    /// Moves a large result value into the data store. See
+    /// If the result's value is large, stores it as data and replaces it with a reference. See
     /// [`TaskResult::value_data`](crate::tasks::TaskResult::value_data).
     pub(crate) fn detach_value(&mut self, result: &mut AttemptResult, cx: &mut impl Context) {
         let lengths = LARGE_RESULT_BYTES..=self.config.limits.data_length_max();
@@ -237,8 +237,8 @@ impl Store {
         let Self { data, snapshot, .. } = self;
         let (mut left, mut written) = core::mem::take(&mut data.unsaved);
         while let Some(id) = left.last().copied() {
-            // If the entry was removed or moved to a file midway, recovery discards the pieces that were already
-            // written.
+            // An entry may be removed or moved to a file when only some of its pieces have been written. This is harmless, because recovery
+            // discards incomplete data.
             let bytes = data.get(&id);
             let file = data.file_length(&id).map(|length| Record::DataInFile { id, length: length as u64 });
             for piece in bytes.iter().flat_map(move |bytes| pieces(id, bytes, written)).chain(file) {

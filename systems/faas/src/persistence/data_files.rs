@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The delay before the next write after a file could not be written.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
-/// How often core 0 checks whether the data that it has read is still in use.
+/// How often core 0 checks whether the data that it has read from files is still in use. Unused data is dropped from memory.
 const RELEASE_EVERY: Duration = Duration::from_secs(1);
 
 /// The bytes of a piece of data, or an error message.
@@ -29,8 +29,8 @@ pub(crate) type Loaded = Result<Blob, Box<str>>;
 #[derive(Debug, Default)]
 pub(super) struct Loads {
     asked: BTreeSet<DataId>,
-    /// The reply from core 0 that the current event delivered. It is dropped at the end of the event, so the waiting
-    /// requests must use it before then.
+    /// Core 0's reply to a request, if it arrived in the current event. It is dropped at the end of the event, so the waiting requests must
+    /// use it before then.
     pub(super) answer: Option<(DataId, Loaded)>,
 }
 

@@ -2,8 +2,9 @@
 //!
 //! Every core knows all functions, and any core may have tasks that need one. A core that is short of space therefore
 //! proposes its least recently used functions for eviction to all cores, including itself. Each core replies with the
-//! proposed functions that it still needs. Until a core learns which functions were evicted, it rejects calls to the
-//! proposed functions that it did not claim. No task is ever left without its function.
+//! proposed functions that it still needs. A function is evicted only if no core needs it. From its reply until it learns the outcome, a
+//! core rejects calls to the proposed functions that it did not report as needed. This ensures that no task is ever left without its
+//! function.
 
 use super::record::{self, Record};
 use super::{AfterCommit, Store};
@@ -15,7 +16,7 @@ use core::time::Duration;
 use machine::{Context, CoreId, Instant};
 use std::collections::BTreeSet;
 
-/// One eviction round proposes `1 / STEP_PART` of `functions_max`. A round starts before that limit is reached, so that
+/// One eviction round proposes about `functions_max / STEP_PART` functions. A round starts before `functions_max` is reached, so that
 /// clients rarely have to wait for room.
 const STEP_PART: usize = 64;
 
@@ -66,7 +67,8 @@ impl Store {
         used: Instant,
         cx: &mut impl Cx,
     ) {
-        // A task still needs its function if its end is not durable yet, or if it is dead and may be retried.
+        // A task needs its function until its result is durable. A dead task (one that has used up its attempts) needs it even after that,
+        // because a client may retry the task.
         let is_over = |state| matches!(state, TaskState::Ended(result) if result.outcome != Outcome::Dead);
         let open = self.tasks.iter().filter(|(_, state)| !is_over(*state));
         let open = open.map(|(task, _)| &task.call).chain(self.staged.calls());

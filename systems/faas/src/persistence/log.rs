@@ -17,7 +17,7 @@ pub(crate) enum AfterCommit {
     Respond(Requester, Response),
     /// A client starts to wait up to this many milliseconds for a task's result.
     Wait(Requester, Uuid, u64),
-    /// This core has stored its part of the submission with this coordinator and number.
+    /// This core has stored its part of a submission. The submission is identified by its coordinating core and its number.
     PartStored((CoreId, u64)),
     /// A task has ended.
     TaskEnded(Uuid),
@@ -27,8 +27,8 @@ pub(crate) enum AfterCommit {
     FunctionStored(Uuid),
     /// Data that arrived on the given core has been stored.
     DataStored(DataId, CoreId),
-    /// `count` tasks were cancelled or left their group for `query`, which arrived on `core`. If the response must
-    /// list the tasks, `ids` holds their IDs as comma-separated JSON strings.
+    /// A client's request has cancelled `count` tasks, or removed them from their group. The request arrived on `core`, where it has the
+    /// number `query`. If the response must list the tasks, `ids` holds their IDs as comma-separated JSON strings.
     Changed { core: CoreId, query: u64, count: u64, ids: String },
 }
 
@@ -169,7 +169,7 @@ impl Log {
     }
 }
 
-/// Queues an action as stalled. Returns whether it must still run once the disk has space.
+/// Adds an action to `stalled`, so that its clients get an error. Returns whether the action must still run once the disk has space.
 fn stall(then: &AfterCommit, stalled: &mut VecDeque<AfterCommit>) -> bool {
     stalled.push_back(then.clone());
     !then.is_response()

@@ -1,10 +1,10 @@
-//! Concurrency limits. A task of a limited function needs a *permit* to run.
+//! Concurrency limits. If a function has a concurrency limit, each of its tasks needs a *permit* to run.
 //!
-//! The core that owns the function's name grants the permits, by priority and then by age. A task requests its permit
-//! only when a worker could take it, so a task that is delayed, or that lacks an input or a suitable worker, does not
-//! block the others. The task releases the permit when its attempt ends.
+//! The hash of the function's name determines which core grants its permits. That core serves tasks in order of priority, and then of age.
+//! A task requests its permit only when a worker could take it, so a task that is delayed, or that lacks an input or a suitable worker,
+//! does not block the others. The task releases the permit when its attempt ends.
 //!
-//! Permits are not logged. After a restart, none is granted until every core has reported its running tasks.
+//! Permits are not logged. After a restart, no permit is granted until every core has reported its running tasks.
 
 use super::Store;
 use crate::message::{ArchivedPermitMessage, Message, PermitMessage};
@@ -15,7 +15,7 @@ use machine::Now;
 use state::hash::hash64;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A request's position: the task's priority, its acceptance time, and the request's number on the task's core.
+/// The sort key that orders waiting requests: the task's priority, its acceptance time, and the request's number on the task's core.
 type Rank = (Reverse<i8>, u64, u64);
 
 #[derive(Debug, Default)]
@@ -46,7 +46,7 @@ enum PermitState {
 #[derive(Debug, Default)]
 struct Semaphore {
     holders: BTreeSet<Uuid>,
-    /// The waiting tasks, each with the limit of its own function.
+    /// The waiting tasks, each with its function's concurrency limit. Functions that share a name may have different limits.
     waiting: BTreeMap<(Rank, Uuid), u32>,
     ranks: BTreeMap<Uuid, Rank>,
 }
@@ -89,7 +89,8 @@ impl Store {
         true
     }
 
-    /// Requests a permit if the task's function has a limit. A task that `is_running` takes it regardless of the limit.
+    /// Requests a permit if the task's function has a limit. If `is_running` is true, the task takes a permit at once, even if that exceeds
+    /// the limit.
     pub(super) fn request_permit(&mut self, id: Uuid, is_running: bool) {
         let Some((Task { call, times, .. }, _)) = self.tasks.find(id) else { return };
         let Some(limit) = self.functions.concurrency(call.function) else { return };
@@ -179,7 +180,7 @@ impl Store {
         }
     }
 
-    /// If the task is waiting for a permit, returns the reason for its status.
+    /// If the task is waiting for a permit, returns the explanation that `GET /status/{id}` shows.
     pub(crate) fn missing_permit(&self, task: &Task) -> Option<String> {
         let is_waiting = self.permits.requests.get(&task.id)?.state == PermitState::Requested;
         let limit = self.functions.concurrency(task.call.function)?;

@@ -1,9 +1,10 @@
 //! Pipelines: tasks that wait for the results of other tasks.
 //!
-//! A task and its inputs may belong to different cores. The task's core *watches* each input. The input's owner sends
-//! the result to its watchers once it is durable, and does not evict a result that has a watcher. A core stops watching
-//! only when the ends of its dependent tasks are durable, so a recovered task always finds its inputs. A core sends
-//! these messages to itself too, so a failure travels along a chain of any length without recursion.
+//! A task's *inputs* are the tasks whose results it needs. They may belong to other cores. The task's core *watches* each input by sending
+//! a message to the input's owner. The owner sends the result to the watching cores once it is durable, and does not evict a result while
+//! it is watched. A core stops watching an input only when the results of its tasks that depend on the input are durable. A task that is
+//! recovered after a crash therefore always finds its inputs. A core uses these messages even for its own tasks, so a failure propagates
+//! along a chain of any length without recursion.
 //!
 //! Watches are not logged. After a restart, each core rebuilds them from its tasks, and no core evicts anything until
 //! all cores have done so.
@@ -17,8 +18,9 @@ use core::time::Duration;
 use machine::{Blob, Context, CoreId, Instant};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The minimum time that tasks wait for an input that does not exist. A crash can store one core's part of a batch and
-/// lose another core's part. That batch was not acknowledged, so its client normally submits it again.
+/// If an input does not exist, its dependent tasks wait at least this long before they fail. An input can be missing because a crash kept
+/// one core's part of a batch and lost another core's part. Such a batch was never acknowledged, so its client normally submits it again,
+/// which creates the input.
 const ABSENT_INPUT_WAIT: Duration = Duration::from_secs(600);
 
 /// The watches on the tasks that this core owns.
@@ -48,8 +50,8 @@ impl Store {
         self.data.outbox.push_back((Some(to), message, blob));
     }
 
-    /// Adds a reference to each input, and watches those that are not known to have completed. If `stage` is given,
-    /// their owners reply with `InputsChecked`. Returns the number of those owners.
+    /// Adds a reference to each input, and watches the inputs that are not known to have completed. If `stage` is given, each owner of a
+    /// watched input replies with `InputsChecked`. Returns the number of those owners.
     pub(super) fn watch<'a>(
         &mut self,
         inputs: impl Iterator<Item = &'a Uuid>,
@@ -95,7 +97,8 @@ impl Store {
         let failure = TaskResult { at: cx.wall_time().micros(), ..failure };
         if self.tasks.end(id, failure.clone()).is_some() {
             self.log_end(id, cx);
-            // The cause is already durable, so the failure need not wait for an fsync at each link of a chain.
+            // Notify the watchers without waiting for this record to become durable. That is safe because the failure that caused this one
+            // is already durable, and it saves an fsync for each task in a chain.
             self.send_to_watchers(id, &failure);
         }
     }

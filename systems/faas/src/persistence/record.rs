@@ -1,4 +1,4 @@
-//! The log records, one for each change. Later versions must be able to read them, so their encoding must not change.
+//! The log records, one for each change. Later versions of the service must be able to read them, so their encoding must not change.
 //!
 //! Optional details of a task or its result go in a separate record that precedes the main one. Earlier versions skip
 //! record kinds that they do not know, so they can still read the main record.
@@ -17,15 +17,15 @@ pub(crate) enum Record<'a> {
     Task { id: Uuid, function: Uuid, timeout_ms: u32, accepted: u64, key: &'a [u8], payload: &'a [u8] },
     /// A task ended.
     Ended { id: Uuid, outcome: Outcome, at: u64, times: Times, attempts: u32, value: &'a [u8] },
-    /// An attempt was sent to a worker, so the next attempt gets a new number. Nothing waits for this record to become
-    /// durable. If a power failure loses the record, the next attempt reuses the number, but the two attempts can still
-    /// be distinguished by their workers' sessions.
+    /// An attempt was sent to a worker, so the next attempt gets a new number. Nothing waits for this record to become durable. If a power
+    /// failure loses the record, the next attempt reuses the number. The two attempts still cannot be confused, because their workers have
+    /// different sessions.
     Sent { id: Uuid, attempt: u32 },
-    /// An attempt was returned before it started, so the next attempt has the same number.
+    /// An attempt was returned to the queue before it started, so the next attempt has the same number.
     Returned { id: Uuid, attempt: u32 },
     /// An attempt was lost. `attempts` is the number of attempts that now count against the task.
     Lost { id: Uuid, attempts: u32 },
-    /// A dead task is tried again.
+    /// A client has retried a task that had used up its attempts.
     Retried { id: Uuid },
     /// A task or a function was removed.
     Removed { id: Uuid },
@@ -41,13 +41,14 @@ pub(crate) enum Record<'a> {
     Python { id: Uuid, python: &'a str },
     /// A function's encoded `FunctionSettings`. It follows the `Function` record.
     Settings { id: Uuid, settings: &'a [u8] },
-    /// A task's encoded `Links`. It precedes the `Task` record that has the same time.
+    /// A task's encoded `Links`. It precedes the `Task` record that has the same `accepted` time.
     Links { id: Uuid, accepted: u64, links: &'a [u8] },
-    /// The task in which a task's failure began. It precedes the `Ended` record that has the same time.
+    /// Task `id` failed because of an input, and the failure began in task `cause`. This record precedes the `Ended` record that has the
+    /// same `at` time.
     Cause { id: Uuid, at: u64, cause: Uuid },
     /// A task has left its group.
     LeftGroup { id: Uuid },
-    /// The piece at `offset` of data that is `length` bytes long.
+    /// One piece of a large argument or result. `length` is the size of the complete data, and `offset` is the position of `bytes` in it.
     Data { id: DataId, length: u64, offset: u64, bytes: &'a [u8] },
     /// Data was removed.
     DataRemoved { id: DataId },

@@ -11,9 +11,9 @@ use crate::uuid::{Uuid, UuidMap};
 use machine::{Blob, Instant, Recovered, WallTime};
 use std::sync::Arc;
 
-/// The contents of optional records, kept until the `Task` or `Ended` record that follows them is read. A crash can
-/// lose that main record, and a later one may have the same task ID. Links and causes are therefore applied only if
-/// their timestamp matches that of the main record.
+/// The contents of optional records, kept until the `Task` or `Ended` record that follows them is read. A crash can lose that main record
+/// but keep the optional records. A later main record with the same task ID could then pick up these leftovers. Links and causes are
+/// therefore applied only if their timestamp matches that of the main record.
 #[derive(Debug, Default)]
 pub(super) struct Recovery {
     options: UuidMap<(CallOptions, Arc<[DataId]>)>,

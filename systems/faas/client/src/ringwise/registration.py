@@ -1,8 +1,9 @@
 """Sends functions to the service. Small functions are registered once, and the others are sent with each call.
 
 A function is sent with each call if its variables hold large data or futures, which are then treated like arguments.
-Once a program has registered a hundred functions, each further function is also sent with each call. A loop that
-changes a function's variables creates a new function on every iteration, and would otherwise register all of them.
+Once a program has registered a hundred functions, each further function is also sent with each call. This limit exists
+because a function counts as new whenever its variables change. Without the limit, a loop that changes a variable would
+register another function on every iteration.
 """
 
 from __future__ import annotations
@@ -20,8 +21,8 @@ from .pickling import PickledCall, PickledFunction, guarded
 from .unchanged import is_same, used_by
 
 REGISTERED_MAX = 100
-# For functions that are sent with each call, a slot keeps the states of their random number generators between calls.
-# It does so for at most this many functions.
+# When a function is sent with each call, the slot (the worker process that runs it) keeps the states of the function's
+# random number generators between calls. A slot keeps these states for at most this many functions.
 GENERATOR_STATES_MAX = 100
 
 
@@ -31,7 +32,8 @@ def _caller() -> Callable[..., Any]:
     The stub is a closure, which is pickled by value, so workers do not need ringwise installed.
     """
 
-    # The function is unpickled for each call, so the slot keeps the states of its random number generators here.
+    # The function is unpickled for each call, which resets its random number generators. Their states are saved here,
+    # so that the next call does not draw the same numbers again.
     states: dict[bytes, list[Any]] = {}
 
     def call(parts: tuple[Any, ...], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:

@@ -53,7 +53,7 @@ class States:
         return status == 200 and answer["status"] != "QUEUED"
 
     def cancel_queued(self, futures: list[TaskFuture[Any]]) -> None:
-        """Cancels those of the accepted tasks that have not started.
+        """Cancels the tasks that have not started. The service must already have accepted all of `futures`.
 
         The service checks and cancels in one step, so a task that starts in the meantime is not interrupted.
         """

@@ -1,7 +1,8 @@
 """Task IDs that the client chooses, so that `submit` needs no round trip and a resent call cannot run twice.
 
-Another process can receive an ID before the service receives the call. The last 32 bits of an ID therefore hold its
-creation time, from which that process can tell whether an unknown task is worth waiting for. 90 bits are random.
+A program may pass an ID to another process, which then asks for the task before the call has reached the service. The
+last 32 bits of an ID therefore hold its creation time. If the service does not know a recent ID, the other process
+waits for the call to arrive. Of the remaining bits, 90 are random.
 """
 
 from __future__ import annotations
@@ -12,7 +13,8 @@ import uuid
 
 # How long a call may take to reach the service, for example behind a large upload or a failover.
 ARRIVAL_SECONDS_MAX = 60
-# How long any unknown task is waited for, in case the clocks of the two processes differ.
+# The client waits at least this long for an unknown task even if its ID looks old, because the clocks of the two
+# processes may differ.
 ARRIVAL_SECONDS_MIN = 1
 
 _VARIANTS = dict(zip("0123456789abcdef", "89ab" * 4))

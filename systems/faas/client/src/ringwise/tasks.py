@@ -24,7 +24,7 @@ from .pickling import PickledFunction, text
 BATCH_CALLS_MAX, BATCH_BYTES_MAX = 1000, 4 << 20
 # A payload of up to this size is kept after it is sent, so that it can be resubmitted if the service loses the task.
 KEPT_BYTES_MAX = 1 << 20
-# The most bytes that may be queued for sending. Beyond this, `map` blocks its caller.
+# While more than this many bytes are queued for sending, `map` blocks its caller.
 WAITING_BYTES_MAX = 128 << 20
 # How long a registration is retried while the service has no room for more functions. The time is short, because the
 # service may never have room, and because all other calls are blocked during the retries.
@@ -66,7 +66,10 @@ class Submissions(BackgroundQueue[Call]):
         return self._wait_for(lambda: future._is_accepted or future.done(), until)
 
     def _wait_for(self, condition: Callable[[], bool], until: float | None) -> bool:
-        """Without a deadline, raises NoServiceError during a long outage."""
+        """Waits until `condition` holds. Returns False if the deadline `until` passes first.
+
+        If there is no deadline, raises NoServiceError during a long outage.
+        """
         began_at = time.monotonic()
         while not condition() and current_queue() is not self:
             if until is None:
@@ -99,8 +102,8 @@ class Submissions(BackgroundQueue[Call]):
         try:
             self._send(items, connection)
         except NoServiceError as error:
-            # The TLS settings are wrong, or the program is exiting. Fail the queued calls too, because each of their
-            # batches could otherwise wait for the whole timeout again.
+            # The TLS settings are wrong, or the program is exiting. Fail the queued calls too. Otherwise, each further
+            # batch could wait for the whole timeout before it fails.
             unsent = [call for call in items if not call.future._is_accepted] + self.drain()
             LOG.error("%d calls could not be sent: %s", len(unsent), error)
             for call in unsent:
@@ -194,14 +197,15 @@ class Results(BackgroundQueue[TaskFuture[Any]]):
 
     threads_max = 8
     ids_max = 1000
-    # The durations of a long poll. When all other threads are already polling, the last thread uses the shorter
-    # duration, so that it is soon free to pick up new tasks. The longer one delays the detection of a hanging service.
+    # A long poll normally waits for up to `wait_seconds_max`. Raising that value delays the detection of a hanging
+    # service. When all other threads are already polling, the last thread waits only for `wait_seconds_last`, so that
+    # it is soon free to pick up new tasks.
     wait_seconds_max, wait_seconds_last = 3.0, 0.1
     # The pause before a second concurrent poll is started. A poll that is in flight may return during the pause, and
     # the next poll can then cover both the tasks that are still unfinished and the new tasks.
     pause_seconds = 0.002
-    # The cost of a poll grows with its IDs, even if it returns few results. After a poll that has left tasks unfinished,
-    # the next one therefore waits this long for each of its IDs, so that results can accumulate.
+    # The cost of a poll grows with the number of IDs in it, even if it returns few results. If a poll leaves tasks
+    # unfinished, the next poll is therefore delayed by this much per ID, so that results can accumulate.
     pause_seconds_per_id = 0.00002
 
     def __init__(self, service: Service, resubmit: Callable[[TaskFuture[Any]], bool]) -> None:
@@ -227,7 +231,8 @@ class Results(BackgroundQueue[TaskFuture[Any]]):
 
     def handle(self, items: list[TaskFuture[Any]], connection: Connection) -> None:
         pending = [future for future in items if not future.done()]
-        # `Client.future` and `Client.group` can create several futures for one task. One of them stands for the task.
+        # `Client.future` and `Client.group` can create several futures for one task. The poll asks for each task only
+        # once.
         futures = {str(future.task_id): future for future in pending}
         connection.is_wanted = lambda: not all(future.done() for future in items)
         ended: list[dict[str, Any]] = []

@@ -24,7 +24,7 @@ class TlsSettings(NamedTuple):
     def with_environment(self) -> TlsSettings:
         """Fills in the missing settings from the RINGWISE_TLS_* variables."""
         ca, cert, key, name = (os.environ.get(f"RINGWISE_TLS_{field.upper()}") or None for field in self._fields)
-        # The key in the environment belongs to the certificate in the environment.
+        # If the caller passed a certificate, ignore the key from the environment, which belongs to another certificate.
         key = None if self.client_cert else key
         return TlsSettings(self.ca or ca, self.client_cert or cert, self.client_key or key, self.server_name or name)
 
@@ -59,7 +59,7 @@ def refuse_password() -> NoReturn:
 
 
 class TlsConnection(http.client.HTTPConnection):
-    """An HTTPS connection that can verify a name other than its host."""
+    """An HTTPS connection that can check the server's certificate against a name other than `host`."""
 
     default_port = http.client.HTTPS_PORT
 
@@ -82,7 +82,7 @@ def permanent_failure(error: Exception) -> str | None:
         if error.verify_code in WRONG_NAME:
             return f"{why}: use a name from the certificate in the URL or in tls_server_name"
         return why
-    # The attribute `reason` is missing for errors that are newer than Python's own table, so the message is used.
+    # Match the message instead of `error.reason`, which is missing for OpenSSL errors that Python does not know yet.
     text = str(error).lower() if isinstance(error, ssl.SSLError) else ""
     if "certificate required" in text:
         return "it requires a client certificate: pass Client(tls_client_cert=...) or set RINGWISE_TLS_CLIENT_CERT"

@@ -35,9 +35,10 @@ class Tracker(Owner):
     def _start(self) -> None:
         self._all_finished = threading.Condition()
         self._is_shut = False
-        # Ctrl-C has ended a `with` block, so the program does not wait for the tasks that continue.
+        # True once Ctrl-C has ended a `with` block. The program then exits without waiting for tasks that still run.
         self._is_interrupted = False
-        # A dict keeps the order of submission. The futures of `Client.future` and `Client.group` have no call.
+        # Maps each future to its call, in the order of submission. The call is None for the futures that
+        # `Client.future` and `Client.group` create.
         self._unfinished: dict[TaskFuture[Any], Call | None] = {}
         # The completed calls of `submit` whose large results were left in the service.
         self._deferred: weakref.WeakSet[TaskFuture[Any]] = weakref.WeakSet()
@@ -88,7 +89,10 @@ class Tracker(Owner):
         self._cancel([future for future in list(self._unfinished) if not future._is_detached])
 
     def _detach_all(self) -> None:
-        """Keeps the end of the program, which closes the iterators of its maps, from cancelling their tasks."""
+        """Marks all unfinished futures as detached, so that their tasks outlive the program.
+
+        When the program ends, the iterators that `map` returned are closed, which would otherwise cancel their tasks.
+        """
         for future in list(self._unfinished):
             future._is_detached = True
 
@@ -167,10 +171,11 @@ class Tracker(Owner):
         """Waits until the futures are done and their callbacks have returned. Raises NoServiceError in an outage."""
         began_at = time.monotonic()
         if current_queue() is not None:
-            # The caller is a callback in a background thread. Waiting for that same callback would deadlock.
+            # The caller is a callback in a background thread. It would deadlock by waiting for its own return.
             return
         for future in futures:
-            # The callbacks of a cancelled future run in the thread that cancelled it, which may be this one.
+            # Do not wait for a cancelled future. Its callbacks run in the thread that cancelled it, so the caller may
+            # be one of those callbacks.
             while future in self._unfinished and not future.cancelled():
                 for queue in (self._submissions, self._results):
                     queue.outage.check(began_at)
@@ -179,7 +184,7 @@ class Tracker(Owner):
                     self._all_finished.wait_for(lambda: not self._unfinished, RECHECK_SECONDS)
 
     def _download_unread(self) -> None:
-        """Downloads large results that no task has used, so that they are still readable when the service is gone."""
+        """Downloads large results so that they stay readable without the service. Skips the inputs of other tasks."""
         with self._all_finished:
             futures = [future for future in self._deferred if not future._is_input and not self._is_interrupted]
         for future in futures:
@@ -208,7 +213,7 @@ class Tracker(Owner):
         It waits for a result only if `shutdown` was called or the future has a callback.
         """
         if hasattr(sys, "last_type"):
-            self._unread.clear()  # The program has failed, and the input of a map may be endless.
+            self._unread.clear()  # The program has failed. Submit no more items, because a map may be endless.
         try:
             self._submit_unread()
             # Callbacks may submit further calls.

@@ -25,7 +25,7 @@ def used_by(function: Any) -> list[Any] | None:
 
 
 def is_same(used: list[Any], before: list[Any]) -> bool:
-    """Whether both lists contain the identical objects."""
+    """Whether both lists contain the same objects in the same order, compared by identity."""
     return len(used) == len(before) and all(one is other for one, other in zip(used, before))
 
 
@@ -40,7 +40,7 @@ def _add(value: Any, used: list[Any], seen: set[int]) -> bool:
     if value is _MISSING or type(value) in _CONSTANT:
         return True
     if type(value) is types.BuiltinFunctionType:
-        # A method such as `table.get` is pickled with its object.
+        # A method such as `table.get` is pickled together with its object (`table`), which may be mutable.
         owner = value.__self__
         return owner is None or type(owner) is types.ModuleType or by_name(owner) is not None
     if type(value) is types.ModuleType:

@@ -1,4 +1,4 @@
-//! The responses to requests that exceed a limit, or that the state of their task rules out.
+//! The responses to requests that exceed a limit, or that are not allowed in the task's current state.
 
 use super::refusal;
 use crate::config::Limits;

@@ -12,18 +12,19 @@ use core::time::Duration;
 use machine::{Instant, Rng};
 use web::Request;
 
-/// The scope of the limits, as an error message names it.
+/// The words with which an error message states what a limit applies to.
 const LIMIT_SCOPE: &str = "for the whole store";
 
-/// The maximum number of inputs of all calls in a request. The store serves no other request while it records these
-/// dependencies.
+/// The maximum number of inputs, summed over all calls in a request. An input is another task whose result a call needs. The limit exists
+/// because the store serves no other request while it records these dependencies.
 const INPUTS_MAX: usize = 200_000;
 
-/// The maximum size of the decoded calls of a request. By default, `dht` disconnects a client that sends 48 MiB at once.
+/// The maximum total size of a request's calls after decoding, in bytes. The calls go to the store in one operation, and by default `dht`
+/// disconnects a client that sends 48 MiB at once.
 const CALLS_BYTES_MAX: usize = 46 * 1024 * 1024;
 
-/// The maximum length of a function's name, in bytes. The store's Lua script reads the name for every batch of the
-/// function's tasks.
+/// The maximum length of a function's name, in bytes. A long name is expensive, because the store's Lua script reads it for every batch of
+/// the function's tasks.
 const NAME_BYTES_MAX: usize = 64 * 1024;
 
 /// A change that has been sent to the store.

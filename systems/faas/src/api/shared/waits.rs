@@ -1,5 +1,6 @@
-//! Long polls on the shared store. A wait reads its tasks once at the start, again after each notice about one of them,
-//! and a last time at its deadline. It is registered before the first read, so it misses no notice.
+//! Long polls on the shared store. Each waiting request is a `Wait`. It reads its tasks from the store once at the start, again after each
+//! notice about one of the tasks, and a last time at its deadline. A wait is registered for notices before its first read, so it misses
+//! none.
 //!
 //! A *notice* is a message that the store publishes, for example when a task has ended or has new output.
 
@@ -13,7 +14,8 @@ use machine::{Instant, TimerId, Timers};
 use std::collections::{BTreeMap, BTreeSet};
 use web::RequestId;
 
-/// The maximum number of reads in flight. Any number of clients may wait for the same large result.
+/// The maximum number of reads in flight. A limit is needed because any number of clients may wait for the same large result, and each of
+/// them reads its own copy.
 const READS_MAX: usize = 64;
 
 /// The event that a client waits for.

@@ -19,7 +19,8 @@ const CALLS_MAX: usize = 256;
 
 /// Why a part cannot be accepted.
 pub(super) enum Refusal {
-    /// The coordinator merges the lists of all parts, so that the client can upload everything at once.
+    /// The calls refer to data that the service does not have. The coordinator merges these IDs from all parts, so that the client can
+    /// upload all missing data at once.
     MissingData(BTreeSet<DataId>),
     Other(Response),
 }
@@ -34,7 +35,7 @@ impl From<Refusal> for Response {
 }
 
 impl Api {
-    /// Drops the calls whose tasks exist, and checks everything about the other calls except their inputs.
+    /// Removes the calls whose tasks already exist, and checks the remaining calls. Their inputs are not checked here.
     pub(super) fn check_part(&self, part: &mut Part, store: &Store) -> Result<(), Refusal> {
         part.calls.retain(|call| store.tasks.find(call.id).is_none());
         if part.calls.is_empty() {
@@ -60,7 +61,7 @@ impl Api {
         self.check_room(part.calls.len(), part.bytes(), store).map_err(Refusal::Other)
     }
 
-    /// Checks and stages a part that this core owns.
+    /// Checks a part that this core owns, and stages it: the part is held in memory until it is accepted or discarded.
     pub(super) fn prepare(&self, id: SubmissionId, mut part: Part, store: &mut Store, cx: &mut impl Cx) {
         match self.check_part(&mut part, store) {
             Ok(()) => {
@@ -103,7 +104,7 @@ pub(crate) fn send_verdict((coordinator, number): SubmissionId, verdict: Verdict
     );
 }
 
-/// Sends a part to its owner. A message has at most one blob, so a call with a large payload ends its message.
+/// Sends a part to its owner. A message has at most one blob, so a call whose payload needs a blob is always the last call in its message.
 pub(super) fn send(owner: CoreId, number: u64, part: &Part, store: &mut Store) {
     let mut calls = Vec::new();
     for (index, PartCall { id, call, required }) in part.calls.iter().enumerate() {

@@ -24,11 +24,11 @@ const PRIORITY_MAX: i8 = 10;
 /// The maximum number of large arguments in one call.
 const DATA_MAX: usize = 1000;
 
-/// The maximum number of inputs of one call.
+/// The maximum number of inputs of one call. An input is another task whose result the call needs.
 const INPUTS_MAX: usize = 1_000_000;
 
-/// How often a call may list the same input. Each occurrence is a copy of the result on its way to the worker, so a
-/// small request could otherwise exhaust the service's memory.
+/// The maximum number of times that a call may list the same input. For each occurrence, the service copies the input's result in order to
+/// send it to the worker. Without a limit, a small request could exhaust the service's memory.
 const INPUT_REPEATS_MAX: usize = 4;
 
 /// The longest name of a group, in bytes.

@@ -5,7 +5,7 @@ use super::field_errors::{self, FieldErrors};
 use crate::functions::FunctionSettings;
 use serde_json::Value;
 
-/// The longest label, in bytes.
+/// The maximum length of the worker label in the `queue` field, in bytes.
 const LABEL_MAX: usize = 255;
 
 /// The maximum number of environment variables, and the maximum bytes of all their names and values.
@@ -43,7 +43,7 @@ fn is_label(text: &str) -> bool {
         && !text.contains(|c: char| c == ',' || c.is_whitespace() || c.is_control())
 }
 
-/// Returns the variables, sorted by name. An error never contains a value, which may be a secret.
+/// Returns the variables, sorted by name. Error messages never include a variable's value, because the value may be a secret.
 fn variables(env: &Value, errors: &mut FieldErrors) -> Vec<(Box<str>, Box<str>)> {
     let mut found: Vec<(Box<str>, Box<str>)> = Vec::new();
     let Some(fields) = errors.fields(env, &["body", "env"]) else { return found };

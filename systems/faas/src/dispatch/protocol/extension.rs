@@ -1,4 +1,4 @@
-//! The frames that version 3 and later versions add. A side sends them only after the welcome has confirmed the version.
+//! The frames that version 3 and later versions add. The service and the worker send them only after the welcome has confirmed the version.
 //!
 //! To add a frame, add a variant to [`Extension`] with the next kind. If the current version has been released, also
 //! define a new version, which the worker offers with another bit of its registration.
@@ -22,8 +22,8 @@ const BLOCKED: u8 = 17;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Extension<'a> {
-    /// Kind 11, from the worker: tasks and attempt numbers that it still holds from earlier sessions. These frames
-    /// precede `Join`.
+    /// Kind 11, from the worker: the attempts that the worker still holds from earlier sessions, as task IDs and attempt numbers. These
+    /// frames precede `Join`.
     Held(Vec<(Uuid, u32)>),
     /// Kind 12, from the worker: completes its registration. The worker gets no tasks before it has sent this frame.
     Join {
@@ -47,8 +47,8 @@ pub enum Extension<'a> {
         attempt: (Uuid, u32),
         /// The index of the first input in this frame.
         first: u32,
-        /// Each input's pickle, and the hashes of its data. If the pickle is empty, the last hash identifies the data
-        /// that contains the pickle.
+        /// Each input's pickled value, and the hashes of the data that the value refers to. If the value is empty here, it was itself sent
+        /// as data, and the last hash identifies it.
         inputs: Vec<(&'a [u8], &'a [[u8; 32]])>,
     },
     /// Kind 16, from the worker: new output of a running task.

@@ -3,7 +3,7 @@
 use super::{FrameKind, HEADER, TEXT_MAX};
 use crate::uuid::Uuid;
 
-/// Writes a frame, whose length is filled in at its end.
+/// Writes a frame. The length in its header is filled in when `end` or `end_before` is called.
 #[derive(Debug)]
 pub(super) struct FrameWriter<'v> {
     into: &'v mut Vec<u8>,
@@ -71,7 +71,7 @@ impl<'v> FrameWriter<'v> {
         self.end_before(0);
     }
 
-    /// Ends a frame whose last `more` bytes the caller sends separately.
+    /// Ends a frame, and counts `more` additional bytes in its length. The caller must send those bytes next.
     pub(super) fn end_before(&mut self, more: usize) {
         let length = u32::try_from(self.length() + more).expect("the size of a frame's contents is bounded");
         self.into[self.start..self.start + 4].copy_from_slice(&length.to_le_bytes());

@@ -64,7 +64,7 @@ impl FrameSender {
         self.send_blob(conn, Blob::from(core::mem::take(frames)), cx);
     }
 
-    /// Like [`send`](Self::send), for frames that the caller may keep.
+    /// Like [`send`](Self::send), but takes a `Blob`, so that the caller can keep a reference to the frames without copying them.
     pub(crate) fn send_blob(&mut self, conn: ConnId, frames: Blob, cx: &mut impl Context) {
         if !self.is_waiting() && (!self.takes_data() || frames.len() <= PART_MAX) {
             return write(conn, frames, cx);

@@ -44,7 +44,7 @@ pub struct Registration<'a> {
     pub token: &'a str,
     /// A bit set of the active sandbox restrictions, indexed as in [`RESTRICTIONS`](crate::dispatch::RESTRICTIONS).
     pub restrictions: u16,
-    /// A message for the operator that explains why the inactive restrictions are unavailable.
+    /// If some sandbox restrictions could not be enabled, this message explains why to the operator.
     pub remarks: &'a str,
 }
 
