@@ -1,12 +1,14 @@
 //! Intersections, unions and differences of sets. A small result has its members in the same order as in Redis.
 //!
-//! Each function takes at least one set, and may reorder the sets. `seed` is the hash seed of a large result.
+//! Each function takes at least one set, and may reorder the sets. `seed` is the hash seed that the result uses if it is too large to be
+//! packed.
 
 use crate::values::element::Element;
 use crate::values::set::{BATCH_MAX, Batch, Set, SetRef};
 use core::ops::ControlFlow;
 
-/// Visits the members that all sets have, a few at a time. If the smallest set is packed, the members are visited in its order.
+/// Visits the members that all sets have, a few at a time. If the smallest set is packed, the members are visited in the order in which
+/// that set stores them.
 pub(crate) fn intersect<'a>(sets: &mut [SetRef<'a>], visit: impl FnMut(&[Element<'a>]) -> ControlFlow<()>) {
     sets.sort_by_key(|set| set.len());
     if let [SetRef::Table(first), SetRef::Table(second), ref others @ ..] = *sets
@@ -17,7 +19,7 @@ pub(crate) fn intersect<'a>(sets: &mut [SetRef<'a>], visit: impl FnMut(&[Element
     visit_shared(sets[0].iter(), &sets[1..], visit);
 }
 
-/// Visits those of `members` that all other sets have.
+/// Visits each of `members` that is in every set of `others`.
 fn visit_shared<'a>(
     mut members: impl Iterator<Item = Element<'a>>,
     others: &[SetRef<'a>],
@@ -60,7 +62,8 @@ pub(crate) fn union(sets: &mut [SetRef<'_>], seed: u64) -> Set {
 pub(crate) fn difference(sets: &mut [SetRef<'_>], seed: u64) -> Set {
     let first = sets[0];
     let others: Vec<SetRef<'_>> = sets[1..].iter().copied().filter(|set| set.len() > 0).collect();
-    // Looking each member up in all other sets takes quadratic time if there are many sets, so the cheaper of two methods is used.
+    // One method looks each member of the first set up in all other sets, which takes quadratic time if there are many sets. The other
+    // method copies the first set and removes the members of the other sets from the copy. The cheaper method is used.
     let look_ups = first.len().saturating_mul(1 + others.len());
     if look_ups / 2 <= sets.iter().map(|set| set.len()).sum() {
         let kept = first.iter().filter(|member| !others.iter().any(|other| other.contains_element(*member)));

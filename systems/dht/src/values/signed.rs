@@ -6,7 +6,7 @@ pub(super) fn width(number: i64) -> usize {
     (i64::BITS - (number ^ number >> 63).leading_zeros()) as usize / 8 + 1
 }
 
-/// Fills `bytes`, whose length is at least the [`width`] of the number.
+/// Encodes `number` into all of `bytes`. The length of `bytes` must be at least the [`width`] of the number.
 #[inline]
 pub(super) fn write(number: i64, bytes: &mut [u8]) {
     bytes.iter_mut().zip(number.to_le_bytes()).for_each(|(place, byte)| *place = byte);

@@ -5,7 +5,7 @@
 
 use crate::values::signed;
 
-/// The packed form without integers.
+/// The packed form of an empty set.
 pub(super) const EMPTY: &[u8] = &[1];
 
 #[derive(Clone, Copy, Debug)]

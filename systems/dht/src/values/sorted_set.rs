@@ -1,4 +1,5 @@
-//! Sorted sets. A small set is packed into one [run](packed_run). A large set is a [tree] for the order and a [map](members) for the scores.
+//! Sorted sets. A small set is packed into one [run](packed_run). A large set consists of a [tree], which keeps the elements in order, and
+//! a [map](members) from each member to its score.
 //!
 //! Every range, whether of scores or of members, is first converted to a range of ranks. Scores are never NaN, and negative zero is
 //! stored as zero.
@@ -78,7 +79,7 @@ impl<'a> SortedSetRef<'a> {
         }
     }
 
-    /// Returns the element with a rank, in logarithmic time.
+    /// Returns the element at `rank`, in logarithmic time.
     pub(crate) fn get(self, rank: usize) -> Option<Element<'a>> {
         self.iter().nth(rank)
     }
@@ -100,7 +101,7 @@ impl<'a> SortedSetRef<'a> {
         }
     }
 
-    /// Returns the number of elements with a lower score, which is the rank at which a range from `score` on begins.
+    /// Returns the number of elements whose score is below `score`. A range whose minimum is `score` begins at this rank.
     pub(crate) fn count_below(self, score: f64) -> usize {
         match self {
             Self::Packed(bytes) => Run::new(bytes).partition_point(|element| element.score < score),
@@ -199,7 +200,7 @@ impl ExactSizeIterator for Iter<'_> {}
 #[derive(Clone, Debug)]
 pub(crate) enum SortedSet {
     Packed(Vec<u8>),
-    /// The `Arc` makes a copy for another core O(1).
+    /// Because of the `Arc`, the set can be copied for another core in constant time.
     Large(Arc<Large>),
 }
 

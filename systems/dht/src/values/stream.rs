@@ -1,7 +1,7 @@
 //! Streams: a log of entries with increasing IDs, and the consumer groups that read it.
 //!
 //! Even a small stream is stored as a heap object and never packed, because a packed value would be copied by every XADD. Its entries are
-//! in [chunks](chunk). The directory of the chunks, the groups, their consumers and the pending entries are copy-on-write [trees](tree).
+//! in [chunks](chunk). Copy-on-write [trees](tree) hold the chunks, the groups, the consumers of each group and the pending entries.
 
 mod chunk;
 mod entries;
@@ -20,7 +20,7 @@ use crate::values::{Collection, Type};
 use state::table::{Object, Relocator};
 use tree::Tree;
 
-/// The number of items that one step frees.
+/// One call of `free_some` frees at most this many items.
 const FREE_ITEMS: usize = 1024;
 
 /// The counters that record the history of a stream. They are kept even when entries are removed.

@@ -1,6 +1,6 @@
 //! Variable-length integers (LEB128): seven bits per byte, least significant first.
 
-/// The encoded length of the greatest number.
+/// The maximum length of an encoded `u64`, in bytes.
 pub(crate) const LENGTH_MAX: usize = 10;
 
 #[inline]
@@ -12,7 +12,7 @@ pub(crate) fn write(mut number: u64, into: &mut Vec<u8>) {
     into.push(number as u8);
 }
 
-/// Returns the encoded bytes of a number, and how many of them are used.
+/// Encodes a number into an array. Returns the array and the length of the encoding.
 #[inline]
 pub(crate) fn encode(mut number: u64) -> ([u8; LENGTH_MAX], usize) {
     let mut bytes = [0; LENGTH_MAX];

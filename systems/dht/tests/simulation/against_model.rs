@@ -1,7 +1,7 @@
-//! Long pipelines get exactly the replies of the model, byte for byte. The clients use every protocol, send in bursts
-//! and in pieces, stop reading for a while, and reach every limit.
+//! Tests that the replies to long pipelines match the replies of the reference model in `model`, byte for byte. The clients use every
+//! protocol, send in bursts and in pieces, stop reading for a while, and reach every limit.
 //!
-//! No client touches another's keys, so its replies follow from its own requests alone.
+//! Each client has keys of its own, so the replies to a client depend only on that client's requests.
 
 use crate::model::{Database, Model};
 use crate::resp::{Reply, Request};
@@ -37,7 +37,7 @@ struct Session {
 }
 
 impl Session {
-    /// Draws the next requests, records their expected replies, and returns their bytes.
+    /// Generates the next random requests, records their expected replies, and returns their bytes.
     fn draw(&mut self, rng: &mut Rng) -> Vec<u8> {
         let Protocol::Resp(version) = self.protocol else { return self.draw_frame(rng) };
         let mut requests = vec![self.workload.request()];
@@ -99,7 +99,7 @@ fn run(seed: u64, broken: BrokenGuarantees) -> Result<(u64, Counts), String> {
         return Err("a client that has sent everything is not closed".into());
     }
     let keys: usize = sessions.iter().flat_map(|session| &session.model.data).map(Database::len).sum();
-    // A key that a transaction has borrowed is not counted until it is back on its core.
+    // A transaction may borrow a key from the core that owns it. The metric omits that key until it is returned, so wait first.
     simulation.run_for(Duration::from_secs(1));
     let metrics = simulation.metrics(NODE);
     if metrics.number("ringwise_dht_keys") != keys as i64 {
@@ -142,7 +142,7 @@ fn all_ended(simulation: &mut Simulation<Dht>, sessions: &[Session]) -> bool {
         .run_within(TIMEOUT, |simulation| sessions.iter().all(|session| simulation.is_closed(session.client)))
 }
 
-/// Sends HELLO 3 for RESP3. The reply contains a client number and is left out of the comparison.
+/// Sends HELLO 3 on each RESP3 session. The reply contains the client's ID, which the model does not know, so it is discarded.
 fn negotiate_resp3(simulation: &mut Simulation<Dht>, sessions: &mut [Session]) -> Result<(), String> {
     for session in sessions.iter().filter(|session| session.protocol == RESP3) {
         simulation.send(session.client, b"HELLO 3\r\n");

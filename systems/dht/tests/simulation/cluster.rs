@@ -1,4 +1,4 @@
-//! The cluster mode and the load figures that clients see, in simulations without faults.
+//! Tests what a server reports about cluster mode and about its request rate. The simulations have no faults.
 
 use crate::{ask, check, config};
 use dht::{Dht, Limits};

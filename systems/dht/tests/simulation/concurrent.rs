@@ -1,4 +1,4 @@
-//! Clients that send random requests on the same keys at the same time, and the history that they observe.
+//! Runs clients that send random requests on the same keys at the same time, and records their requests and replies as a history.
 
 use crate::NODE;
 use crate::dump::dump;
@@ -14,12 +14,13 @@ use std::time::Duration;
 
 const CLIENTS: usize = 4;
 const PIPELINE_MAX: usize = 3;
-/// The maximum number of disconnections in one round. Each can leave requests with an unknown outcome, which greatly enlarge the search for
-/// a serial order.
+/// The maximum number of disconnections in one round. A disconnection can leave requests with an unknown outcome, and each such request
+/// makes the search for a serial order much longer.
 const DISCONNECTS_MAX: usize = 3;
-/// The number of later operations with which a request of a disconnected client may race.
+/// An unanswered request of a disconnected client may race with this many later operations. The test then waits for `SETTLING_TIME`, after
+/// which the request can no longer take effect.
 const ABANDONED_FOR: usize = 12;
-/// The time after which the server has executed everything that it received.
+/// This much time is enough for the server to execute all requests that it has received.
 pub(crate) const SETTLING_TIME: Duration = Duration::from_secs(1);
 
 /// The rates of background events, each per thousand requests.
@@ -50,12 +51,13 @@ pub(crate) struct Run {
     disturbances: Disturbances,
     durability: Durability,
     disk: Disk,
-    /// The length of the history when the first write failed. Later requests must be refused before they are executed.
+    /// The length of the history when the first MISCONF error arrived. If a request that is sent after that point also gets MISCONF, the
+    /// server must not have executed it.
     first_failure: Option<usize>,
     /// The state at the start of the round.
     model: Model,
     history: History,
-    /// The operations that had ended at each time.
+    /// Each entry has a point in time and the set of operations that had ended by then.
     timeline: Vec<(Instant, Operations)>,
     clients: Vec<Client>,
     disconnects: usize,
@@ -70,7 +72,8 @@ struct Client {
     /// The unanswered requests, each with its index in the history.
     pending: VecDeque<(usize, Request)>,
     is_watching: bool,
-    /// Whether the client must send SELECT, because a failed transaction may have changed its database.
+    /// Set after a transaction has failed. The transaction may have contained a SELECT, so the client no longer knows which database is
+    /// selected, and must send SELECT next.
     must_select: bool,
 }
 
@@ -103,7 +106,7 @@ impl Run {
         self
     }
 
-    /// Sends requests until the history has about `count` operations. The last ones are still unanswered afterwards.
+    /// Sends requests until the history has about `count` operations. It does not wait for the replies to the last requests.
     pub(crate) fn send_requests(&mut self, count: usize) {
         self.clients = (0..CLIENTS).map(|number| self.connect(number)).collect();
         if self.workload.has_scripts {
@@ -139,7 +142,7 @@ impl Run {
         Required { always, if_data_changed: 0 }
     }
 
-    /// The operations that a restart under `sync` must keep.
+    /// Returns the operations that must survive a restart if the durability is `sync`.
     pub(crate) fn all_acknowledged(&self) -> Required {
         match self.disk {
             // While the disk is full, reads do not wait for the log, so they can see a write that may never become durable.
@@ -148,7 +151,7 @@ impl Run {
         }
     }
 
-    /// Ends the round: reads the server's data, which must include the operations in `kept`, and checks the history.
+    /// Ends the round. Reads the server's data, and checks the history against it. The data must reflect all operations in `kept`.
     pub(crate) fn check(&mut self, kept: Required) {
         let found = dump(&mut self.simulation);
         let now_ms = self.workload.now_ms;
@@ -236,7 +239,8 @@ impl Run {
         self.run_for_up_to(Duration::from_millis(limit_ms));
     }
 
-    /// Replaces a client. An idle client first sends a truncated transaction, which must have no effect.
+    /// Disconnects a random client and connects a new one in its place. If the old client is idle, it sends a truncated transaction before
+    /// it disconnects. That transaction must have no effect.
     fn disconnect(&mut self) {
         let index = self.simulation.workload().below(CLIENTS as u64) as usize;
         let client = self.clients[index].connection.client;
@@ -254,7 +258,7 @@ impl Run {
         self.disconnects += 1;
     }
 
-    /// Lets a random time pass.
+    /// Runs the simulation for a random time below `limit`, and records the replies that have arrived.
     pub(crate) fn run_for_up_to(&mut self, limit: Duration) {
         let nanos = self.simulation.workload().below(limit.as_nanos() as u64);
         self.simulation.run_for(Duration::from_nanos(nanos));
@@ -288,7 +292,8 @@ impl Run {
                 } else if reply == Reply::Nil
                     && matches!(request, Request::Command(command) if command.0[0].starts_with(b"BL"))
                 {
-                    // A timeout must have no effect. The tests in `waiters` check that no element was available.
+                    // A blocking command that timed out must have no effect. This test does not check whether an element was available to
+                    // the command. The tests in `waiters` cover that.
                     Ending::Refused
                 } else {
                     Ending::Replied(reply)

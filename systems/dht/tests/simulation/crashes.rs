@@ -1,5 +1,5 @@
-//! After a power cut or a kill at any moment, the data are the result of a prefix of the history. That prefix contains every write that the
-//! durability level guarantees.
+//! Tests recovery from a power cut or a kill at any moment. The recovered data must be the result of executing the requests up to some
+//! point of the history. That prefix of the history must contain every write that the durability level promises to keep.
 
 use crate::concurrent::{Disturbances, Run};
 use crate::history::{OPERATIONS_MAX, Required};
@@ -9,13 +9,13 @@ use sim::{BrokenGuarantees, Counts, Faults, Setup, for_seeds};
 use std::time::Duration;
 
 const ROUNDS: usize = 4;
-/// With `batch`, a crash loses only writes that were acknowledged within this time before it.
+/// With `batch` durability, a write that was acknowledged more than this long before a crash must survive the crash.
 const BATCH_WINDOW: Duration = Duration::from_millis(10);
 
 /// The acknowledged requests that must survive a crash.
 #[derive(Clone, Copy)]
 enum Promise {
-    /// Any prefix will do.
+    /// No particular request must survive, but the data must still be the result of a prefix of the history.
     Nothing,
     OlderThan(Duration),
     /// All writes that were acknowledged or read.
@@ -100,7 +100,7 @@ fn a_snapshot_without_a_log_is_a_prefix() {
 
 #[test]
 fn batch_loses_only_writes_within_its_window() {
-    // The window holds only if the cores keep running and the disk keeps writing, so most faults are disabled.
+    // The server meets `BATCH_WINDOW` only if the cores keep running and the disk keeps writing, so most faults are disabled.
     let setup = |seed| setup(seed, Durability::Batch).faults(Faults { cut: 200, ..Faults::none() });
     for_seeds(16, |seed| drop(run(seed, setup(seed), Promise::OlderThan(BATCH_WINDOW))));
     let too_short = Promise::OlderThan(Duration::from_millis(1));

@@ -5,7 +5,8 @@ use crate::resp::{Bytes, Command, Connection, Reply, Request};
 use machine::Service;
 use sim::Simulation;
 
-/// The commands that read a key. Each command after the first reads one type, so all but one of those fail with `WRONGTYPE`.
+/// The commands that are sent for each key. The first reads the key's deadline. Each of the others reads one type of value, so one of them
+/// succeeds and the rest fail with `WRONGTYPE`.
 const READS: [&str; 7] =
     ["PEXPIRETIME", "GET", "HGETALL", "LRANGE 0 -1", "SMEMBERS", "ZRANGE 0 -1 WITHSCORES", "XRANGE - +"];
 
@@ -107,15 +108,15 @@ fn field<'a>(map: &'a Reply, name: &str) -> &'a Reply {
     &map.items().chunks(2).find(|pair| *pair[0].bytes() == *name.as_bytes()).expect("the field exists")[1]
 }
 
-/// Converts a stream ID to a number. The model knows only IDs with the sequence number 0, which become their time. The other IDs, which
-/// `XADD *` generates, are also mapped to distinct numbers.
+/// Converts a stream ID to a number. The model knows only IDs with the sequence number 0, and such an ID is converted to its time part.
+/// `XADD *` also generates other IDs, and each of those gets a distinct number too.
 fn id_number(id: &Reply) -> i64 {
     let text = String::from_utf8_lossy(&id.bytes()).into_owned();
     let (time, sequence) = text.split_once('-').expect("an ID has two parts");
     time.parse::<i64>().expect("a time") + (sequence.parse::<i64>().expect("a sequence number") << 44)
 }
 
-/// Builds a command with `key` as its first argument and `rest` as its last ones.
+/// Builds a command with `key` as its first argument and `rest` as its last arguments.
 fn with_key(text: &str, key: &Bytes, rest: impl IntoIterator<Item = Bytes>) -> Request {
     let mut command = Command::new(text);
     command.0.insert(1, key.clone());

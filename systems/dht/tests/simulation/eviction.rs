@@ -10,7 +10,8 @@ use std::time::Duration;
 
 const SEEDS: u64 = 60;
 const ROUNDS: usize = 12;
-/// The bytes that a core's table may need in addition to its entries, for example while a segment is split or grows.
+/// The test allows each core to exceed the memory limit by this many bytes. A table needs memory besides its entries, for example while a
+/// segment is split or grows.
 const OVERHEAD: i64 = 64 << 10;
 
 /// Returns the encoded writes and reads of one round, and the two allowed replies to each request.
@@ -43,7 +44,8 @@ fn round(
     (requests, allowed)
 }
 
-/// Returns which allowed reply each request got, up to the first unexpected reply, and the remaining bytes.
+/// Matches the received bytes against the allowed replies, and stops at the first reply that does not match. Returns the index of the
+/// matching reply for each request, and the bytes that were not matched.
 fn outcomes<'r>(mut received: &'r [u8], allowed: &[[Vec<u8>; 2]]) -> (Vec<usize>, &'r [u8]) {
     let next = |allowed: &[Vec<u8>; 2]| {
         let which = allowed.iter().position(|reply| received.starts_with(reply))?;
@@ -129,7 +131,7 @@ fn one_list_may_use_the_memory_of_the_whole_node() {
         assert!((LIMIT * 9 / 10..LIMIT).contains(&stored), "{stored} bytes were stored");
         check_settles_at(&mut simulation, LIMIT);
 
-        // The list uses the memory of the whole node, so writes on the other cores are refused too until it shrinks.
+        // The list uses the memory of the whole node, so writes on the other cores are also refused until the list shrinks.
         let writes = || (0..8).map(|key| format!("SET {key} {}", element.repeat(4)));
         for write in writes() {
             assert!(ask(&mut simulation, client, &write, "\r\n").starts_with("-OOM "));

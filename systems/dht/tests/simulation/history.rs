@@ -1,8 +1,8 @@
-//! Decides whether a history of concurrent requests is strictly serializable, and whether the data that a server has
-//! afterwards are the result of a prefix of that serial order.
+//! Checks that a history of concurrent requests is strictly serializable: some serial order of the requests must respect real time and
+//! explain all replies. Also checks that the server's final data are the result of a prefix of that order.
 //!
-//! The search is Wing and Gong's: it applies any operation whose predecessors have been applied and whose reply the
-//! model allows, and backtracks if there is none. As in Lowe's variant, it visits each state once.
+//! The search uses the algorithm of Wing and Gong. Each step applies an operation whose predecessors have been applied and whose reply the
+//! model allows. If there is no such operation, the search backtracks. As in Lowe's variant, each state is visited only once.
 
 use crate::dump::differences;
 use crate::model::{Data, Model, is_read_only};
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 /// A set of operations, with one bit for each.
 pub(crate) type Operations = u128;
 pub(crate) const OPERATIONS_MAX: usize = Operations::BITS as usize;
-/// A search that visits more states fails. Correct histories need far fewer.
+/// The search gives up and fails after visiting this many states. Correct histories need far fewer.
 const STATES_MAX: usize = 200_000;
 
 #[derive(Debug)]
@@ -30,11 +30,13 @@ pub(crate) enum Ending {
     Replied(Reply),
     /// The server refused the request, so it must have no effect.
     Refused,
-    /// The log failed or the client disconnected. The request may have been executed by now, but it cannot be executed later.
+    /// The log failed or the client disconnected. The request may have been executed before this ending was recorded, but it cannot be
+    /// executed afterwards.
     InDoubt,
 }
 
-/// The operations that the prefix must include. Those in `if_data_changed` are required only if they changed the data.
+/// The operations whose effects the server's final data must reflect. Those in `if_data_changed` are required only if they changed the
+/// data.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Required {
     pub(crate) always: Operations,
@@ -90,8 +92,8 @@ impl History {
         self.ended |= 1 << index;
     }
 
-    /// Checks that some serial order, starting from `initial`, explains all replies. Also checks that a prefix of that order results in the
-    /// data `found`, which was read at `now_ms`. The prefix must include the operations in `kept`.
+    /// Checks that some serial order, starting from `initial`, explains all replies. Also checks that executing a prefix of that order
+    /// produces `found`, which is the data that was read from the server at `now_ms`. The prefix must include the operations in `kept`.
     pub(crate) fn check(
         &self,
         initial: &Model,
@@ -108,7 +110,8 @@ impl History {
 }
 
 impl Operation {
-    /// Returns the possible models after this operation, or the reply that the model expects instead of the received one.
+    /// Returns the possible states of the model after this operation. If the model does not allow the reply that was received, returns the
+    /// expected reply as the error.
     fn apply(&self, before: &Model) -> Result<Vec<Model>, Reply> {
         let mut model = before.clone();
         match (&self.action, &self.ending) {
@@ -143,7 +146,8 @@ struct Search<'a> {
     kept: Required,
     found: &'a Data,
     now_ms: i64,
-    /// The models that the search has reached. The key is the set of applied operations, and whether a prefix has matched `found`.
+    /// The models that the search has reached. The key has two parts: the set of applied operations, and whether some prefix of the order
+    /// so far has produced the data in `found`.
     visited: BTreeMap<(Operations, bool), Vec<Model>>,
     states: usize,
 }
@@ -189,7 +193,7 @@ impl<'a> Search<'a> {
         })
     }
 
-    /// The model's data without the items that have expired since.
+    /// The model's data without the items that have expired by `now_ms`.
     fn current_data(&self, model: &Model) -> Data {
         let mut model = model.clone();
         model.advance_to(self.now_ms);

@@ -1,4 +1,4 @@
-//! Limits, commands that ask all cores, shutdown and authentication, each in a simulation without faults.
+//! Tests limits, shutdown, authentication, and commands that query all cores. The simulations have no faults.
 
 use crate::{NODE, ask, check, config_with_frames};
 use dht::auth::Users;

@@ -1,4 +1,4 @@
-//! Long replies are written in steps, from the value as it was when the command ran.
+//! Tests long replies, which the server writes in steps. Each step must use the value as it was when the command ran.
 
 use crate::resp::{Bytes, Command, Connection, Reply, Request};
 use crate::{NODE, durable_config, racing_setup};
@@ -99,7 +99,8 @@ fn an_unread_reply_is_not_written_ahead() {
             simulation.stall(reader);
             simulation.send(reader, Request::command(read).encode());
             simulation.run_for(Duration::from_secs(1));
-            // If the whole reply were written at once, about fifty pieces would be queued for the reader.
+            // If the whole reply were written at once, about fifty pieces would be queued for the reader. The field `oll` of CLIENT LIST
+            // shows how many are queued.
             let list = observer.ask(&mut simulation, &[Request::command("CLIENT LIST")])[0].bytes();
             let list = String::from_utf8_lossy(&list);
             let name = read.split(' ').next().expect("a name").to_lowercase();

@@ -95,7 +95,7 @@ fn fails<T>(seeds: u64, test: impl Fn(u64) -> T) -> bool {
     (0..seeds).any(|seed| catch_unwind(AssertUnwindSafe(|| test(seed))).is_err())
 }
 
-/// Sends requests one after another and checks the replies. Both are given without their final CRLF.
+/// Sends requests one after another and checks the replies. `dialog` has pairs of a request and its reply, without their final CRLF.
 #[track_caller]
 fn check(simulation: &mut Simulation<Dht>, client: Client, dialog: &[(&str, &str)]) {
     for (request, reply) in dialog {

@@ -13,8 +13,9 @@ use wire::cluster_auth::Key;
 const CORES: [u16; 3] = [2, 16, 64];
 const REQUESTS: usize = 256;
 const LINK_PORT: u16 = 16_379;
-/// The simulator has no caches. In the reactor, a message shares these cache lines besides its contents: the states of the sender and the
-/// receiver, the channel's lock, and three lines of the channel's queue.
+/// The simulator has no CPU caches, so the number of cache lines that cores share is estimated. In the real reactor, each message touches
+/// this many shared lines besides its contents: one each for the sender's state, the receiver's state and the channel's lock, and three for
+/// the channel's queue.
 const LINES_PER_MESSAGE: f64 = 6.0;
 
 /// A node, or the leader of a cluster, with one client on each core.
@@ -118,7 +119,8 @@ impl Node {
 
 fn check_keys(cores: u16, node: &mut Node) {
     node.check("GET", [2.0; 2], |node, number| node.ask(number, "GET key#"));
-    // On two cores, the client's core is always one of two stops.
+    // If the node has only two cores and the keys are on different cores, one key is always on the client's core. The transaction then
+    // visits only one other core.
     let two_keys = [if cores == 2 { 2.0 } else { 4.0 }; 2];
     node.check("MULTI on two keys", two_keys, |node, number| {
         let request = Request::transaction(&[format!("INCR one{number}"), format!("INCR two{number}")]);
@@ -141,7 +143,8 @@ fn check_keys(cores: u16, node: &mut Node) {
     }
 }
 
-/// Every core learns of subscriptions and of the number of clients, but is woken only when its queue is long.
+/// Subscriptions and changes in the number of clients are sent to every core. These messages wake a core only when many of them are queued
+/// for it.
 fn check_clients(cores: u16, node: &mut Node) {
     let others = f64::from(cores - 1);
     node.check("SUBSCRIBE and UNSUBSCRIBE", [2.0 * others, others / 64.0], |node, number| {

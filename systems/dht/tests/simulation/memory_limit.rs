@@ -1,5 +1,5 @@
-//! MSET, MSETNX and EXEC on several cores when memory is short: all values are stored or none, although other clients
-//! fill the memory meanwhile. Each command writes a value of its own, so that the keys show whether it was executed.
+//! Tests MSET, MSETNX and EXEC on keys of several cores when memory is short. A command must store all of its values or none, even while
+//! other clients fill the memory. Each command writes a unique value, so reading the keys shows whether that command was executed.
 
 use crate::config;
 use dht::{Dht, EvictionPolicy, Limits};

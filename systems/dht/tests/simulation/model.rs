@@ -1,7 +1,8 @@
-//! The expected behaviour: a single-threaded Redis on sorted maps, for the commands that `workload` generates.
+//! The reference model, which defines the expected behaviour. It is a single-threaded imitation of Redis that stores its data in sorted
+//! maps and implements only the commands that `workload` generates.
 //!
-//! Time stands still except when a test moves the wall clock by an hour. Deadlines lie halfway between two hours, so
-//! the model knows exactly which of them have passed.
+//! Time stands still except when a test moves the wall clock by an hour. Every deadline lies halfway between two such jumps, so the model
+//! knows exactly which deadlines have passed.
 
 mod database;
 mod hashes;
@@ -48,7 +49,8 @@ struct Session {
 enum Conflict {
     #[default]
     None,
-    /// A write named a key and left it as it was. `EXEC` may run or abort.
+    /// `EXEC` may either run or abort. This happens, for example, when a write command has a watched key as an argument but does not change
+    /// it.
     Possible,
     Certain,
 }
@@ -71,7 +73,7 @@ impl Model {
         }
     }
 
-    /// Accounts for a request that the server refused without executing it.
+    /// Records that the server refused a request without executing it. A refused transaction still clears the client's watched keys.
     pub(crate) fn refuse(&mut self, client: usize, request: &Request) {
         if matches!(request, Request::Transaction(_)) {
             self.unwatch(client);
@@ -196,7 +198,7 @@ fn integer(word: &[u8]) -> i64 {
     stored_integer(word).expect("the argument is a number")
 }
 
-/// Parses a number in its canonical form only: appending to 0 gives 0657, which is not a number.
+/// Parses a number, but only if it is in canonical form. For example, APPEND can produce `0657`, which Redis does not treat as a number.
 fn stored_integer(value: &[u8]) -> Option<i64> {
     let text = std::str::from_utf8(value).ok()?;
     text.parse().ok().filter(|number: &i64| number.to_string() == text)

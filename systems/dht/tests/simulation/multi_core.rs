@@ -1,5 +1,5 @@
-//! Commands on keys of several cores are atomic: no client sees a part of an MSET, of a RENAME, or of an MSETNX and
-//! the DEL after it, however requests are pipelined, split and delayed.
+//! Tests that commands on keys of several cores are atomic. No client may see a partly executed MSET, MSETNX, RENAME or DEL, regardless of
+//! how requests are pipelined, split and delayed.
 
 use crate::{ask, config, racing_setup};
 use dht::{Dht, Limits};

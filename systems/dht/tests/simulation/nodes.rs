@@ -1,5 +1,5 @@
-//! Static nodes on a ring: framed text clients send requests to any node, which forwards them to the key's owner. Meanwhile connections
-//! are reset, dials fail, and nodes are killed and restarted.
+//! Tests a cluster whose keys are spread over a fixed list of nodes. Clients of the framed text protocol send requests to any node, and
+//! that node forwards each request to the key's owner. Meanwhile connections are reset, dials fail, and nodes are killed and restarted.
 //!
 //! The tests check the protocol's guarantees. Replies must come in request order; each value contains its key and a
 //! number, so a misplaced reply is detected. A request that failed, or whose client lost its connection, may have been
@@ -20,7 +20,8 @@ const SEEDS: u64 = 200;
 const CLIENTS: usize = 4;
 const BURSTS: usize = 12;
 const KEYS: u64 = 8;
-/// Must exceed the longest request, which may wait for a dial, for an unresponsive node, and for a killed node to restart.
+/// Must exceed the longest time that a request can take. A request may wait for a dial, for an unresponsive node, and for a killed node to
+/// restart.
 const TIMEOUT: Duration = Duration::from_secs(40);
 const FRAME: u16 = 5050;
 const RESP: u16 = 6379;
@@ -67,9 +68,9 @@ enum Request {
 /// The possible values of a key; `None` means that the key does not exist.
 #[derive(Default)]
 struct PossibleValues {
-    /// The value after the last request that was answered; unknown before the first.
+    /// The value after the last request that was answered. The outer `None` means that no request has been answered yet.
     last: Option<Option<Vec<u8>>>,
-    /// Values from requests of unknown outcome, which may also be executed later.
+    /// The values that requests with an unknown outcome would store. Such a request may still be executed at any later time.
     uncertain: BTreeSet<Option<Vec<u8>>>,
     /// The key's node may be killed, which removes the key.
     can_vanish: bool,
@@ -118,7 +119,7 @@ impl Session {
         Ok(())
     }
 
-    /// The connection is lost: requests without a reply may be executed or not.
+    /// Records the loss of the connection. Each request without a reply may or may not be executed.
     fn disconnect(&mut self) {
         for Pending { key, request } in self.pending.drain(..) {
             self.keys.get_mut(&key).expect("the key belongs to this session").add_uncertain(request);
@@ -191,7 +192,7 @@ fn connect(simulation: &mut Simulation<Dht>) -> Client {
     }
 }
 
-/// Runs one simulation: first with faults, and then without them, when every request must succeed.
+/// Runs one simulation in two phases. The first phase has faults. The second has none, so every request in it must succeed.
 fn run(seed: u64, faults: Faults, broken: BrokenGuarantees) -> Result<(u64, u64, Counts), String> {
     let shape = seed % 6;
     let can_vanish = faults.kill;
@@ -228,7 +229,7 @@ fn burst(simulation: &mut Simulation<Dht>, session: &mut Session) -> Result<(), 
     Ok(())
 }
 
-/// Without faults each request succeeds and stored values are found.
+/// Stops the faults, and checks that every request then succeeds and that stored values can be read back.
 fn check_without_faults(simulation: &mut Simulation<Dht>, sessions: &mut [Session]) -> Result<(), String> {
     simulation.stop_faults();
     simulation.run_for(TIMEOUT);
@@ -322,7 +323,7 @@ fn broken_guarantees_are_noticed() {
     }
 }
 
-/// A key that belongs to a node.
+/// Returns a key that belongs to `node`.
 fn key_of(nodes: &[Node], node: NodeId) -> String {
     let placement = placement(nodes).expect("there are nodes");
     let mut keys = (0..).map(|number: u32| number.to_string());

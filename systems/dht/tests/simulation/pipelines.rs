@@ -1,7 +1,7 @@
 //! Pipelines keep their causal order: a client that sees a later write of a pipeline also sees the earlier ones.
 //!
 //! One client writes ascending numbers to keys of several cores without waiting for replies. Other clients read one
-//! request at a time. A read that sees write `n`, and every read after it, must reflect all writes up to `n`.
+//! request at a time. Once a read has seen write `n`, that read and all later reads must reflect every write up to `n`.
 
 use crate::resp::{Connection, Reply, Request};
 use crate::{config, fails, racing_setup};
@@ -14,7 +14,7 @@ const READERS: usize = 4;
 const READS: usize = 200;
 const PIPELINE_MAX: u64 = 8;
 
-/// The keys hold strings, hashes and lists in turn.
+/// Returns a command that writes `number` to a key. Depending on its index, the key holds a string, a hash or a list.
 fn write_command(key: usize, number: usize) -> String {
     match key % 3 {
         0 => format!("SET key{key} {number}"),
@@ -31,7 +31,7 @@ fn read_command(key: usize) -> String {
     }
 }
 
-/// Draws a request for some keys, and returns it with those keys.
+/// Generates a random request, and returns it with the indexes of the keys that it uses.
 fn draw_request(
     rng: &mut Rng,
     is_on_one_key: bool,
@@ -85,14 +85,14 @@ fn run(seed: u64) {
     let locker = Connection::open(&mut simulation);
     let mut readers: Vec<(Connection, Option<Read>)> =
         (0..READERS).map(|_| (Connection::open(&mut simulation), None)).collect();
-    // The keys of each write, by its number. Number 0 stands for a missing key.
+    // `writes[n]` lists the keys of write number `n`. There is no write 0, because a read of a missing key counts as the number 0.
     let mut writes = vec![Vec::new()];
     let mut seen = 0;
     for _ in 0..READS {
         if writes.len() < seen + 2 * PIPELINE_MAX as usize {
             let pipeline = draw_pipeline(simulation.workload(), &mut writes);
             writer.send(&mut simulation, &pipeline);
-            // Commands on several cores delay some of the writes.
+            // This transaction locks keys on up to two cores, which delays some of the writes.
             let rng = simulation.workload();
             let exists = format!("EXISTS key{} key{}", rng.below(KEYS as u64), rng.below(KEYS as u64));
             locker.send(&mut simulation, &[Request::transaction(&[exists])]);
@@ -133,7 +133,7 @@ fn a_read_sees_the_earlier_writes_of_a_pipeline() {
 }
 
 /// One client writes ascending numbers, each to all keys at once. Another reads the keys in a pipeline, and checks that the numbers never
-/// go back.
+/// decrease.
 fn run_pipelined_reads(seed: u64, limits: Limits) {
     let mut simulation: Simulation<Dht> = Simulation::new(seed, racing_setup(seed, config(limits)));
     let [writer, mut reader] = [(); 2].map(|()| Connection::open(&mut simulation));

@@ -1,4 +1,5 @@
-//! The order of published messages, their relation to writes and to the log, and subscribers that do not read.
+//! Tests that published messages arrive in order, and only after the preceding writes are visible and logged. Also tests subscribers that
+//! do not read.
 
 use crate::{NODE, ask, check, config, crash, durable_config, racing_setup};
 use dht::{Config, Dht, Durability, Limits, OutputLimits};
@@ -14,7 +15,7 @@ fn subscriber(simulation: &mut Simulation<Dht>) -> Client {
     client
 }
 
-/// Returns the numbers of the complete messages that a subscriber has received. A message is a number after `#`.
+/// Returns the numbers of the complete messages that a subscriber has received. Each message consists of `#` and a number.
 fn numbers(simulation: &Simulation<Dht>, subscriber: Client) -> Vec<usize> {
     let text = String::from_utf8_lossy(simulation.received(subscriber));
     text.split_inclusive('\n')
@@ -22,8 +23,8 @@ fn numbers(simulation: &Simulation<Dht>, subscriber: Client) -> Vec<usize> {
         .collect()
 }
 
-/// Returns requests that write a key and then publish `number`. `way` selects plain commands, a transaction or a script, which execute on
-/// different cores.
+/// Returns requests that write a key and then publish `number`. `way` selects plain commands, a transaction or a script. These variants
+/// differ in which core executes the PUBLISH.
 fn write_and_publish(number: usize, way: u64) -> String {
     let key = format!("key{}", number % KEYS);
     let (set, publish) = (format!("SET {key} {number}\r\n"), format!("PUBLISH channel #{number}\r\n"));
@@ -132,7 +133,8 @@ fn the_idle_timeout_spares_subscribers_and_monitors() {
     assert_eq!([subscriber, monitor, other].map(|client| simulation.is_closed(client)), [false, false, true]);
 }
 
-/// A subscription does not wake the key's core, so the expiry timer is that core's next event.
+/// A subscription does not wake the key's core, so that core sleeps until its expiry timer fires. The core must still learn of the
+/// subscriber before it publishes the expiry.
 #[test]
 fn an_expiry_on_a_sleeping_core_reaches_a_new_subscriber() {
     for_seeds(8, |seed| {

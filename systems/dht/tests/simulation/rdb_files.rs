@@ -1,4 +1,5 @@
-//! SYNC, which sends an RDB file of one moment. `scripts/clients/redis_exports.py` checks the format against real servers.
+//! Tests SYNC, which sends a point-in-time snapshot as an RDB file. `scripts/clients/redis_exports.py` checks the format against real
+//! servers.
 
 use crate::resp::{Connection, Request};
 use crate::{check, config, racing_setup};

@@ -15,7 +15,7 @@ const CLIENTS: usize = 4;
 const BURSTS: usize = 8;
 const BURST_MAX: u64 = 40;
 
-/// Commands that depend on the time of their execution or on rounding, and others that the usual workload lacks.
+/// Commands that the usual workload lacks, such as those whose result depends on the current time or on rounding.
 const MORE_COMMANDS: &[&str] = &[
     "EXPIRE $key 1800",
     "PEXPIRE $key $count",
@@ -140,8 +140,9 @@ fn replaying_the_log_restores_the_live_data() {
     assert!(evictions > 0, "no key was evicted");
 }
 
-/// Each transaction adds a key and lists all keys. If transaction `n` is the last one that survives, the recovered keys must be a subset
-/// of the keys that it listed. They must also include every older key that the next transaction listed.
+/// Each transaction adds a key and lists all keys. Suppose that transaction `n` is the last one that survives the crash. Every recovered
+/// key must then be in the list of transaction `n`. Every key in the list of transaction `n + 1` must be recovered, except for the key that
+/// this transaction added.
 #[test]
 fn a_crash_keeps_a_prefix_of_the_evictions() {
     let key = |number: usize| format!("key{number}");

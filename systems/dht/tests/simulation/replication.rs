@@ -1,5 +1,5 @@
 //! Replicated clusters under random faults. Each seed checks the history that its clients have recorded, and that all nodes end with the
-//! same data. The tests also assert that their seeds together reach the states that matter.
+//! same data. Each test also asserts that certain situations, such as a snapshot transfer, have occurred in at least one of its seeds.
 //!
 //! For a long campaign, run `RINGWISE_SEEDS=100x cargo test -p dht --test simulation replication::`.
 
@@ -17,7 +17,7 @@ use cluster::{Cluster, Coverage, MS};
 use faults::Nemesis;
 use sim::Faults;
 
-/// The network and the disks delay everything a little. Whole nodes and links are broken by the [`Nemesis`].
+/// Returns faults that only add small network and disk delays. Failures of whole nodes and links are injected by the [`Nemesis`].
 fn delays() -> Faults {
     Faults { delay: (MS / 100, MS / 2), cut: 20, stall: 1, slow_disk: 10, slow_turn: 3, ..Faults::rough() }
 }
@@ -40,7 +40,8 @@ fn run(seeds: u64, faults: Faults, mix: Mix) -> Coverage {
     })
 }
 
-/// Stops the faults, and checks the history and the data of all nodes, before and after a power cut of the whole cluster. Returns the data.
+/// Stops the faults, and checks the history and that all nodes have the same data. Then cuts the power of the whole cluster, and checks
+/// that the restart does not change the data. Returns the data.
 fn finish(cluster: &mut Cluster<'_>, mut clients: Clients) -> Data {
     cluster.repair();
     clients.finish(cluster);

@@ -48,7 +48,7 @@ impl fmt::Debug for Bytes {
 pub(crate) struct Command(pub(crate) Vec<Bytes>);
 
 impl Command {
-    /// Splits `text` at every space. Each character stands for the byte with its code, so arguments can be binary.
+    /// Splits `text` at every space. Each character is converted to the single byte that equals its code point, so arguments can be binary.
     pub(crate) fn new(text: &str) -> Self {
         let encode = |word: &str| Bytes(word.chars().map(|character| character as u8).collect());
         Self(text.split(' ').map(encode).collect())
@@ -120,7 +120,7 @@ pub(crate) enum Reply {
     Pairs(BTreeMap<Bytes, Bytes>),
     /// Used only in expectations: strings in any order.
     Members(BTreeSet<Bytes>),
-    /// Used only in expectations: a reply of RESP2, and its different encoding in RESP3.
+    /// Used only in expectations: a reply that differs between the protocols. It holds the RESP2 reply and the encoded RESP3 reply.
     ByVersion(Box<Reply>, Bytes),
 }
 
@@ -194,7 +194,7 @@ impl Reply {
         self.items().chunks(2).map(|pair| (pair[0].bytes(), pair[1].bytes())).collect()
     }
 
-    /// Appends the encoded reply, independently of the encoder that the server uses.
+    /// Appends the encoded reply to `out`. It does not use the server's encoder, so that the tests can detect bugs in that encoder.
     pub(crate) fn encode(&self, version: Version, out: &mut Vec<u8>) {
         match self {
             Self::Nil | Self::NilArray if version == Version::Three => out.extend(b"_\r\n"),
@@ -262,7 +262,7 @@ impl Connection {
         simulation.send(self.client, requests.iter().flat_map(Request::encode).collect::<Vec<u8>>());
     }
 
-    /// Returns the result of `request`, which must be the oldest unanswered one, if it has arrived.
+    /// Returns the result of `request`, or `None` if the result has not arrived yet. `request` must be the oldest unanswered request.
     pub(crate) fn poll(
         &mut self,
         simulation: &mut Simulation<impl Service>,

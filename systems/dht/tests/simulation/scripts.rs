@@ -20,7 +20,8 @@ const WRITES: [&str; 7] = [
     "PEXPIRE list 100000000",
 ];
 
-/// A server with data, and a script that has made [`WRITES`] in its first attempt and now occupies a pool thread.
+/// A server with data, and a long script. Once started, the script executes [`WRITES`] and then exceeds its budget, so the server rolls it
+/// back and runs it again on a pool thread.
 struct LongScript {
     simulation: Simulation<Dht>,
     connection: Connection,
@@ -102,7 +103,8 @@ fn a_long_script_is_not_acknowledged_if_the_log_fails_while_it_runs() {
         let mut script = LongScript::new(cores, durable_config(0, Durability::Sync));
         script.simulation.set_work_duration(Duration::from_secs(2)..=Duration::from_secs(2));
         script.simulation.fill_disk(NODE);
-        // Consecutive scripts are admitted together, so the failure of the first one is noticed while the second one runs.
+        // The server admits consecutive scripts together. It therefore notices only while the second script runs that the write of the
+        // first script could not be logged.
         let write = Request::command("EVAL redis.call('SET','short','other') 0");
         script.connection.send(&mut script.simulation, &[write.clone(), script.request.clone()]);
         script.connection.receive(&mut script.simulation, &write);

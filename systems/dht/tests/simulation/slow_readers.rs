@@ -1,4 +1,4 @@
-//! Clients that write whole pipelines before they read, those that read slowly, and those that never do.
+//! Tests clients that write a whole pipeline before they read, clients that read slowly, and clients that never read.
 
 use crate::{NODE, ask, check, config_with_frames};
 use dht::{Dht, Limits, MemoryShare, OutputLimits};

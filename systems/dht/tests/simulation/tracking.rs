@@ -1,4 +1,4 @@
-//! Invalidations reach a tracking client that is in an unusual state.
+//! Tests that a client with CLIENT TRACKING gets its invalidations if it enabled tracking in a transaction, or is blocked in WAIT.
 
 use crate::{ask, check, durable_config, racing_setup};
 use dht::{Dht, Durability};

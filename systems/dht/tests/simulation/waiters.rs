@@ -17,7 +17,7 @@ const SORTED_SETS: [&str; 2] = ["zset0", "zset1"];
 /// Every element begins with this, so that it can be recognized in any reply.
 const ELEMENT: &str = "element";
 
-/// Templates of blocking commands, each with the positions of the keys that it awaits.
+/// Templates of blocking commands, each with the argument positions of the keys that it waits for.
 const WAITS: &[(&str, &[usize])] = &[
     ("BLPOP $list $timeout", &[1]),
     ("BRPOP $list $list $list $timeout", &[1, 2, 3]),
@@ -29,7 +29,7 @@ const WAITS: &[(&str, &[usize])] = &[
     ("XREADGROUP GROUP group consumer COUNT 1 BLOCK $timeout-ms STREAMS stream >", &[9]),
 ];
 
-/// Templates of the other requests. Several commands form a transaction.
+/// Templates of the other requests. An entry with several commands is sent as a transaction.
 const WRITES: &[&[&str]] = &[
     &["RPUSH $list $element"],
     &["LPUSH $list $element $element"],
@@ -79,9 +79,10 @@ fn assert_no_waiters(simulation: &mut Simulation<Dht>) {
 struct Client {
     connection: Connection,
     pending: Option<Request>,
-    /// The keys that the pending request awaits without a timeout. Any other request must end by itself.
+    /// If the pending request blocks without a timeout, these are the keys that it waits for. Otherwise the vector is empty, and the
+    /// request must get a reply even if no element arrives.
     awaited: Vec<String>,
-    /// The client has shut down its write side, so it gets a reply only if its element had already been consumed.
+    /// The client has shut down its write side, so it gets a reply only if the server had already popped an element for it.
     is_leaving: bool,
 }
 
@@ -226,7 +227,7 @@ impl Queues {
         assert_eq!(found, self.produced, "an element was lost or delivered twice");
     }
 
-    /// Resets the connections of some consumers. Nothing may be consumed for them later.
+    /// Resets the connections of some consumers. The server must not pop any element for those consumers afterwards.
     fn reset_consumers(&mut self, per_mille: u64) {
         for client in &mut self.clients[..CONSUMERS] {
             if self.simulation.workload().chance_per_mille(per_mille) {
@@ -281,7 +282,8 @@ fn waiters_are_served_in_the_order_of_their_arrival() {
                 .send(&mut simulation, &(0..3 * CONSUMERS).map(lock).collect::<Vec<_>>());
         }
         run_for_up_to(&mut simulation, 300);
-        // The producer's own BLPOP gets nothing, although it directly follows the pushes in the pipeline.
+        // The producer pipelines a BLPOP directly after its pushes. That BLPOP must get nothing, because the earlier waiters take all
+        // elements.
         let elements: Vec<_> = (0..waiters.len()).map(|index| format!("{ELEMENT}{index}")).collect();
         let pushes =
             elements.chunks(1 + seed as usize % 5).map(|chunk| format!("RPUSH queue {}", chunk.join(" ")));

@@ -9,7 +9,7 @@ use machine::Rng;
 
 /// The server stores a value of at least this length as a blob, which is shared instead of copied.
 const BLOB_MIN: u64 = 16 * 1024;
-/// More fields than a packed hash holds.
+/// The number of distinct field names. It exceeds the capacity of a packed hash, so large hashes are tested too.
 const FIELDS: u64 = 200;
 
 const STRINGS: &[&str] = &[
@@ -55,8 +55,9 @@ const HASHES: &[&str] = &[
     "HPEXPIRETIME $hash FIELDS 2 $field $field",
 ];
 
-/// Commands that let fields expire soon. As in Redis, a hash whose last field has expired exists until the server notices, which the model
-/// cannot predict. So each of these commands follows an `HSET` of a field that no command removes.
+/// Commands that let fields expire soon. As in Redis, a hash whose last field has expired still exists until the server notices the expiry,
+/// and the model cannot predict that moment. To keep the hash from becoming empty, each of these commands is preceded by an `HSET` of a
+/// field that no command removes.
 const EXPIRING_FIELDS: &[&str] = &[
     "HSETEX $same PXAT $deadline FIELDS 2 $field $value $field $value",
     "HGETEX $same PXAT $deadline FIELDS 1 $field",
@@ -209,7 +210,7 @@ pub(crate) struct Workload {
     is_shared: bool,
     /// Whether the workload includes scripts and blocking commands.
     pub(crate) has_scripts: bool,
-    /// The variant of the next script that may use undeclared keys. Variant 0 never does.
+    /// The variant of the next script that may use undeclared keys. Variant 0 is used only for scripts that declare all their keys.
     variant: u64,
     /// The wall-clock time from which deadlines are drawn.
     pub(crate) now_ms: i64,
@@ -254,7 +255,7 @@ impl Workload {
         Request::Transaction((0..self.rng.below(6)).map(|_| self.command()).collect())
     }
 
-    /// A command that names all keys that it uses, and leaves the session as it is.
+    /// Returns a command that has all of its keys among its arguments, and does not change the state of the connection.
     pub(crate) fn keyed_command(&mut self) -> Command {
         if self.has_scripts && self.rng.below(3) == 0 {
             self.script(Self::keyed_call)
@@ -263,8 +264,8 @@ impl Workload {
         }
     }
 
-    /// Returns requests that load the next variants of the script in advance. A script that is not loaded yet runs with the stores of all
-    /// cores, so it would never be rolled back for using an undeclared key.
+    /// Returns requests that load the next variants of the script in advance. A script that is not loaded yet runs with access to the keys
+    /// of all cores. Without these requests, no script would ever be rolled back for using an undeclared key.
     pub(crate) fn script_loads(&self) -> Vec<Request> {
         let variants = [0].into_iter().chain(self.variant..self.variant + 12).filter(|_| self.has_scripts);
         variants.map(|variant| Request::Command(scripts::load(variant))).collect()
@@ -315,7 +316,7 @@ impl Workload {
         ])
     }
 
-    /// Whether two commands name a common key.
+    /// Whether some key is an argument of both commands.
     pub(crate) fn have_common_key(&self, one: &Command, other: &Command) -> bool {
         let names = |command: &Command, key: &String| command.words().contains(&key.as_bytes());
         self.keys.iter().flatten().any(|key| names(one, key) && names(other, key))
@@ -388,7 +389,7 @@ impl Workload {
         }
     }
 
-    /// A key that usually has the type with this index.
+    /// Returns a random key, usually one of `keys[kind]`. Occasionally the key is meant for another type.
     fn key(&mut self, kind: usize) -> String {
         if self.rng.below(25) == 0 {
             return self.any_key();
@@ -423,7 +424,7 @@ impl Workload {
         bytes.into_iter().map(|byte| if byte == b' ' { '_' } else { char::from(byte) }).collect()
     }
 
-    /// Up to [`FIELDS`] arguments, each made from its index and from a number that identifies the command.
+    /// Returns up to [`FIELDS`] arguments. `argument` builds each of them from its index and from a random number that is the same for all.
     fn many(&mut self, argument: impl Fn(u64, u64) -> String) -> String {
         let stamp = self.rng.below(1_000_000);
         let indices = self.rng.below(4)..self.rng.between(4, FIELDS);

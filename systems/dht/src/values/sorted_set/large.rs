@@ -8,8 +8,8 @@ use crate::values::field_table::FieldSearch;
 use core::ops::Range;
 use state::table::Relocator;
 
-/// A flag in the position at which relocation resumes. If the flag is set, the other bits are a rank in the tree. Otherwise they are a
-/// position in the map.
+/// `relocate` works in steps, and returns the position at which the next step resumes. If this bit of the position is set, the other bits
+/// are a rank in the tree. Otherwise they are a position in the map.
 const IN_TREE: u64 = 1 << 63;
 
 #[derive(Clone, Debug)]

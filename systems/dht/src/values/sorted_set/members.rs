@@ -1,6 +1,6 @@
 //! The map from member to score of a large sorted set.
 //!
-//! Each member has an *alias*, which is used instead of the member both as the name in the map and in the leaves of the tree. A short
+//! Each member has an *alias*. The map uses the alias as its key, and the leaves of the tree store the alias instead of the member. A short
 //! member is its own alias, so reading a range of short members needs only the leaves. The alias of a long member is a *handle*: the byte
 //! `HANDLE_MARK` and a keyed hash. The only copy of a long member is in the map, where it follows the score. A member that begins with
 //! `HANDLE_MARK` is treated as long.
@@ -12,7 +12,7 @@ use crate::values::field::Field;
 use crate::values::field_table::{FieldSearch, FieldTable};
 use ahash::RandomState;
 
-/// The longest member that is its own alias. It covers UUIDs and SHA-1 digests in hexadecimal.
+/// A member of up to this many bytes is its own alias. The limit is high enough for UUIDs and for SHA-1 digests in hexadecimal.
 const SHORT_MAX: usize = 40;
 /// The first byte of a handle. It never occurs in UTF-8 text.
 const HANDLE_MARK: u8 = 0xff;
@@ -67,7 +67,7 @@ pub(super) fn element_of(field: Field<'_>) -> Element<'_> {
 }
 
 impl Members {
-    /// Clients choose the members, so `seed` must be unknown to them.
+    /// `seed` must be unknown to clients, because they could otherwise choose members whose hashes collide.
     pub(super) fn new(seed: u64) -> Self {
         let hasher = RandomState::with_seeds(!seed, seed.rotate_left(29), seed, seed.rotate_left(11));
         Self { table: FieldTable::new(seed), hasher, displacement_max: 0 }
@@ -93,7 +93,7 @@ impl Members {
         self.table.prefetch_segment(alias.as_bytes())
     }
 
-    /// Returns the member of an alias that is in use.
+    /// Returns the member that an alias stands for. The alias must be in the map.
     #[inline]
     pub(super) fn resolve<'a>(&'a self, alias: &'a [u8]) -> &'a [u8] {
         if is_handle(alias) { self.resolve_handle(alias) } else { alias }

@@ -17,7 +17,7 @@ const OFFSET: usize = size_of::<u16>();
 /// A run without elements.
 pub(super) const EMPTY: &[u8] = &[0; HEADER];
 
-/// A member with its score, which is never NaN. The derived order is that of a sorted set.
+/// A member with its score, which is never NaN. The derived `PartialOrd` compares by score and then by member, as a sorted set does.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
 pub(crate) struct Element<'a> {
     pub(crate) score: f64,
@@ -48,7 +48,7 @@ impl<'a> Run<'a> {
         HEADER + OFFSET * self.len() + self.start(self.len())
     }
 
-    /// The length in bytes after an insertion.
+    /// The length in bytes that the run would have with this element added.
     #[inline]
     pub(super) fn size_with(self, score: &EncodedScore, member: &[u8]) -> usize {
         self.size() + OFFSET + score.as_bytes().len() + member.len()
@@ -129,7 +129,7 @@ pub(super) fn remove(bytes: &mut [u8], indexes: Range<usize>) -> usize {
     size - freed_offsets - gap.len()
 }
 
-/// Appends the elements of `other` to a run whose buffer has room for both.
+/// Appends the elements of `other` to the run in `bytes`. The buffer must have room for both runs.
 pub(super) fn append(bytes: &mut [u8], other: Run<'_>) {
     let run = Run::new(bytes);
     let (len, size, length) = (run.len(), run.size(), run.start(run.len()));

@@ -1,6 +1,6 @@
 //! The encoding of a score in memory: one tag byte and up to eight more bytes.
 //!
-//! A tag below `INTEGER` begins a small natural number of 7, 14 or 21 bits, whose highest bits are in the tag:
+//! If the tag is below `INTEGER`, the score is a non-negative integer of 7, 14 or 21 bits. Its highest bits are stored in the tag:
 //!
 //! ```text
 //! 0nnnnnnn

@@ -1,8 +1,8 @@
 //! A copy-on-write B+ tree with subtree counts, which keeps the elements of a large sorted set in order.
 //!
-//! A leaf is a [run](super::packed_run) of scores and [aliases](super::members), in one allocation. A branch stores a lower bound and the
-//! number of elements for each child, so one descent finds a rank. Leaves are not linked, because linked leaves could not be shared between
-//! copies of the tree.
+//! A leaf is a [run](super::packed_run) of scores and [aliases](super::members), in one allocation. For each child, a branch stores a lower
+//! bound and the number of elements. A single descent from the root therefore finds the rank of an element. Leaves are not linked, because
+//! linked leaves could not be shared between copies of the tree.
 
 use super::leaf::{LEAF_BYTES_MAX, new_leaf, prefetched, remove_from_leaf, resize_leaf};
 use super::members::Members;
@@ -13,7 +13,7 @@ use core::ops::Range;
 use state::table::Relocator;
 use std::sync::Arc;
 
-/// A branch with more children is split.
+/// A branch with more children than this is split.
 const CHILDREN_MAX: usize = 32;
 /// A node that is less full than this is merged with a neighbour, unless the result would be fuller than `MERGED_PERCENT_MAX`.
 const SPARSE_PERCENT: usize = 35;
@@ -39,7 +39,8 @@ struct Subtree {
 #[derive(Clone, Debug, Default)]
 struct Bound {
     score: f64,
-    /// If the elements on both sides of the bound have equal scores, this is the shortest prefix of the upper member that separates them.
+    /// Set only if the two elements next to the bound have equal scores, so that the score cannot separate them. It is the shortest prefix
+    /// of the upper member that is greater than the lower member.
     prefix: Option<Arc<[u8]>>,
 }
 
@@ -73,7 +74,7 @@ impl Target<'_> {
         (index, before)
     }
 
-    /// Returns the number of smaller elements in a leaf.
+    /// Returns the number of elements in `leaf` that are less than the target.
     #[inline]
     fn index_in(self, leaf: &[u8]) -> usize {
         let Element { score, member } = self.element;
@@ -103,7 +104,7 @@ impl Node {
         Self::Branch(Arc::new(children))
     }
 
-    /// The memory of this node and of its place in the parent, without its children.
+    /// The bytes of this node and of the `Subtree` that points to it. The node's children are not counted.
     fn bytes(&self) -> usize {
         let content = match self {
             Self::Leaf(leaf) => leaf.len(),
@@ -136,7 +137,7 @@ impl Subtree {
         }
     }
 
-    /// Returns the upper half of this node if it had to be split.
+    /// Inserts an element. If this node has to be split as a result, returns its upper half.
     fn insert(
         &mut self,
         target: Target<'_>,
@@ -237,8 +238,8 @@ impl Subtree {
         }
     }
 
-    /// Frees the last lowest-level branch below this node, together with its leaves. Returns false if no such branch can be freed, in which
-    /// case the caller drops this node.
+    /// Follows the last child of each node down to a branch whose children are leaves, and frees that branch with its leaves. Returns false
+    /// if this node has no branch below it or is shared with a copy of the tree. The caller then drops this node.
     fn free_last(&mut self) -> bool {
         let Node::Branch(children) = &mut self.node else { return false };
         let Some(children) = Arc::get_mut(children) else { return false };
@@ -345,7 +346,7 @@ impl Tree {
         }
     }
 
-    /// Inserts an element that is not in the tree. `members` must already resolve its alias.
+    /// Inserts an element that is not in the tree. The element's alias must already be in `members`.
     #[inline]
     pub(super) fn insert(
         &mut self,

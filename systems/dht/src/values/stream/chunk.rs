@@ -1,10 +1,10 @@
-//! Some consecutive entries of a stream in one buffer.
+//! A chunk stores consecutive entries of a stream in one buffer.
 //!
 //! The buffer begins with the field names of the first entry. Each entry consists of three varints followed by its [words](super::word). If
 //! the entry has the same field names as the first entry, its words are only the values. Otherwise it stores the number of fields, and then
 //! names and values. The first varint is twice the length of the data after the varints, plus 1 if that data includes names. The second is
-//! the time of the entry's ID, relative to the chunk's first ID. The third is the sequence number, which is relative only if both IDs have
-//! the same time.
+//! the time of the entry's ID minus the time of the chunk's first ID. The third is the sequence number. If both IDs have the same time, it
+//! too is stored as the difference from the first ID.
 //!
 //! Approximate trimming removes whole chunks. It should remove the same entries as in Redis, so a chunk counts as full exactly when a Redis
 //! stream node with the same entries would be full.
@@ -50,7 +50,7 @@ pub(super) struct Chunk {
     /// The ID of the last entry that was added, which may have been removed since.
     pub(super) newest: Id,
     buffer: Arc<Vec<u8>>,
-    /// The offset of the first entry. Trimming only advances it.
+    /// The offset of the first entry. Trimming advances this offset and does not change the buffer.
     start: usize,
     len: u16,
     /// The number of entries, including removed ones.
@@ -99,7 +99,8 @@ impl Chunk {
         self.len.into()
     }
 
-    /// Whether the chunk takes another entry whose words have this many bytes. An `entries_max` of 0 means that there is no limit.
+    /// Whether the chunk has room for another entry whose words have a total length of `bytes`. An `entries_max` of 0 means that there is
+    /// no limit.
     #[inline]
     pub(super) fn has_room(&self, bytes: usize, entries_max: usize) -> bool {
         (entries_max == 0 || usize::from(self.added) < entries_max)
@@ -129,13 +130,13 @@ impl Chunk {
         let seq = id.seq.wrapping_sub(self.base.seq);
         listpack_bytes += listpack_integer(ms) + listpack_integer(seq) + listpack_integer(stored + 3);
 
-        // Sequence numbers restart in each millisecond. For an entry in a later millisecond than the base, the sequence number itself is
-        // therefore stored, because its varint is shorter than that of the difference.
+        // Sequence numbers restart in each millisecond. If the entry is in a later millisecond than the base, the difference of the
+        // sequence numbers may be negative, which needs a long varint. Such an entry therefore stores the sequence number itself.
         let header =
             [(length as u64) << 1 | u64::from(has_own_names), ms, if ms == 0 { seq } else { id.seq }];
         let needed = self.buffer.len() + header.map(varint::length).iter().sum::<usize>() + length;
         if Arc::strong_count(&self.buffer) > 1 {
-            // The copy of `make_mut` would have no spare capacity, and would be copied again to grow.
+            // The buffer is shared. `make_mut` would copy it without spare capacity, and growing it would then copy it a second time.
             let mut copy = Vec::with_capacity(capacity_for(needed));
             copy.extend_from_slice(&self.buffer);
             self.buffer = Arc::new(copy);

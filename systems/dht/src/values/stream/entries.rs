@@ -11,9 +11,9 @@ use state::table::Relocator;
 /// Selects the oldest entries for trimming.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Threshold {
-    /// All but this number of entries.
+    /// Selects all entries except this many of the newest.
     MaxLen(usize),
-    /// The entries below this ID.
+    /// Selects the entries whose IDs are less than this ID.
     MinId(Id),
 }
 
@@ -64,7 +64,7 @@ impl Entries {
         entries.take_while(move |entry| entry.id <= end)
     }
 
-    /// Returns the length of a [`range`](Self::range), but at most `count_max`. Only the chunks at its ends are decoded.
+    /// Counts the entries in a [`range`](Self::range), and stops at `count_max`. Only the chunks at the two ends of the range are decoded.
     pub(crate) fn count(&self, start: Id, end: Id, count_max: usize) -> usize {
         let first = self.chunk_for(start).map_or(Id::MIN, |chunk| chunk.base);
         let mut count = 0;
@@ -132,7 +132,7 @@ impl Entries {
         self.older.iter().chain(&self.tail)
     }
 
-    /// Returns the only chunk that can have this ID.
+    /// Returns the only chunk that could contain an entry with this ID.
     fn chunk_for(&self, id: Id) -> Option<&Chunk> {
         self.tail
             .as_ref()

@@ -13,7 +13,7 @@ pub(crate) struct Position {
     pub(crate) entries_read: Option<u64>,
 }
 
-/// The times of a consumer, in Unix milliseconds.
+/// When a consumer was last active, in Unix milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Activity {
     /// The last attempt to read or claim entries.
@@ -43,7 +43,7 @@ pub(crate) struct Pending {
 pub(crate) struct Consumer {
     pub(crate) name: Arc<[u8]>,
     pub(crate) activity: Activity,
-    /// The IDs of exactly those pending entries of the group that this consumer owns.
+    /// The IDs of this consumer's pending entries. An ID is here exactly if the group's `pending` has it with this consumer as owner.
     pending: Tree<Id>,
 }
 
@@ -112,7 +112,7 @@ impl Group {
             .map(|id| self.pending(id).expect("the group has the entries of its consumers"))
     }
 
-    /// Sets the times of a consumer, which is created if it does not exist.
+    /// Sets the activity times of a consumer, which is created if it does not exist.
     pub(crate) fn set_consumer(&mut self, name: &[u8], activity: Activity) {
         if self.consumers.edit(name, |consumer| consumer.activity = activity).is_none() {
             self.consumers.insert(Consumer { name: name.into(), activity, pending: Tree::default() });
@@ -125,7 +125,8 @@ impl Group {
         Some(())
     }
 
-    /// Makes entries pending for a consumer, whichever consumer had them before. Returns `None` if the consumer does not exist.
+    /// Makes entries pending for `consumer`. An entry that was pending for another consumer changes its owner. Returns `None` if `consumer`
+    /// does not exist.
     pub(crate) fn assign(&mut self, consumer: &[u8], deliveries: &[Delivery]) -> Option<()> {
         let owner = self.consumers.edit(consumer, |consumer| {
             deliveries.iter().for_each(|delivery| _ = consumer.pending.insert(delivery.id));

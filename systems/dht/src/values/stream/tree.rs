@@ -1,7 +1,7 @@
 //! An ordered set of items in a copy-on-write B+ tree.
 //!
-//! A clone shares all nodes, and a change copies only the shared nodes on its path. Streams mostly add at the end and remove at the
-//! front, so nodes are never merged: a sparse node releases its unused capacity, and an empty node is removed.
+//! A clone shares all nodes, and a change copies only the shared nodes on the path from the root to the changed item. Streams mostly add at
+//! the end and remove at the front, so nodes are never merged: a sparse node releases its unused capacity, and an empty node is removed.
 
 use crate::values::block_size::ARC_OVERHEAD;
 use core::borrow::Borrow;
@@ -77,7 +77,8 @@ impl<T: Item> Tree<T> {
         self.iter_from(|_| false)
     }
 
-    /// Iterates over the items for which `is_before` is false. `is_before` must be true exactly for the keys below some bound.
+    /// Iterates over the items for which `is_before` is false. As with `partition_point`, `is_before` must be true for all keys below some
+    /// bound and false for all others.
     pub(super) fn iter_from<'a, F: Fn(&T::Key) -> bool>(
         &'a self,
         is_before: F,
@@ -168,14 +169,14 @@ impl<T: Item> Tree<T> {
         self.root.is_none()
     }
 
-    /// Visits the items that no clone shares, and skips the first `skip` of those. Stops when `visit` returns false. Returns whether it
-    /// reached the end.
+    /// Visits the items that are not shared with a clone of the tree, except for the first `skip` of them. Stops when `visit` returns
+    /// false. Returns whether the end of the tree was reached.
     pub(super) fn visit_unshared(&mut self, mut skip: usize, mut visit: impl FnMut(&mut T) -> bool) -> bool {
         self.root.as_mut().is_none_or(|root| visit_unshared(root, &mut skip, &mut visit))
     }
 }
 
-/// Iterates forwards, and searches for the next leaf only when it is needed.
+/// Iterates forwards. It searches for the next leaf only when an item beyond the current leaf is requested.
 #[derive(Clone)]
 struct Runs<'a, T: Item> {
     root: Option<&'a Node<T>>,
@@ -203,7 +204,7 @@ impl<T: Item> Child<T> {
     }
 }
 
-/// A copy keeps the capacity, so copying a shared node does not change the tree's bytes.
+/// A copy has the same capacity as the original, so `Tree::bytes` stays correct when a shared node is copied.
 impl<T: Item> Clone for Node<T> {
     fn clone(&self) -> Self {
         fn copy<E: Clone>(elements: &[E], capacity: usize) -> Vec<E> {
@@ -263,7 +264,8 @@ impl<T: Item> Node<T> {
         }
     }
 
-    /// Returns the item that was replaced, and the new right sibling if the node was split. `is_last` is true on the tree's right edge.
+    /// Returns the item that was replaced, and the new right sibling if the node was split. `is_last` is true if this node is the rightmost
+    /// node of its level.
     fn insert(&mut self, item: T, is_last: bool, bytes: &mut usize) -> (Option<T>, Option<Child<T>>) {
         let (replaced, sibling) = match self {
             Self::Leaf(items) => match search(items, item.key()) {
@@ -356,7 +358,7 @@ fn remove_and_shrink<E>(elements: &mut Vec<E>, index: usize, bytes: &mut usize) 
     element
 }
 
-/// Returns whether dropping the node is now cheap, because it is empty or shared.
+/// Drops up to `budget` items below `node`. Returns true if the node is then cheap to drop, which means that it is empty or shared.
 fn free<T: Item>(node: &mut Arc<Node<T>>, budget: &mut usize) -> bool {
     fn pop_all<E>(elements: &mut Vec<E>, budget: &mut usize, free: fn(&mut E, &mut usize) -> bool) -> bool {
         while *budget > 0 && elements.pop_if(|element| free(element, budget)).is_some() {

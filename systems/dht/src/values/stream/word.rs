@@ -1,4 +1,4 @@
-//! The encoding of a field name or value in a chunk.
+//! The encoding of a *word*, which is a field name or a value in a chunk.
 //!
 //! A word begins with a varint. If the varint's lowest bit is 0, its other bits are the number of bytes that follow. If the lowest bit is
 //! 1, the other bits are a zigzag-encoded integer, and the word is that integer in decimal.
@@ -15,7 +15,7 @@ pub(crate) enum Word<'a> {
 impl<'a> Word<'a> {
     #[inline]
     pub(super) fn new(bytes: &'a [u8]) -> Self {
-        // The encoding has room for 63 bits.
+        // The varint has room for a 63-bit integer. A larger integer is stored as bytes.
         let integer = wire::resp::integer(bytes).filter(|integer| integer.unsigned_abs() < 1 << 62);
         integer.map_or(Self::Bytes(bytes), Self::Integer)
     }
@@ -63,7 +63,7 @@ impl<'a> Word<'a> {
     }
 
     /// The size of the word in a Redis listpack, in bytes. The result can be too low for a very long word. That is harmless, because such a
-    /// word exceeds the size of a whole node anyway.
+    /// word exceeds the size of a whole Redis stream node anyway.
     #[inline]
     pub(super) fn listpack_length(self) -> usize {
         match self {

@@ -5,7 +5,8 @@ use crate::resp::{Bytes, Reply};
 
 pub(super) fn execute(database: &mut Database, words: &[&[u8]]) -> Outcome {
     match *words {
-        // A blocking command takes effect at one moment of its wait, as if it had been sent then.
+        // A blocking command takes effect at a single moment while it waits. The model treats it as the non-blocking command, sent at that
+        // moment.
         [b"BLMOVE", source, destination, from, to, _] => {
             execute(database, &[b"LMOVE", source, destination, from, to])
         }
@@ -79,7 +80,7 @@ fn execute_on_list(list: &mut Vec<Bytes>, words: &[&[u8]]) -> Outcome {
     })
 }
 
-/// `end` is a command's name or a direction. Its first letter selects the end of the list.
+/// `end` is a command name such as `LPUSH`, or a direction such as `LEFT`. Its first letter selects the end of the list.
 fn push(list: &mut Vec<Bytes>, end: &[u8], element: &[u8]) {
     list.insert(if end[0] == b'L' { 0 } else { list.len() }, Bytes::new(element));
 }

@@ -1,7 +1,7 @@
-//! The script that the workload sends, and its meaning.
+//! The Lua script that the workload sends, and the model's implementation of that script.
 //!
-//! Its arguments are a list of commands, each preceded by the number of its words. It calls them in order and returns their replies. So the
-//! model needs no Lua interpreter, and every command of the workload can also be called by a script.
+//! The script's arguments are a list of commands, each preceded by the number of its words. The script calls the commands in order and
+//! returns their replies. The model can do the same without a Lua interpreter, and any command of the workload can be run from a script.
 
 use super::integer;
 use crate::resp::{Bytes, Command, Reply};
@@ -27,7 +27,7 @@ const BODY: &str = "
     return replies";
 
 /// Returns the script with the number `variant` in a comment. All variants behave alike, but the server treats them as different scripts.
-/// It therefore learns separately for each variant whether it uses undeclared keys.
+/// The server remembers which scripts have used undeclared keys, and has to discover this again for each variant.
 fn body(variant: u64) -> Bytes {
     Bytes::new(format!("{BODY} -- {variant}"))
 }
@@ -47,7 +47,7 @@ pub(crate) fn eval(variant: u64, keys: &[&String], calls: &[Command]) -> Command
     Command(words)
 }
 
-/// Returns the reply to an [`eval`], whose calls are passed to `execute`.
+/// Returns the reply to a command that [`eval`] has built. Each command that the script would call is passed to `execute`.
 pub(super) fn run(eval: &Command, mut execute: impl FnMut(&Command) -> Reply) -> Reply {
     let mut rest = &eval.0[3 + integer(&eval.0[2]) as usize..];
     let mut replies = Vec::new();

@@ -12,13 +12,14 @@ use std::time::Duration;
 
 /// The number of lists that transactions read and append to, in each [`Group`].
 const LISTS: usize = 6;
-/// The index of one more list, whose elements are moved to the key `popped` by blocking commands.
+/// Each group also has a list that serves as a queue, and this is its index. Blocking commands move its elements to the key `popped`.
 const QUEUE: usize = LISTS;
 /// The number of lists in a group, including the queue. In the history, the lists of all groups are numbered consecutively.
 const GROUP_SIZE: usize = QUEUE + 1;
 /// A client gives up on a connection after this long without a reply.
 pub(super) const TIMEOUT: Duration = Duration::from_millis(2500);
-/// READONLY reads may be stale by at most one second. This is the real duration of that second on a clock that is 10% slow.
+/// A READONLY read may be stale by at most one second, as measured by the node's clock. That clock may be 10% slow, so the bound in real
+/// time is a little higher.
 const STALENESS_MAX: Duration = Duration::from_millis(1112);
 /// A value of this length does not fit into one log entry.
 pub(super) const LARGE: usize = 300 * 1024;
@@ -28,7 +29,7 @@ const PIPELINE_MAX: usize = 4;
 pub(super) enum Mix {
     /// Mostly transactions on lists, whose history is checked.
     Lists,
-    /// Commands of all types including FLUSHALL, whose replies are not checked.
+    /// Commands of all types, including FLUSHALL. The replies are not checked.
     AllCommands,
     /// Transactions on lists in this many slots. Half of the connections use the cluster client port.
     Slots(usize),
@@ -39,14 +40,14 @@ pub(super) enum Mix {
 struct Group {
     /// The prefix of the keys.
     tag: String,
-    /// The host that the last `MOVED` has named.
+    /// The host to which the last `MOVED` error redirected.
     owner: Option<NodeId>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Writer,
-    /// This client never writes, so it keeps getting replies from a leader that can no longer commit.
+    /// This client never writes. It therefore never waits for a commit, and keeps reading from a leader that can no longer commit.
     Reader,
     StaleReader,
     Popper,
@@ -65,7 +66,7 @@ struct Client {
     kind: Kind,
     host: NodeId,
     connection: Option<Connection>,
-    /// A connection to the cluster client port uses only one group.
+    /// If the client is connected to the cluster client port, this is the only group that it uses.
     fixed_group: Option<usize>,
     /// The length of each list after the last append of this connection.
     lengths: BTreeMap<usize, usize>,
@@ -161,7 +162,7 @@ impl Clients {
         }
     }
 
-    /// Lets most clients send a request, and returns while those are being executed.
+    /// Lets most clients send a request, and returns while the requests are still being executed.
     pub(super) fn send_burst(&mut self, cluster: &mut Cluster<'_>) {
         self.tick(cluster, 700);
         let span = MS * cluster.rng.below(300) as u32 / 100;
@@ -193,7 +194,7 @@ impl Clients {
         while self.clients.iter().any(|client| !client.pending.is_empty()) {
             self.tick(cluster, 0);
         }
-        // Keys with a short time to live expire, and abandoned pops time out.
+        // Wait until keys with a short time to live have expired, and abandoned pops have timed out.
         cluster.run_for(300 * MS);
         for host in cluster.members() {
             cluster.run_until("the node accepts a write", |cluster| {
@@ -405,7 +406,7 @@ impl Clients {
     }
 }
 
-/// Asserts that a transaction has seen the earlier appends of its connection, after which the lists had `lengths`.
+/// Asserts that a transaction has seen the earlier appends of its connection. `lengths` has the length of each list after those appends.
 fn check_pipeline_order(transaction: &Transaction, lengths: &mut BTreeMap<usize, usize>) {
     for (list, step) in &transaction.steps {
         let earlier = lengths.entry(*list).or_default();

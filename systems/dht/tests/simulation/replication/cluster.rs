@@ -1,4 +1,4 @@
-//! The hosts of a simulated cluster, and the operator's knowledge of them.
+//! Starts, stops and inspects the hosts of a simulated cluster. The test plays the role of the cluster's operator.
 
 use crate::dump::{differences, dump_through};
 use crate::model::Data;
@@ -40,7 +40,7 @@ const LOGS: [fn(&str); 9] =
 pub(super) struct Coverage {
     counts: Counts,
     events: BTreeSet<String>,
-    /// The sums of [`Cluster::count`].
+    /// How often [`Cluster::count`] was called with each name, summed over all seeds.
     pub(super) totals: BTreeMap<String, u64>,
 }
 
@@ -92,7 +92,7 @@ pub(super) struct Host {
     pub(super) shard: Option<Box<str>>,
     /// If the node is allowed to fail, a substring of the expected error message.
     pub(super) expected_failure: Option<&'static str>,
-    /// The sum of the jumps of the wall clock, and its highest value so far.
+    /// The sum of all jumps of the wall clock, and the highest value that this sum has had.
     wall_shift_us: i64,
     wall_shift_max_us: i64,
     /// After SIGTERM, the time at which the process is killed.
@@ -113,7 +113,7 @@ pub(super) struct Cluster<'a> {
     snapshot_after: u64,
     uses_names: bool,
     checked_failures: usize,
-    /// The logs of the nodes and the actions of the operator, which are printed if the test fails.
+    /// The log messages of the nodes and the actions of the operator. All of these events are printed if the test fails.
     events: Vec<(Instant, String)>,
     pub(super) reached: BTreeSet<&'static str>,
     totals: BTreeMap<String, u64>,
@@ -200,7 +200,8 @@ impl<'a> Cluster<'a> {
     /// Starts a host with an empty disk.
     pub(super) fn add(&mut self, host: NodeId, joins: bool) {
         self.sim.kill(host);
-        // The host's previous node may have failed since the last tick, as it was expected to.
+        // The host's previous process may have had an expected failure since the last tick. Check for it before `expected_failure` is
+        // cleared below.
         self.check_failures();
         self.sim.wipe_disk(host);
         let state = self.host(host);
@@ -339,12 +340,12 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Returns the view of a host that has run. If the host is down, this is its last view.
+    /// Returns a host's view of the cluster. The host must have been started at least once. If it is down, its last view is returned.
     pub(super) fn view(&self, host: NodeId) -> View {
         self.sim.shard(host, CoreId(0)).view().expect("the node is replicated")
     }
 
-    /// Returns the running node that leads in the highest term.
+    /// Returns the running node that considers itself the leader. If there are several, returns the node with the highest term.
     pub(super) fn leader(&self) -> Option<NodeId> {
         self.leader_among(&self.members())
     }
@@ -374,7 +375,7 @@ impl<'a> Cluster<'a> {
         })
     }
 
-    /// Starts the members that are down, and waits until all have applied the log of one leader.
+    /// Starts the members that are down, and waits until all members follow the same leader and have applied its committed entries.
     #[track_caller]
     pub(super) fn settle(&mut self) {
         self.run_until("the cluster has settled", |cluster| {

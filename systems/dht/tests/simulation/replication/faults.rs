@@ -50,7 +50,7 @@ const FAULTS: [Fault; 16] = [
     Fault::Remove,
 ];
 
-/// The faults for a cluster with several shards, whose members do not change.
+/// The faults for a cluster with several shards. None of these faults changes the membership of a shard.
 pub(super) const SHARD_FAULTS: [Fault; 14] = [
     Fault::Kill,
     Fault::Kill,
@@ -69,7 +69,7 @@ pub(super) const SHARD_FAULTS: [Fault; 14] = [
 ];
 
 pub(super) struct Nemesis {
-    /// Each seed uses only a few kinds of fault, so that it repeats and combines those.
+    /// Each seed uses only a few kinds of fault, so that these faults are often repeated and combined.
     kinds: Vec<Fault>,
     /// The faults in effect, each with the time of its repair.
     active: Vec<(Instant, Fault, NodeId)>,
@@ -115,7 +115,8 @@ impl Nemesis {
         let span = MS * cluster.rng.below(1500) as u32;
         cluster.note(format!("{fault:?} on host {} (other host {}, {span:?})", host.0, other.0));
         match fault {
-            // A link between shards survives two seconds of silence, so this fault lasts longer.
+            // A link between shards survives two seconds of silence. This fault lasts longer than the others, so that it can break such a
+            // link.
             Fault::IsolateShard => {
                 self.active.extend(members.iter().map(|host| (now + 2 * span, fault, *host)))
             }

@@ -1,7 +1,8 @@
-//! Checks that transactions which append unique numbers to lists, and read whole lists, are strictly serializable.
+//! Checks that a history of transactions is strictly serializable. Each transaction appends a unique number to lists, or reads whole lists,
+//! or both.
 //!
-//! The final lists show the order of all appends, and the length of a list shows when it was read. So no search is needed, unlike in
-//! [`crate::history`], and a history may be long and have many transactions with unknown outcomes.
+//! The final lists show the order of all appends, and the length that a read returned shows which appends came before that read. Unlike
+//! [`crate::history`], this check therefore needs no search. It can handle long histories in which many transactions have unknown outcomes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +23,7 @@ pub(super) enum Step {
 pub(super) struct Transaction {
     /// The transaction is ordered after all transactions that have ended by this time.
     pub(super) began: Duration,
-    /// The time of the reply. Without one, the transaction may take effect at any later time, or never.
+    /// The time of the reply. If no reply has arrived, the transaction may take effect at any later time, or never.
     pub(super) ended: Option<Duration>,
     /// The steps, by list. Steps that were refused are removed.
     pub(super) steps: BTreeMap<usize, Step>,
@@ -32,12 +33,12 @@ pub(super) struct Transaction {
 struct Placed<'a> {
     index: usize,
     transaction: &'a Transaction,
-    /// Lists, each with the length that it had before the transaction.
+    /// Each pair in `reads` and `appends` is the index of a list and the length of that list before the transaction.
     reads: Vec<(usize, usize)>,
     appends: Vec<(usize, usize)>,
 }
 
-/// Panics unless a serial order that respects real time explains all replies, and results in `lists`.
+/// Checks that some serial order respects real time, explains all replies, and produces the final `lists`. Panics otherwise.
 pub(super) fn check(history: &[Transaction], lists: &[Vec<usize>]) {
     let mut positions = BTreeMap::new();
     for (list, indexes) in lists.iter().enumerate() {

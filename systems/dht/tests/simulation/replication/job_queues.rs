@@ -1,11 +1,11 @@
-//! Lists that `--job-queues` names deliver each element at least once across changes of the leader.
+//! Tests the lists that match `--job-queues`. Each of their elements must be delivered at least once, even if the leader changes.
 
 use super::cluster::{Cluster, MS, for_clusters};
 use super::delays;
 use crate::resp::{Bytes, Connection, Reply, Request};
 use sim::Faults;
 
-/// The keys belong to different cores, so the pop often borrows a list.
+/// The keys belong to different cores, so the pop often has to borrow a list from another core.
 const POP: &str = "BRPOP jobs:a jobs:b jobs:c jobs:d 0";
 
 fn with_job_queues(seeds: u64, faults: Faults, test: impl Fn(&mut Cluster<'_>)) {
@@ -82,7 +82,8 @@ fn a_job_is_pushed_back_only_within_its_grace_period() {
     });
 }
 
-/// Each worker loses the reply to its last pop of a term. Some pops find a job at once, and others block first.
+/// Before each change of the leader, every worker discards the reply to its last pop, as if that reply had been lost. Some pops find a job
+/// at once, and others block first.
 #[test]
 fn no_job_is_lost_with_its_reply() {
     const WORKERS: usize = 3;

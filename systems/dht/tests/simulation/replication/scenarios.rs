@@ -165,8 +165,8 @@ fn a_record_in_pieces_is_applied_completely_or_not_at_all_after_a_change_of_the_
     coverage.assert_all(&["discarded pieces"]);
 }
 
-/// The new leader cannot commit an entry before the snapshot has arrived. For odd seeds, the new leader has applied only a part of the last
-/// record.
+/// The new leader needs the lagging voter for a majority, so it cannot commit an entry until that voter has received the snapshot. For odd
+/// seeds, the new leader has applied only a part of the last record.
 #[test]
 fn a_new_leader_sends_a_snapshot_to_the_only_other_voter() {
     for_clusters(8, Faults::none(), |cluster| {
@@ -283,8 +283,8 @@ fn a_wiped_founder_becomes_a_new_member_without_join() {
     });
 }
 
-/// A node that has not been admitted has a new disk ID after each start. After a power cut, the links of its previous process still look
-/// alive, so the next leader sees several requests to join with the same address.
+/// Until a node has been admitted to the cluster, it chooses a new disk ID at each start. After a power cut, the links of the node's
+/// previous process still look alive. The next leader therefore sees two join requests with the same address but different IDs.
 #[test]
 fn a_request_to_join_from_a_dead_process_does_not_replace_its_successor() {
     with_nodes(3, 8, |cluster| {
@@ -292,7 +292,7 @@ fn a_request_to_join_from_a_dead_process_does_not_replace_its_successor() {
         followers.iter().for_each(|host| cluster.sim.kill(*host));
         cluster.run_until("the leader has stepped down", |cluster| cluster.leader().is_none());
         // These clients occupy low connection numbers on the leader, and disconnect before the joining node restarts. The node's second
-        // process reuses those numbers, so the leader handles its request before the request of the dead process.
+        // process reuses those numbers, so the leader handles the second process's request before the request of the dead process.
         let clients = [(); 12].map(|()| cluster.sim.connect(leader, 0));
         cluster.tick();
         cluster.add(followers[0], true);

@@ -1,7 +1,8 @@
-//! One shard of three nodes grows to three shards and shrinks to one, while faults and cancellations hit the moves.
+//! One shard of three nodes grows to three shards and shrinks to one, while faults and cancellations interrupt the moves of slots.
 //!
-//! Each seed checks the history of its lists. For all other types, it checks the replies and the final values. It also checks that no two
-//! nodes accept writes to the same slot at once, and that every operation ends. CONTRIBUTING.md has the command for a long campaign.
+//! For lists, each seed checks that the history is strictly serializable. For all other types, it compares the replies and the final values
+//! with the model. It also checks that no two nodes accept writes to the same slot at once, and that every rebalance and drain ends.
+//! CONTRIBUTING.md has the command for a long campaign.
 
 mod campaign;
 mod model_client;
@@ -18,7 +19,7 @@ const SHARDS: u16 = 3;
 
 fn grow_and_shrink(cluster: &mut Cluster<'_>) {
     cluster.has_cluster_clients = true;
-    // The cost of a seed grows with its cores.
+    // More cores make the simulation slower, so most seeds use only one or two per node.
     cluster.cores_max = cluster.pick(&[1, 2, 2, 3]);
     add_shard(cluster, 0);
     cluster.settle();

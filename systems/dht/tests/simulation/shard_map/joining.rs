@@ -88,7 +88,8 @@ fn without_the_coordinator_nodes_join_and_restart_but_found_no_shard() {
         operator.start(C[0], Some(B[2]));
         operator.run_for(3000 * MS);
         assert_eq!(operator.view(C[0]).node, 0);
-        // The coordinator's map has no running member of this shard.
+        // The coordinator was down when the other members of shard `b` joined, so its map lists only `B[0]`. After this power cut, the map
+        // has no running member of that shard.
         operator.sim.power_cut(B[0]);
         operator.restart(A[0]);
         operator.settle();

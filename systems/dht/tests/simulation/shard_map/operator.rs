@@ -1,4 +1,4 @@
-//! An operator with three hosts for each of the shards `a`, `b` and `c`.
+//! A simulated operator who runs three hosts for each of the shards `a`, `b` and `c`.
 
 use crate::resp::{Connection, Reply, Request};
 use dht::{Config, DhtWithSettings, Durability, FullConfig, Limits, Replication, Settings, View};
@@ -19,7 +19,7 @@ const LINK_PORT: u16 = 16_379;
 
 pub(super) struct Operator<'a> {
     pub(super) sim: &'a mut Simulation<DhtWithSettings>,
-    /// The `--join` of each host that has been started.
+    /// For each host that has been started, the host that it was given as `--join`, if any.
     seeds: BTreeMap<NodeId, Option<NodeId>>,
     expected_failures: usize,
 }
@@ -172,7 +172,7 @@ impl Operator<'_> {
         });
     }
 
-    /// Returns `None` if the connection is closed, or if the reply asks for a retry.
+    /// Sends a request and returns its reply. Returns `None` if the connection is closed, or if the reply is TRYAGAIN or CLUSTERDOWN.
     #[track_caller]
     pub(super) fn ask_once(&mut self, host: NodeId, request: &str) -> Option<Reply> {
         let request = Request::command(request);
@@ -228,7 +228,7 @@ impl Operator<'_> {
         plan
     }
 
-    /// Waits until all running hosts know that the operation of a plan has ended.
+    /// Waits until all running hosts know that the operation that `plan` describes has ended.
     #[track_caller]
     pub(super) fn await_end(&mut self, plan: &Value) {
         for host in self.running() {

@@ -18,7 +18,7 @@ fn recover(operator: &mut Operator<'_>, host: NodeId) {
 fn a_survivor_keeps_the_slots_of_its_shard() {
     for_operators(1, |operator| {
         operator.form_with_keys(&[A, B].concat());
-        // In one shard, the survivor is the process that has founded it.
+        // Order the hosts of shard `b` so that its founder is the survivor. In shard `a`, the survivor is not the founder.
         let mut founder_last = B;
         founder_last.sort_by_key(|host| operator.view(*host).node == 1);
         for shard in [founder_last, A] {

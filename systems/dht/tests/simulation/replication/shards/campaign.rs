@@ -1,7 +1,8 @@
 //! Runs the clients and injects the faults while the operator moves slots.
 //!
-//! A batch moves within milliseconds, and few batches have keys, so random timing would seldom hit one. Instead, the clients concentrate on
-//! a slot as soon as its target begins to import it, and each fault waits for a randomly chosen stage of a batch.
+//! Slots move in batches. A batch takes only milliseconds, and few batches contain keys, so randomly timed requests and faults would seldom
+//! hit a batch with keys. Instead, the clients concentrate on a slot as soon as the target shard begins to import it. Each fault is held
+//! back until a batch reaches a randomly chosen stage.
 
 use super::model_client::ModelClient;
 use super::operator::{Operator, SHARD_SIZE, hosts_of, name_of, shards_in};
@@ -16,7 +17,7 @@ use std::time::Duration;
 const SLOTS_WITH_KEYS: usize = 6;
 const STAGES: [MoveStage; 4] =
     [MoveStage::Copying, MoveStage::Prepared, MoveStage::Closed, MoveStage::Released];
-/// The clients send many requests for this long after a batch with keys has reached another stage.
+/// Whenever a batch with keys enters a new stage, the clients send many requests for this long.
 const BURST: Duration = Duration::from_millis(8);
 /// The chance that a client sends a request in one step, per mille, during a burst and otherwise.
 const BURST_CHANCE: u64 = 120;
@@ -41,7 +42,7 @@ fn running_hosts(sim: &Simulation<DhtWithSettings>) -> impl Iterator<Item = Node
     (0..sim.nodes()).map(NodeId).filter(|host| sim.is_alive(*host))
 }
 
-/// Returns the latest stage that any leader is in, and that leader.
+/// Returns the most advanced stage of a move that any leader is in, and that leader.
 fn current_stage(sim: &Simulation<DhtWithSettings>) -> Option<(MoveStage, NodeId)> {
     running_hosts(sim).filter_map(|host| Some((sim.shard(host, CoreId(0)).move_stage()?, host))).max()
 }
@@ -62,7 +63,7 @@ impl<'c, 'a> Campaign<'c, 'a> {
         }
     }
 
-    /// Runs a rebalance or a drain to its end. It is started again after each cancellation.
+    /// Runs a rebalance or a drain to its end. If the operation is cancelled, it is started again.
     pub(super) fn operate(&mut self, words: &str) {
         let count = self.cluster.rng.between(1, DISTURBANCES_PER_OPERATION_MAX);
         self.triggers = (0..count).map(|_| self.cluster.pick(&STAGES)).collect();
@@ -201,7 +202,8 @@ impl<'a> Operator<'a> for Campaign<'_, 'a> {
             current.into_iter().for_each(|(stage, leader)| self.on_stage(stage, leader));
         }
         if self.nemesis.repair_due(self.cluster) {
-            // A node that received SIGTERM may have exited only after that fault was repaired, so start any member that is down.
+            // Repairing a `Terminate` fault starts the node only if it has already exited. A node that exits later would stay down, so
+            // start any member that is down.
             self.cluster.members().into_iter().for_each(|host| self.cluster.start(host));
         }
     }

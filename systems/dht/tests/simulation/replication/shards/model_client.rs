@@ -1,7 +1,7 @@
 //! A client that sends commands of all types for one slot, one request at a time, and compares each reply with the model.
 //!
-//! A request without a reply may take effect at any later time. The client then abandons its keys and continues with new ones, so the
-//! abandoned keys must end in one of two known states.
+//! A request without a reply may take effect at any later time. If a reply does not arrive, the client therefore abandons its keys and
+//! continues with new keys. The abandoned keys must end in one of two known states: with or without the effect of that request.
 
 use crate::dump::differences;
 use crate::model::{Data, Model};
@@ -14,7 +14,7 @@ use machine::{Instant, NodeId, Seed};
 pub(super) struct ModelClient {
     tag: String,
     keys: Keys,
-    /// The abandoned sets of keys. Each is paired with the data that it holds if its unanswered request was executed.
+    /// The abandoned sets of keys. Each set is paired with the data that its keys would hold if the unanswered request was executed.
     abandoned: Vec<(Keys, Data)>,
     connection: Option<Connection>,
     pending: Option<(Request, Instant)>,

@@ -36,7 +36,7 @@ pub(super) trait Operator<'a> {
     /// Advances the time by at most one tick.
     fn advance(&mut self);
 
-    /// Returns the first result of `poll`, or `None` after `span`.
+    /// Calls `poll` and advances the time until `poll` returns a value. Returns `None` if that does not happen within `span`.
     fn poll_for<T>(&mut self, span: Duration, mut poll: impl FnMut(&mut Self) -> Option<T>) -> Option<T> {
         let deadline = self.cluster().sim.now() + span;
         while self.cluster().sim.now() < deadline {
@@ -60,7 +60,7 @@ pub(super) trait Operator<'a> {
         }
     }
 
-    /// Sends a subcommand to a random member.
+    /// Sends a SHARDING subcommand to a random member.
     fn sharding(&mut self, words: &str) -> Result<Value, String> {
         let request = Request::command(&format!("SHARDING {words}"));
         let cluster = self.cluster();
@@ -93,7 +93,7 @@ pub(super) trait Operator<'a> {
         })
     }
 
-    /// Waits until the operation of a plan has ended, and returns the status.
+    /// Waits until the operation that `plan` describes has ended, and returns the status.
     fn await_end(&mut self, plan: &Value) -> Value {
         self.await_status(|status| status["last_operation"]["id"].as_u64() >= plan["id"].as_u64())
     }

@@ -1,7 +1,7 @@
 //! Measures the traffic between the nodes of clusters of several sizes, and prints it as a table.
 //!
-//! The clusters have no keys and no clients, so all traffic is overhead. The messages that a node writes to one link in one turn count as
-//! one, and the bytes exclude the headers of TCP and TLS.
+//! The clusters have no keys and no clients, so all traffic is overhead. Everything that a node writes to one link in one turn counts as a
+//! single message. The byte counts exclude the TCP and TLS headers.
 
 use super::operator::{Operator, SHARD_SIZE, add_shard, hosts_of, shards_in};
 use crate::replication::cluster::{Cluster, MS, for_clusters_of};
@@ -14,7 +14,8 @@ const IDLE_PERIOD: Duration = Duration::from_secs(4);
 /// Messages and bytes per second.
 type Rate = (f64, f64);
 
-/// Runs `action`, prints a row, and returns the mean rates of the leaders and of the followers.
+/// Runs `action`, and prints a row of the table. Returns the mean rate of the leaders, excluding the coordinator's leader, and the mean
+/// rate of the followers.
 fn measure(
     cluster: &mut Cluster<'_>,
     shards: u16,
@@ -54,7 +55,7 @@ fn rebalance(cluster: &mut Cluster<'_>) {
     cluster.poll_for(Duration::from_secs(600), has_ended).expect("the rebalance ends");
 }
 
-/// Returns the numbers of shards in `RINGWISE_SHARDS`, which are separated by commas.
+/// Returns the cluster sizes to measure. `RINGWISE_SHARDS` lists them as numbers of shards, separated by commas.
 #[allow(clippy::disallowed_methods, reason = "the user selects the sizes; services never see this variable")]
 fn sizes() -> Vec<u16> {
     let text = std::env::var("RINGWISE_SHARDS").unwrap_or_else(|_| "6".to_owned());
