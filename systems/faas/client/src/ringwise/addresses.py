@@ -40,7 +40,11 @@ class Address:
 
 
 class Service:
-    """The service's addresses and token. All connections use `current`, so only one has to detect its failure."""
+    """The service's addresses and token.
+
+    All connections use the address `current`. When one connection detects that this address has failed, all of them
+    move to the next address.
+    """
 
     def __init__(self, url: str | Iterable[str], token: str | None, tls: TlsSettings | None = None) -> None:
         urls = [each.strip() for each in (url if isinstance(url, str) else ",".join(url)).split(",")]
@@ -56,17 +60,24 @@ class Service:
             self.headers["Authorization"] = f"Bearer {token}"
 
     def fail_over(self, failed: Address) -> None:
-        """Selects the next address, unless another connection has already left `failed`."""
+        """Selects the next address, unless another connection has already switched away from `failed`."""
         if self.current is failed:
             self.current = self.addresses[(self.addresses.index(failed) + 1) % len(self.addresses)]
 
     def record_retry(self, kind: str) -> bool:
-        """Records a retry by any connection. Returns whether it begins an incident of this kind."""
+        """Records a retry by any connection.
+
+        Returns True if the retry begins a new incident, which means that no retry of this kind was recorded in the last
+        `INCIDENT_SECONDS`.
+        """
         now = time.monotonic()
         previous, self.retried_at[kind] = self.retried_at.get(kind, -math.inf), now
         return now - previous >= INCIDENT_SECONDS
 
     def require(self, feature: str, description: str) -> None:
-        """Raises ServiceError if the service lacks a feature. An older service would ignore the feature's fields."""
+        """Raises ServiceError if the service lacks a feature.
+
+        Without this check, an older service would silently ignore the request fields that belong to the feature.
+        """
         if feature not in self.features:
             raise ServiceError(f"the faas service at {self.url} is too old for {description}: upgrade it")

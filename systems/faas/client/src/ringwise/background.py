@@ -28,7 +28,7 @@ _current = threading.local()
 def current_queue() -> object | None:
     """Returns the queue that the calling thread serves, or None if it is not a background thread.
 
-    The callbacks of futures run in these threads, so a callback must not wait for its own thread's queue.
+    The callbacks of futures run in these threads, so a callback must not wait for the queue that its own thread serves.
     """
     return getattr(_current, "queue", None)
 
@@ -89,7 +89,7 @@ class BackgroundQueue(Generic[Item]):
             time.sleep(0.002)
 
     def help_out(self) -> None:
-        """Handles a batch in the calling thread if no thread could be started for it."""
+        """Handles a batch in the calling thread if items are waiting and no background thread could be started."""
         with self.changed:
             items = self.take() if self.waiting and not self.threads else []
         if items:

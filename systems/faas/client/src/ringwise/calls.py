@@ -1,4 +1,4 @@
-"""A call of a function, as the background threads pass it on and as the service receives it."""
+"""A submitted function call: the object that the background threads queue, and its JSON form for the service."""
 
 from __future__ import annotations
 
@@ -44,7 +44,11 @@ class Call:
         fail(self.future, error)
 
     def check_inputs(self) -> None:
-        """Propagates the failure of an input that the service never accepted, and therefore cannot propagate."""
+        """Fails this call if one of its inputs failed or was cancelled before the service accepted that input.
+
+        An input is a future among the call's arguments. The service normally propagates the failure of an input, but it
+        cannot do so for a task that it never accepted.
+        """
         for each in self.future._inputs:
             if each.done() and not each._is_accepted:
                 self.future.cause = each.cause or each.task_id

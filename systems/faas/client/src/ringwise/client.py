@@ -43,15 +43,16 @@ _clients: weakref.WeakSet[Client] = weakref.WeakSet()
 class Client(concurrent.futures.Executor, Tracker):
     """Runs functions on the workers of the service at `url`.
 
-    `url` may be a list, or several URLs with commas, of services that share a store. The client uses the first, and
-    moves to the next whenever a service fails.
+    If several services share a store, `url` may give all of their URLs, as a list or separated by commas. The client
+    uses the first URL, and moves to the next one whenever a service fails.
 
-    The arguments default to the environment variables RINGWISE_URL and RINGWISE_TOKEN. The client does not connect
+    `url` and `token` default to the environment variables RINGWISE_URL and RINGWISE_TOKEN. The client does not connect
     until its first call, so a module can create one whether or not a service is running.
 
     For an https:// URL, `tls_ca` is a PEM file or directory of the authorities to trust instead of the system's.
     `tls_client_cert` and `tls_client_key` are the PEM files of a client certificate. `tls_server_name` is the name to
-    verify instead of the URL's host. They default to RINGWISE_TLS_CA and so on. An unusable file raises TlsError.
+    verify instead of the URL's host. Each of these arguments defaults to an environment variable, such as
+    RINGWISE_TLS_CA for `tls_ca`. An unusable file raises TlsError.
     """
 
     def __init__(
@@ -132,14 +133,15 @@ class Client(concurrent.futures.Executor, Tracker):
     ) -> Iterator[T]:
         """Submits a call for each item, and returns an iterator over the results in the order of the items.
 
-        With `buffersize`, at most that many tasks are submitted ahead of the results that have been read. Without it,
-        all items are submitted at once, except that an iterable without a length, which may be infinite, is read
-        100,000 items ahead. `timeout` is in seconds from this call. `chunksize` combines that many calls into one task,
-        which helps if a call takes less than a millisecond. `progress` shows a progress line on standard error.
+        With `buffersize`, at most that many tasks are submitted ahead of the results that have been read. Without
+        `buffersize`, all items are submitted at once. The exception is an iterable without a length, which may be
+        infinite and is therefore read only 100,000 items ahead. `timeout` is in seconds from this call. `chunksize`
+        combines that many calls into one task, which helps if a call takes less than a millisecond. `progress` shows a
+        progress line on standard error.
 
-        With `name`, the tasks form a group that `Client.group` finds from any process, and that replaces an earlier
-        group of this name. The method then returns once the service has accepted every task. Neither Ctrl-C nor
-        leaving the iterator early cancels the tasks of a group.
+        With `name`, the tasks form a group, which any process can look up with `Client.group`. The group replaces any
+        earlier group of this name. A named `map` returns only once the service has accepted every task. Neither Ctrl-C
+        nor leaving the iterator early cancels the tasks of a group.
         """
         until = None if timeout is None else time.monotonic() + timeout
         ahead = tasks_ahead(iterables, chunksize, buffersize)
@@ -294,7 +296,10 @@ class Client(concurrent.futures.Executor, Tracker):
         return future
 
     def _use_as_input(self, future: TaskFuture[Any]) -> None:
-        """Ensures that an input reaches the service before its dependent. This client's own calls are sent in order."""
+        """Ensures that the task of `future` reaches the service before the task that takes it as an argument.
+
+        This client sends its own calls in order, so the method waits only for a task that was submitted elsewhere.
+        """
         self._service.require("inputs", "futures as arguments")
         future._is_input = True
         if not future._is_accepted and future not in self._unfinished and not future.done():
@@ -302,7 +307,10 @@ class Client(concurrent.futures.Executor, Tracker):
                 inspection.find(connection, str(future.task_id))
 
     def _hand_over(self, calls: Calls) -> None:
-        """Waits until the service has a group's tasks. A refusal is raised here, as the results may never be read."""
+        """Waits until the service has accepted all tasks of a group.
+
+        If the service refuses a task, the error is raised here, because the program may never read the results.
+        """
         for future in calls.futures:
             future._detach()
         for future in calls.futures:

@@ -28,8 +28,9 @@ AWAY_SECONDS_MAX = 60.0
 # The minimum timeout of one attempt, in addition to any time that the service was asked to wait. If more of the retry
 # period (`AWAY_SECONDS_MAX`) remains than this minimum, the remaining time is used as the timeout instead.
 ANSWER_SECONDS_MIN = 10.0
-# With several addresses, this timeout applies instead. It grows by the time to send the body at the given rate, and it
-# doubles with each attempt that times out, so that a request to services that are merely slow succeeds in the end.
+# With several addresses, an attempt times out after only `FAILOVER_SECONDS`, so that the next address is tried soon.
+# This timeout doubles with each attempt that times out, so a request still succeeds if the services are merely slow.
+# Every timeout is extended by the time that sending the body takes at `UPLOAD_BYTES_PER_SECOND`.
 FAILOVER_SECONDS, UPLOAD_BYTES_PER_SECOND = 3.0, 4 << 20
 # A connection that has been idle for longer than this is reopened before use. The server may have closed it, and the
 # client would otherwise find out only after sending the request.
@@ -41,7 +42,10 @@ UNAVAILABLE = {502, 503, 504}
 
 
 class Outage:
-    """Reports to waiting callers that a background thread has not reached the service for `AWAY_SECONDS_MAX`."""
+    """Lets waiting callers find out that a background thread has been unable to reach the service for a long time.
+
+    An outage is recorded only after it has lasted for `AWAY_SECONDS_MAX`.
+    """
 
     def __init__(self) -> None:
         self.last_failure: tuple[float, str] | None = None
@@ -61,7 +65,8 @@ class Outage:
 class Connection:
     """One connection, for one thread at a time.
 
-    With `outage`, requests are retried for as long as `is_wanted()` returns true, and a long outage is recorded there.
+    If `outage` is given, requests are retried for as long as `is_wanted()` returns true. A long outage is then recorded
+    in `outage` instead of raising an error.
     """
 
     def __init__(self, service: Service, outage: Outage | None = None) -> None:

@@ -2,12 +2,15 @@
 
 A call or result has one list of hashes for its large parts. Buffers, such as those of arrays, use the out-of-band
 mechanism of pickle protocol 5 and come first in the list. Large `bytes` objects are replaced by persistent IDs. A
-persistent ID is an index from the end of the list, because the number of buffers is not known until pickling ends.
+persistent ID is an index that counts from the end of the list. It cannot count from the front, because the number of
+buffers is not known until pickling ends.
 
-If the pickle is still too large, it is sent as a buffer itself, and the payload is a small pickle that loads it.
+If the pickle is still too large, it is sent as a buffer itself. The payload is then a small outer pickle that loads
+this inner pickle.
 
 A future among the arguments is an input of the task. It is replaced by a persistent ID with its index in the call's
-list of inputs. An inner pickle is loaded without persistent IDs, so it receives each input in place of a buffer.
+list of inputs. An inner pickle is loaded without support for persistent IDs. It therefore refers to each input as if it
+were an out-of-band buffer, and the outer pickle passes the input in that buffer's place.
 """
 
 from __future__ import annotations
@@ -144,7 +147,10 @@ class _BytesPickler(_Pickler):
 
 
 def dumps_with_buffers(value: Any) -> tuple[bytes, list[Any], Pickler]:
-    """Returns a value's pickle, its large buffers and futures, and the pickler, which lists what it pickled by value."""
+    """Returns a value's pickle, a list of its large buffers and futures, and the pickler.
+
+    The pickler's attributes list the functions and random number generators that were pickled by value.
+    """
     file = io.BytesIO()
     pickler = _Pickler(file)
     pickler.dump(value)

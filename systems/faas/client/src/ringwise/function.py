@@ -33,7 +33,7 @@ class TaskOptions(NamedTuple):
     env: Mapping[str, str] | None = None
     """Environment variables that are set while the task runs."""
     concurrency: int | None = None
-    """The maximum number of running tasks of all functions with this name."""
+    """The maximum number of tasks that run at once. All functions with the same name share this limit."""
 
     def changed_by(self, other: TaskOptions) -> TaskOptions:
         """Returns these options, overridden by those of `other` that are not None."""
@@ -91,7 +91,7 @@ class Function(Generic[T]):
         return self.function(*args, **kwargs)
 
     def __get__(self, instance: object, owner: type | None = None) -> Function[T]:
-        """Binds a decorated method as Python binds the plain one."""
+        """Binds a decorated method in the same way as Python would bind the undecorated method."""
         bind = getattr(type(self.function), "__get__", None)
         bound = self.function if bind is None else bind(self.function, instance, owner)
         return self if bound is self.function else Function(self._client, bound, self.task_options)

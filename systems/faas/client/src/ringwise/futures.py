@@ -49,7 +49,7 @@ class Owner:
         self.cancel_all()
 
     def _check_outage(self, future: TaskFuture[Any], since: float) -> None:
-        """Raises NoServiceError if a long outage has held up the future after the time `since`."""
+        """Raises NoServiceError if the future is held up by a long outage that was still going on after `since`."""
 
     def _status(self, future: TaskFuture[Any]) -> dict[str, Any]:
         raise NotImplementedError
@@ -82,10 +82,10 @@ class TaskFuture(_Future[T]):
     """If the task failed because one of its inputs did, the ID of the task in which the failure began."""
 
     _is_accepted = False
-    # The program has waited for the result, or a `map` will read it.
+    # `_has_waited` is set once the program has waited for the result. `_is_mapped` is set if a `map` will read it.
     _has_waited = _is_mapped = False
     _is_input = False
-    # Another process may collect the result, so only an explicit cancellation stops the task.
+    # Set if another process may collect the result. Only an explicit cancellation then stops the task.
     _is_detached = False
     _inputs: Sequence[TaskFuture[Any]] = ()
     _deferred: Deferred | None = None
@@ -152,9 +152,10 @@ class TaskFuture(_Future[T]):
         return True
 
     def result(self, timeout: float | None = None) -> T:
-        """Returns the function's result or raises its exception. Ctrl-C cancels the client's tasks, except groups.
+        """Returns the function's result or raises its exception.
 
-        Without a timeout, raises NoServiceError once the service has been unavailable for a minute. The future then
+        Pressing Ctrl-C during the wait cancels all of the client's tasks, except for those of named groups. Without a
+        timeout, this method raises NoServiceError once the service has been unavailable for a minute. The future then
         stays pending, and still gets its result when the service is back.
         """
         if not self.done():
@@ -169,7 +170,7 @@ class TaskFuture(_Future[T]):
         return super().exception(0)
 
     def _observe(self, callback: Callable[[Any], object]) -> None:
-        """Adds a callback for which the program does not wait at exit."""
+        """Adds a done callback. Unlike `add_done_callback`, it does not make the program wait for it at exit."""
         super().add_done_callback(callback)
 
     def _is_awaited(self) -> bool:

@@ -1,8 +1,8 @@
 """Decides how random number generators are pickled.
 
 `from random import random` imports a method of the module's global generator. Pickling that generator by value would
-give every slot the same numbers, so it is pickled by name. A generator that the user created is pickled with its state,
-and each slot advances its own copy, as the processes of a `ProcessPoolExecutor` do.
+give every worker slot the same numbers, so it is pickled by name. A generator that the user created is pickled with its
+state, and each slot advances its own copy, as the processes of a `ProcessPoolExecutor` do.
 """
 
 from __future__ import annotations

@@ -19,7 +19,8 @@ from .progress import Progress
 
 # The number of task IDs in one request or response.
 PAGE_TASKS_MAX = 10_000
-# How long an incomplete group may stay the same size before its submitter is presumed dead, and how often it is checked.
+# If an incomplete group gains no task for `GROWTH_SECONDS_MAX`, the process that submits it is presumed dead. The
+# group's size is checked every `GROWTH_PAUSE_SECONDS`.
 GROWTH_SECONDS_MAX, GROWTH_PAUSE_SECONDS = 10.0, 0.1
 
 
@@ -81,7 +82,7 @@ class Group:
 
     def cancel(self) -> int:
         """Cancels the unfinished tasks, including running ones, and returns their number."""
-        # Cancel the last tasks first, so that no slot that becomes free starts one of them.
+        # Cancel the last tasks first, because cancelling a running task frees its slot to start a queued task.
         ids = self._task_ids()[::-1]
         pages = (ids[start : start + PAGE_TASKS_MAX] for start in range(0, len(ids), PAGE_TASKS_MAX))
         return sum(self._change("POST", "/cancel", {"task_ids": page})["cancelled"] for page in pages)
@@ -89,7 +90,8 @@ class Group:
     def forget(self) -> None:
         """Removes the name from the service. The tasks continue, and their IDs stay valid."""
         with contextlib.suppress(NotFoundError):
-            # Read first. A hanging service could carry out a deletion much later, when the name is in use again.
+            # Send a read first, to check that the service responds. A hanging service could execute the deletion much
+            # later, when the name belongs to a new group.
             self._page()
             self._change("DELETE", self._path)
 

@@ -16,9 +16,11 @@ from .outcomes import ENDED, INLINE_BYTES_MAX
 
 # The duration of a long poll for output.
 OUTPUT_WAIT_SECONDS = 3.0
-# The shortest time between two checks of why a task waits, and between two warnings with the same reason.
+# The client checks at most every `CHECK_SECONDS_MIN` why a task is waiting. It repeats a warning with the same reason
+# at most every `REPEAT_SECONDS_MIN`.
 CHECK_SECONDS_MIN, REPEAT_SECONDS_MIN = 2.0, 60.0
-# How many stages of a pipeline are searched for a task that no worker can take.
+# A task may wait for an input, which may wait for another input. To find a task that no worker can take, the client
+# follows such a chain for at most this many tasks.
 STAGES_MAX = 10
 
 

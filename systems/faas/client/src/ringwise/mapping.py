@@ -149,7 +149,8 @@ class _Interruption(NamedTuple):
 class _Results:
     """The iterator of a `map`. Unlike a generator, it can continue after it has raised NoServiceError."""
 
-    # Without a `__dict__`, a pickling error names the argument instead of the private attribute.
+    # The search for an unpicklable part looks inside any object that has a `__dict__`. With `__slots__`, the error
+    # message mentions the user's argument instead of the private attribute `_results`.
     __slots__ = ("__weakref__", "_results")
 
     def __init__(self, results: Generator[Any, None, None]) -> None:

@@ -1,4 +1,4 @@
-"""The client's part in tasks that submit tasks.
+"""Client-side support for nested tasks, which are tasks that other tasks submit.
 
 Within a task, requests go through the worker's relay, so they need no network, URL or token. A decorated function or a
 client that is sent to a worker is rebuilt there to use that relay.
@@ -21,7 +21,8 @@ from .tls import TlsSettings
 # The worker's relay (see nested.py of the worker), or None outside a worker.
 RELAY: Any = getattr(sys, "_ringwise_relay", None)
 
-# The deepest nesting of tasks. It is below the number of waiting tasks that one worker can hold.
+# Submitting a task at a greater nesting depth than this raises RecursionError. The limit is below the number of waiting
+# tasks that one worker can hold.
 DEPTH_MAX = 200
 PRIORITY_MAX = 10
 
@@ -58,7 +59,8 @@ def uses_relay(url: object) -> bool:
 def with_lineage(service: Service, payload: bytes, fields: dict[str, Any]) -> tuple[bytes, dict[str, Any]]:
     """Returns a call's payload and fields with its depth and priority.
 
-    A child outranks its parent. Started tasks then finish before others of their kind start, so few wait at once.
+    A child task gets a higher priority than its parent, up to `PRIORITY_MAX`. The children of a running parent
+    therefore start before further parents do, so only a few parents wait for their children at any time.
     """
     depth, priority = 0, fields.get("priority")
     if isinstance(service, RelayedService):

@@ -5,7 +5,8 @@ from __future__ import annotations
 import sys
 import time
 
-# Jupyter interrupts a kernel just before it requests a shutdown. This is how long the request may take to follow.
+# Jupyter interrupts a kernel just before it requests a shutdown. After an interrupt, the client waits this long to see
+# whether a shutdown request follows.
 SHUTDOWN_SECONDS_MAX = 1.0
 
 

@@ -16,7 +16,8 @@ from .pickling import loaded, remote_exception, with_source
 
 CANCELLED = "the task was cancelled"
 ENDED = {"COMPLETED", "COMPLETE", "FAILED", "UNKNOWN"}
-# A larger result stays in the service until the program reads it, because it may only be the input of another task.
+# A result above this size stays in the service until the program reads it. The program may never do so, for example if
+# the result serves only as the input of another task.
 INLINE_BYTES_MAX = 256 << 10
 
 
@@ -47,7 +48,10 @@ def forgotten(task_id: str | None, why: str | None = None) -> RemoteError:
 
 
 def deliver(future: TaskFuture[Any], report: dict[str, Any], connection: Connection) -> None:
-    """Completes a future from an entry of `POST /results`. Raises NoServiceError if a download does."""
+    """Completes a future from an entry of `POST /results`.
+
+    Raises NoServiceError if the service is unavailable while a large result is being downloaded.
+    """
     if report["status"] == "UNKNOWN":
         return fail(future, forgotten(future.task_id, report.get("error")))
     if report.get("error") == CANCELLED and not report.get("traceback"):

@@ -23,9 +23,10 @@ from .unchanged import names
 _SIMPLE = {int, float, str, bytes, bool, complex, type(None)}
 # The newest protocol that every supported Python 3 can read.
 _PROTOCOL = 4
-# The size of an input's task ID in a request.
+# The number of bytes that each input (a future among the arguments) adds to a request, for its task ID.
 _INPUT_BYTES = 39
-# Limits on the depth and the number of parts in the search for an unpicklable part.
+# When pickling fails, `_culprit` searches the value for the part at fault. These limit how deep the search goes and how
+# many parts it examines.
 _DEPTH_MAX, _PARTS_MAX = 6, 2000
 
 
@@ -136,7 +137,7 @@ def loaded(result: str, contents: list[bytearray]) -> Any:
 
 
 def with_source(traceback: str) -> str:
-    """Adds source lines, which only the client has, to a worker's traceback."""
+    """Adds the source lines to a worker's traceback. The worker cannot, because only the client has the source."""
 
     def add(place: re.Match[str]) -> str:
         line = linecache.getline(place[1], int(place[2])).strip()
