@@ -1,4 +1,4 @@
-//! The configuration, the same on every core. `systems/serve` reads it from the command line and the environment.
+//! The configuration, which is the same on every core. `systems/serve` reads it from the command line and the environment.
 
 pub(crate) mod access_control;
 pub mod auth;
@@ -31,7 +31,7 @@ pub(crate) const DATABASES: u8 = 16;
 pub struct Config {
     /// The address on which all cores listen for RESP.
     pub resp: Option<SocketAddr>,
-    /// The address on which all cores listen for framed text.
+    /// The address on which all cores listen for the framed text protocol.
     pub frame: Option<SocketAddr>,
     /// Each core's own RESP address, indexed by core. Empty if cores have no ports of their own.
     pub core_ports: Vec<SocketAddr>,
@@ -39,20 +39,20 @@ pub struct Config {
     pub metrics: Option<SocketAddr>,
     /// The host names that HTTP requests may use in addition to IP addresses. Requests for other hosts are refused.
     pub host_names: Vec<Box<str>>,
-    /// The static nodes that share the keys on a ring, including this one. Empty if this node has all keys.
+    /// The fixed list of nodes, including this one, among which the keys are divided by a hash ring. Empty if this node has all keys.
     pub nodes: Vec<Node>,
-    /// Which address cluster clients get for a slot.
+    /// Whether cluster clients are directed to the port of the core that owns a slot, or to the port that all cores share.
     pub announce: Announce,
-    /// The address that cluster clients get, if it differs from the listener's.
+    /// The IP address that is announced to cluster clients. With `None`, the listener's address is announced.
     pub announce_ip: Option<IpAddr>,
     /// The users that may connect. If there are none, no authentication is required.
     pub users: Users,
     /// The limits.
     pub limits: Limits,
-    /// The failures that an acknowledged write survives. All levels except `Memory` need a runtime that stores logs and
-    /// gives each core the logs of all cores at startup.
+    /// The failures that an acknowledged write survives. All levels except `Memory` need a runtime that stores logs. At startup, that
+    /// runtime must pass every core's log to each core.
     pub durability: Durability,
-    /// The runtime has a directory for logs and snapshots.
+    /// Whether the runtime has a directory for logs and snapshots.
     pub has_data: bool,
     /// The process id, as INFO shows it; 0 where there is no process.
     pub pid: u32,
@@ -99,9 +99,9 @@ pub enum Announce {
 /// Each limit, and what happens when it is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The maximum number of clients of the whole node (`maxclients`). A further client gets `-ERR max number of
-    /// clients reached` and is closed. Cores broadcast their count when it has changed by 1/64 of a core's share, so
-    /// the limit can be off by that amount per core.
+    /// The maximum number of clients of the whole node (`maxclients`). A further client gets `-ERR max number of clients reached` and is
+    /// closed. A core sends its client count to the other cores only when the count has changed by 1/64 of the core's share of the limit.
+    /// The limit can therefore be off by that amount per core.
     pub clients_max: u32,
     /// The maximum key length in bytes. A longer key gets an error.
     pub key_max: usize,
@@ -111,11 +111,12 @@ pub struct Limits {
     /// The maximum request size in bytes. It must be below the runtime's input buffer limit. A higher value lets an
     /// unfinished request hold more memory.
     pub request_max: usize,
-    /// The maximum number of outstanding requests per connection, including those whose reply waits for an earlier one.
-    /// At the limit, reading pauses until half of them are answered. A higher value hides more latency between cores;
-    /// each request costs 32 bytes.
+    /// The maximum number of outstanding requests per connection, including requests whose reply is ready but must wait for the reply to an
+    /// earlier request. At the limit, reading pauses until half of them are answered. A higher value hides more latency between cores; each
+    /// request costs 32 bytes.
     pub pending_max: usize,
-    /// The maximum bytes of replies per connection that wait for an earlier request. At the limit, reading pauses.
+    /// Replies are sent in order, so a finished reply is buffered while an earlier request is outstanding. When a connection has buffered
+    /// this many bytes, the server pauses reading from it.
     pub buffered_max: usize,
     /// The maximum size of a reply, in bytes, for commands whose reply can be much longer than the stored data (MGET, HMGET, HRANDFIELD,
     /// KEYS). A larger reply is an error. The limit must be below the runtime's `output_max`.
@@ -126,9 +127,9 @@ pub struct Limits {
     pub memory_max: u64,
     /// The limits on one client's unread replies (`client-output-buffer-limit`).
     pub output: OutputLimits,
-    /// The limit on the unread replies of all clients of this node (`maxmemory-clients`). Near the limit, the clients
-    /// with the most unread replies are paused until they read. Cores broadcast their totals in the same way as their client counts for
-    /// `clients_max`.
+    /// The limit on the unread replies of all clients of this node (`maxmemory-clients`). Near the limit, the clients with the most unread
+    /// replies are paused until they read. As with `clients_max`, a core sends its total to the other cores only after a sizeable change,
+    /// so the limit is approximate.
     pub clients_memory: MemoryShare,
     /// Which keys are evicted (`maxmemory-policy`).
     pub policy: EvictionPolicy,
@@ -139,14 +140,14 @@ pub struct Limits {
     pub slow_max: u32,
     /// LATENCY samples events that take at least this many milliseconds; 0 for none.
     pub latency_ms: u64,
-    /// Databases that clients can select. Nodes that share their keys have only database 0.
+    /// The number of databases that clients can select. If the keys are divided among several nodes, only database 0 exists.
     pub databases: u8,
     /// Whether the server presents itself as a cluster (`cluster-enabled`) or as a standalone Redis.
     pub cluster_enabled: bool,
     /// Seconds after which an idle client is closed (`timeout`); 0 for never.
     pub idle_max_s: u32,
-    /// A snapshot starts when the log has grown by this many bytes since the last one, and by at least that snapshot's
-    /// size; 0 for never. A lower value shortens startup but rewrites all keys more often.
+    /// A snapshot starts when the log written since the previous snapshot reaches both this many bytes and the size of the previous
+    /// snapshot. 0 disables these automatic snapshots. A lower value shortens startup but rewrites all keys more often.
     pub snapshot_after: u64,
 }
 

@@ -1,8 +1,9 @@
 //! Executes data commands on the cores that own their keys.
 //!
-//! A command on one key is executed at once if this core owns the key, and is otherwise added to the turn's batch for the owner.
-//! Everything else is a [`transaction`]: a command or an EXEC on several cores, or a command that finds its slot locked.
-//! This layer has no access to sessions. Its replies are addressed by connection and ticket, and go through the [`outbox`].
+//! A command on one key is executed at once if this core owns the key, and is otherwise added to the batch of requests that this core sends
+//! to the owner at the end of the turn. In this module, a [`transaction`] is not limited to MULTI and EXEC: it executes any command or EXEC
+//! that needs keys of several cores, and any command that must wait because its slot is locked. This layer has no access to sessions. Each
+//! reply is addressed by its connection and by a ticket that identifies the request on that connection. Replies go through the [`outbox`].
 
 pub(crate) mod blocking;
 pub(crate) mod checks;
@@ -100,7 +101,7 @@ pub(crate) struct Engine {
     pub(crate) cluster: Cluster,
     /// `None` while a transaction has borrowed the store. The whole core is locked then.
     store: Option<Box<Store>>,
-    /// The store's statistics as they were when it was last lent.
+    /// The store's statistics at the moment when a transaction last borrowed the store. They are reported while `store` is `None`.
     lent_stats: StoreStats,
     /// This core's copy of the store's user table.
     pub(crate) users: Arc<UserTable>,
@@ -111,11 +112,13 @@ pub(crate) struct Engine {
     now: WallTime,
     locks: Locks<Box<Transaction>>,
     pipelined_writes: PipelinedWrites,
-    /// The number of running transactions that need strict order.
+    /// The number of running transactions that use `Order::Strict`. While it is above 0, clients cannot pipeline requests.
     strict_transactions: usize,
-    /// The number of transactions that must keep their ascending route, because a reversed one has met a lock.
+    /// How many more routes `shorten_route` leaves in ascending order. It is set when a transaction with a reversed route finds its keys
+    /// locked.
     reversal_backoff: u8,
-    /// Transactions that will serve waiters, and that start once this core's store is back in place.
+    /// Transactions that will serve blocked clients (waiters). They are started once the current execution has put this core's store back
+    /// into `store`.
     #[allow(clippy::vec_box, reason = "a transaction keeps its box wherever it goes")]
     wakes: Vec<Box<Transaction>>,
     scripts: Scripts,
@@ -129,9 +132,9 @@ pub(crate) struct Engine {
     outgoing_events: OutgoingEvents,
     pub(crate) deliveries: Deliveries,
     log_state: LogState,
-    /// The value of the journal's change counter at the last batch.
+    /// The value of the journal's change counter when the last batch of effects was sent to the log.
     changes_sent: u64,
-    /// A client in WAITAOF waits for the next batch.
+    /// Set if WAITAOF or REPLICAOF is waiting for the next batch of effects to become durable.
     is_batch_awaited: bool,
     /// CLIENT PAUSE is in effect.
     is_client_paused: bool,
@@ -209,7 +212,7 @@ impl Engine {
         self.recovery.read(stored, self.store.as_mut().expect(AT_HOME));
     }
 
-    /// Ends the recovery.
+    /// Ends the recovery. On core 0, it then starts the sequencer or the replica.
     pub(crate) fn start(
         &mut self,
         config: &Config,
@@ -263,7 +266,7 @@ impl Engine {
         self.now = self.now.max(now);
     }
 
-    /// The store, unless it is lent.
+    /// Returns the store, or `None` while a transaction has borrowed it.
     #[inline]
     pub(crate) fn store(&self) -> Option<&Store> {
         self.store.as_deref()
@@ -274,7 +277,7 @@ impl Engine {
         self.store.as_deref_mut()
     }
 
-    /// Returns the sequencer. Panics if it runs on another core.
+    /// Returns the sequencer. Panics if this core has none.
     pub(crate) fn sequencer(&mut self) -> &mut Sequencer {
         self.sequencer.as_mut().expect("only core 0 gets the work of the sequencer")
     }
@@ -302,7 +305,7 @@ impl Engine {
         self.locks.is_idle() && slots.iter().all(|slot| self.cluster.is_own(*slot))
     }
 
-    /// Executes a request whose keys are here and not locked, and appends its reply.
+    /// Executes a request whose keys are on this core and not locked, and appends its reply.
     ///
     /// Returns whether the reply must be [held](Self::hold) until the log is durable.
     #[inline]
@@ -334,7 +337,8 @@ impl Engine {
         self.end_direct_execution()
     }
 
-    /// Checks that the log accepts writes and, for a write that needs memory, makes room for its bytes.
+    /// Checks that the log accepts writes. If the write needs memory, `bytes` returns its size, and keys are evicted as necessary to make
+    /// room.
     #[inline]
     fn admit_write(&mut self, bytes: Option<impl FnOnce() -> usize>) -> Result {
         self.following.check(WRITE)?;
@@ -345,7 +349,8 @@ impl Engine {
         }
     }
 
-    /// Like [`admit_write`](Self::admit_write), for commands that may or may not turn out to write.
+    /// Like [`admit_write`](Self::admit_write), for commands that may or may not turn out to write, such as scripts. The errors are
+    /// returned as an `Admission`, which is checked when a command does write.
     fn admit(&mut self, bytes: Option<usize>) -> Admission {
         let log = self.admit_write(None::<fn() -> usize>).err();
         let memory =
@@ -353,7 +358,8 @@ impl Engine {
         Admission { log, memory }
     }
 
-    /// Handles a shipment. If it contains replies, they are returned so that the caller can deliver them to this core's clients.
+    /// Handles a shipment, which is a message from a core's outbox. If the shipment contains replies, they are returned so that the caller
+    /// can deliver them to this core's clients.
     pub(crate) fn on_shipment(
         &mut self,
         from: CoreId,

@@ -76,7 +76,8 @@ pub(crate) struct Keyspace<'a> {
     journal: &'a mut Journal,
     /// The time at which keys and fields are checked for expiry.
     pub(crate) now: WallTime,
-    /// The time that commands read, in Unix milliseconds. It equals `now`, except in an import or for REPLICAOF, where nothing may expire.
+    /// The time that commands read, in Unix milliseconds. It normally equals `now`. While commands from an imported file or from a
+    /// REPLICAOF primary are replayed, nothing may expire, so only this field has the real time.
     pub(crate) clock_ms: u64,
     /// The database that the client has selected.
     pub(crate) database: u8,
@@ -84,7 +85,8 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) client: u64,
     /// A scan continues on the next core only if that core's number is below this value.
     pub(crate) scan_end: u16,
-    /// The request comes from a cluster client, which sends a change of the functions or users to every port that it knows.
+    /// Set if the request comes from a cluster client. Such a client sends a change of the functions or users to every port that it knows,
+    /// so the same request may already have been executed.
     pub(crate) may_be_repeated: bool,
     /// Whether some slots belong to other nodes. This field is set only for commands on whole stores.
     pub(crate) has_other_nodes: bool,
@@ -266,7 +268,7 @@ impl<'a> Keyspace<'a> {
         self.stores.iter_mut().for_each(|store| store.swap(one, other));
     }
 
-    /// Begins to watch a key for the client.
+    /// Starts watching a key on behalf of `self.client`.
     pub(crate) fn watch(&mut self, key: Key<'_>) {
         // The look-up removes the key if it has already expired. Otherwise its later removal would count as a change.
         self.find(key);
@@ -274,7 +276,7 @@ impl<'a> Keyspace<'a> {
         self.store(key).watches.add(client, key.database, key.name);
     }
 
-    /// Stops watching a key. Returns whether it has changed, expired or moved since the client began to watch it.
+    /// Stops watching a key. Returns whether the key has changed, expired or moved to another shard since the client began to watch it.
     pub(crate) fn unwatch(&mut self, key: Key<'_>) -> bool {
         self.save(key);
         self.find(key);
@@ -330,7 +332,8 @@ impl<'a> Keyspace<'a> {
         None
     }
 
-    /// A read can leave an expired key in place during CLIENT PAUSE. A write cannot, because it may create the key again.
+    /// Like `expire`, but leaves the key in the table while removals are suspended, for example during CLIENT PAUSE. Only reads may do
+    /// this. A write must remove the expired key, because it may create a new key with the same name.
     #[cold]
     fn expire_on_read(&mut self, key: Key<'_>, place: Place) -> Option<Place> {
         if self.journal.are_removals_suspended { None } else { self.expire(key, place) }

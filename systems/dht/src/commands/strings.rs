@@ -205,7 +205,7 @@ fn msetex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
     Ok(())
 }
 
-/// Stores the key-value pairs in the arguments at the indexes `pairs`, if all keys meet the condition. Returns whether it did.
+/// If all keys meet the condition, stores the key-value pairs and returns true. `pairs` is the range of arguments that holds the pairs.
 fn set_pairs(
     args: &Args<'_>,
     keyspace: &mut Keyspace<'_>,

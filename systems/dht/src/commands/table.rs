@@ -1,4 +1,4 @@
-//! The table of all commands, which is assembled from the families at compile time, and the look-up of a name in it.
+//! The table of all commands, and the look-up of a command by name. The table is assembled from the command families at compile time.
 
 use crate::commands::row::{Command, Family, Find, Handler, INTERNAL, KeySpec, PUBSUB, REPLICATED};
 use crate::commands::{
@@ -48,7 +48,7 @@ const COUNT: usize = {
     count
 };
 
-/// Every row, by its id.
+/// The rows of all commands and subcommands, indexed by ID.
 pub(crate) static COMMANDS: [Command; COUNT] = {
     let mut rows = [FAMILIES[0].commands[0]; COUNT];
     let (mut id, mut family, mut index, mut parent) = (0, 0, 0, 0);
@@ -110,15 +110,16 @@ pub(crate) fn subcommands(command: &Command) -> &'static [Command] {
     &COMMANDS[usize::from(command.id) + 1..][..usize::from(command.subcommands)]
 }
 
-/// The length of the longest name. Longer words are not even hashed, because a client may send megabytes.
+/// A word of more than this many bytes cannot be a command name. It is not even hashed, because a client may send a word of megabytes.
 const NAME_MAX: usize = 24;
-/// The base-2 logarithm of the size of the look-up table. The table has at least four places for each command, so that probe sequences stay
-/// short.
+/// The base-2 logarithm of the size of the look-up table. The table has at least four buckets for each command, so that probe sequences
+/// stay short.
 const PLACE_BITS: u32 = 11;
 const _: () = assert!(COUNT * 4 <= 1 << PLACE_BITS);
 const EMPTY: u16 = u16::MAX;
 
-/// The last eight letters of a name in lower case. Together with the length, it identifies a name of up to eight letters.
+/// Packs the last eight letters of a name, in lower case, into an integer. A name of up to eight letters is uniquely identified by its
+/// fingerprint and its length.
 #[inline]
 const fn fingerprint(name: &[u8]) -> u64 {
     let (mut letters, mut index) = (0, 0);
@@ -176,7 +177,8 @@ pub(crate) fn find(name: &[u8]) -> Option<&'static Command> {
     }
 }
 
-/// Returns the row that executes a request for `command`, which may be that of a subcommand, after checking the arity.
+/// Returns the row that executes the request, and checks the number of arguments against that row. If `command` has subcommands, the second
+/// word of the request selects the row.
 pub(crate) fn resolve(mut command: &'static Command, words: &[&[u8]]) -> Result<&'static Command> {
     if let (1.., Some(wanted)) = (command.subcommands, words.get(1)) {
         let is_wanted =
@@ -189,7 +191,7 @@ pub(crate) fn resolve(mut command: &'static Command, words: &[&[u8]]) -> Result<
     if command.takes(words.len()) { Ok(command) } else { Err(Error::arity(command.name)) }
 }
 
-/// The error for a request whose first word names no command.
+/// The error for a request whose first word is not a known command.
 pub(crate) fn unknown_command(words: &[&[u8]]) -> Error {
     let mut arguments = String::new();
     for word in &words[1..] {

@@ -9,7 +9,7 @@ pub(crate) const PREFIXES_MAX: usize = 1024;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TrackingCommand {
     Configure(Box<TrackingOptions>),
-    /// CLIENT CACHING with YES or NO. Any other word is `None`.
+    /// CLIENT CACHING. The value is `Some(true)` for YES, `Some(false)` for NO, and `None` for any other word.
     Caching(Option<bool>),
     GetRedirect,
     Info,
@@ -18,7 +18,7 @@ pub(crate) enum TrackingCommand {
 /// The arguments of CLIENT TRACKING.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TrackingOptions {
-    /// ON or OFF. Any other word is `None`.
+    /// `Some(true)` for ON, `Some(false)` for OFF, and `None` for any other word.
     pub(crate) is_on: Option<bool>,
     /// The ID of the client that receives the invalidations.
     pub(crate) redirect: Option<u64>,

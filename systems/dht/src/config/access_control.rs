@@ -14,7 +14,7 @@ pub struct AccessControl {
     pub(crate) users: UserTable,
     /// The file of ACL LOAD and ACL SAVE. Without it, those commands fail.
     pub file: Option<AclFile>,
-    /// Returns cryptographically secure random bytes, or `None` if they are unavailable. `None` makes ACL GENPASS fail.
+    /// Returns cryptographically secure random bytes, or `None` if they are unavailable. ACL GENPASS fails if the function returns `None`.
     /// The default function always returns `None`.
     pub random: fn() -> Option<[u8; 512]>,
 }
@@ -32,7 +32,7 @@ impl AccessControl {
         self.users.is_open()
     }
 
-    /// Returns whether any user is enabled and accepts some password.
+    /// Returns whether any user is enabled and either has a password or accepts every password.
     #[must_use]
     pub fn allows_any_login(&self) -> bool {
         self.users
@@ -53,7 +53,8 @@ pub struct AclFile {
     pub(crate) path: PathBuf,
     pub(crate) read: fn(&Path) -> Result<String, String>,
     write: fn(&Path, &str) -> Result<(), String>,
-    /// The time at which the last saved copy of the users was taken. Only pool threads take this lock.
+    /// ACL SAVE copies the users and then writes the copy to the file. This is the `copied_at` of the copy that was written last. Only pool
+    /// threads take this lock.
     saved_at: Arc<Mutex<Instant>>,
 }
 

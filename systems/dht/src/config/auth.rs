@@ -1,7 +1,7 @@
 //! Users with passwords and full access, as `--auth-file` defines them.
 //!
-//! Credentials are compared in constant time with those of every user, so the timing of a refusal reveals nothing.
-//! Passwords never appear in logs or in `Debug` output.
+//! A login is compared with the credentials of every user, in constant time, so the timing of a refusal reveals nothing. Passwords never
+//! appear in logs or in `Debug` output.
 
 use crate::acl::table::UserTable;
 use crate::acl::user::{self, DEFAULT, PasswordHash, WORD_MAX};
@@ -22,7 +22,7 @@ struct User {
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Users {
     all: Vec<User>,
-    /// The default user needs no password, although there are other users.
+    /// If true, the default user needs no password even if there are other users.
     allows_anonymous: bool,
 }
 

@@ -1,8 +1,8 @@
 //! The parameters with which Redis chooses the encodings of collections.
 //!
-//! Applications and test suites set them, read them back and restore them, so they are validated and stored as in Redis.
-//! Only `hll-sparse-max-bytes` and `stream-node-max-entries` affect how values are stored, because clients can observe them. The other
-//! limits of this server's own encodings are fixed.
+//! Applications and test suites set them, read them back and restore them, so they are validated and stored as in Redis. Only
+//! `hll-sparse-max-bytes` and `stream-node-max-entries` affect how values are stored, because clients can observe their effect. The other
+//! parameters have no effect: this server's own encodings use fixed limits instead.
 
 use core::ops::RangeInclusive;
 
@@ -66,13 +66,13 @@ impl EncodingParameters {
         self.0[usize::from(index)] as usize
     }
 
-    /// Sets the parameter with an index that [`find`] has returned.
+    /// Sets a parameter. `index` must come from [`find`].
     pub(super) fn set(&mut self, index: u8, value: i64) {
         self.0[usize::from(index)] = value;
     }
 }
 
-/// Returns the index and the syntax of the parameter with this name in lower case.
+/// Returns the index and the syntax of the parameter `name`, which must be in lower case.
 pub(super) fn find(name: &str) -> Option<(u8, &'static Syntax)> {
     let index = PARAMETERS.iter().position(|(names, ..)| names.contains(&name))?;
     Some((index as u8, &PARAMETERS[index].2))

@@ -50,7 +50,7 @@ policies! {
     AllKeysRandom = "allkeys-random",
     /// Evicts a random key with an expiry.
     VolatileRandom = "volatile-random",
-    /// Evicts the key that expires first in a randomly chosen database.
+    /// Chooses a database at random, and evicts the key in it that expires first.
     VolatileTtl = "volatile-ttl",
 }
 

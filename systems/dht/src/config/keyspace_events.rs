@@ -4,8 +4,8 @@ use core::fmt::{self, Write as _};
 use core::str::FromStr;
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// A set of classes of keyspace notifications, and of the channels on which they are published. It is parsed from and displayed as
-/// the letters of Redis, such as `KEA`.
+/// A set of classes of keyspace notifications, and of the channels on which they are published. Its text form uses the same letters as
+/// Redis, for example `KEA`.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct KeyspaceEvents(u16);
 

@@ -13,11 +13,12 @@ pub enum MemoryShare {
     Percent(u8),
 }
 
-/// The smallest effective limit, as in Redis. Without room for replies, a client could not even raise the limit again.
+/// A nonzero limit below this many bytes is raised to this value, as in Redis. A tiny limit would leave no room for replies, so a client
+/// could not even use CONFIG SET to raise the limit again.
 const SHARE_MIN: u64 = 128 * 1024;
 
 impl MemoryShare {
-    /// Reads `100mb`, or `5%`.
+    /// Parses a size such as `100mb` or a percentage such as `5%`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         match text.strip_suffix('%') {

@@ -1,4 +1,4 @@
-//! Static nodes: a hash table spread over several processes by a fixed list, which all nodes and clients share.
+//! Static nodes. The keys are spread over several processes according to a fixed list of nodes. All nodes and clients have the same list.
 //!
 //! Nodes negotiate nothing at run time, because the same list and rule always map a key to the same node. With
 //! [`Rule::Md5Mod`], clients compute the node and a node stores any key that it receives. With [`Rule::Ring`],
@@ -13,7 +13,7 @@ use state::hash::hash64;
 use state::{Member, Placement, Refused, Slot};
 use std::net::SocketAddr;
 
-/// The maximum number of nodes in a list, if each has one core.
+/// The maximum number of nodes in a list. On a ring, the limit applies to the total number of cores of all nodes.
 pub const NODES_MAX: usize = state::placement::MEMBERS_MAX;
 
 /// The fingerprint's hash seed. Change it whenever the fingerprint's input changes.
@@ -22,7 +22,7 @@ const FINGERPRINT_SEED: u64 = 1;
 /// One process in the list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// The node's address for framed text.
+    /// The node's address for the framed text protocol.
     pub frame: SocketAddr,
     /// The node's RESP address, if known. RESP clients are redirected to it.
     pub resp: Option<SocketAddr>,
@@ -35,7 +35,7 @@ pub struct Node {
 pub enum Rule {
     /// `int(md5(key)) mod n`, with the digest read as a big-endian number.
     Md5Mod,
-    /// The node that owns the key's slot in the placement over all cores of all nodes.
+    /// The slots are divided among all cores of all nodes. A key belongs to the node whose core owns the key's slot.
     Ring,
 }
 

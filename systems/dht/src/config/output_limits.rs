@@ -11,7 +11,7 @@ pub struct OutputLimits {
     pub normal: OutputLimit,
     /// Other nodes.
     pub replica: OutputLimit,
-    /// Subscribers and monitors. They are closed at the hard limit, because pausing them would not stop their messages.
+    /// Subscribers and monitors. They are closed at the hard limit, because pausing them would not stop the messages that are sent to them.
     pub pubsub: OutputLimit,
 }
 

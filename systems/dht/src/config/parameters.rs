@@ -75,7 +75,7 @@ impl ConfigChange {
     }
 }
 
-/// Parameters that describe how this server always behaves.
+/// Parameters of Redis whose values are fixed in this server.
 const FIXED: &[(&str, &str)] = &[
     ("activedefrag", "no"),
     ("cluster-require-full-coverage", "no"),
@@ -86,7 +86,7 @@ const FIXED: &[(&str, &str)] = &[
     ("stop-writes-on-bgsave-error", "no"),
 ];
 
-/// Parameters that CONFIG SET refuses with any value. CONFIG GET does not report all of them.
+/// Parameters that CONFIG SET refuses with any value. Some of them are not reported by CONFIG GET either.
 const IMMUTABLE: &[&str] =
     &["aclfile", "bind", "cluster-enabled", "databases", "dir", "port", "protected-mode", "unixsocket"];
 
@@ -142,7 +142,8 @@ pub(crate) fn all(
     all
 }
 
-/// Returns the value of `requirepass` among the arguments of CONFIG SET. It changes a user, so it is not a [`ConfigChange`].
+/// Returns the value of `requirepass` among the arguments of CONFIG SET. That parameter changes the password of the default user, so it is
+/// not a [`ConfigChange`].
 pub(crate) fn new_password<'r>(words: &[&'r [u8]]) -> Option<&'r [u8]> {
     words
         .as_chunks()
@@ -154,11 +155,11 @@ pub(crate) fn new_password<'r>(words: &[&'r [u8]]) -> Option<&'r [u8]> {
 /// Parses the arguments of `CONFIG SET name value …`. Any error rejects the whole command.
 pub(crate) fn parse_changes(words: &[&[u8]], config: &Config, tls: &TlsSetup) -> Result<Vec<ConfigChange>> {
     let mut known = all(config, &Settings::default(), EncodingParameters::default(), "", tls);
-    // CONFIG GET reports no passwords.
+    // The password parameters are missing from `all`, because CONFIG GET does not report them.
     known.extend(["requirepass", "masterauth"].map(|name| (name, String::new())));
     let mut seen: Vec<&str> = Vec::new();
     for word in words.iter().step_by(2) {
-        // An error about a name repeats it as given. An error about a value uses the lowercase name.
+        // An error about a parameter's name quotes the name as the client wrote it. An error about a value quotes the name in lower case.
         let shown = String::from_utf8_lossy(&word[..word.len().min(NAME_MAX)]);
         if IMMUTABLE.iter().any(|name| shown.eq_ignore_ascii_case(name)) {
             return Err(failed(&shown, "can't set immutable config"));

@@ -13,8 +13,8 @@ const HOST_MAX: usize = 253;
 #[derive(Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReplicaOf {
-    /// The server to follow from start-up (`replicaof`). A REPLICAOF command overrides this setting. Its choice is stored with the data, so
-    /// it also applies after a restart.
+    /// The server to follow from start-up (`replicaof`). A REPLICAOF command overrides this setting. The primary that the command selects
+    /// is stored with the data, so the override also applies after a restart.
     pub primary: Option<Primary>,
     /// The user on the primary (`masteruser`), or empty for the default user.
     pub user: String,

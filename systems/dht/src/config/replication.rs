@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 use wire::cluster_auth::Key;
 use wire::link_tls::LinkTls;
 
-/// The settings of replication. They need a data directory and [`Durability::Sync`](super::Durability::Sync), and cannot change while the
-/// service runs.
+/// The settings of replication, which cannot change while the service runs. Replication needs a data directory and
+/// [`Durability::Sync`](super::Durability::Sync).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Replication {
@@ -16,7 +16,7 @@ pub struct Replication {
     pub key: Key,
     /// Random bytes from the operating system, which must be different on every start.
     pub secret: [u8; 32],
-    /// The address on which this node accepts links from other nodes.
+    /// The address on which this node accepts links, which are the connections between the nodes of the cluster.
     pub links: SocketAddr,
     /// Whether links and forwarded requests use mutual TLS. The default is `Off`, because the runtime needs certificates for the other modes.
     pub link_tls: LinkTls,
@@ -28,23 +28,25 @@ pub struct Replication {
     /// The `links` addresses of some nodes of the cluster to join. If the list is empty and this node is not in a cluster yet, it creates
     /// one.
     pub join: Vec<Address>,
-    /// The name of this node's shard, which must not be empty. A joining node creates the shard if the cluster has none with this name. With
-    /// `None`, a node joins the shard of the node in `join`, and a new cluster's shard is named `main`.
+    /// The name of this node's shard, which must not be empty. If the cluster has no shard with this name, a joining node creates the
+    /// shard. With `None`, a joining node enters the shard of the node that it contacts through `join`, and a node that creates a cluster
+    /// calls its shard `main`.
     pub shard: Option<Box<str>>,
     /// The address on which this node accepts cluster clients.
     pub cluster_client_port: Option<SocketAddr>,
     /// A follower starts an election when it has received nothing from the leader for between one and two times this duration. All nodes
     /// must use the same value. The default is 250 ms.
     pub election_timeout: Duration,
-    /// The bytes of recent log entries that stay in memory. A node that has missed more than this gets a snapshot. The default is 64 MiB.
+    /// How many bytes of recent log entries are kept in memory. A node that has fallen further behind gets a snapshot instead of the
+    /// entries. The default is 64 MiB.
     pub tail_bytes: usize,
     /// The interval at which the nodes compare checksums of their data, or zero for never. The default is one hour.
     pub check_interval: Duration,
     /// The name under which Sentinel clients find this cluster. All nodes must use the same name. The default is `mymaster`.
     pub sentinel_name: Box<str>,
-    /// Glob patterns of the lists that are job queues. If BLPOP or BRPOP has popped an element from such a list but the client may not have
-    /// received it, a new leader pushes the element back. An element can therefore be delivered twice. All nodes must use the same
-    /// patterns. The default is none.
+    /// Glob patterns of the lists that are job queues. When the leader changes, a client may not have received an element that BLPOP or
+    /// BRPOP popped for it. If the element came from a job queue, the new leader pushes it back. An element can therefore be delivered
+    /// twice. All nodes must use the same patterns. The default is none.
     pub job_queues: Vec<String>,
     /// Logs an event for the operator, such as a change of the leader.
     pub inform: Option<fn(&str)>,

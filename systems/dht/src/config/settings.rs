@@ -1,4 +1,5 @@
-//! The settings that were added after [`Config`] and [`Limits`](super::Limits) were released. Those two structs cannot get new fields.
+//! The settings that are not part of [`Config`] and [`Limits`](super::Limits). Those two structs are in the released API, where a new field
+//! would be a breaking change.
 
 use crate::config::Config;
 use crate::config::access_control::AccessControl;
@@ -12,7 +13,7 @@ use core::time::Duration;
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct FullConfig {
-    /// The part that a [`Dht`](crate::Dht) also has.
+    /// The basic configuration, which is also the configuration of a plain [`Dht`](crate::Dht).
     pub base: Config,
     /// The settings that `base` has no fields for.
     pub settings: Settings,
@@ -56,15 +57,16 @@ pub struct Settings {
     pub script_memory_max: usize,
     /// The events that are published as keyspace notifications (`notify-keyspace-events`). The default is none.
     pub keyspace_events: KeyspaceEvents,
-    /// The maximum number of keys that the node tracks for client-side caches (`tracking-table-max-keys`). Each core has an equal share,
-    /// and invalidates keys when it exceeds that share. Zero means no limit. The default is 1,000,000.
+    /// The maximum number of keys that the node tracks for client-side caches (`tracking-table-max-keys`). The limit is divided equally
+    /// among the cores. A core that tracks more keys than its share invalidates some of them. Zero means no limit. The default is
+    /// 1,000,000.
     pub tracked_keys_max: usize,
-    /// Whether new users and selectors may use all channels (`acl-pubsub-default`). The default is false.
+    /// Whether new ACL users and new ACL selectors may use all channels (`acl-pubsub-default`). The default is false.
     pub grants_all_channels: bool,
     /// The maximum number of entries in the ACL LOG (`acllog-max-len`). The default is 128.
     pub acl_log_max: u32,
-    /// The limit on failed logins per minute for each pair of a user and an address (`max-failed-logins`). At the limit, that address
-    /// cannot log in as that user for the rest of the minute. Zero means no limit. The default is 200.
+    /// How many failed logins per minute one address may make as one user (`max-failed-logins`). At the limit, that address cannot log in
+    /// as that user for the rest of the minute. Zero means no limit. The default is 200.
     pub failed_logins_max: u32,
     /// The settings for following a Redis or Valkey server. By default, the node follows none.
     pub replica_of: ReplicaOf,

@@ -8,7 +8,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct TlsSetup {
-    /// The port on which TLS clients are accepted. It is the port of [`Config::resp`] if there is no plain port.
+    /// The port on which TLS clients are accepted. If the node has no plaintext port, this is the same port as in [`Config::resp`].
     pub port: Option<u16>,
     /// The address of this node that is announced to TLS clients.
     pub announced: TlsAddress,
@@ -44,7 +44,7 @@ impl TlsSetup {
         config.resp.map(|at| at.port()).filter(|port| Some(*port) != self.port).unwrap_or(0)
     }
 
-    /// Returns the host that the certificate of the static node with this index must contain.
+    /// Returns the host name to expect in the certificate of the static node `index`.
     pub(crate) fn node_host(&self, index: usize) -> Option<&str> {
         self.nodes.get(index)?.host.as_deref()
     }

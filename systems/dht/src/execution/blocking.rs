@@ -1,8 +1,9 @@
 //! Executes blocking commands, and serves their [waiters](crate::keyspace::waiters).
 //!
-//! Waiters are served right after the command that has made their key ready, before any other command can see the key. The exception is a
-//! waiter that needs a key of another core, such as the destination of BLMOVE. A transaction then fetches that key, and the waiters behind
-//! it keep their places.
+//! A waiter is a blocked command. When another command makes the awaited key ready, for example by pushing an element, the waiters are
+//! served right after that command, before any other command can see the key. The exception is a waiter that needs a key of another core,
+//! such as the destination of BLMOVE. A transaction then fetches that key, and the later waiters in the queue keep waiting so that they do
+//! not overtake the first one.
 
 use super::Engine;
 use crate::acl::user::User;
@@ -38,18 +39,19 @@ pub(crate) enum FirstAttempt {
     Blocked(Arc<Waiter>),
 }
 
-/// The result of a later attempt.
+/// The result of retrying a blocked command after its key has become ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wake {
     Served,
     NotServed,
-    /// A transaction will continue with this waiter.
+    /// A key that the waiter needs is locked or on another core, so a transaction will serve the waiter later.
     Deferred,
 }
 
 impl Engine {
-    /// Whether a request is a BLPOP or BRPOP whose first list is on this core and has an element for it. The request then reads no other
-    /// key, so it needs no transaction. Job queues are an exception, because a pop confirms the client's earlier jobs in all its lists.
+    /// Whether a request is a BLPOP or BRPOP whose first list is on this core and has an element available. Such a request reads no other
+    /// key, so it needs no transaction. If job queues are configured, the result is always false, because a pop must also confirm the
+    /// client's earlier jobs in all lists of the request.
     pub(crate) fn can_pop_first_list(&mut self, request: &Request<'_>) -> bool {
         if !LIST_POPS.contains(&request.command.id.into())
             || !self.journal.job_queues.is_empty()
@@ -60,12 +62,14 @@ impl Engine {
         let mut keyspace = Keyspace::new(self.store.as_mut_slice(), &mut self.journal, self.now);
         let is_ready =
             keyspace.has_free_element(keyspace.key(request.words[1]).in_database(request.database));
-        // No reply depends on this look-up.
+        // The look-up may have set the journal's flag that delays a reply until the log is durable. Clear the flag, because no reply
+        // depends on this look-up.
         self.journal.take_must_wait();
         is_ready
     }
 
-    /// Executes a blocking command of this core's client, whose keys are here and not locked. Appends the reply unless the command blocks.
+    /// Executes a blocking command for a client of this core. The command's keys must be on this core and not locked. Appends the reply
+    /// unless the command blocks.
     pub(crate) fn execute_blocking(
         &mut self,
         request: &Request<'_>,
@@ -88,7 +92,7 @@ impl Engine {
         waiter.map_or(FirstAttempt::Replied { must_wait }, FirstAttempt::Blocked)
     }
 
-    /// Executes the blocking command of a transaction at its last stop.
+    /// Makes the first attempt of a transaction's blocking command. It is called on the last core that the transaction visits.
     pub(super) fn begin_wait(
         &mut self,
         transaction: &Transaction,
@@ -119,7 +123,7 @@ impl Engine {
         self.send_replies(transaction, buffer, start);
     }
 
-    /// Returns the new waiter if the command has blocked.
+    /// Executes a blocking command for the first time. If the command blocks, returns its new waiter.
     fn attempt_first(
         &mut self,
         request: &Request<'_>,
@@ -177,8 +181,8 @@ impl Engine {
         }
     }
 
-    /// Serves the waiters of all ready keys. `holder` is the transaction that has collected the stores. The caller must then start the
-    /// transactions in `wakes`.
+    /// Serves the waiters of all ready keys. If this happens within a transaction, `holder` is that transaction. Afterwards, the caller
+    /// must start the transactions in `self.wakes`.
     pub(super) fn serve_waiters(&mut self, stores: &mut [Box<Store>], holder: Option<&Transaction>) {
         while let Some((database, name)) = Keyspace::new(stores, &mut self.journal, self.now).take_ready_key()
         {
@@ -211,8 +215,8 @@ impl Engine {
         stores: &mut [Box<Store>],
         holder: Option<&Transaction>,
     ) -> Wake {
-        // The client's core cancels a blocked command that is no longer permitted. That core may not have received the new rules yet, so
-        // the permission is checked here too.
+        // The user's ACL rules may have changed since the command blocked. The client's core cancels a blocked command that the new rules
+        // forbid, but that core may not have received the rules yet. The permission is therefore checked here too.
         let user = stores[0].users.table.get(&*waiter.user.name).filter(|user| user.id == waiter.user.id);
         let is_allowed = |user| {
             Arc::ptr_eq(user, &waiter.user)

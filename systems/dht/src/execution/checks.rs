@@ -1,5 +1,5 @@
-//! This core's part of a [comparison of the nodes' data](crate::replication). It hashes its keys in small steps, and large values on a pool
-//! thread.
+//! This core's part of a [comparison of the nodes' data](crate::replication). Such a comparison is called a check. The core hashes its keys
+//! in small steps, and hands large values to a pool thread for hashing.
 
 use super::Engine;
 use crate::execution::outbox::Shipment;
@@ -20,7 +20,7 @@ use twox_hash::XxHash3_64;
 /// The pause between steps. With this pause, a core checks about 100,000 keys per second.
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The ticket of the work that hashes large values.
+/// Identifies the pool thread's result when it has hashed large values.
 pub(crate) const CHECK_WORK: Ticket = Ticket(1);
 
 #[derive(Debug, Default)]
@@ -40,7 +40,7 @@ fn hash_value(seed: u64, value: ValueRef<'_>) -> u64 {
     let chain = XxHash3_64::oneshot_with_seed;
     match value {
         ValueRef::String(value) => chain(seed, value.as_bytes()),
-        // Add up the hashes, because the order of members and fields differs between nodes.
+        // The order of members and fields differs between nodes. Their hashes are added up, because a sum does not depend on the order.
         ValueRef::Set(set) => {
             set.iter().map(|member| member.with_bytes(|bytes| chain(!seed, bytes))).fold(0, u64::wrapping_add)
         }

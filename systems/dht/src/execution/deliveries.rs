@@ -1,27 +1,30 @@
 //! Holds the replies of commands whose events are on their way to [other shards](crate::broadcast).
 //!
-//! An event leaves only when its command's writes are committed, so such a reply need not wait for the log as well.
+//! An event, such as a published message, is sent to other shards only after the writes of its command are committed. A reply that waits
+//! for the delivery of the event therefore need not wait for the log separately.
 
 use crate::execution::outbox::Outbox;
 use crate::protocol::buffer::Buffer;
 use machine::CoreId;
 use std::collections::VecDeque;
 
-/// While this many bytes of a core's events are undelivered, each publisher may have only one message outstanding.
+/// Once the undelivered events of a core reach this many bytes, publishers cannot pipeline: each must wait for the reply to one message
+/// before its next message is read.
 const WINDOW_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Default)]
 pub(crate) struct Deliveries {
     events: VecDeque<Undelivered>,
     bytes: usize,
-    /// The last event belongs to an execution whose reply has not been added yet.
+    /// Set if the command or transaction that produced the last event in `events` has not added its reply yet.
     pub(super) expects_reply: bool,
 }
 
 #[derive(Debug)]
 struct Undelivered {
     bytes: usize,
-    /// The client's core and its encoded replies, if this is the last event of an execution.
+    /// The client's core, and the encoded replies that are sent there once this event is delivered. If a command or transaction produces
+    /// several events, only the last event holds the replies.
     replies: Option<(CoreId, Buffer)>,
 }
 
@@ -32,14 +35,15 @@ impl Deliveries {
         self.expects_reply = true;
     }
 
-    /// Returns the buffer for the replies of the execution that has just ended, if it has sent an event.
+    /// If the command or transaction that has just ended has sent an event to other shards, returns the buffer in which its replies must
+    /// wait.
     #[inline]
     pub(super) fn reply_buffer(&mut self, home: CoreId) -> Option<&mut Buffer> {
         let event = core::mem::take(&mut self.expects_reply).then(|| self.events.back_mut())??;
         Some(&mut event.replies.insert((home, Buffer::default())).1)
     }
 
-    /// Releases the replies that wait for the next `count` events.
+    /// Records that the oldest `count` events have been delivered, and sends the replies that were waiting for them.
     pub(super) fn confirm(&mut self, count: u64, outbox: &mut Outbox) {
         for event in self.events.drain(..count as usize) {
             self.bytes -= event.bytes;
@@ -53,7 +57,8 @@ impl Deliveries {
         self.events.is_empty()
     }
 
-    /// Whether events are under way, and further messages may be pipelined behind them.
+    /// Whether a publisher may pipeline further messages. This is the case while some events are undelivered, but fewer than `WINDOW_BYTES`
+    /// bytes.
     pub(crate) fn accepts_pipelining(&self) -> bool {
         (1..WINDOW_BYTES).contains(&self.bytes)
     }

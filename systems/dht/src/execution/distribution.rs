@@ -1,8 +1,9 @@
-//! Sends the replica's directives from core 0 to the other cores. Effects on keys go only to the cores that own those keys, so that one
-//! write does not wake every core of a follower.
+//! Sends directives from core 0 to the other cores. A directive is an instruction from the replica, for example to apply the effects of a
+//! log entry. Effects on keys go only to the cores that own those keys, so that one write does not wake every core of a follower.
 //!
-//! An entry also advances the clocks of the cores. The cores that were left out receive its time before the next directive for all cores,
-//! and therefore before they lead or get a new lease for reads.
+//! A log entry also carries a time, which advances the clock of each core that receives the entry. The other cores miss that time, so it is
+//! sent to them just before the next directive that goes to all cores. Every core therefore has the latest time before it starts to lead or
+//! gets a new lease for reads.
 
 use super::Engine;
 use crate::execution::outbox::Shipment;
@@ -31,7 +32,8 @@ impl Engine {
     /// Returns the other cores whose keys the effects change, or `None` if all cores must receive the effects.
     fn other_owners(&self, mut effects: &[u8]) -> Option<Cores> {
         let mut owners = Cores::new();
-        // Once half of the cores are needed, the rest of the search would cost more than it could save.
+        // Once half of the cores need the effects, stop searching and send the effects to all cores. Decoding the rest would cost more than
+        // it could save.
         while owners.len() < usize::from(self.shard.cores / 2) {
             match Effect::read(&mut effects)?.scope() {
                 Scope::NewKey(slot) => {

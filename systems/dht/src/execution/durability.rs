@@ -1,5 +1,5 @@
-//! This core's side of the log: it sends each turn's effects to the sequencer and, under `sync`, holds back replies that depend on changes
-//! which are not yet durable.
+//! This core's side of the log. The core sends the effects of each turn to the sequencer as one batch. With `sync` durability, it also
+//! holds back each reply until the changes that the reply depends on are durable.
 
 use super::Engine;
 use crate::execution::outbox::Shipment;
@@ -15,8 +15,8 @@ use core::time::Duration;
 use machine::CoreId;
 use std::collections::VecDeque;
 
-/// Once a turn has produced this many bytes of effects, further commands wait for a later turn. A short request such as RENAME can
-/// have long effects, so the limits on input do not bound them.
+/// Once a turn has produced this many bytes of effects, further commands wait for a later turn. A short request such as RENAME can log a
+/// whole large value, so the limits on request sizes do not bound the size of the effects.
 const TURN_EFFECTS_MAX: usize = 8 * 1024 * 1024;
 
 /// Encoded replies that wait for the disk, in the order of their batches.
@@ -48,8 +48,8 @@ impl HeldReplies {
 }
 
 impl Engine {
-    /// Ends the execution of a command or a transaction, and returns whether its reply must wait. On a node that is not replicated, reads
-    /// never wait while writes are being refused.
+    /// Ends the execution of a command or a transaction, and returns whether its reply must wait. If a node that is not replicated is
+    /// refusing writes, the replies to reads do not wait for the log.
     #[inline]
     pub(super) fn end_execution(&mut self) -> bool {
         self.locks.is_paused |= self.journal.bytes() >= TURN_EFFECTS_MAX;
@@ -89,8 +89,8 @@ impl Engine {
         buffer.move_tail(start, self.held.buffer(self.journal.last_batch(), home));
     }
 
-    /// Returns the number of a batch that follows all effects which have been sent to the log so far. The sequencer appends that batch at
-    /// once and reports when it is durable.
+    /// Requests a batch that comes after all effects that any core has sent to the log so far, and returns its number. Once that batch is
+    /// durable, all those effects are durable too. The sequencer appends the batch without delay and reports when it is durable.
     pub(crate) fn request_durability(&mut self) -> u64 {
         self.is_batch_awaited = true;
         self.journal.wait_for_other_cores();

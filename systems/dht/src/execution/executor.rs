@@ -13,7 +13,8 @@ use crate::keyspace::Keyspace;
 use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::reply::{Reply, ReplyTo};
 
-/// The list of a request's words starts with this capacity, which is enough for the scripts of job queues.
+/// The initial capacity of the vector for a request's words. It is large enough for the script calls that job queue libraries typically
+/// send.
 const USUAL_WORDS_MAX: usize = 32;
 
 pub(super) struct Executor<'a> {
@@ -21,12 +22,13 @@ pub(super) struct Executor<'a> {
     pub(super) environment: Environment<'a>,
 }
 
-/// A script that must start again, identified by the position of its request.
+/// The reason why a script must start again, and the position of the script's request in the transaction.
 pub(super) type Interrupted = (Retry, Mark);
 
 impl Executor<'_> {
-    /// Executes the atomic unit that begins at the transaction's position, which is one command or a whole EXEC. Appends its
-    /// encoded replies, and returns the position of the next unit. After an error, nothing has changed.
+    /// Executes the atomic unit that begins at the transaction's position, which is one command or a whole EXEC. Appends its encoded
+    /// replies, and returns the position of the next unit. If a script is interrupted, all changes of the unit are rolled back and an error
+    /// is returned.
     pub(super) fn execute_next(
         &mut self,
         transaction: &Transaction,

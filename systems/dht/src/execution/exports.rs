@@ -1,7 +1,8 @@
 //! This core's part in exports: point-in-time copies of all keys, which clients read as RDB files.
 //!
-//! A transaction on all stores begins the copy, as for a snapshot. After that, the client's core pulls one part at a time from the cores,
-//! whenever the connection has room. An export shares nothing with the server's own snapshots, so neither waits for the other.
+//! As with a snapshot, a transaction that holds all stores begins the copy on every core at the same moment. After that, the client's core
+//! requests one part at a time from the cores, whenever the connection has room for more output. Keys that a core has copied but not yet
+//! sent wait in its *backlog*. An export shares nothing with the server's own snapshots, so neither waits for the other.
 
 use super::Engine;
 use crate::execution::outbox::{ExportPart, Remaining, Shipment};
@@ -17,14 +18,16 @@ use machine::{CoreId, Instant};
 
 /// The maximum number of exports that run at once. Each running export must copy a key before the first write to that key.
 const EXPORTS_MAX: usize = 4;
-/// The maximum entries and bytes that one step scans.
+/// One step scans at most this many entries and `STEP_BYTES` bytes.
 const STEP_ENTRIES: usize = 512;
 const STEP_BYTES: usize = 64 * 1024;
-/// The maximum number of backlog bytes in one part. Sending a part is cheap for this core, but the client's core must compute its checksum.
+/// The maximum number of backlog bytes in one part. Sending a part is cheap for this core, but the client's core must compute the part's
+/// checksum.
 const PART_BYTES: usize = 512 * 1024;
-/// The lower bound on a core's backlog limit, in bytes. It must be high enough that the scan alone never reaches the limit.
+/// A core's backlog is limited to its share of the hard output limit for replicas, but may always hold this many bytes. The value must be
+/// high enough that the scan alone, without concurrent writes, never fills the backlog.
 const BACKLOG_LIMIT_MIN: usize = 8 * 1024 * 1024;
-/// The interval at which requests are retried while the store is lent.
+/// The interval at which requests are retried while a transaction has borrowed the store.
 const RETRY_INTERVAL: Duration = Duration::from_micros(250);
 
 #[derive(Debug, Default)]

@@ -1,4 +1,5 @@
-//! This core's side of [REPLICAOF](crate::replicaof): it refuses the commands that a replica must not execute, and runs the batches.
+//! This core's side of [REPLICAOF](crate::replicaof): it refuses the commands that are forbidden while the node follows a Redis primary,
+//! and applies the batches of changes that arrive from the primary.
 
 use super::Engine;
 use crate::commands::request;
@@ -32,10 +33,12 @@ pub(super) struct Following {
     upstream: Arc<Upstream>,
     /// Commands with any of these flags are refused.
     pub(super) refused: Flags,
-    /// The configuration names a primary, and this node has yet to store or dismiss that setting.
+    /// Set from start-up if the configuration specifies a primary. It is cleared once the node has either stored that primary with its data
+    /// or decided to ignore the setting.
     is_starting: bool,
     must_unblock_clients: bool,
-    /// This field and the following ones are used only on core 0. The receiver is created when it is first needed.
+    /// This field and the following ones are used only on core 0. The receiver handles the connection to the primary, and is created when
+    /// it is first needed.
     receiver: Option<Box<Receiver>>,
     configured: Option<Primary>,
     applied: Option<Box<Batch>>,
@@ -55,7 +58,7 @@ impl Following {
 }
 
 impl Engine {
-    /// Records the primary that the configuration names. It must be called before the recovery.
+    /// Records the primary that the configuration specifies. This method must be called before the recovery.
     pub(crate) fn configure_primary(&mut self, primary: Option<&Primary>) {
         self.following.is_starting = primary.is_some();
         self.following.configured = primary.cloned();
@@ -94,12 +97,13 @@ impl Engine {
         self.apply_role();
     }
 
-    /// Returns true once after this node has become a replica.
+    /// Returns whether this node has begun to follow a primary since the previous call. If so, the caller must unblock the blocked clients.
     pub(crate) fn take_must_unblock_clients(&mut self) -> bool {
         core::mem::take(&mut self.following.must_unblock_clients)
     }
 
-    /// Checks a command when it is read. The role may still change, so data commands are checked again when they are executed.
+    /// Fails if the node must refuse a command because it follows a primary. This check runs when the request is read. The node's role may
+    /// change afterwards, so data commands are checked again when they are executed.
     #[inline]
     pub(crate) fn check_replica_allows(&self, command: &Command) -> Result {
         if !self.follows_primary() {
@@ -110,7 +114,8 @@ impl Engine {
         self.following.check(command.flags | if needs_data { READONLY } else { 0 })
     }
 
-    /// Decides whether a transaction may write while this node is a replica. A replica refuses changes to the data, but not to the users.
+    /// Decides whether a transaction may write while this node is a replica. A replica refuses changes to the data, but allows changes to
+    /// the ACL users.
     #[cold]
     pub(super) fn admit_on_replica(&self, transaction: &mut Transaction) {
         let mut is_refused = false;
@@ -139,11 +144,12 @@ impl Engine {
                 self.update_refusals();
             }
         }
-        // The receiver may already have run in this turn.
+        // The receiver may already have run in this turn, so force another turn in which it sees this event.
         cx.set_timer(Timer::PrimaryBatch.id(), Duration::ZERO);
     }
 
-    /// Applies a batch at the last stop of its transaction, and returns it to core 0 after its effects.
+    /// Applies a batch of the primary's changes, on the last core that the batch's transaction visits. The resulting effects are sent to
+    /// core 0 first, and then the batch is returned there.
     pub(super) fn apply_primary_batch(&mut self, mut batch: Box<Batch>, stores: &mut [Box<Store>]) {
         match self.log_state {
             LogState::Refusing(error) => batch.outcome = Outcome::Refused(error.into()),
@@ -157,7 +163,7 @@ impl Engine {
         self.outbox.ship(SEQUENCER, Shipment::ReplicaOf(ReplicaOfEvent::Applied(batch)));
     }
 
-    /// Returns the receiver if `conn` is its link to the primary.
+    /// Returns the receiver if `conn` is the receiver's connection to the primary.
     pub(crate) fn receiver_of(&mut self, conn: ConnId) -> Option<&mut Receiver> {
         self.following.receiver.as_deref_mut().filter(|receiver| receiver.owns(conn))
     }
@@ -193,7 +199,8 @@ impl Engine {
             _ if !is_running => receiver.suspend(&"ERR the server is shutting down".into(), cx),
             LogState::Refusing(error) => receiver.suspend(&error.into(), cx),
             _ if !self.is_leading() => receiver.suspend(&StorageError::NotLeader.into(), cx),
-            // On a replicated node, a batch needs the lease, which shows that all cores have applied the entries of earlier leaders.
+            // On a replicated node, a batch is applied only while this core holds the leader's lease. The lease proves that all cores have
+            // applied the entries of earlier leaders.
             state => {
                 if receiver.advance(&node, cx)
                     && state == LogState::Open
@@ -214,8 +221,9 @@ impl Engine {
         self.replicated.as_ref().is_none_or(|replicated| replicated.is_leading())
     }
 
-    /// Applies or dismisses the configured primary as soon as a leader is known. A follower dismisses the setting. If it kept the setting
-    /// until it became the leader, any later election could replace the shard's data.
+    /// As soon as the shard's leader is known, decides whether to follow the primary that the configuration specifies. If another node
+    /// leads, the setting is ignored for good. Keeping it until this node leads would be dangerous: after any later election, the primary's
+    /// data could replace the shard's data.
     fn order_configured_primary(&mut self, receiver: &mut Receiver) {
         let view = self.replicated.as_ref().map(|replicated| &replicated.view);
         let has_other_leader = view.is_some_and(|view| view.leader.is_some() && !view.is_leader());
@@ -262,7 +270,7 @@ impl Engine {
         }
     }
 
-    /// Returns `None` except on core 0.
+    /// Returns the status of REPLICAOF on core 0, and `None` on all other cores.
     pub(crate) fn replicaof_status(&self) -> Option<ReplicaOfStatus> {
         let Following { upstream, receiver, last_turn_at, .. } = &self.following;
         let status = receiver.as_ref().map(|receiver| receiver.status(upstream, *last_turn_at));

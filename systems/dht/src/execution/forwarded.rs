@@ -11,8 +11,8 @@ use smallvec::SmallVec;
 use state::table::{EntryLocation, PREFETCH_MAX, Warming};
 
 impl Engine {
-    /// Forwards a single-key request to the core that owns the key, or queues it if its slot is locked on this core. If the client is
-    /// still connected, the caller must already have reserved a place for the reply.
+    /// Forwards a single-key request to the core that owns the key, or queues it if its slot is locked on this core. The caller must
+    /// already have reserved a place for the reply in the client's queue of replies, unless the client has disconnected.
     #[inline]
     pub(crate) fn forward(&mut self, request: &Request<'_>) {
         let owner = self.cluster.core_of(request.slot);
@@ -23,7 +23,8 @@ impl Engine {
         request.encode(self.outbox.requests(owner));
     }
 
-    /// Executes the requests of another core in groups, and prefetches the entries of each group first.
+    /// Executes the requests that core `from` has forwarded. They are executed in groups, and the table entries for a group's keys are
+    /// prefetched first.
     pub(super) fn execute_forwarded(&mut self, from: CoreId, requests: &Buffer) {
         let mut position = Mark::default();
         let mut words = Vec::with_capacity(4 * PREFETCH_MAX);

@@ -1,18 +1,19 @@
-//! Shows simulations the slots of a core, so that they can aim their faults at a move and check that no slot has two owners.
+//! Exposes the state of a core's slots to simulation tests. The tests use it to inject faults at a chosen stage of a slot move, and to
+//! check that no slot has two owners.
 
 use super::Engine;
 use crate::shard_map::slot_ranges::SlotRanges;
 use machine::Instant;
 
-/// The stages through which a batch of slots passes.
+/// The stages through which a batch of slots passes while it moves from a source shard to a target shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum MoveStage {
     /// The target receives the keys.
     Copying,
-    /// The target waits for the release.
+    /// The target has nearly all the data, and waits for the source to release the slots.
     Prepared,
-    /// The source admits no requests.
+    /// The source admits no new requests for the slots.
     Closed,
     /// The source has logged the release, and the target has not confirmed it.
     Released,

@@ -14,12 +14,12 @@ pub(super) struct JobReviews {
     has_timer: bool,
     /// The term in which the timer was last set.
     term: u64,
-    /// The journal's last batch at the time when the jobs were last aged.
+    /// The number of the journal's last batch at the previous call of `age_jobs`. Jobs age again only once that batch is durable.
     batch: u64,
 }
 
 impl Engine {
-    /// Sets the timer if there is work. The first review of a term happens at once.
+    /// Sets the timer if there are pending jobs. The first review of a term happens at once.
     #[inline]
     pub(super) fn schedule_job_review(&mut self, cx: &mut impl DhtContext) {
         if self.store().is_none_or(|store| store.pending_jobs.is_empty()) || !self.may_review_jobs() {

@@ -1,4 +1,5 @@
-//! The last stop of a [transaction](crate::execution::transaction), which executes its requests and returns the borrowed keys.
+//! The last stop of a [transaction](crate::execution::transaction), that is, the last core that it visits. This core executes the
+//! transaction's requests and returns the borrowed keys.
 
 use super::{AT_HOME, Engine};
 use crate::execution::executor::{Executor, Interrupted};
@@ -12,7 +13,7 @@ use crate::keyspace::store::Store;
 use crate::protocol::buffer::{Buffer, Mark};
 
 impl Engine {
-    /// Executes a transaction at its last stop, and releases all its stops.
+    /// Executes a transaction at its last stop, and then releases its locks on all cores that it has visited.
     pub(super) fn finish(&mut self, mut transaction: Box<Transaction>) {
         self.advance_time(transaction.now);
         transaction.writes |= transaction.changes_users && self.replicated.is_some();
@@ -58,7 +59,7 @@ impl Engine {
     pub(super) fn execute_rest(&mut self, mut collected: Collected, is_first: bool) {
         let Collected { transaction, stores, .. } = &mut collected;
         let mut budget = BUDGET;
-        // An EXEC without commands is still executed once.
+        // `is_first` makes the loop run once even for an EXEC without commands, which still needs a reply.
         let mut is_pending = is_first || transaction.position != transaction.requests.end();
         while is_pending {
             let mut buffer = core::mem::take(self.outbox.replies(transaction.home));

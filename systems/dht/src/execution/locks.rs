@@ -1,11 +1,12 @@
 //! Locks on the slots of this core, which a transaction holds while it visits other cores.
 //!
 //! A transaction locks its cores in ascending order. On each core it joins the queues of all its slots in one step. A transaction therefore
-//! waits only for transactions that reached this core earlier, and those need only higher cores afterwards, so there can be no deadlock. A
-//! lock on the whole store waits at a gate until all earlier locks are released, and all later locks wait behind it.
+//! waits only for transactions that reached this core earlier. Those transactions go on to lock only higher-numbered cores, so there can be
+//! no deadlock. A lock on the whole store waits in a separate queue, the *gate*, until all earlier locks are released. All later locks
+//! queue behind it at the gate.
 //!
-//! Slots are locked instead of keys because that needs no copies, hashing or comparisons. Two unrelated keys share a slot with a
-//! probability of 1 in 16,384. Keys with the same hash tag always share a slot, but they are used together anyway.
+//! Slots are locked instead of keys because a slot number needs no copying, hashing or comparing of keys. Two unrelated keys share a slot
+//! with a probability of 1 in 16,384. Keys with the same hash tag always share a slot, but such keys are normally used together anyway.
 
 use machine::Slab;
 use machine::id::Key;
@@ -96,7 +97,8 @@ impl<T> Locks<T> {
         self.slots.get(slot.index()).is_some_and(|lock| lock.holders > 0)
     }
 
-    /// Whether no lock covers a slot. Unlike [`allows`](Self::allows), this ignores a pause and the locks that wait at the gate.
+    /// Whether no lock holds a slot or waits in the slot's queue. Unlike [`allows`](Self::allows), this ignores a pause and the locks that
+    /// wait at the gate.
     pub(super) fn is_unheld(&self, slot: Slot) -> bool {
         self.is_free(slot, true)
     }
@@ -106,7 +108,8 @@ impl<T> Locks<T> {
         self.slots.get(slot.index()).is_none_or(|lock| !lock.has_queue && lock.admits(is_exclusive))
     }
 
-    /// Requests a lock on distinct slots. [`next_granted`](Self::next_granted) returns the waiter when it has the lock.
+    /// Requests a lock on `slots`, which must not contain duplicates. Once the lock is granted, [`next_granted`](Self::next_granted)
+    /// returns `waiter`.
     pub(super) fn request(&mut self, access: Access, slots: Vec<Slot>, waiter: T) {
         let key = self.locks.insert(Lock { access, slots, missing: 1, waiter: Some(waiter) });
         self.gate.push_back(key);
@@ -132,7 +135,8 @@ impl<T> Locks<T> {
         Some((key, self.locks.get_mut(key)?.waiter.take()?))
     }
 
-    /// Removes the selected locks that wait behind the first lock at the gate, and returns their waiters.
+    /// Cancels the locks at the gate whose waiters match `is_selected`, and returns those waiters. The first lock at the gate is never
+    /// cancelled.
     pub(super) fn withdraw(&mut self, is_selected: impl Fn(&T) -> bool) -> Vec<T> {
         let mut withdrawn = Vec::new();
         for key in self.gate.split_off(self.gate.len().min(1)) {
@@ -162,7 +166,8 @@ impl<T> Locks<T> {
         self.open_gate();
     }
 
-    /// Lets locks through the gate until it reaches a lock on the whole store. That lock is granted once no older lock remains.
+    /// Moves locks from the front of the gate to their slots, and stops at the first lock on the whole store. That lock is granted once no
+    /// older lock remains.
     fn open_gate(&mut self) {
         while let Some(&key) = self.gate.front() {
             let is_oldest = self.locks.len() == self.gate.len();

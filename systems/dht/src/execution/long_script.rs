@@ -1,7 +1,8 @@
-//! Runs a script that has exceeded its budget on a thread of the runtime's pool.
+//! Runs long scripts on a thread of the runtime's pool. A script is long if it has exceeded the budget of Lua instructions that it may use
+//! on a core.
 //!
-//! The script holds the stores of all cores, as every script does in Redis. The cores stay responsive, so they can report BUSY and execute
-//! SCRIPT KILL.
+//! The script holds the stores of all cores, so no other command can use any key meanwhile, just as in Redis. The cores stay responsive, so
+//! they can report BUSY and execute SCRIPT KILL.
 
 use super::Engine;
 use crate::commands::request;
@@ -114,7 +115,8 @@ impl Engine {
         cx.cancel_timer(Timer::LongScript.id());
         self.announce(LongScriptEvent::Ended);
         if let LogState::Refusing(error) = self.log_state {
-            // The log has failed after the script was admitted.
+            // The log is refusing writes, although it may have accepted them when the script began. The script's writes must not be
+            // acknowledged.
             collected.transaction.admission.log = Some(error.into());
             if journal.changes > 0 {
                 replies = fail_writes(&replies, error);

@@ -1,4 +1,4 @@
-//! Background work in bounded steps: expiry, eviction, freeing removed data, and compaction. An idle core sets no timer for it.
+//! Background work in bounded steps: expiry, eviction, freeing removed data, and compaction. A core that has no such work sets no timer.
 
 use super::Engine;
 use crate::keyspace::Keyspace;
@@ -11,14 +11,16 @@ use state::table::{Compactor, purge_free_pages};
 
 /// The pause between steps while work is left.
 const BUSY_INTERVAL: Duration = Duration::from_millis(1);
-/// The minimum delay before an expiry step, so that keys are removed in groups. An expired key is never visible.
+/// The minimum delay before an expiry step, so that keys are removed in groups. The delay is harmless, because commands treat an expired
+/// key as missing even before it is removed.
 const EXPIRY_WAIT_MIN: Duration = Duration::from_millis(10);
-/// The maximum delay before an expiry step, which bounds the effect of a change of the wall clock.
+/// The maximum delay before an expiry step. The delay is computed from the wall clock, so if that clock jumps forward, keys are removed at
+/// most this much too late.
 const EXPIRY_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The maximum number of keys that one step evicts. Evicting them takes about a millisecond.
 const EVICTIONS_MAX: usize = 1024;
-/// The delay between the last step that freed a large amount of memory and the return of that memory to the operating system. It must
-/// exceed the allocator's purge delay.
+/// After the last step that freed a large amount of memory, the core keeps purging for this long. A purge asks the allocator to return free
+/// pages to the operating system. The value must exceed the allocator's own purge delay.
 const PURGE_WAIT: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
@@ -43,7 +45,7 @@ impl Maintenance {
     fn reclaim(&mut self, store: &mut Store, now: WallTime) -> bool {
         let had_garbage = store.has_garbage();
         let has_garbage = store.free_some();
-        // Removed data still occupies its pages, so compaction could not empty them yet.
+        // Compaction waits until all removed data is freed. Until then, that data occupies pages that compaction could not empty.
         let table = self.next_to_compact(store).filter(|_| !has_garbage);
         if let Some(database) = table {
             self.compactor.step(store.databases.table_mut(database as u8));

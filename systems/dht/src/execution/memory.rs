@@ -1,8 +1,8 @@
 //! The memory limit of the node.
 //!
 //! Each core broadcasts its memory use whenever it has changed by a small fraction of the limit, so every core knows the total without a
-//! query. Redis chooses its victims from all keys with equal probability. To approximate that, eviction happens on the cores that have the
-//! most evictable keys, even if one large value on another core uses most of the memory.
+//! query. Redis chooses its victims from all keys with equal probability. To approximate that, keys are evicted on the cores that have the
+//! most evictable keys, not on the cores that use the most memory. A core that holds one huge value is therefore not singled out.
 
 use super::Engine;
 use crate::keyspace::Keyspace;
@@ -14,7 +14,8 @@ use machine::{CoreId, ShardInfo};
 const PUBLISH_STEPS: u64 = 256;
 /// The bytes that a write may need besides its arguments.
 const WRITE_OVERHEAD: u64 = 64;
-/// Once the node exceeds its limit by `1 / EXCESS_SHARE` of the limit, every core that writes also evicts.
+/// Once the node exceeds its limit by `1 / EXCESS_SHARE` of the limit, every core evicts keys for its own writes, even if it has few
+/// evictable keys.
 const EXCESS_SHARE: u64 = 64;
 
 #[derive(Debug)]
@@ -85,7 +86,7 @@ impl Engine {
         own > 0 && own * u64::from(self.shard.cores) * 8 >= (own + self.memory.others.evictable) * 7
     }
 
-    /// Fails if a write of `bytes` bytes exceeds the limit and eviction cannot help.
+    /// Fails if a write of `bytes` bytes would exceed the limit and eviction cannot help.
     pub(crate) fn check_memory(&self, bytes: u64) -> Result {
         let needed = bytes + WRITE_OVERHEAD;
         let is_hopeless =
@@ -99,8 +100,8 @@ impl Engine {
 
     /// Evicts keys to make room for a write.
     ///
-    /// A write frees at most twice its own size and leaves the rest to the maintenance timer. Eviction therefore keeps up with
-    /// writes, and no write waits long after the limit was lowered.
+    /// A write frees at most twice its own size and leaves the rest to the maintenance timer. Twice the size is enough for eviction to keep
+    /// up with writes. The bound ensures that no single write is delayed for long if `maxmemory` has just been lowered.
     pub(super) fn make_room(&mut self, bytes: u64) -> Result {
         let needed = bytes + WRITE_OVERHEAD;
         let excess = self.excess(needed);

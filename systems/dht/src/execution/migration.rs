@@ -1,10 +1,11 @@
-//! Moves slots between shards. Core 0 of each leader runs the [`source`] and the [`target`] of the move that the shard map orders.
+//! Moves slots between shards. The shard map specifies the current move. Core 0 of each shard's leader runs that shard's side of the move,
+//! which is either the [`source`] or the [`target`].
 //!
 //! Slots move in batches. The source sends the keys of a batch, which the target logs as an *import*. The source then *closes* the slots to
 //! new requests, and logs their *release*. Finally, the target *activates* the slots and begins to serve them.
 //!
-//! Events are only queued when they arrive. Both sides advance in a [step](step::Step) at the end of a turn. If a step needs the stores of
-//! all cores, a transaction collects them, and the step runs again. `runtime/decisions/migration.md` describes the protocol.
+//! An arriving event is queued and not handled at once. Both sides advance in a [step](step::Step) at the end of a turn. If a step needs
+//! the stores of all cores, a transaction collects them, and the step runs again. `runtime/decisions/migration.md` describes the protocol.
 
 mod backlog;
 pub(super) mod cores;
@@ -51,12 +52,12 @@ pub(super) struct Migration {
     outgoing: VecDeque<Outgoing>,
     lost_links: BTreeSet<ShardId>,
     awaits_stores: bool,
-    /// The epoch of the last map with which the ownership was compared.
+    /// The epoch of the last shard map for which `reconcile` has completed.
     reconciled: Option<u64>,
 }
 
 impl Migration {
-    /// Must receive every batch of effects, in the order of the log.
+    /// Must be called for every batch of effects, in the order of the log.
     pub(super) fn on_effects(&mut self, effects: &[u8]) {
         self.source.on_effects(effects);
     }
@@ -72,7 +73,7 @@ impl Migration {
             }
             self.reconciled = Some(step.map.epoch);
         }
-        // All cores wait while a step has their stores, so such a step imports nothing.
+        // While a step holds the stores of all cores, no core can serve clients. To keep that pause short, such a step handles no messages.
         while !step.has_all_stores()
             && step.logged_bytes < STEP_BYTES_MAX
             && let Some((from, message)) = self.inbox.pop_front()
@@ -90,8 +91,9 @@ impl Migration {
     }
 }
 
-/// Makes this shard's logged slot ownership agree with the map, except for the slots that are still moving. The two disagree only in a new
-/// shard, or after `dht cluster recover` has lost a part of the log. Returns false if the step must be repeated with all stores.
+/// Makes this shard's logged slot ownership agree with the map, except for the slots that are still moving. The ownership and the map
+/// disagree only in a new shard, or after `dht cluster recover` has lost a part of the log. Returns false if the step must be repeated with
+/// all stores.
 fn reconcile(step: &mut Step<'_>) -> bool {
     let map = step.map;
     let slots_of = |id| map.shard(id).map(|shard| shard.slots.clone()).unwrap_or_default();
@@ -139,7 +141,7 @@ impl Engine {
         }
     }
 
-    /// Makes sure that a step follows if this node is the leader.
+    /// If this node is the leader, schedules a step.
     fn wake_migration(&mut self, cx: &mut impl DhtContext) {
         self.end_outdated_migration();
         if let Some(term) = self.replica.as_ref().and_then(|replica| replica.leadership_term()) {
@@ -157,8 +159,9 @@ impl Engine {
         }
     }
 
-    /// Runs a step. Must be called at the end of a turn, and whenever a transaction returns this core's store, because a busy core lends
-    /// the store again before the turn ends. The caller must then deliver the shipments that this core has sent to itself.
+    /// Runs a step if this core's store is available. It must be called at the end of every turn. It must also be called whenever a
+    /// transaction returns the store, because on a busy core the store is lent again before the turn ends, and otherwise no step might ever
+    /// run. The caller must then deliver the shipments that this core has sent to itself.
     #[inline]
     pub(crate) fn continue_migration(&mut self, cx: &mut impl DhtContext) {
         if self.migration.is_some() && self.store.is_some() {
@@ -197,7 +200,8 @@ impl Engine {
         }
     }
 
-    /// Lends the collected stores to core 0. They arrive there after the effects of all earlier commands.
+    /// Lends the collected stores to core 0. This core's pending effects are sent first, so core 0 has the effects of all earlier commands
+    /// when the stores arrive.
     pub(super) fn lend_stores_to_migration(&mut self, collected: Collected) {
         self.lent_stats = StoreStats::of(collected.stores.last().expect("this core's store is the last"));
         self.send_effects();

@@ -40,7 +40,8 @@ pub(crate) enum Shipment {
     EndStrictOrder,
     /// The command of one of the receiver's clients has blocked.
     Blocked(ConnId, Arc<Waiter>),
-    /// The slot of a blocked command has left the shard. The command has not been executed, and its token is taken.
+    /// The slot of a blocked command has moved to another shard. The command has not been executed. The sender has taken the waiter's
+    /// token, so no core can serve the waiter any more.
     Displaced(ConnId, Arc<Waiter>),
     /// A wait has ended, so the receiver can remove the waiter from the queues of its own keys.
     WaitEnded(Arc<Waiter>),
@@ -49,9 +50,9 @@ pub(crate) enum Shipment {
     LongScript(LongScriptEvent),
     /// An event for the receiver's subscribers.
     Event(Arc<Event>),
-    /// This many more of the receiver's outbound events have reached the other shards.
+    /// The receiving core has produced events for other shards. This many more of them have been delivered.
     Delivered(u64),
-    /// The number of the sender's subscribers to a topic has changed.
+    /// A topic, such as a channel, has a new number of subscribers on the sending core.
     Topic(TopicChange),
     Tracking(Box<TrackingMessage>),
     Acl(Box<AclEvent>),
@@ -59,7 +60,8 @@ pub(crate) enum Shipment {
     Log(LogInput),
     Directive(Directive),
     Topology(Arc<Topology>),
-    /// The leader's checksum includes the effects of all earlier batches, and of no later batch.
+    /// Marks the position in the log at which the leader began a checksum of its data. The checksum includes the effects of all batches
+    /// before this shipment, and of no later batch.
     CheckPoint {
         cutoff: WallTime,
         term: u64,
@@ -73,7 +75,8 @@ pub(crate) enum Shipment {
 pub(crate) enum ReplicaOfEvent {
     Order(Box<Order>),
     Applied(Box<Batch>),
-    /// Core 0 has stored or dismissed the primary of the configuration.
+    /// Core 0 has handled the configuration's `replicaof` setting: it has either stored that primary with the data or decided to ignore the
+    /// setting.
     Started,
 }
 
@@ -97,7 +100,8 @@ pub(crate) enum TrackingMessage {
         prefix: Box<[u8]>,
         is_registered: bool,
     },
-    /// Asks the receiver for the connection of its client `id`, which a CLIENT TRACKING with REDIRECT has named.
+    /// A CLIENT TRACKING has given the client ID `id` as its REDIRECT target. This message asks the receiving core for that client's
+    /// connection.
     FindClient {
         id: u64,
         reply_to: ReplyTo,
@@ -108,7 +112,8 @@ pub(crate) enum TrackingMessage {
         reply_to: ReplyTo,
         options: Box<TrackingOptions>,
     },
-    /// An invalidation for the sender's client `source`, which redirects to the receiver's client `target`.
+    /// An invalidation for the client `source` on the sending core. That client redirects its invalidations to the client `target` on the
+    /// receiving core.
     Redirected {
         source: ConnId,
         target: ConnId,
@@ -156,7 +161,7 @@ pub(crate) enum ExportPart {
 /// Describes the data that the sender of an [`ExportPart`] has yet to send.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Remaining {
-    /// The next part must come from the same core.
+    /// A large key has been sent only in part, so the next part must be requested from the same core.
     RestOfKey,
     Keys,
     Nothing,
@@ -171,7 +176,8 @@ impl Shipment {
         matches!(self, Self::Topic(_) | Self::WaitEnded(_) | Self::ClientLoad(_))
     }
 
-    /// The bytes that count towards the back-pressure between cores. Lent values are not new memory, so they do not count.
+    /// The bytes that count towards the back-pressure between cores. Values that a transaction has borrowed do not count, because they are
+    /// only moved and use no additional memory.
     fn bytes(&self) -> usize {
         size_of::<Self>()
             + match self {
@@ -287,13 +293,13 @@ impl Outbox {
         destination.shipments.push_back(shipment);
     }
 
-    /// Like [`ship`](Self::ship), but the shipment also follows the replies that are queued for `core`.
+    /// Like [`ship`](Self::ship), but the shipment is also guaranteed to arrive after the replies that are already queued for `core`.
     pub(super) fn ship_after_replies(&mut self, core: CoreId, shipment: Shipment) {
         self.to(core).close_replies();
         self.ship(core, shipment);
     }
 
-    /// Sends a message after everything that was gathered for its destination.
+    /// Sends everything that is queued for `core`, and then `message`.
     pub(crate) fn send_in_order(&mut self, core: CoreId, message: &Message, cx: &mut impl DhtContext) {
         if core != self.own {
             self.flush_to(core, cx);

@@ -1,7 +1,8 @@
 //! This core's view of the slots that its shard serves. The view stays available while the store is lent to a transaction.
 //!
 //! A request is admitted on the client's core, and only while its slot is [served](SlotState::Served). A leader finishes all admitted
-//! requests before it releases a slot. The executing core checks the slot again, because a follower drops a slot without such a wait.
+//! requests before it releases a slot. The executing core checks the slot again, because a follower drops a slot as soon as it applies the
+//! release, without waiting for admitted requests.
 
 use super::Engine;
 use crate::commands::request::{self, Request};
@@ -31,7 +32,7 @@ pub(super) struct OwnershipView {
     pub(super) stored: Arc<Ownership>,
     /// The slots that admit no requests, because the leader is about to release them.
     pub(super) closed: SlotRanges,
-    /// The slots that are absent or closed, if there are any.
+    /// The slots that are closed or that this shard does not serve. It is `None` if there are no such slots.
     unavailable: Option<SlotSet>,
     version: u64,
 }
@@ -59,7 +60,8 @@ impl Engine {
         !self.ownership.closed.is_empty() || self.has_arriving_slots()
     }
 
-    /// Whether another shard may have released slots that this shard has not activated yet. A flush of all shards would miss their keys.
+    /// Whether another shard may have released slots that this shard has not activated yet. The keys of such slots belong to no shard at
+    /// the moment, so flushing every shard would not remove them.
     pub(crate) fn has_arriving_slots(&self) -> bool {
         self.arriving_slots().is_some()
     }
@@ -73,7 +75,8 @@ impl Engine {
         self.ownership.stored.import.as_ref().filter(|import| import.is_prepared).map(|import| &import.slots)
     }
 
-    /// Returns the shard for a slot that is [elsewhere](SlotState::Elsewhere), or `None` until this node's log and map agree.
+    /// Returns the shard that serves a slot whose state is [`Elsewhere`](SlotState::Elsewhere). Returns `None` if no other shard is known
+    /// for the slot, which happens while this node's log and its shard map disagree.
     pub(crate) fn shard_of(&self, slot: Slot) -> Option<ShardId> {
         let topology = self.topology()?;
         let order = topology.map.current_move().filter(|order| order.slots.contains(slot.number()));
@@ -88,7 +91,7 @@ impl Engine {
         self.ownership.version
     }
 
-    /// Must be called whenever the ownership of the store may have changed, before the store is used or lent again.
+    /// Must be called whenever `Store::ownership` may have changed, before the store is used or lent again.
     #[inline]
     pub(super) fn copy_ownership(&mut self) {
         if let Some(store) =
@@ -109,7 +112,8 @@ impl Engine {
         self.replicated.iter_mut().for_each(|state| state.has_changed = true);
     }
 
-    /// Returns the slots that this shard does not serve. An added shard has no slots, even before it has logged that.
+    /// Returns the slots that this shard does not serve. A shard that was added to an existing cluster serves no slots until it has logged
+    /// its first ownership.
     pub(super) fn absent_slots(&self, ownership: &Ownership) -> SlotRanges {
         match self
             .topology()
@@ -123,8 +127,8 @@ impl Engine {
         }
     }
 
-    /// Handles the loss of slots. Each command that is blocked on one of them is sent back to its client's core, and their keys are
-    /// invalidated in client-side caches.
+    /// Handles slots that have left this shard. Each command that is blocked on a key of these slots is sent back to its client's core. The
+    /// keys of these slots are invalidated in client-side caches.
     fn dismiss_clients_of(&mut self, lost: &SlotRanges) {
         let Some(store) = self.store.as_mut().filter(|_| !lost.is_empty()) else { return };
         for waiter in store.waiters.iter() {

@@ -4,17 +4,19 @@
 //! locks `x`, so the first write has to wait. The second write is executed on the core of `y` before the `MGET` arrives there. The `MGET`
 //! would see the later write without the earlier one.
 //!
-//! That is possible only if the pipeline's core sent the earlier write after the transaction began. Delivery between cores is causal,
-//! so anything that was sent before is ahead of the transaction at every stop. For each slot, this module tracks the last pipelined write,
-//! and records a time by which all earlier requests of that pipeline had been sent. A transaction that began before that time starts again
-//! in [strict order](crate::execution::transaction::Order).
+//! The `MGET` runs as a transaction that visits the cores of its keys. The anomaly is possible only if the pipeline's core sent the earlier
+//! write after that transaction began. Messages between cores are delivered in causal order, so a write that was sent before the
+//! transaction began reaches its core before the transaction does. For each slot, this module tracks the last pipelined write, and records
+//! a time by which all earlier requests of that pipeline had been sent. A transaction that began before that time starts again in [strict
+//! order](crate::execution::transaction::Order).
 
 use crate::commands::request::Request;
 use machine::Instant;
 use state::Slot;
 use std::collections::VecDeque;
 
-/// The number of generations whose times are kept. A transaction that is older than all of them conflicts with every slot.
+/// The pipelined writes of one turn form a generation. Times are kept for only this many generations. A transaction that began before all
+/// of them is assumed to conflict on every slot.
 const GENERATIONS_MAX: usize = 1024;
 const NOT_SENT_YET: Instant = Instant::from_nanos(u64::MAX);
 
@@ -71,8 +73,8 @@ impl PipelinedWrites {
         }
     }
 
-    /// Whether a pipelined write to one of `slots` may have overtaken a request that was sent at `since` or later. Only earlier requests of
-    /// the write's own pipeline count.
+    /// Whether a pipelined write to one of `slots` may have overtaken an earlier request of its own pipeline. Only earlier requests that
+    /// were sent at `since` or later are considered.
     pub(super) fn has_any_since(&self, since: Instant, mut slots: impl Iterator<Item = Slot>) -> bool {
         let recent = self.sent_by.partition_point(|sent_by| *sent_by >= since);
         let is_recent =

@@ -1,7 +1,7 @@
 //! Sends [events](crate::keyspace::events) to the cores that have receivers for them, and keeps the directory of topics up to date.
 //!
-//! Events leave a core in the order in which they were produced, and after the replies of their commands. Under `sync`, events wait for the
-//! log whenever those replies do.
+//! Events leave a core in the order in which they were produced, and after the replies of their commands. With `sync` durability, if a
+//! reply must wait for the log, the events of its command wait too.
 
 use super::Engine;
 use crate::commands::request::Request;
@@ -19,12 +19,14 @@ pub(super) type OutgoingEvents = VecDeque<(u64, Outgoing)>;
 #[derive(Debug)]
 pub(super) enum Outgoing {
     Event(Addressed),
-    /// The remaining scripts of a transaction. They run on another core, where their events could overtake those of the earlier scripts.
+    /// The remaining scripts of a transaction. They wait in this queue because they will run on another core, where their events could
+    /// otherwise overtake the events of the earlier scripts.
     Retry(Box<Transaction>),
 }
 
 impl Engine {
-    /// Takes the events of an execution from the journal. `must_wait` is whether its reply waits for the log.
+    /// Moves the events of the command or transaction that has just ended from the journal to `outgoing_events`. `must_wait` is true if its
+    /// reply must wait for the log.
     ///
     /// Returns whether the events must wait for the log or for other shards. If they must, the reply must wait too, so that the client's
     /// next message cannot overtake them.
@@ -43,7 +45,7 @@ impl Engine {
         must_wait || has_outbound
     }
 
-    /// Sends a message of another shard to this node's subscribers. It does not depend on this shard's log.
+    /// Sends a message that was published on another shard to this node's subscribers. The message need not wait for this shard's log.
     pub(crate) fn publish_from_shard(&mut self, kind: TopicKind, channel: &[u8], message: &[u8]) {
         let (receivers, cores) = self.journal.events.receivers(kind, channel);
         if receivers > 0 {
@@ -112,7 +114,7 @@ impl Engine {
         Arc::make_mut(&mut self.journal.events.directory).apply(core, change);
     }
 
-    /// Makes PUBSUB report only the subscribers of this core, or those of all cores again.
+    /// If `is_restricted` is true, PUBSUB reports only the subscribers of this core. Otherwise it reports the subscribers of all cores.
     pub(crate) fn report_own_subscribers(&mut self, is_restricted: bool) {
         self.journal.events.reported_core = is_restricted.then_some(self.shard.core);
     }
@@ -123,7 +125,7 @@ impl Engine {
         self.journal.events.is_monitored()
     }
 
-    /// Shows a request of the client at the address `source` to the monitors.
+    /// Sends a request to the clients that have run MONITOR. `source` is the address of the client that made the request.
     pub(crate) fn monitor(&mut self, request: &Request<'_>, source: &str) {
         if request.command.is_shown_to_monitors() {
             self.journal.events.monitor(self.now, request.database, source, request.words);

@@ -1,7 +1,8 @@
 //! This core's side of [replication](crate::replication): its role, its lease, and the directives that it carries out.
 //!
 //! A follower applies each record on all cores in parallel. A read that visits several cores could see a record on one core but not on
-//! another. Such a read therefore runs in [strict order](super::transaction::Order), and core 0 sends no directives while one is running.
+//! another. Such a read therefore runs in [strict order](super::transaction::Order), and core 0 sends no directives, and hence no new
+//! records, while such a read is running.
 
 use super::Engine;
 use crate::config::replication::Replication;
@@ -23,9 +24,9 @@ use state::Slot;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// The clock that commands use is advanced to the times in the leaders' entries, so that it never goes back after a failover. This constant
-/// limits how far it may get ahead of this machine's clock. Without the limit, one leader with a date in the future would stop expiry in
-/// the whole cluster until that date.
+/// Each log entry carries its leader's time. A follower advances the clock that commands use to that time, so that the clock never goes
+/// back after a failover. However, that clock may get at most this far ahead of this machine's clock. Without the limit, one leader with a
+/// date in the future would stop expiry in the whole cluster until that date.
 const CLOCK_LEAD_MAX: Duration = Duration::from_secs(600);
 
 /// The state of one core of a replicated node.
@@ -35,22 +36,24 @@ pub(crate) struct Replicated {
     /// `None` until the node knows its shard.
     topology: Option<Arc<Topology>>,
     role: Role,
-    /// This node's shard is not known to be the first one, so it gets its users from the coordinator.
+    /// Set if this node's shard is not the cluster's first shard, or may not be. Such a shard gets its ACL users from the coordinator
+    /// shard.
     is_added_shard: bool,
-    /// The store has the users of the coordinator.
+    /// Whether the store has received the coordinator's users.
     pub(super) has_shared_users: bool,
     lease: Lease,
     /// The state of the log, as the replica has reported it. It applies only while this core leads.
     log_state: LogState,
     /// The directives that wait until no transaction uses this core's store.
     directives: VecDeque<Directive>,
-    /// On core 0, the transactions that wait for pending directives to be sent. A steady flow of reads could otherwise delay the directives
-    /// forever.
+    /// On core 0, the transactions that may begin strict order only after the pending directives have been sent. Directives are not sent
+    /// during strict order, so a steady flow of reads could otherwise delay the directives forever.
     #[allow(clippy::vec_box, reason = "a transaction keeps its box wherever it goes")]
     deferred: Vec<Box<Transaction>>,
-    /// On core 0, the latest time of the entries that some cores did not receive.
+    /// On core 0, the time of the latest log entry that was sent to only some of the cores. `distribute` later sends this time to all
+    /// cores.
     pub(super) unsent_time: Option<WallTime>,
-    /// The role or the lease has changed, so clients that wait for one of them should try again.
+    /// The role or the lease has changed, so clients that are waiting for a role or a lease should try again.
     pub(super) has_changed: bool,
 }
 
@@ -103,7 +106,7 @@ impl Replicated {
         matches!(self.role, Role::Leading { .. })
     }
 
-    /// Whether this core may execute any request that has arrived by `now`.
+    /// Whether this core leads and has a valid lease at `now`. It may then execute all kinds of requests that have arrived by that time.
     #[inline]
     pub(crate) fn may_lead(&mut self, now: Instant) -> bool {
         self.is_leading() && self.use_lease(now)
@@ -119,7 +122,8 @@ impl Replicated {
         self.role == Role::Following && self.use_lease(now)
     }
 
-    /// Whether this follower has applied every write that was acknowledged before `moment`. If that is unknown, it asks the leader.
+    /// Whether this follower has applied every write that was acknowledged before `moment`. If that is unknown, it returns false and
+    /// requests a renewal of the lease.
     pub(crate) fn has_writes_until(&mut self, moment: Instant) -> bool {
         let is_current = self.lease.until >= moment + STALENESS_MAX;
         if !is_current && self.lease.renewal == Renewal::Unneeded {
@@ -149,12 +153,13 @@ impl Replicated {
         core::mem::take(&mut self.has_changed)
     }
 
-    /// Whether the replica waits for this core's clients to get their replies.
+    /// Whether a leadership handover is waiting for this core to call `settle`, which it does once its clients have received their replies.
     pub(crate) fn must_settle(&self) -> bool {
         matches!(self.role, Role::Pausing { round: Some(_), .. })
     }
 
-    /// Reports that this core's clients have their replies. The effects of the turn must have been sent.
+    /// During a handover, reports to the replica that this core's clients have received their replies. The caller must already have sent
+    /// the effects of this turn to the log.
     pub(crate) fn settle(&mut self, cx: &mut impl DhtContext) {
         if let Role::Pausing { round, .. } = &mut self.role
             && let Some(round) = round.take()
@@ -200,8 +205,8 @@ impl Engine {
         }
     }
 
-    /// Returns the number of this core's keys in some of its shard's slots. While a transaction has borrowed the store, the result is an
-    /// estimate.
+    /// Returns the number of this core's keys in `slots`, which must belong to this shard. While a transaction has borrowed the store, the
+    /// result is an estimate.
     pub(crate) fn count_keys_in(&self, slots: &SlotRanges) -> u64 {
         let Some(store) = self.store() else {
             let own = self.topology().and_then(|topology| topology.map.shard(topology.own));
@@ -219,7 +224,7 @@ impl Engine {
         let Some(state) = &self.replicated else { return false };
         let is_deposed = state.view.is_leader() && !(view.is_leader() && view.term == state.view.term);
         if is_deposed {
-            // The effects so far belong to the old term.
+            // Send the pending effects before the role changes, so that they are labelled with the old term.
             self.send_effects();
             if self.runs_long_script() {
                 cx.restart("this node has lost the leadership during a long script, so it reloads its data from disk");
@@ -234,8 +239,8 @@ impl Engine {
         is_deposed
     }
 
-    /// Records a new state of the log on a replicated node. A write that is already waiting for the log gets no error when the disk is
-    /// full, because the write may still be committed.
+    /// Records a new state of the log on a replicated node. If the disk is full, writes that are already waiting for the log keep waiting
+    /// and get no error, because they may still be committed.
     pub(super) fn on_replicated_log_state(&mut self, log_state: LogState) {
         self.replicated.iter_mut().for_each(|state| state.log_state = log_state);
         self.apply_role();
@@ -308,7 +313,8 @@ impl Engine {
     fn run_directives(&mut self, cx: &mut impl DhtContext) {
         while let (Some(state), Some(store)) = (&mut self.replicated, &mut self.store)
             && let Some(directive) = state.directives.pop_front_if(|directive| {
-                // A busy leader's store may never be idle. `Lead` and `Pause` do not use the store, so they need not wait for it.
+                // Directives normally wait until no transaction holds or awaits a lock, which may never happen on a busy leader. `Lead` and
+                // `Pause` do not use the store, so they need not wait.
                 matches!(directive, Directive::Lead { .. } | Directive::Pause { .. }) || self.locks.is_idle()
             })
         {

@@ -1,4 +1,4 @@
-//! The encoding of replies on their way to the core to which the client is connected: a fixed header, and then the bytes for the client.
+//! The encoding in which replies travel to the client's core. Each entry consists of a fixed header, followed by the bytes for the client.
 
 use crate::commands::request::field;
 use crate::protocol::buffer::{Buffer, Mark};
@@ -10,16 +10,18 @@ const HEADER: usize = 31;
 /// The kind of an entry, which determines how the client's core handles it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// The reply for a ticket.
+    /// The reply to the request that the header's ticket identifies.
     Reply,
-    /// The start of the reply to an EXEC that contains commands about the connection or the server. It has no ticket, because
-    /// the client is blocked.
+    /// The start of the reply to an EXEC that contains commands about the connection or the server. It needs no ticket, because none of the
+    /// client's later requests is read until the EXEC has ended.
     BeginExec,
     /// The client's core executes the EXEC's next connection or server command, and then continues the reply with these bytes.
     ContinueExec,
-    /// The client's transaction has been executed, so its next request cannot overtake it. There are no bytes.
+    /// The client's transaction has been executed, so the client's core may read the next request, which can no longer overtake the
+    /// transaction. The entry has no bytes.
     Unblock,
-    /// The reply to a blocking command. It has no ticket, because the client sends nothing else meanwhile.
+    /// The reply to a blocking command. It needs no ticket, because none of the client's later requests is executed while the command
+    /// blocks.
     EndWait,
 }
 
@@ -27,7 +29,7 @@ pub(crate) enum Kind {
 pub(crate) struct Header {
     pub(crate) to: ReplyTo,
     pub(crate) kind: Kind,
-    /// The reply acknowledges a write, so it becomes an error if the log fails first.
+    /// The reply acknowledges a write, so it is replaced by an error if the log fails before the write is durable.
     pub(crate) is_write: bool,
 }
 
@@ -39,7 +41,7 @@ pub(crate) struct Entry {
     pub(crate) end: Mark,
 }
 
-/// Begins an entry. Its bytes are appended next, and then [`finish`] is called with the returned mark.
+/// Begins an entry. The caller must append the entry's bytes, and then call [`finish`] with the returned mark.
 #[inline]
 pub(super) fn begin(header: Header, into: &mut Buffer) -> Mark {
     let mut bytes = [0; HEADER];

@@ -26,7 +26,7 @@ pub(crate) struct Router<'a> {
     pub(crate) limits: &'a Limits,
     pub(crate) shard: ShardInfo,
     pub(crate) undeclared: &'a UndeclaredKeys,
-    /// The client is connected to this core's own port.
+    /// Whether the client is connected to this core's own port instead of the port that all cores share.
     pub(crate) is_at_core_port: bool,
 }
 
@@ -90,9 +90,9 @@ impl Transaction {
 
     /// Returns the transaction that serves the waiters of `key`. `destination` is another key that the first waiter needs.
     ///
-    /// The transaction visits the owner of `key` first, so that no other command takes the new elements. It may therefore visit the cores
-    /// in descending order, in which waiting for a lock could deadlock. If the lock on the lower-numbered core is not free, the transaction
-    /// starts again in ascending order instead of waiting.
+    /// The transaction visits the owner of `key` first, so that no other command takes the new elements. As a result, it may visit the
+    /// cores in descending order. Waiting for a lock in that order could deadlock. If the lock on the lower-numbered core is not free, the
+    /// transaction starts again in ascending order instead of waiting.
     pub(super) fn for_wake(
         database: u8,
         key: &[u8],
@@ -111,7 +111,8 @@ impl Transaction {
         transaction
     }
 
-    /// Returns the transaction for consecutive scripts of one client. If the first one has been interrupted, `retry` is the reason.
+    /// Returns the transaction for consecutive scripts of one client. If the first script has already been tried and was interrupted,
+    /// `retry` is the reason.
     pub(crate) fn for_scripts(
         requests: Buffer,
         is_pipelined: bool,
@@ -134,7 +135,8 @@ impl Transaction {
         router: Router<'_>,
     ) -> Box<Self> {
         let loans: Vec<Loan> = watched.iter().map(|(_, key)| Loan::new(Slot::of(key), key)).collect();
-        // The executing core removes the watches. They must therefore travel there with their keys, which requires exclusive access.
+        // The core that executes the EXEC also removes the watches, so the watches must travel there with their keys. Only exclusive access
+        // moves a key with its watches. Shared access copies just the value.
         let access = if watched.is_empty() { Access::Shared } else { Access::Exclusive };
         let mut transaction =
             Self::new(Purpose::Exec { reply_to, count, watched }, router.shard.core, access);
@@ -224,7 +226,8 @@ impl Transaction {
         if needs_stores {
             self.access = Access::Store;
         } else {
-            // A tracked read changes the table of tracked keys, which a copy does not include.
+            // A read with CLIENT TRACKING registers the client with the key. That needs exclusive access, because shared access copies only
+            // the value and not the key's tracking clients.
             let is_exclusive = command.may_change_keys() || request.tracking.tracks_reads;
             self.access = self.access.max(if is_exclusive { Access::Exclusive } else { Access::Shared });
             loans.extend(command.keys_of(request.words).map(|key| Loan::new(Slot::of(key), key)));
@@ -262,8 +265,8 @@ impl Transaction {
                     self.scan_end = router.shard.cores;
                     CoreId(core as u16)
                 }
-                // The argument is invalid or names no core. Execute the command on this core, where it will report the error or find no
-                // keys.
+                // The argument is invalid, or refers to a core that does not exist. Execute the command on this core, where it will report
+                // the error or find no keys.
                 Some(StoreOf::Scan(_)) | None => own,
             }),
         };

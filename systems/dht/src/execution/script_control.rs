@@ -1,4 +1,4 @@
-//! The state that a script on a pool thread shares with the cores, so that they can end it.
+//! The state that a script on a pool thread shares with the cores, so that a core can stop the script.
 
 use crate::protocol::errors::{Error, Result};
 use core::sync::atomic::AtomicU8;

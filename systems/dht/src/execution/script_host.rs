@@ -1,7 +1,8 @@
 //! Runs a script, and executes the commands that it calls.
 //!
-//! A script may use any key, and may run for any time. It is first run optimistically, on the core and with the keys that it declares. If
-//! that is not enough, it is interrupted with a [`Retry`], and its caller rolls back its changes and runs it again.
+//! A script may use any key, and may run for any time. It is first run optimistically: on a core instead of a pool thread, and with only
+//! the keys that it declares. If the script needs another key or more time, it is interrupted with a [`Retry`]. The caller then rolls back
+//! the script's changes and runs the script again.
 
 use super::call;
 use crate::acl::user::User;
@@ -27,11 +28,11 @@ use wire::resp::Version;
 /// The work that scripts may do on a core before they are moved to a pool thread, in Lua instructions. That much work takes about 5 ms,
 /// which is half the time after which the runtime reports a stall.
 pub(super) const BUDGET: u64 = 1_000_000;
-/// The work that one command is assumed to cause, besides its bytes.
+/// Each command that a script calls counts as this many instructions against the budget, plus an amount for its bytes.
 const CALL_COST: u64 = 100;
 /// This many bytes of a command's words or reply count as one instruction.
 const BYTES_PER_INSTRUCTION: usize = 8;
-/// The maximum capacity that the buffer for the replies of called commands keeps between scripts.
+/// After a script has ended, the `call_reply` buffer is shrunk to at most this many bytes.
 const REPLY_CAPACITY_MAX: usize = 64 * 1024;
 /// The maximum number of denials that one script or transaction adds to the ACL LOG and to the counters.
 const DENIALS_MAX: usize = 128;
@@ -75,7 +76,8 @@ impl<E: Into<Error>> From<E> for Stop {
 }
 
 impl Environment<'_> {
-    /// Executes EVAL, FCALL or one of their variants, and appends the reply. The outer error means that the caller must roll back.
+    /// Executes EVAL, FCALL or one of their variants, and appends the reply. An outer `Err` means that the caller must roll back the script
+    /// and retry it. An inner `Err` is an error that has been written as the reply.
     pub(super) fn run_script(
         &mut self,
         request: &Request<'_>,
@@ -159,7 +161,7 @@ impl Environment<'_> {
         result
     }
 
-    /// Returns the program that a request names, and the number of its keys.
+    /// Returns the script or function that a request calls, and the number of keys that the request declares.
     fn load(
         &self,
         args: &Args<'_>,
@@ -233,7 +235,8 @@ impl ScriptHost<'_, '_, '_> {
         Interrupt
     }
 
-    /// Accounts for work, and fails if the script must not continue here.
+    /// Charges `instructions` to the budget. On a core, it interrupts the script when the budget is used up. On a pool thread, it
+    /// interrupts the script only if the script has been killed or must otherwise end.
     fn spend(&mut self, instructions: u64) -> core::result::Result<(), Interrupt> {
         match (self.environment.control, self.environment.budget.checked_sub(instructions)) {
             (Some(control), _) => control.reason_to_end().map_or(Ok(()), |_| Err(Interrupt)),

@@ -25,9 +25,10 @@ impl Engine {
             && (self.shard.cores == 1 || !(request.is_pipelined || self.scripts.undeclared.contains(request)))
     }
 
-    /// Runs a script with all keys of this core, without a transaction, and appends its reply.
+    /// Runs a script without a transaction, and appends its reply. The script can use any key that this core owns.
     ///
-    /// Returns whether the reply must be [held](Self::hold) until the log is durable. After an error, nothing has changed.
+    /// Returns whether the reply must be [held](Self::hold) until the log is durable. If the script must be retried, its changes are rolled
+    /// back and the reason is returned as the error.
     pub(crate) fn execute_script(
         &mut self,
         request: &Request<'_>,

@@ -1,5 +1,5 @@
-//! This core's part of a snapshot: it copies its store in small steps, and sends the chunks to the sequencer. The sequencer limits the
-//! chunks in flight by granting credit for each.
+//! This core's part of a snapshot: it copies its store in small steps, and sends the chunks to the sequencer. To limit the chunks in
+//! flight, the core spends one credit for each chunk, and pauses until the sequencer grants more credit.
 
 use super::Engine;
 use crate::execution::outbox::Shipment;
@@ -15,12 +15,13 @@ use crate::timer::Timer;
 use core::time::Duration;
 use machine::{LogPosition, StorageEvent};
 
-/// The maximum entries and bytes that one step copies. A step takes some tens of microseconds, so that requests behind it hardly wait.
+/// One step copies at most this many entries and `STEP_BYTES` bytes. A step takes some tens of microseconds, so that requests behind it
+/// hardly wait.
 pub(super) const STEP_ENTRIES: usize = 128;
 pub(super) const STEP_BYTES: usize = 32 * 1024;
 /// The pause between steps, which leaves clients nearly all of the core's time and copies some 500,000 keys per second.
 const STEP_INTERVAL: Duration = Duration::from_micros(250);
-/// The chunks that a core may send before the sequencer grants more.
+/// The initial credit: a core may send this many chunks before the sequencer has granted any more.
 const CREDIT: i64 = 4;
 
 #[derive(Debug, Default)]
@@ -29,8 +30,8 @@ pub(super) struct SnapshotCopy {
     /// The number of the last snapshot that has ended. The end may be reported while the store is still lent to the transaction that
     /// began the snapshot.
     ended: u64,
-    /// The number of chunks that this core may still send. It is negative if writes have forced keys to be copied faster than the disk
-    /// accepts them.
+    /// The number of chunks that this core may still send. It can become negative: a write forces its key to be copied first, and the
+    /// resulting chunks are sent even without credit.
     credit: i64,
     has_timer: bool,
     /// The journal's change counter at the start of the latest snapshot, and at the start of the last committed snapshot.
@@ -89,7 +90,7 @@ impl Engine {
         }
     }
 
-    /// Begins the copy in this core's store, at the same position in the log as the other cores of a follower.
+    /// On a follower, begins the copy in this core's store. All cores do this at the same position in the log.
     pub(super) fn begin_follower_snapshot(&mut self, start: SnapshotStart, cx: &mut impl DhtContext) {
         begin_copy(self.store.as_mut().expect(super::AT_HOME));
         self.snapshot.begin(start, self.journal.changes);
@@ -104,7 +105,7 @@ impl Engine {
         self.snapshot.begin(start, self.journal.changes);
     }
 
-    /// At the end of a turn: sends what was copied, and sets the timer for the next step.
+    /// At the end of a turn, sends the copied data, and sets the timer for the next step.
     #[inline]
     pub(super) fn schedule_snapshot_step(&mut self, cx: &mut impl DhtContext) {
         let (Some(start), Some(store)) = (self.snapshot.current, &mut self.store) else { return };

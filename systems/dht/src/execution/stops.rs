@@ -1,4 +1,5 @@
-//! A core's part in a [transaction](crate::execution::transaction): it locks and lends its keys, and takes them back.
+//! A core's part in a [transaction](crate::execution::transaction): the core locks its keys, lends them to the transaction, and takes them
+//! back afterwards. Each core that a transaction visits is called a stop.
 
 use super::{AT_HOME, Engine};
 use crate::commands::request::Request;
@@ -11,8 +12,8 @@ use crate::stats::core_stats::StoreStats;
 use machine::CoreId;
 use state::Slot;
 
-/// The number of routes that a core leaves in ascending order after a reversed route has met a lock. A failed attempt costs a round
-/// trip, so attempts must be rare while keys are contended.
+/// After a transaction with a reversed route has found its keys locked, `shorten_route` skips this many reversals. A failed reversal costs
+/// a round trip, so reversals must be rare while keys are contended.
 const REVERSAL_BACKOFF: u8 = 64;
 
 impl Engine {
@@ -32,8 +33,8 @@ impl Engine {
         self.submit(Transaction::for_command(request, home, self.router(false)));
     }
 
-    /// Reverses a new route over two cores that would end on this core. The release then returns together with the reply, which takes two
-    /// messages instead of three.
+    /// If a new transaction visits two cores and the second is this core, reverses the route so that it starts here. The other core then
+    /// executes the transaction, and returns the borrowed keys together with the reply. That takes two messages instead of three.
     pub(crate) fn shorten_route(&mut self, transaction: &mut Transaction) {
         let ends_here = matches!(&transaction.stops[..], [_, last] if last.core == self.shard.core);
         if ends_here && transaction.access != Access::Store && !self.journal.is_following {
@@ -49,7 +50,8 @@ impl Engine {
         if self.replicated.is_some() {
             transaction.generation.get_or_insert_with(|| self.migration_work.generation.clone());
         }
-        // On a follower, a transaction with several stops uses strict order, because the follower then applies no effects until it ends.
+        // On a follower, a transaction with several stops could see a log entry applied on one core but not on another. It therefore uses
+        // strict order, during which the follower applies no entries.
         if self.journal.is_following
             && transaction.order != Order::Strict
             && transaction.next_stop == 0
@@ -73,7 +75,8 @@ impl Engine {
             self.reversal_backoff = REVERSAL_BACKOFF;
         }
         let is_free = match transaction.access {
-            // A script may take the stores to a pool thread, and a migration takes them to core 0. Both need the lock meanwhile.
+            // A script may take the stores to a pool thread, and a migration takes them to core 0. The stores are then away after this call
+            // returns, so such transactions always take the lock.
             Access::Store => {
                 self.locks.is_idle()
                     && !transaction.has_scripts
@@ -158,7 +161,7 @@ impl Engine {
         Some(transaction)
     }
 
-    /// Releases the stops that a transaction has passed, and sends it to core 0 to begin strict order.
+    /// Releases a transaction's locks on the cores that it has already visited, and sends the transaction to core 0 to begin strict order.
     #[cold]
     fn restart(&mut self, mut transaction: Box<Transaction>) {
         self.release_passed_stops(&mut transaction);

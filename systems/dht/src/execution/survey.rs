@@ -39,7 +39,7 @@ impl Surveys {
 }
 
 impl Engine {
-    /// Returns the result of the last survey, if it is recent, and begins another unless one is running.
+    /// Returns the result of the last survey, if it is recent, and begins a new survey unless a survey is already running.
     pub(crate) fn survey_keys(&mut self, cx: &mut impl DhtContext) -> Option<KeyReport> {
         if self.surveys.running.is_none()
             && let Some(store) = &mut self.store

@@ -25,7 +25,7 @@ impl Engine {
         Arc::make_mut(&mut self.journal.invalidations.prefixes).set(prefix, core, is_registered);
     }
 
-    /// Invalidates the tracked keys that exceed this core's share of `tracking-table-max-keys`.
+    /// If this core tracks more keys than its share of `tracking-table-max-keys`, invalidates keys until it is within that share.
     #[inline]
     pub(crate) fn limit_tracked_keys(&mut self) {
         let node_max = self.settings.tracked_keys_max;

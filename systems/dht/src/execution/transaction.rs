@@ -1,9 +1,11 @@
-//! A transaction: commands that are executed together, with the route on which it collects their keys.
+//! A transaction consists of commands that are executed together, and of the route along which it collects their keys.
 //!
-//! It visits the owners of its keys in ascending order. At each stop it takes a lock and borrows the keys, or the whole store if a
-//! command needs all keys. The last core executes the ordinary command functions, logs their effects, and sends each loan back in a
-//! [`Release`]. So there is one mechanism for MGET, RENAME, FLUSHALL and EXEC, and a crash can never leave one of them partly applied.
-//! A route over two cores may be descending, but the transaction then never waits at its second stop.
+//! The transaction visits the cores that own its keys, in ascending order of core number. Each of these cores is a *stop*. At each stop,
+//! the transaction takes a lock and borrows the keys, or the whole store if a command needs all keys. The last core executes the ordinary
+//! command functions, logs their effects, and sends the borrowed keys back to each owner in a [`Release`]. MGET, RENAME, FLUSHALL and EXEC
+//! all use this mechanism. Because one core logs all effects together, a crash can never leave such a command partly applied. There is one
+//! exception to the ascending order: a route over two cores may be descending. To avoid a deadlock, the transaction then never waits for a
+//! lock at its second stop.
 
 use crate::acl::user::User;
 use crate::cluster::Cluster;
@@ -50,7 +52,7 @@ pub(crate) struct Transaction {
     pub(super) stops: Vec<Stop>,
     /// The index of the stop that the transaction is at or travelling to.
     pub(super) next_stop: usize,
-    /// The transaction has met a lock on a descending route, and has started again in ascending order.
+    /// The transaction has found its keys locked at the second stop of a descending route, and has started again in ascending order.
     pub(super) has_turned_back: bool,
     pub(crate) order: Order,
     /// An earlier request of the same client had no reply yet when the transaction began.
@@ -63,7 +65,7 @@ pub(crate) struct Transaction {
     /// The user whose rules restrict the commands of scripts, if any. This field is always set for a blocking command.
     pub(crate) user: Option<Arc<User>>,
     pub(super) changes_users: bool,
-    /// A command outside scripts may publish a message.
+    /// Whether one of the commands may publish a message. Commands that scripts call are not considered.
     pub(super) publishes: bool,
     pub(super) scripts_may_write: bool,
     /// The next request is executed on a pool thread.
@@ -71,7 +73,7 @@ pub(crate) struct Transaction {
     /// The digest of a script that has used an undeclared key. Each core that the transaction visits remembers it.
     pub(super) undeclared: Option<u64>,
     pub(super) admission: Admission,
-    /// The exclusive upper bound on the numbers of the cores on which a scan may continue.
+    /// A scan continues on the next core only if that core's number is below this value.
     pub(super) scan_end: u16,
     pub(super) is_at_core_port: bool,
     pub(crate) is_from_cluster_client: bool,
@@ -79,7 +81,8 @@ pub(crate) struct Transaction {
     pub(super) now: WallTime,
     /// The transaction has borrowed a key with a change that was not durable yet.
     pub(super) saw_pending_write: bool,
-    /// On a replicated node, a reference by which the first core can tell that the transaction is still running.
+    /// On a replicated node, a reference to `MigrationWork::generation` of the core on which the transaction began. The reference count
+    /// shows that core whether the transaction is still running.
     pub(super) generation: Option<Arc<()>>,
 }
 
@@ -117,8 +120,8 @@ pub(crate) enum Order {
     /// At each stop but the first, the transaction checks for [pipelined writes](super::pipelined_writes). If it finds one, it releases
     /// its locks and starts again in strict order.
     Optimistic { began_at: Instant },
-    /// The transaction first visits every core. From then until it ends, no core reads a client's request while an earlier request of that
-    /// client is unanswered, so a second restart is never needed.
+    /// The transaction first visits every core. From then until the transaction ends, pipelining is off: no core reads a client's request
+    /// while an earlier request of that client is unanswered. No write can then overtake another, so a second restart is never needed.
     Strict,
 }
 
@@ -132,11 +135,11 @@ pub(super) struct SnapshotStart {
 #[derive(Debug)]
 pub(super) struct Stop {
     pub(super) core: CoreId,
-    /// The distinct keys of this core, sorted by slot.
+    /// The transaction's keys that this core owns, without duplicates and sorted by slot.
     pub(super) loans: Vec<Loan>,
     pub(super) store: Option<Box<Store>>,
     pub(super) lock: Option<Key>,
-    /// The bytes that lending these keys removed from the core's store.
+    /// By how many bytes the core's store shrank when it lent these keys.
     pub(super) lent_bytes: u64,
 }
 
@@ -169,7 +172,7 @@ pub(crate) struct Release {
     /// The transaction has changed something.
     pub(super) has_changed: bool,
     pub(super) snapshot: Option<SnapshotStart>,
-    /// The transactions that serve the waiters of the returned keys. They get the locks next.
+    /// The transactions that serve the waiters of the returned keys. They get the locks on those keys before any other waiting request.
     #[allow(clippy::vec_box, reason = "a transaction keeps its box wherever it goes")]
     pub(super) wakes: Vec<Box<Transaction>>,
 }
@@ -200,9 +203,11 @@ pub(crate) enum Retry {
     OnThread,
 }
 
-/// The scripts that have used keys which they did not declare. They get all stores in their first attempt.
+/// The scripts that have used keys which they did not declare. Later calls of these scripts get all stores from the start, which saves a
+/// retry.
 ///
-/// A script is identified by a digest of word 1 of its request. A wrong or missing entry costs only time.
+/// A script is identified by a digest of its request's first argument, which is the script's source, its SHA-1 or a function name. A wrong
+/// or missing entry costs only time.
 #[derive(Debug, Default)]
 pub(crate) struct UndeclaredKeys(BTreeSet<u64>);
 
@@ -230,8 +235,8 @@ impl UndeclaredKeys {
 
 impl Transaction {
     /// Whether the client's further requests must wait until this transaction has been executed. Otherwise they could overtake the
-    /// transaction at a later stop or in a script's second attempt. They could also overtake its published messages, or depend on one of
-    /// its connection commands or on a user that it changes.
+    /// transaction at a later stop or in a script's second attempt. They could also overtake the messages that the transaction publishes.
+    /// Finally, they may depend on a connection command in the transaction, such as SELECT, or on a user that the transaction changes.
     pub(crate) fn blocks_client(&self) -> bool {
         self.stops.len() > 1
             || self.has_server_commands
@@ -262,8 +267,8 @@ impl Transaction {
         self.access == Access::Store && self.stops.len() == usize::from(shard.cores)
     }
 
-    /// Whether the transaction may change `key` while it executes at its last stop. On that core, it may change any key in the slots that
-    /// it has locked. From other cores, it has only the keys that it has borrowed.
+    /// Whether the transaction may change `key` while it executes at its last stop. Among that core's own keys, it may change any key in
+    /// the slots that it has locked. From other cores, it has only the keys that it has borrowed.
     pub(super) fn holds(&self, key: &[u8], cluster: &Cluster) -> bool {
         let slot = Slot::of(key);
         let stop = self.stops.iter().find(|stop| stop.core == cluster.core_of(slot));

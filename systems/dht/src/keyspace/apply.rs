@@ -10,7 +10,7 @@ use crate::keyspace::store::Store;
 use crate::protocol::archive;
 use state::{Expiry, Value};
 
-/// An upper bound on the length of a logged string, whatever `--max-value` was when the log was written.
+/// No logged string can be longer than this, whatever `--max-value` was when the log was written. A patch at a greater offset is invalid.
 const STRING_MAX: u64 = 1 << 32;
 
 /// During recovery, applies those effects that concern the store's slots. Returns `None` at the first effect that is invalid.
@@ -30,8 +30,8 @@ pub(crate) fn apply(effects: &[u8], store: &mut Box<Store>) -> Option<()> {
 
 /// Like [`apply`], on a running follower. Removed data is freed later, in steps.
 ///
-/// The slots that a flush lists are ignored here. A flush covers only some slots if it arrived at a per-core port, and a leader has no such
-/// ports.
+/// A `Flush` effect empties the whole database here, whichever slots it lists. That is correct, because only a flush that arrives at a
+/// per-core port is limited to some slots, and a leader has no such ports.
 pub(crate) fn apply_on_follower(effects: &[u8], store: &mut Box<Store>) -> Option<()> {
     apply_with(effects, store, |store, database, _| {
         if !store.databases.table(database).is_empty() {

@@ -12,7 +12,7 @@ impl Keyspace<'_> {
         queue.waiters.push_back(waiter);
     }
 
-    /// Marks a key as ready. A change that is visible to WATCH marks its key automatically.
+    /// Marks a key as ready, which means that its waiters will be retried. Any change that WATCH would detect marks its key automatically.
     pub(crate) fn signal_waiters(&mut self, key: Key<'_>) {
         self.store(key).waiters.signal(key.database, key.name);
     }
@@ -54,8 +54,8 @@ impl Keyspace<'_> {
         candidates.find(|waiter| waiter.is_waiting(key.database, found)).cloned()
     }
 
-    /// Whether clients that are already waiting for a list will take all its elements. This can happen only while the first of them is
-    /// waiting for the lock of its destination.
+    /// Whether the clients that are already blocked on a list will take all of its elements. A list can have both elements and waiters only
+    /// while the first waiter, such as a BLMOVE, is waiting for the lock on its destination key.
     pub(crate) fn is_list_reserved(&mut self, key: Key<'_>) -> bool {
         if !self.store(key).waiters.queues.contains_key(key.name) {
             return false;

@@ -1,4 +1,5 @@
-//! The output of a [snapshot](super::snapshot) that only computes a checksum, which the nodes of a cluster compare.
+//! A [snapshot](super::snapshot) output that computes a checksum instead of copying the keys. The nodes of a cluster compare their
+//! checksums.
 //!
 //! The checksum is the sum of the hashes of all keys, so it depends neither on their order nor on the number of cores.
 

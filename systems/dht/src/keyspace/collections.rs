@@ -1,4 +1,4 @@
-//! The code for changing a collection that all collection types share.
+//! The code that all collection types share for changing a value.
 
 use super::{Key, Keyspace};
 use crate::config::keyspace_events::Class;
@@ -10,8 +10,8 @@ use crate::values::{Collection, Type, downcast_mut};
 use state::Value;
 use state::table::Content;
 
-/// A collection that has shrunk to this many bytes is packed again. The value is well below the size at which a collection outgrows its
-/// packed form.
+/// A collection that has shrunk to this many bytes is converted back to its packed form, a byte string in the table entry. This threshold
+/// is well below the size at which a packed collection becomes a separate object, so a collection does not switch back and forth.
 const REPACK_BYTES_MAX: usize = 512;
 
 /// Records the effects on one collection.
@@ -40,7 +40,7 @@ impl KeyJournal<'_> {
         self.record_unwatched(effect);
     }
 
-    /// Records an effect that WATCH ignores unless it creates the key.
+    /// Records an effect that does not count as a change for WATCH, unless the effect creates the key.
     #[inline(always)]
     pub(super) fn record_unwatched(&mut self, effect: &Effect<'_>) {
         if !core::mem::replace(&mut self.has_changed, true) {

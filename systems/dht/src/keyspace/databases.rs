@@ -12,7 +12,7 @@ pub(crate) const BEFORE_ANY_EXPIRY: WallTime = WallTime::from_micros(0);
 #[derive(Debug)]
 pub(crate) struct Databases {
     tables: [Table; DATABASES as usize],
-    /// No database with this or a greater number was ever used.
+    /// Only databases whose number is below this value have ever been used.
     used: usize,
     /// The source of the hash seeds. All tables use the same seeds, so a key has the same location in every database.
     hash_keys: Rng,
@@ -70,7 +70,7 @@ impl Databases {
         self.tables.swap(usize::from(one), usize::from(other));
     }
 
-    /// Chooses what the tables record at each use of a key.
+    /// Sets which access statistic the tables update whenever a key is used: recency or frequency.
     pub(crate) fn track(&mut self, track: Track) {
         self.track = track;
         self.tables.iter_mut().for_each(|table| table.track(track));

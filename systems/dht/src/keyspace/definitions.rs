@@ -1,4 +1,4 @@
-//! Keeps the *definitions*, which are the users, the function libraries and the loaded scripts, equal on all shards.
+//! Keeps the *definitions* equal on all shards. The definitions are the users, the function libraries and the loaded scripts.
 //!
 //! Only one shard, the *coordinator*, changes users and libraries. Each change increments a version number, and its effects are sent to the
 //! other shards once they are committed. Whenever a shard connects to the coordinator, the two exchange all their definitions and keep
@@ -7,8 +7,8 @@
 //! Any shard may load a script, because the order of loads does not matter. Two shards merge their scripts if they have seen the same
 //! number of SCRIPT FLUSH commands. Otherwise the scripts of the shard that has seen more flushes win.
 //!
-//! An *update* is one byte for its [`Kind`], the sender's version, and effects. Installing an update twice has no further effect. Every
-//! method needs a keyspace with the stores of all cores.
+//! An *update* is a message between shards. It consists of one byte for its [`Kind`], then the sender's version, and then effects.
+//! Installing an update twice has no further effect. Every method needs a keyspace with the stores of all cores.
 
 use super::Keyspace;
 use crate::keyspace::effect::{Effect, libraries, users};
@@ -76,8 +76,8 @@ impl Keyspace<'_> {
     pub(crate) fn share_definitions(&mut self, to: ShardId) {
         let is_coordinator = self.journal.events.shard_role == ShardRole::Coordinator;
         if is_coordinator && self.programs().version.changes == 0 {
-            // Changes were not counted while the cluster had only one shard. If there were any, start at version 2. These definitions then
-            // win if the coordinator is later recovered without its data and starts again at version 1.
+            // Changes were not counted while the cluster had only one shard. If there were any, start at version 2 instead of 1. A
+            // coordinator that later loses its data starts again at version 1, so the changed definitions on the other shards then win.
             let has_changes = self.users().snapshot().is_some() || self.programs().libraries.iter().len() > 0;
             self.change_version(|version| version.changes = 1 + u64::from(has_changes));
         }

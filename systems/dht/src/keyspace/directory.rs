@@ -1,8 +1,8 @@
 //! The number of subscribers that each topic has on each core.
 //!
 //! Every core has a copy of this directory, so that PUBLISH can count its receivers without asking another core. A core sends each change
-//! of its own counts to all other cores. Messages between cores arrive in causal order, so the change is visible everywhere before the
-//! subscriber sees its confirmation.
+//! of its own counts to all other cores. Messages between cores arrive in causal order, so every core knows of a subscription before the
+//! subscriber receives the reply to its SUBSCRIBE.
 
 use machine::CoreId;
 use smallvec::SmallVec;

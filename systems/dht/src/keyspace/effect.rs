@@ -40,7 +40,7 @@ impl Consumer {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect<'a> {
-    /// Names the key that the following effects change. The slot lets recovery skip other cores' keys without hashing them.
+    /// Selects the key that the following effects change. The slot lets recovery skip other cores' keys without hashing them.
     Key {
         database: u8,
         slot: Slot,
@@ -65,11 +65,11 @@ pub(crate) enum Effect<'a> {
         expiry: Option<u64>,
     },
     Push(End, &'a [u8]),
-    /// This number of elements is removed from one end.
+    /// Removes this many elements from one end of the list.
     Trim(End, u64),
     SetElement(u64, &'a [u8]),
     InsertElement(u64, &'a [u8]),
-    /// This number of elements that equal the given bytes is removed. The search starts at the given end.
+    /// Removes this many elements that equal the given bytes, searching from the given end of the list.
     RemoveEqual(End, u64, &'a [u8]),
     /// This element was popped from the given end of a job queue, and is now pending. The list itself does not change.
     AddPendingJob(Consumer, End, &'a [u8]),
@@ -83,7 +83,7 @@ pub(crate) enum Effect<'a> {
         slots: &'a [u8; BITMAP_BYTES],
     },
     Swap(u8, u8),
-    /// Adds an [encoded](libraries::encode) function library, whose name is not in use.
+    /// Adds an [encoded](libraries::encode) function library. No existing library has the same name.
     AddLibrary(&'a [u8]),
     /// Removes the function library of this name.
     RemoveLibrary(&'a [u8]),
@@ -109,9 +109,9 @@ pub(crate) enum Effect<'a> {
 /// The data that an effect concerns.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Scope {
-    /// The effect names a key of this slot.
+    /// The effect is an `Effect::Key`, which selects a key in this slot.
     NewKey(Slot),
-    /// The effect changes the key that was named last.
+    /// The effect changes the key that the last `Effect::Key` selected.
     Key,
     Databases,
     /// The effect changes data that belong to no slot.
@@ -164,7 +164,8 @@ impl<'a> Effect<'a> {
         }
     }
 
-    /// Always inlined, because most callers know the variant.
+    /// Appends the encoded effect. It is always inlined, because most callers pass a fixed variant, which lets the compiler remove the
+    /// `match`.
     #[inline(always)]
     pub(crate) fn write(&self, into: &mut Vec<u8>) {
         // No stored expiry is 0, so 0 stands for none.

@@ -1,7 +1,8 @@
-//! The output of a [snapshot](super::snapshot) that a client reads as an RDB file.
+//! A [snapshot](super::snapshot) output for exports, which a client reads as an RDB file.
 //!
-//! Small keys are encoded when they are copied, and wait here until the client has room. The scan runs only while the client has room. The
-//! backlog therefore consists of keys that had to be copied early, because a command changed them before the scan reached them.
+//! Small keys are encoded when they are copied, and wait in a backlog until the client's connection can take more output. The scan pauses
+//! while the connection is full. The backlog therefore grows mainly through keys that had to be copied early, because a command changed
+//! them before the scan reached them.
 
 use crate::config::DATABASES;
 use crate::keyspace::snapshot::{Output, SharedValue};
@@ -48,7 +49,7 @@ impl LargeKey {
     }
 }
 
-/// The keys that were copied and not yet taken.
+/// The keys that have been copied but not yet sent to the client's core.
 #[derive(Debug)]
 pub(crate) struct Backlog {
     pub(crate) id: ExportId,

@@ -15,7 +15,7 @@ pub(super) struct FieldExpiries {
 }
 
 impl FieldExpiries {
-    /// Records the time, in Unix milliseconds, at which a key is next due. `None` forgets the key.
+    /// Records the time, in Unix milliseconds, at which the next field of a hash expires. `None` removes the key from the index.
     #[inline]
     pub(super) fn set(&mut self, key: &[u8], due: Option<u64>) {
         if (due.is_some() || !self.by_key.is_empty()) && self.by_key.get(key).copied() != due {

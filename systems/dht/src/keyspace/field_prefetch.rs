@@ -1,7 +1,7 @@
 //! Prefetches the fields of large hashes and the members of large sets for a batch of requests.
 //!
-//! A look-up in a large collection has three cache misses, like a look-up in the main table. The misses of a batch overlap if each step is done
-//! for all requests before the next step begins.
+//! A look-up in a large collection has three cache misses, like a look-up in the main table. The look-up is split into one step per miss,
+//! and each step is done for all requests before the next step begins. The CPU then waits for the misses of different requests in parallel.
 
 use crate::values::ValueRef;
 use crate::values::hash::{FieldSearch, HashRef};
@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use state::Table;
 use state::table::{EntryLocation, PREFETCH_MAX};
 
-/// Prefetches the field that each request names. A request is given as the location of its key, the key, and the field name.
+/// Prefetches the field that each request accesses. A request is given as the location of its key, the key, and the field name.
 #[inline(never)]
 pub(crate) fn prefetch_fields<'r>(
     table: &Table,

@@ -1,7 +1,8 @@
 //! The invalidations for client-side caches that this core has yet to send.
 //!
-//! A spurious invalidation costs the client one read, while a lost one leaves it with stale data. Invalidations therefore survive a
-//! rollback. They do not wait for the log either, because the client's next read of the key waits until the change is durable.
+//! A spurious invalidation costs the client one read, while a lost invalidation leaves the client with stale data. Invalidations are
+//! therefore sent even if the change is rolled back. They are also sent without waiting for the log. That is safe, because the client's
+//! next read of the key waits until the change is durable.
 
 use machine::{ConnId, CoreId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +34,7 @@ pub(crate) enum Invalidation {
 pub(crate) struct Invalidations {
     /// The number of cores of the node.
     pub(crate) cores: u16,
-    /// The cores whose clients have registered each broadcast prefix. Every core has a copy of this table.
+    /// For each broadcast prefix, the cores whose clients have registered it. Every core has a copy of this table.
     pub(crate) prefixes: Arc<Prefixes<CoreId>>,
     /// The client whose command is running, if it uses NOLOOP.
     pub(crate) writer: Option<Tracker>,
@@ -77,7 +78,7 @@ impl Invalidations {
     }
 }
 
-/// The members, either cores or clients, that have registered each prefix.
+/// Maps each prefix to the members that have registered it. A member is either a core or a client.
 #[derive(Clone, Debug)]
 pub(crate) struct Prefixes<M>(BTreeMap<Box<[u8]>, BTreeSet<M>>);
 
@@ -105,8 +106,8 @@ impl<M: Ord> Prefixes<M> {
         self.len() != count
     }
 
-    /// Returns the registered prefixes of a key with their members, longest first. Each look-up uses a shorter part of the key than the
-    /// previous one, so the number of look-ups is bounded by the key's length, however many prefixes are registered.
+    /// Returns the registered prefixes with which `key` begins, each with its members, longest first. Each look-up uses a shorter part of
+    /// the key than the previous one, so the number of look-ups is bounded by the key's length, however many prefixes are registered.
     pub(crate) fn matching<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = (&'a [u8], &'a BTreeSet<M>)> {
         let mut rest = Some(key);
         core::iter::from_fn(move || {

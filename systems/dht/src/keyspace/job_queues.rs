@@ -1,8 +1,9 @@
-//! At-least-once delivery across a change of the leader, for the lists that `--job-queues` names.
+//! At-least-once delivery across a change of the leader, for the lists that match `--job-queues`.
 //!
 //! A new leader cannot know whether the reply to a committed pop has reached its client. BLPOP and BRPOP therefore log a
 //! [pending](super::pending_jobs) copy of the element together with the pop. The leader that executed the pop removes the copy when the
-//! connection pops from the list again, or after a grace period. Any other leader pushes the element back.
+//! connection pops from the list again, or after a grace period. If a later leader still finds the copy, it pushes the element back onto
+//! the list.
 
 use super::{Key, Keyspace};
 use crate::keyspace::effect::{Consumer, Effect};
@@ -11,8 +12,8 @@ use crate::protocol::glob_pattern;
 use crate::values::list::End;
 use state::Slot;
 
-/// The grace period, counted in the periodic calls of `age_jobs`. A pop is known to be committed only by the second call after it, and its
-/// reply may be held back until then. The client has the remaining ten intervals to receive the job.
+/// A pending job is removed once `age_jobs` has been called this many times since the pop. The pop is certain to be committed only at the
+/// second call, and its reply may be held back until then. That leaves the client ten intervals between calls to receive the job.
 const AGE_MAX: u8 = 12;
 
 impl Keyspace<'_> {

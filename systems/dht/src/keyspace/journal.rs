@@ -19,23 +19,25 @@ pub(crate) struct Journal {
     effects: Vec<u8>,
     /// The number of changes since start-up, whether or not they are logged.
     pub(crate) changes: u64,
-    /// The number of the last batch that was taken.
+    /// The number of the last batch that `take_batch` has returned.
     taken: u64,
     /// The number of the last durable batch.
     durable: u64,
-    /// With `sync` durability, the last batch that each slot depends on. With any other durability, the slice is empty.
+    /// With `sync` durability, this has a batch number for each slot. A command that uses the slot may reply only when that batch is
+    /// durable. With any other durability, the slice is empty.
     batch_of_slot: Box<[u64]>,
-    /// The last batch that all slots depend on.
+    /// Like an entry of `batch_of_slot`, but it applies to every slot. It is set by changes such as FLUSHALL.
     batch_of_all: u64,
     /// The next batch must be sent even if it is empty.
     is_barrier: bool,
     /// Set when a command uses data that is not yet durable, and cleared by [`take_must_wait`](Self::take_must_wait).
     must_wait: bool,
-    /// During CLIENT PAUSE, expired keys stay in their tables, where they are invisible, and no key is evicted.
+    /// While this is set, for example during CLIENT PAUSE, no key is evicted, and expired keys stay in their tables. Commands still treat
+    /// those keys as missing.
     pub(crate) are_removals_suspended: bool,
     /// The node is not the leader of its cluster.
     pub(crate) is_following: bool,
-    /// No command removes an expired key or field, because only the leader or a Redis primary changes the data.
+    /// If set, not even a write removes an expired key or field, because only the leader or a Redis primary changes the data.
     pub(crate) keeps_expired: bool,
     /// The term in which this core executes writes, or 0 if it does not lead a cluster.
     pub(crate) term: u64,
@@ -81,7 +83,8 @@ impl Journal {
         self.must_wait |= !self.batch_of_slot.is_empty() && self.last_batch() > self.durable;
     }
 
-    /// Makes a slot depend on effects that another core has already sent to the log. If `slot` is `None`, all slots depend on them.
+    /// Makes later replies that use `slot` wait for the effects that another core has already sent to the log. If `slot` is `None`, this
+    /// applies to all slots.
     ///
     /// The next batch of this core follows those effects in the log, so it is enough to wait for that batch.
     pub(crate) fn add_barrier(&mut self, slot: Option<Slot>) {

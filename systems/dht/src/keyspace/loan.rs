@@ -1,7 +1,7 @@
 //! Loans of keys. A key's owner lends the key to the core that executes a command, and gets it back afterwards.
 //!
 //! A loan has the key's entries in all databases, because MOVE, COPY and a SELECT inside MULTI can use any of them. The executing core
-//! stores the entries temporarily in its own tables, where they are called guests, so a command function cannot tell them from local keys.
+//! stores the entries temporarily in its own tables, so a command function cannot tell them from local keys.
 
 use crate::keyspace::pending_jobs::KeyJobs;
 use crate::keyspace::store::Store;
@@ -69,8 +69,8 @@ impl Store {
     }
 
     /// Moves the contents of a loan into this store, which either borrows the key or gets it back. A snapshot in progress ignores borrowed
-    /// keys. The snapshot must also skip a returned key that was created during the loan, so `preserve` is called before the key is
-    /// attached.
+    /// keys. A key that comes back may have been created during the loan, after the snapshot began, and the snapshot must not include it.
+    /// `preserve` is therefore called before the key is attached.
     pub(crate) fn accept(&mut self, loan: &mut Loan) {
         let location = self.locate(loan.slot, &loan.key);
         for (database, entry) in loan.entries.drain(..) {

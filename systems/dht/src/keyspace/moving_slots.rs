@@ -33,8 +33,8 @@ impl Keyspace<'_> {
 }
 
 impl Store {
-    /// Installs a new ownership. If that ends an import, the imported keys join this store, provided that the shard now serves their slots.
-    /// Otherwise they are discarded.
+    /// Installs a new ownership. If that ends an import and the shard now serves the import's slots, the imported keys join this store. If
+    /// the import ends in any other way, its keys are discarded.
     pub(super) fn set_ownership(&mut self, new: Ownership) {
         let new = Arc::new(new);
         let old = replace(&mut self.ownership, new.clone());
@@ -110,8 +110,8 @@ impl Store {
         Box::new(Snapshot::of_slots(output, slots))
     }
 
-    /// Writes the ownership for a new snapshot of the node, and begins to copy the import. Every core writes the ownership, because the
-    /// chunks of different cores reach the snapshot in any order.
+    /// Writes the ownership at the start of a new snapshot of the node, and begins to copy the keys that are being imported. Every core
+    /// writes the ownership, because the cores' chunks reach the snapshot in any order, and the ownership must come first.
     pub(crate) fn begin_ownership_copy(&mut self, into: &mut Vec<u8>) {
         if self.ownership.is_logged {
             self.ownership.write(into);

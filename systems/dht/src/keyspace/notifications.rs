@@ -1,7 +1,7 @@
 //! Keyspace notifications, which are messages on the channels `__keyspace@<database>__:<key>` and `__keyevent@<database>__:<event>`.
 //!
-//! A command names its own event. The keyspace adds the events that do not depend on the command: `new`, `keymiss`, `expired`, `hexpired`,
-//! `evicted`, and `del` for a collection that has become empty.
+//! Each command publishes its own event, such as `set` or `lpush`. The keyspace adds the events that do not depend on the command: `new`,
+//! `keymiss`, `expired`, `hexpired`, `evicted`, and `del` for a collection that has become empty.
 
 use super::{Key, Keyspace};
 use crate::config::keyspace_events::Class;
@@ -47,7 +47,8 @@ impl Keyspace<'_> {
         self.notify(Class::GENERIC, event, key);
     }
 
-    /// Lets `store` replace the value of a key with a command's result, and publishes `event`. An empty result is published as `del`.
+    /// Lets `store` replace the value of a key with a command's result, and publishes `event`. If the result is empty, an existing key is
+    /// removed, and `del` is published instead.
     pub(crate) fn overwrite<R>(
         &mut self,
         key: Key<'_>,

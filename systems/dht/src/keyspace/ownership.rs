@@ -1,8 +1,8 @@
 //! The slots that a shard serves, and the batch of slots that is moving to or from it. The target shard *imports* the keys of a batch. The
 //! source shard then *releases* the slots and stops serving them. Finally, the target *activates* the slots and starts serving them.
 //!
-//! Every change logs the whole new state as one effect, so the state is ordered with the data on every core, follower and snapshot. These
-//! types are stored on disk, so their layout never changes.
+//! Every change logs the whole new state as one effect, so every core, follower and snapshot sees a change of the ownership at the same
+//! position among the changes of the data. These types are stored on disk, so their layout must never change.
 
 use crate::keyspace::effect::Effect;
 use crate::protocol::archive;

@@ -12,7 +12,7 @@ use crate::values::stream::{Delivery, Entry, Group, Id, Position, Stream};
 use std::collections::BTreeMap;
 use wire::resp::Writer;
 
-/// XAUTOCLAIM examines this many pending entries for each entry that it may claim.
+/// XAUTOCLAIM examines at most COUNT times this many pending entries, even if it has claimed fewer than COUNT by then.
 const ATTEMPTS_PER_CLAIM: usize = 10;
 /// The greatest COUNT that Redis accepts for XAUTOCLAIM.
 const COUNT_MAX: usize = i64::MAX as usize / 16;
@@ -56,7 +56,7 @@ struct ClaimRequest {
     ids: Vec<Id>,
     /// FORCE: an entry is claimed even if it is not pending.
     is_forced: bool,
-    /// LASTID: the group's last delivered ID is raised to this ID if it is lower.
+    /// LASTID: if the group's last delivered ID is lower than this ID, it is raised to this ID.
     last_id: Id,
 }
 

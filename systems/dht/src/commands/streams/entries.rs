@@ -86,7 +86,8 @@ impl Trimming {
     }
 }
 
-/// The maximum number of entries that approximate trimming removes if the request has no LIMIT. It corresponds to 100 full chunks.
+/// Returns how many entries approximate trimming may remove if the request has no LIMIT. The default is 100 full chunks of `chunk_max`
+/// entries each, but at most 1,000,000 entries. If `chunk_max` is 0 (unlimited), the default is 10,000 entries.
 fn default_limit(chunk_max: usize) -> usize {
     if chunk_max == 0 { 10_000 } else { chunk_max.min(10_000) * 100 }
 }

@@ -60,7 +60,7 @@ impl Options {
     }
 }
 
-/// Calls `edit` on the stream that an XGROUP subcommand names. The stream must exist unless `makes_stream` is true.
+/// Calls `edit` on the stream at the key of an XGROUP subcommand. The stream must exist unless `makes_stream` is true.
 fn edit(
     args: &Args<'_>,
     keyspace: &mut Keyspace<'_>,

@@ -22,7 +22,7 @@ pub(super) const HELP: &[&str] = &[
     "    Returns this list.",
 ];
 
-/// The maximum number of items in each list of XINFO STREAM FULL if the request has no COUNT.
+/// Without COUNT, XINFO STREAM FULL returns at most this many items in each list of entries or of pending entries.
 const DEFAULT_COUNT: usize = 10;
 
 /// Writes the name of a field of a map, and returns the writer for its value.
@@ -99,7 +99,8 @@ pub(super) fn stream(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
     into.map(if full_count.is_some() { 9 } else { 10 });
     field("length", into).integer(stream.len() as i64);
     field("radix-tree-keys", into).integer(entries.chunk_count() as i64);
-    // Unlike Redis, this server has no radix tree. It reports the node count of a root with one leaf for each chunk.
+    // Unlike Redis, this server has no radix tree. It reports as many nodes as a tree would have that consists of a root and one leaf per
+    // chunk.
     field("radix-tree-nodes", into).integer(entries.chunk_count() as i64 + 1);
     write_id(counters.last_id, field("last-generated-id", into));
     write_id(counters.max_deleted_id, field("max-deleted-entry-id", into));
@@ -188,7 +189,7 @@ impl<'r> Selection<'r> {
         })
     }
 
-    /// Writes the selected entries among `pending`, which begins at the start of the selection.
+    /// Writes the entries of `pending` that match this selection. The caller must already have skipped the entries before `self.start`.
     fn write<'a>(
         &self,
         pending: impl Iterator<Item = &'a Pending> + Clone,

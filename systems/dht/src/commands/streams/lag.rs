@@ -1,8 +1,8 @@
 //! How many entries a group has read, and how many it has yet to read.
 //!
-//! Both numbers are computed from the counters of the stream, without counting entries. They are unknown if XDEL may have left a gap in the
-//! part of the stream on which they depend. The rules are those of Redis, including its results for counters that a client has set
-//! inconsistently.
+//! Both numbers are computed from the counters of the stream, without counting entries. A number is unknown if XDEL may have left a gap in
+//! the part of the stream that the number covers. The rules are those of Redis, so the results match Redis even if a client has set the
+//! counters to inconsistent values.
 
 use crate::values::stream::{Counters, Id, Position, Stream};
 
@@ -21,7 +21,7 @@ impl Extent {
         Self { counters: stream.counters(), len: stream.len() as u64, first_id }
     }
 
-    /// Returns the position of a group after it has read the next entry, which has this ID.
+    /// Returns the new position of a group that was at `position` and has read the next entry. `id` is the ID of that entry.
     pub(super) fn advance(&self, position: Position, id: Id) -> Position {
         // If the group's position is before the first entry, unread entries may have been trimmed. The group's own count is then not used.
         let entries_read = match self.reliable_count(position).filter(|_| position.last_id >= self.first_id) {

@@ -13,7 +13,7 @@ fn number(text: &[u8]) -> Option<u64> {
     str::from_utf8(text.trim_ascii_start()).ok()?.parse().ok()
 }
 
-/// Splits an ID into its time and the text after the hyphen, if it has one.
+/// Splits an ID at its first hyphen. Returns the time in milliseconds and, if there is a hyphen, the unparsed bytes after it.
 fn split(word: &[u8]) -> Result<(u64, Option<&[u8]>)> {
     let mut parts = word.splitn(2, |byte| *byte == b'-');
     let ms = parts.next().filter(|_| word.len() <= ID_LENGTH_MAX).and_then(number).ok_or(INVALID_ID)?;
@@ -25,12 +25,12 @@ fn id_with_default(word: &[u8], default_seq: u64) -> Result<Id> {
     Ok(Id { ms, seq: seq.map_or(Some(default_seq), number).ok_or(INVALID_ID)? })
 }
 
-/// Parses `ms-seq`, or `ms` with the sequence number 0.
+/// Parses `ms-seq` or `ms`. If the sequence number is omitted, it is 0.
 pub(super) fn id(word: &[u8]) -> Result<Id> {
     id_with_default(word, 0)
 }
 
-/// Parses an ID, or `-` and `+` for the least and the greatest ID.
+/// Parses an ID, or `-` for the smallest ID, or `+` for the greatest ID. If the sequence number is omitted, it is `default_seq`.
 pub(super) fn bound(word: &[u8], default_seq: u64) -> Result<Id> {
     match word {
         b"-" => Ok(Id::MIN),

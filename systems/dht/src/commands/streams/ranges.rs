@@ -10,7 +10,7 @@ use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
 use crate::values::stream::{Entry, Id, Stream};
 
-/// At most `count` entries from `start` to `end`, inclusive.
+/// Selects the entries whose IDs lie between `start` and `end`, inclusive, up to a maximum of `count` entries.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Selection {
     pub(super) start: Id,
@@ -33,7 +33,8 @@ impl Selection {
         };
         self.count = stream.entries().count(self.start, self.end, self.count);
         reply.array(self.count);
-        // XREAD lists many streams in one reply. Once the reply is long, the remaining streams are written entirely in later steps.
+        // XREAD lists many streams in one reply. If earlier streams have already made the reply longer than `STEP_BYTES`, no entry of this
+        // stream is written now. `continue_later` then writes all of them in later steps.
         if reply.check_length(STEP_BYTES).is_ok() {
             self.write_some(stream, &mut reply.first_step());
         }

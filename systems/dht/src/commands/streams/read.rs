@@ -1,7 +1,7 @@
 //! XREAD and XREADGROUP.
 //!
-//! A request is parsed, its IDs are resolved against the streams, and then it is served. Only the last phase changes data. A request that
-//! blocks keeps its resolved IDs.
+//! A request is parsed, its IDs are resolved against the streams, and then it is served. Only the last phase changes data. An XREAD that
+//! blocks keeps its resolved IDs, so that `$` still means the last ID at the time of the request when XREAD is retried.
 
 use super::groups::note_attempt;
 use super::lag::Extent;
@@ -60,8 +60,8 @@ struct Read<'r> {
 #[derive(Clone, Copy, Debug)]
 struct Source<'r> {
     key: Key<'r>,
-    /// The entries after this ID are read. XREADGROUP reads only the consumer's pending entries after the ID, unless the ID is [`NEW`],
-    /// which selects undelivered entries.
+    /// XREAD returns the entries after this ID. XREADGROUP returns the consumer's pending entries after this ID. The special ID [`NEW`]
+    /// instead makes XREADGROUP return the entries that have not been delivered to the group yet.
     after: Id,
     has_reply: bool,
 }
@@ -111,7 +111,7 @@ impl<'r> Read<'r> {
         Ok(read)
     }
 
-    /// Resolves the streams that this attempt may use.
+    /// Looks up the streams of the request and resolves their IDs. Keys that this attempt may not use are skipped.
     fn sources(
         &self,
         args: &Args<'r>,
@@ -129,7 +129,7 @@ impl<'r> Read<'r> {
         Ok(sources)
     }
 
-    /// Ends an attempt that has found no entries.
+    /// Handles an attempt that has found no entries. With BLOCK, the request waits for entries. Without BLOCK, the reply is a null array.
     fn block(
         &self,
         args: &Args<'_>,
@@ -152,7 +152,7 @@ impl<'r> Read<'r> {
         attempt.block(condition, ids, reply);
     }
 
-    /// Returns the ID that a word stands for, and whether the stream will appear in the reply.
+    /// Returns the ID that an argument such as `$`, `>` or `5-0` stands for, and whether the stream will appear in the reply.
     fn resolve(&self, key: &[u8], stream: Option<&Stream>, word: &[u8]) -> Result<(Id, bool)> {
         let has_entries_after = |id| stream.is_some_and(|stream| entries_after(stream, id).next().is_some());
         let Some([group, _]) = self.member else {
@@ -264,7 +264,7 @@ fn meaningless(symbol: char) -> Error {
 }
 
 fn entries_after(stream: &Stream, id: Id) -> impl Iterator<Item = Entry<'_>> + Clone {
-    // A reader that is up to date needs no search.
+    // If the reader has already seen the stream's last ID, the search for the next entry is skipped.
     let start = id.next().filter(|_| id < stream.counters().last_id);
     start.map(|start| stream.entries().range(start, Id::MAX)).into_iter().flatten()
 }
@@ -323,12 +323,13 @@ pub(super) fn xreadgroup(
     let member = read.member.expect("the parser requires GROUP");
     let sources = read.sources(args, keyspace, attempt)?;
     let is_claimed = sources.iter().any(|source| source.has_reply) && attempt.claim();
-    // A later attempt that has nothing to deliver must change nothing. The first attempt continues, because it creates the consumer even if
-    // there are no entries.
+    // If a blocked request is woken but has nothing to deliver, it must change nothing. The first attempt continues even without entries,
+    // because it must create the consumer.
     if !is_claimed && matches!(attempt, Attempt::Wake { .. }) {
         return Ok(());
     }
-    // The number of streams comes first in the reply, and is known only at the end.
+    // The reply begins with the number of streams, which is known only after all of them have been read. The rest of the reply is therefore
+    // collected in `body` first.
     let mut body = Vec::new();
     let mut count = 0;
     for source in sources {

@@ -42,7 +42,7 @@ pub(super) fn write_array<T>(
     items.for_each(|item| write(item, into));
 }
 
-/// Returns an argument in quotes, without a length limit, for an error message.
+/// Quotes an argument for an error message. The argument is not truncated.
 pub(super) fn quoted(word: &[u8]) -> String {
     format!("'{}'", shown_up_to(usize::MAX, word))
 }

@@ -5,18 +5,19 @@ use crate::keyspace::effect::{Effect, Scope};
 use crate::shard_map::slot_ranges::SlotRanges;
 use std::collections::VecDeque;
 
-/// A chunk ends with the effect that brings it to this size. The target applies a chunk in one step.
+/// Effects are grouped into chunks. A new chunk begins once the current chunk has at least this many bytes. The target applies a chunk in
+/// one step.
 pub(super) const CHUNK_BYTES: usize = 32 * 1024;
 /// A chunk with a very long effect is sent in parts of this size.
 const PART_BYTES_MAX: usize = 2 * CHUNK_BYTES;
 /// The source stops sending while this many bytes are unacknowledged.
 pub(super) const WINDOW_BYTES: u64 = 512 * 1024;
 
-/// A queue of chunks. Each chunk names its keys, so it can be applied by itself.
+/// A queue of chunks. Each chunk contains the `Effect::Key` for every key that it changes, so it can be applied without the previous chunk.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     unsent: VecDeque<Vec<u8>>,
-    /// The bytes of the first unsent chunk that have already been sent.
+    /// How many bytes of the first chunk in `unsent` have already been sent as parts.
     partly_sent: usize,
     unconfirmed: VecDeque<Vec<u8>>,
     /// These four fields are byte offsets into the concatenation of all chunks, with `total >= sent >= received >= confirmed`. `confirmed`
@@ -59,7 +60,7 @@ impl Backlog {
         self.total - before
     }
 
-    /// Begins a chunk unless the last one has room. Returns whether it did.
+    /// Begins a new chunk if there is no unsent chunk or the last one is full. Returns whether a new chunk was begun.
     fn open_chunk(&mut self) -> bool {
         let is_full = self.unsent.back().is_none_or(|chunk| chunk.len() >= CHUNK_BYTES);
         if is_full {
@@ -107,7 +108,8 @@ impl Backlog {
         Some(part)
     }
 
-    /// Frees the chunks within the first `received` bytes, which the target has committed.
+    /// Records that the target has acknowledged the first `received` bytes. The chunks that lie entirely within those bytes are committed
+    /// there, so they are freed.
     pub(super) fn acknowledge(&mut self, received: u64) {
         self.received = received.clamp(self.received, self.sent);
         while let Some(chunk) =
@@ -121,7 +123,7 @@ impl Backlog {
         self.total - self.confirmed
     }
 
-    /// Returns the position and the bytes of the effects that the target may not have committed.
+    /// Returns the effects that the target may not have committed yet, preceded by the byte offset at which they begin.
     pub(super) fn remainder(&self) -> (u64, Vec<u8>) {
         let chunks: Vec<_> = self.unconfirmed.iter().chain(&self.unsent).map(Vec::as_slice).collect();
         (self.confirmed, chunks.concat())
@@ -148,7 +150,8 @@ mod tests {
     use crate::values::list::End;
     use state::Slot;
 
-    /// Returns a backlog for the slot of one key, after it has been offered `effects` on that key and on another one.
+    /// Encodes `effects` for two keys, `stays` and `moves`, and adds them to a backlog that covers only the slot of `moves`. Returns the
+    /// backlog and that slot.
     fn backlog_of(effects: &[Effect<'_>]) -> (Backlog, SlotRanges) {
         let slots = SlotRanges::from_iter([Slot::of(b"moves").number()]);
         let mut encoded = Vec::new();

@@ -25,7 +25,7 @@ pub(in crate::execution) struct MigrationWork {
     /// reference counts of earlier generations show whether older transactions are still running.
     pub(in crate::execution) generation: Arc<()>,
     earlier_generations: Vec<Weak<()>>,
-    /// The attempt that waits for `Drained`.
+    /// The attempt for which this core has received `Close` but has not reported `Drained` yet.
     draining: Option<u64>,
 }
 
@@ -91,7 +91,7 @@ impl Engine {
         }
     }
 
-    /// At the end of a turn, reports `Drained` if it is due.
+    /// At the end of a turn, reports `Drained` if all transactions that began before `Close` have ended.
     #[inline]
     pub(in crate::execution) fn continue_draining(&mut self, cx: &mut impl DhtContext) {
         let work = &mut self.migration_work;

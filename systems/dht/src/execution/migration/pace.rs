@@ -3,10 +3,10 @@
 use core::time::Duration;
 use machine::Instant;
 
-/// The copy may get this far ahead of its rate, so that late timers do not slow it down.
+/// The copy may run this far ahead of the schedule that the rate limit sets, so that late timers do not slow it down.
 const LEAD_MAX: Duration = Duration::from_millis(2);
-/// Small keys cost far more CPU time per byte than large values. At `REFERENCE_RATE` bytes per second or more, a key therefore counts as at
-/// least `KEY_COST` bytes. Lower rates allow the same number of keys per second as the reference rate.
+/// Small keys cost far more CPU time per byte than large values. The copy is therefore also limited to
+/// `max(rate, REFERENCE_RATE) / KEY_COST` keys per second, where both rates are in bytes per second.
 const KEY_COST: u64 = 128;
 const REFERENCE_RATE: u64 = 16 * 1024 * 1024;
 

@@ -1,7 +1,8 @@
 //! The messages between the leaders of a move's source and target.
 //!
-//! The source numbers its attempts to move a batch of slots. The target answers an offer with the number of a new import, and all decisions
-//! name that number. A delayed message therefore cannot affect a later attempt.
+//! The source numbers its attempts to move a batch of slots. Each attempt begins with an offer. The target accepts the offer by creating an
+//! import with a new number, and every later message about the outcome carries that number. A delayed message therefore cannot affect a
+//! later attempt.
 
 use crate::keyspace::ownership::SlotRelease;
 use crate::shard_map::slot_ranges::SlotRanges;
@@ -20,7 +21,7 @@ pub(super) enum ToTarget {
         import: u64,
         part: Part,
     },
-    /// Nearly all effects have been sent.
+    /// Nearly all effects have been sent. The target must mark the import as prepared, after which the source may release the slots.
     Prepare {
         import: u64,
     },
@@ -71,7 +72,7 @@ pub(super) enum ToSource {
     Inquire {
         import: u64,
     },
-    /// The target has committed the end of a released import.
+    /// The target has activated the released slots and committed that change, so the source can forget the release.
     Activated {
         import: u64,
     },
@@ -79,7 +80,7 @@ pub(super) enum ToSource {
 
 #[derive(Archive, Serialize, Deserialize, Debug)]
 pub(super) enum Refusal {
-    /// The target has not stored the order for the move yet, or still has an earlier import.
+    /// The target's shard map does not contain this move yet, or the target still has an earlier import.
     NotReady,
     NoMemory,
     NoDisk,

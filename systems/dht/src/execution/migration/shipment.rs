@@ -1,4 +1,4 @@
-//! The messages between the cores of a leader about a move.
+//! The messages that the cores of a leader exchange during a slot move.
 
 use crate::execution::transaction::Collected;
 use crate::shard_map::slot_ranges::SlotRanges;
@@ -35,7 +35,7 @@ pub(crate) enum Report {
         keys: u64,
         is_last: bool,
     },
-    /// The transactions that the core began before `Close` have ended. Its earlier single-key requests may still wait for locks, but a new
-    /// transaction cannot overtake them.
+    /// All transactions that the core began before `Close` have ended. Single-key requests that it admitted before `Close` may still be
+    /// waiting for locks. That is safe, because the transaction that releases the slots cannot overtake them.
     Drained,
 }

@@ -14,12 +14,14 @@ use core::mem::{replace, take};
 use core::time::Duration;
 use machine::{CoreId, Instant};
 
-/// A batch holds as much data as the rate allows in this period, within the following limits, but always at least one slot. The limits
-/// bound the time for which a release or an activation holds all stores, and the share of requests that must wait meanwhile.
+/// A batch holds as much data as the rate limit allows in this period, up to `BATCH_BYTES_MAX` bytes and `BATCH_SLOTS_MAX` slots. It always
+/// has at least one slot. Releasing or activating a batch holds all stores, and these limits keep that pause short. They also limit the
+/// share of requests that must wait for the batch's slots.
 const BATCH_PERIOD: Duration = Duration::from_millis(500);
 const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 const BATCH_SLOTS_MAX: usize = 1024;
-/// The delay before the next attempt doubles within these bounds. After an obstacle, it is the maximum.
+/// After each failed attempt, the delay before the next attempt doubles, from this minimum up to `RETRY_DELAY_MAX`. If the failure is
+/// reported to the operator as an obstacle, such as a full disk on the target, the maximum is used at once.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(10);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 
@@ -32,7 +34,7 @@ pub(super) struct Source {
     retry_delay: Duration,
     /// The reason why the move does not advance.
     obstacle: Option<&'static str>,
-    /// The stored release has been sent on the current link.
+    /// Whether `Released` has been sent for `Ownership::release` on the current connection to the target.
     has_sent_release: bool,
     /// The move for which `has_ended` has been reported.
     ended: Option<u64>,
@@ -44,7 +46,7 @@ enum State {
     #[default]
     Idle,
     Transferring(Box<Transfer>),
-    /// The target already serves these slots.
+    /// The target has reported that it already serves these slots, so the source must give them up without a transfer.
     Yielding(SlotRanges),
     /// The source has logged that it gives up slots, and waits for that journal batch to be committed. The slots stay closed until then.
     Committing {
@@ -54,7 +56,7 @@ enum State {
 }
 
 impl Source {
-    /// Returns the attempt for which the cores keep state.
+    /// Returns the number of the attempt for which the cores still hold a copy or keep slots closed, if there is one.
     pub(super) fn attempt(&self) -> Option<u64> {
         match &self.state {
             State::Transferring(transfer) => Some(transfer.attempt),
@@ -110,8 +112,9 @@ impl Source {
             }
             ToSource::Inquire { import } if released == Some(import) => self.has_sent_release = false,
             ToSource::Inquire { import } => {
-                // Only a transfer that already knows this import must be aborted. The target sends no `Progress` for an import after
-                // inquiring about it, so no other transfer can learn the import's number and release it.
+                // Before answering `Abandoned`, make sure that this import can never be released. It is enough to abort a transfer that
+                // already has the import's number. A transfer learns that number only from `Progress`, and the target sends no `Progress`
+                // for an import after inquiring about it.
                 if self
                     .transfer_if(|transfer| transfer.target == from && transfer.import == Some(import))
                     .is_some()
@@ -211,7 +214,8 @@ impl Source {
         }
     }
 
-    /// Completes the last batch, and then begins the next one or ends the move. Every release so far is committed.
+    /// If the target has not confirmed the previous batch yet, sends the release of that batch. Otherwise begins the next batch or ends the
+    /// move. It is called only when every logged release is committed.
     fn continue_move(&mut self, order: &Move, is_cancelled: bool, step: &mut Step<'_>) {
         if let Some(release) = &step.ownership().release {
             if step.has_link(release.target) && !replace(&mut self.has_sent_release, true) {
@@ -278,7 +282,8 @@ fn log_interruption(target: ShardId, reason: &str, step: &Step<'_>) {
     step.engine.replica.iter().for_each(|replica| replica.inform(&sentence));
 }
 
-/// Returns the first slots of `remaining` that fit into `bytes_max` bytes of memory, or else its first slot, and the memory that they use.
+/// Selects the next batch: as many of the first slots of `remaining` as fit into `bytes_max` bytes of memory, but at least one slot.
+/// Returns the slots and the memory that they use.
 fn select_batch(remaining: &SlotRanges, stores: &[Box<Store>], bytes_max: usize) -> (SlotRanges, u64) {
     let mut slots = Vec::new();
     let mut total = 0;

@@ -76,7 +76,7 @@ impl<'a> Step<'a> {
         self.stores.is_some()
     }
 
-    /// Returns whether this step has the stores of all cores. If it does not, a step with them follows.
+    /// Returns whether this step has the stores of all cores. If it does not, the stores are collected and another step runs with them.
     pub(super) fn request_all_stores(&mut self) -> bool {
         self.all_stores().is_some()
     }
@@ -87,7 +87,7 @@ impl<'a> Step<'a> {
         self.stores.as_deref_mut()
     }
 
-    /// Logs a new ownership. A change of the served slots needs all stores.
+    /// Logs a new ownership. If the change affects which slots are served, the step must hold all stores.
     pub(super) fn change(&mut self, change: impl FnOnce(&mut Ownership)) {
         let mut new = self.ownership().clone();
         change(&mut new);
@@ -104,8 +104,8 @@ impl<'a> Step<'a> {
         self.log(effect);
     }
 
-    /// Logs effects, and applies them on all cores. A transaction on all stores also begins at core 0, so it sees the effects either on
-    /// every core or on none.
+    /// Logs effects, and applies them on all cores. Core 0 sends the effects to the other cores. A transaction on all stores also starts
+    /// from core 0, and messages keep their order, so the transaction sees the effects either on every core or on none.
     pub(super) fn log(&mut self, effects: Vec<u8>) {
         self.logged_bytes += effects.len();
         self.engine.journal.record_encoded(&effects);
@@ -146,7 +146,7 @@ impl<'a> Step<'a> {
         self.next_wake = Some(self.next_wake.map_or(at, |earlier| earlier.min(at)));
     }
 
-    /// Returns whether a time has come. If it has not, another step runs at that time.
+    /// Returns whether the time `at` has been reached. If not, schedules another step for that time.
     pub(super) fn has_reached(&mut self, at: Instant) -> bool {
         if self.now < at {
             self.wake_at(at);

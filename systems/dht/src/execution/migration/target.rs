@@ -1,7 +1,7 @@
 //! The target of a move. It logs the effects of a batch of slots, and activates the slots when the source has released them.
 //!
-//! The target never discards an import by itself, because the source may have released it. When the transfer breaks off for any reason, the
-//! target asks the source for the outcome.
+//! The target never discards an import by itself, because the source may already have released the import's slots. When the transfer breaks
+//! off for any reason, the target asks the source for the outcome.
 
 use super::backlog::is_importable;
 use super::protocol::{Offer, Part, Refusal, ToSource, ToTarget};
@@ -13,8 +13,9 @@ use core::mem::take;
 use core::time::Duration;
 use machine::Instant;
 
-/// After a flush, the target waits this long before it prepares an import. A client flushes a cluster one shard after another, so keys
-/// would survive if they moved between the target's flush and the source's. Repeated flushes do not extend the delay.
+/// After a FLUSHALL or FLUSHDB, the target waits this long before it prepares an import. A client flushes a cluster one shard after
+/// another. Keys would escape the flush if they moved after the target was flushed but before the source was. Repeated flushes do not
+/// extend the delay.
 const FLUSH_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
@@ -24,7 +25,7 @@ pub(super) struct Target {
 
 #[derive(Debug, Default)]
 enum State {
-    /// The source must be asked for the outcome of the import, if there is one.
+    /// Either there is no import, or the target has yet to ask the source whether the import was released or abandoned.
     #[default]
     Undecided,
     Inquired,
@@ -39,7 +40,7 @@ struct Reception {
     /// The parts of an incomplete chunk.
     chunk: Vec<u8>,
     received: u64,
-    /// The time at which `Prepare` arrived, until the import is prepared.
+    /// The time at which `Prepare` arrived. It is cleared once the import is prepared.
     preparing_since: Option<Instant>,
     has_progressed: bool,
 }
@@ -96,7 +97,8 @@ impl Target {
             }
             Err(reason) => return step.send(source, ToSource::Refused { attempt, reason }),
         }
-        // Using the current time as a lower bound keeps the numbers unique even if `dht cluster recover` has lost the latest one.
+        // Using the current time as a lower bound keeps import numbers unique even if `dht cluster recover` has lost the latest value of
+        // `last_import`.
         let number = (step.ownership().last_import + 1).max(step.engine.now.micros());
         step.change(|ownership| {
             ownership.last_import = number;
@@ -121,11 +123,14 @@ impl Target {
     fn on_released(&mut self, source: ShardId, release: &SlotRelease, step: &mut Step<'_>) {
         let known = step.store().moving.imported_bytes.checked_sub(release.confirmed);
         match known.and_then(|known| release.remainder.get(known as usize..)) {
-            // If this version cannot read the remainder, the slots wait for an upgraded leader.
+            // If this version of the server cannot decode the remainder, the slots stay inactive until a node with a newer version leads
+            // this shard.
             Some(rest) => {
                 self.state = if import(rest, step).is_ok() { State::Activating } else { State::Inquired }
             }
-            // Committed effects are missing. Either this leader is outdated and cannot commit, or `dht cluster recover` has lost them.
+            // The store lacks effects that this shard has confirmed as committed, so the import is discarded. There are two possible
+            // causes. Either this node has been replaced as the leader, in which case it cannot commit the discarding, or
+            // `dht cluster recover` has lost the effects.
             None => {
                 step.change(|ownership| ownership.import = None);
                 step.send_after_commit(source, ToSource::Activated { import: release.import });
@@ -165,7 +170,8 @@ impl Reception {
         self.received += part.bytes.len() as u64;
         self.has_progressed = true;
         self.chunk.append(&mut part.bytes);
-        // A chunk may overwrite imported data, so its size does not show how much memory it needs.
+        // A chunk may overwrite imported data, so its size does not show how much memory it needs. Check only that the node is not already
+        // over its limit.
         check_memory(0, step)?;
         if part.ends_chunk { import(&take(&mut self.chunk), step) } else { Ok(()) }
     }

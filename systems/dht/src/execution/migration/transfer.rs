@@ -17,14 +17,17 @@ use std::collections::VecDeque;
 
 /// The tail waits in memory until the snapshot has been sent. Beyond this many bytes of tail, the snapshot ignores the rate limit.
 const PACED_TAIL_MAX: u64 = 8 * 1024 * 1024;
-/// The slots are closed to new requests early if the tail exceeds both this size and the memory of the batch. Otherwise the transfer might
-/// never catch up with the writes.
+/// Normally the slots are closed to new requests only when the target is prepared. They are closed earlier if the tail grows beyond both
+/// this many bytes and the memory that the batch uses. Otherwise the transfer might never catch up with the writes.
 const OPEN_TAIL_MAX: u64 = 64 * 1024 * 1024;
-/// Scripts can still write undeclared keys of closed slots. The attempt fails if they add this many bytes.
+/// A script can still write to a closed slot through a key that it has not declared. The attempt fails if such writes add more than this
+/// many bytes to the tail.
 const CLOSED_TAIL_MAX: u64 = 256 * 1024 * 1024;
-/// The maximum bytes of unconfirmed effects that are stored with a release.
+/// The effects that the target has not confirmed are logged together with the release. The source delays the release until they amount to
+/// at most this many bytes.
 const REMAINDER_MAX: u64 = WINDOW_BYTES;
-/// The attempt fails if the target does not answer for this long. The limit is lower while clients wait for closed slots.
+/// The attempt fails if the target does not answer for this long. Once the slots are closed, clients are waiting for them, so the shorter
+/// `CLOSED_SILENCE_MAX` applies.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 const CLOSED_SILENCE_MAX: Duration = Duration::from_secs(5);
 /// At a low rate, each `Copy` instruction asks for only as many bytes as the rate allows in this period.
@@ -37,11 +40,11 @@ pub(super) struct Transfer {
     pub(super) attempt: u64,
     pub(super) move_id: u64,
     pub(super) target: ShardId,
-    /// The number of the target's import, once it has accepted the offer.
+    /// The number that the target has assigned to the import. It is `None` until the target has accepted the offer.
     pub(super) import: Option<u64>,
     slots: SlotRanges,
     stage: Stage,
-    /// Once the slots are closed, the number of cores that have not reported `Drained`.
+    /// The number of cores that have not reported `Drained` yet. It is `None` until the slots are closed.
     undrained: Option<u16>,
     backlog: Backlog,
     keys: u64,
@@ -73,7 +76,7 @@ struct Copying {
 }
 
 impl Transfer {
-    /// The stores must have begun their copies in this step.
+    /// Creates a transfer. The caller must have called `begin_outgoing` on all stores in the same step.
     pub(super) fn new(offer: Offer, target: ShardId, step: &Step<'_>) -> Self {
         let Offer { attempt, move_id, slots, memory } = offer;
         Self {
@@ -129,7 +132,8 @@ impl Transfer {
         }
     }
 
-    /// Returns whether the slots have been released. An error explains to the operator why the attempt must end.
+    /// Continues the transfer, and returns whether the slots have been released. An error explains to the operator why the attempt must
+    /// end.
     pub(super) fn advance(&mut self, pace: &mut Pace, step: &mut Step<'_>) -> Result<bool, &'static str> {
         if let Some(import) = self.import {
             self.send(import, pace, step);
@@ -178,7 +182,7 @@ impl Transfer {
         }
     }
 
-    /// Asks the cores for more of the snapshot, as far as the window and the rate allow.
+    /// Asks the cores for more of the snapshot, unless `WINDOW_BYTES` bytes are still unconfirmed or the rate limit has been reached.
     fn copy(&mut self, pace: &mut Pace, step: &mut Step<'_>) {
         let Stage::Copying(copying) = &mut self.stage else { return };
         if self.tail_bytes > PACED_TAIL_MAX {
@@ -202,7 +206,7 @@ impl Transfer {
         }
     }
 
-    /// Logs the release. The step has all stores, so the backlog has every effect on the slots, and no further one can follow.
+    /// Logs the release. The step has all stores, so the backlog has every effect on the slots, and no further effect on them can follow.
     fn release(&self, import: u64, step: &mut Step<'_>) {
         let (confirmed, remainder) = self.backlog.remainder();
         step.change(|ownership| {

@@ -1,4 +1,4 @@
-//! The effects on sets. Their kinds are 16..=19, and each has one member as its only field.
+//! The effects on sets. The kind bytes 16..=19 are reserved for them. Each effect has one member as its only field.
 
 use super::encoding::{Reader, write};
 use crate::values::set::{Set, SetRef};
@@ -51,8 +51,8 @@ pub(super) fn write_all(value: SetRef<'_>, into: &mut Vec<u8>) {
     recreate(value, |effect| effect.write(into));
 }
 
-/// Writes the next effects of a snapshot's own copy of a large set, until `into` has about `length_max` bytes. `cursor` is 0 in the first
-/// call. Returns whether the value is complete.
+/// Writes a large set to a snapshot in steps. `copy` is the snapshot's own copy of the set. Each call appends effects until `into` has
+/// about `length_max` bytes. `cursor` is 0 in the first call. Returns whether the value is complete.
 pub(crate) fn write_some(copy: &mut Set, cursor: &mut u64, length_max: usize, into: &mut Vec<u8>) -> bool {
     copy.drain_some(cursor, |member| {
         SetEffect::Add(member).write(into);

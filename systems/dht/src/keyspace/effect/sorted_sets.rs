@@ -1,4 +1,4 @@
-//! The effects on sorted sets. Their kinds are 20..=31.
+//! The effects on sorted sets. The kind bytes 20..=31 are reserved for them.
 //!
 //! | kind | fields |
 //! |---|---|
@@ -74,8 +74,8 @@ pub(super) fn write_all(set: SortedSetRef<'_>, into: &mut Vec<u8>) {
     set.iter().for_each(|element| SortedSetEffect::Insert(element).write(into));
 }
 
-/// Writes the next effects of a snapshot's own copy of a value, until `into` has about `length_max` bytes. `cursor` is 0 in the first
-/// call. Returns whether the value is complete.
+/// Writes a large sorted set to a snapshot in steps. `copy` is the snapshot's own copy of the value. Each call appends effects until `into`
+/// has about `length_max` bytes. `cursor` is 0 in the first call. Returns whether the value is complete.
 pub(crate) fn write_some(
     copy: &mut SortedSet,
     cursor: &mut u64,
@@ -92,7 +92,8 @@ pub(crate) fn write_some(
         }
         *cursor = WRITTEN;
     }
-    // If the key has been deleted, the copy is the only owner of the elements. The copy is therefore freed in steps too.
+    // If the key has been deleted, the copy is the only owner of the elements. Freeing them all at once could stall the core, so the copy
+    // is freed in steps too.
     !copy.free_some()
 }
 

@@ -1,7 +1,7 @@
-//! The effects on streams. Their kinds are 32..=63.
+//! The effects on streams. The kind bytes 32..=63 are reserved for them.
 //!
-//! The fields of an effect are stored in the order of their declaration. An ID is two varints. An optional number is stored as one more
-//! than its value, or as 0. A list is the number of its items, followed by the items.
+//! The fields of an effect are stored in the order of their declaration. An ID is two varints. An optional number is stored as its value
+//! plus one, or as 0 if it is `None`. A list is the number of its items, followed by the items.
 
 use super::encoding::Reader;
 use crate::values::stream::{Activity, Counters, Delivery, Entry, Id, Position, Stream};
@@ -9,7 +9,7 @@ use crate::values::varint;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// The number of entries, or of pending entries, that a snapshot writes between two checks of its length.
+/// A snapshot writes a stream's entries, and a consumer's pending entries, in batches of at most this many.
 const BATCH: usize = 128;
 
 /// A change to a stream. `Add`, `Counters` and `Group` create the stream if it does not exist.
@@ -20,18 +20,18 @@ pub(crate) enum StreamEffect<'a> {
         id: Id,
         words: List<'a, &'a [u8]>,
     },
-    /// This number of the oldest entries is removed.
+    /// Removes this many of the oldest entries.
     Trim(u64),
     /// An entry is removed, which may raise the maximal deleted ID.
     Delete(Id),
     Counters(Counters),
-    /// The group exists and has this position.
+    /// Sets the position of a group, and creates the group if it does not exist.
     Group {
         group: &'a [u8],
         position: Position,
     },
     RemoveGroup(&'a [u8]),
-    /// The consumer exists and has these times.
+    /// Sets the activity times of a consumer, and creates the consumer if it does not exist.
     Consumer {
         group: &'a [u8],
         consumer: &'a [u8],
@@ -244,8 +244,9 @@ pub(super) fn write_all(stream: &Stream, into: &mut Vec<u8>) {
     write_some(&mut stream.clone(), &mut 0, usize::MAX, into);
 }
 
-/// Writes the next effects of a snapshot's own copy of a value, until `into` has about `length_max` bytes. Returns whether the value is
-/// complete. It needs no cursor, because it removes the written entries and groups from the copy.
+/// Writes a large stream to a snapshot in steps. `copy` is the snapshot's own copy of the stream. Each call appends effects until `into`
+/// has about `length_max` bytes. Returns whether the value is complete. It needs no cursor, because it removes the written entries and
+/// groups from the copy.
 pub(crate) fn write_some(
     copy: &mut Stream,
     _cursor: &mut u64,

@@ -11,7 +11,7 @@ const CLEAR: u8 = 2;
 const SET: u8 = 3;
 const REMOVE: u8 = 4;
 
-/// A stored rule may name a command that exists only in another version of the server, so names are not checked.
+/// A stored rule may refer to a command that exists only in another version of the server, so names are not checked.
 const STORED: RuleContext = RuleContext { grants_all_channels: false, check_name: |_| Ok(()) };
 
 pub(crate) fn encode(changes: &[UserChange]) -> Vec<u8> {
