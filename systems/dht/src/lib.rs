@@ -1,8 +1,9 @@
-//! A distributed hash table for clients of RESP, the protocol of Redis, and of framed text. Every core owns a part of all keys.
+//! A distributed hash table for clients of RESP, the protocol of Redis, and of a simpler framed text protocol. The keys are partitioned
+//! among the cores.
 //!
-//! A client is connected to one core, and its key may be owned by another. If the client's core owns the key, a request is read, executed
-//! and answered within one call. Otherwise the client's core reserves a place for the reply and sends the request to the owner. So
-//! replies keep the order of requests, and no core waits for another.
+//! A client is connected to one core, but the key of a request may be owned by another core. If the client's core owns the key, the request
+//! is read, executed and answered within one call. Otherwise the client's core reserves a place in the client's queue of replies and sends
+//! the request to the core that owns the key. Replies therefore keep the order of the requests, and no core waits for another.
 //!
 //! These invariants hold:
 //!
@@ -14,7 +15,7 @@
 //!
 //! The modules are layers, each of which uses only those before it: `protocol`, `timer`, `acl`, `config`, `membership`, `shard_map`,
 //! `values`, `keyspace`, `rdb`, `commands`, `stats`, `message`, `log`, `replicaof`, `replication`, `broadcast`, `cluster`, `execution`,
-//! `clients` and `service`. None knows about sockets, threads, clocks or files.
+//! `clients` and `service`. None of these modules deals directly with sockets, threads, clocks or files.
 
 #![forbid(unsafe_code)]
 

@@ -27,14 +27,14 @@ pub enum Message {
         id: u64,
         result: QueryResult,
     },
-    /// Core 0 rebroadcasts each CONFIG SET and CLIENT PAUSE from another core, so that all cores end up with the same values after
-    /// concurrent changes.
+    /// When core 0 receives a CONFIG SET or CLIENT PAUSE from another core, it broadcasts the query again. After concurrent changes, all
+    /// cores thus end up with the same values.
     Repeat(Query),
     MemoryUse(MemoryUse),
     ToSequencer(ToSequencer),
     FromSequencer(FromSequencer),
     ToReplica(ToReplica),
-    /// A request to the coordinator, which core 0 answers with `QueryDone`.
+    /// A request to the coordinator that manages the shard map. Core 0 answers the request with `QueryDone`.
     ChangeShards {
         id: u64,
         request: ShardRequest,
@@ -48,9 +48,9 @@ pub enum Message {
 
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExportRequest {
-    /// The receiver is to send its next part.
+    /// Asks the receiving core to send the next part of its export.
     Pull,
-    /// The receiver is to free its copy.
+    /// Asks the receiving core to free the snapshot that it keeps for the export.
     End,
 }
 
@@ -91,11 +91,12 @@ pub struct MemoryUse {
 pub enum ToSequencer {
     /// A client asks for a snapshot.
     RequestSnapshot {
-        /// Identifies the client on the sender.
+        /// Identifies the waiting client on the sending core.
         waiter: u64,
-        /// The client waits until the snapshot is complete, so the cores do not pause between steps.
+        /// The client waits until the snapshot is complete, so the cores copy their keys without pausing between steps.
         is_urgent: bool,
-        /// If a snapshot is in progress, another one follows it.
+        /// Decides what happens if a snapshot is already in progress. If true, a new snapshot is scheduled after it. If false, the request
+        /// is refused.
         is_scheduled: bool,
     },
     /// A client has asked for a snapshot although there is no data directory. INFO then reports a failed snapshot on all cores.
@@ -116,7 +117,7 @@ pub enum FromSequencer {
         waiter: u64,
         outcome: RequestOutcome,
     },
-    /// The receiver is to begin a snapshot on all cores.
+    /// Asks the receiving core to begin a snapshot on all cores.
     BeginSnapshot {
         number: u64,
         is_urgent: bool,
@@ -131,7 +132,8 @@ pub enum FromSequencer {
     },
     /// All cores have drained, and all data that the durability level requires has been handed to the runtime.
     Stopped,
-    /// The receiver is to begin a checksum on all cores, with this cutoff in microseconds.
+    /// Asks the receiving core to begin a checksum on all cores. The number is the cutoff, a wall-clock time in microseconds. Keys that
+    /// expire before that time are left out of the checksum.
     BeginCheck(u64),
     /// The state of the cluster has changed.
     View(Box<View>),
@@ -162,11 +164,11 @@ impl Progress {
 pub enum ToReplica {
     /// The sender needs a new lease.
     RequestLease,
-    /// The checksum of the sender's keys. `check` is its cutoff in microseconds.
+    /// The checksum of the sender's keys. `check` is the cutoff from `BeginCheck`, and identifies the check.
     Checksum { check: u64, sum: u64 },
-    /// The core `core` needs a report of [`Progress`] as soon as the report's sum differs from `known`.
+    /// Asks the replica to send a [`Progress`] report to `core` as soon as `Progress::sum` differs from `known`.
     RequestProgress { core: u16, known: Option<u64> },
-    /// The sender has carried out the directive of this round.
+    /// The sending core has carried out the replica's directive (see `replication::directive`) with this round number.
     Settled { round: u64 },
 }
 
@@ -190,12 +192,12 @@ pub enum RequestOutcome {
     Busy,
 }
 
-/// The runtime's context of a service that sends these messages.
+/// Shorthand for a runtime `Context` whose message type is `Message`.
 pub(crate) trait DhtContext: Context<Message = Message> {}
 
 impl<C: Context<Message = Message>> DhtContext for C {}
 
 pub(crate) fn unarchive(archived: &ArchivedMessage) -> Message {
-    // Only shared pointers and layouts over isize::MAX can fail, and no message has either.
+    // Deserialization can fail only for shared pointers and for layouts larger than isize::MAX. No message contains either.
     archived.deserialize(Strategy::<(), Failure>::wrap(&mut ())).expect("a message has only plain values")
 }

@@ -1,4 +1,4 @@
-//! The RDB format of Redis, which its snapshots and the payloads of DUMP use.
+//! The RDB format, which Redis uses for its snapshots and for the payloads of DUMP.
 
 pub(crate) mod format;
 pub(crate) mod read;

@@ -1,11 +1,12 @@
-//! Follows a Redis or Valkey server, which is called the primary.
+//! Implements REPLICAOF, which makes this node a replica of a Redis or Valkey server. That server is called the primary.
 //!
-//! Core 0 of a single node, or of a shard's leader, has the [`link`] to the primary, and cuts its input into batches. Each [`batch`] is
-//! applied by one transaction on the stores of all cores, which also logs the new position. So the primary's transactions stay atomic, its
-//! order is kept across cores, and a restarted node or a new leader continues at the exact byte. One core applies all commands, as one
-//! thread has executed them on the primary.
+//! The connection to the primary, the [`link`], belongs to core 0 of a standalone node or of a shard's leader. That core splits the
+//! received data into batches. Each [`batch`] is applied by one transaction on the stores of all cores, which also logs the new position in
+//! the primary's stream. As a result, the primary's transactions stay atomic, the order of its commands is kept across cores, and a
+//! restarted node or a new leader resumes at exactly the right byte. A single core applies all commands, just as a single thread executed
+//! them on the primary.
 //!
-//! This file decides what happens next: a change of the role, a batch, or a new connection.
+//! This file decides what happens next: changing the node's role (replica or primary), applying a batch, or connecting again.
 
 pub(crate) mod batch;
 mod decoder;
@@ -28,7 +29,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 /// The minimum interval between two attempts to connect, as in Redis.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum number of waiting changes of the role. Further changes are refused.
+/// At most this many requests to change the role can be queued. Further requests are refused.
 const ORDERS_MAX: usize = 1024;
 
 const INCOMPLETE: Error = Error::new(
@@ -42,7 +43,7 @@ const SEVERAL_SHARDS: Error = Error::new(
 /// A client and its core.
 pub(crate) type Client = (CoreId, ReplyTo);
 
-/// A request to change the role. The request from the configuration has no client.
+/// A request to change the role. `client` is `None` if the request comes from the configuration.
 #[derive(Debug)]
 pub(crate) struct Order {
     pub(crate) change: RoleChange,
@@ -53,7 +54,7 @@ pub(crate) struct Order {
 pub(crate) struct Answer {
     pub(crate) client: Option<Client>,
     pub(crate) status: Result<&'static str>,
-    /// The batch of the log that must be durable before the answer is sent.
+    /// The answer is sent only once the log batch with this number is durable.
     pub(crate) after: u64,
 }
 
@@ -121,13 +122,14 @@ impl Receiver {
         self.link.take().into_iter().for_each(|link| cx.close(link.conn));
     }
 
-    /// Takes all steps that are possible now. Returns whether a batch is ready.
+    /// Does all work that is possible at the moment: it carries out orders, decodes input, and reconnects. Returns whether a batch is ready
+    /// to be applied.
     pub(crate) fn advance(&mut self, node: &Node<'_>, cx: &mut impl DhtContext) -> bool {
         self.link.iter_mut().for_each(|link| link.maintain(node, cx));
         self.carry_out_orders(node, cx);
         if self.is_idle() {
             self.read_link(node, cx);
-            // A promotion may have been waiting for the end of the link.
+            // A promotion may have been waiting for the link to close.
             self.carry_out_orders(node, cx);
         }
         let primary = node.upstream.primary.as_ref();
@@ -186,7 +188,8 @@ impl Receiver {
         let Upstream { primary, contents, .. } = node.upstream;
         let lacks_data = match contents {
             Contents::Own => false,
-            // The primary could not continue from this position, and is preparing a snapshot.
+            // In the state `Sync`, the primary could not continue from the stored position and is preparing a snapshot, so the copy may
+            // lack writes.
             Contents::Complete(_) => self.state() == LinkState::Sync,
             Contents::Partial | Contents::Outdated => true,
         };
@@ -239,7 +242,7 @@ impl Receiver {
         self.error = Some(why);
     }
 
-    /// Returns the batch that is ready. It may be applied only in the given term.
+    /// Returns the batch that is ready. It may be applied only in the given Raft term.
     pub(crate) fn take_batch(&mut self, term: u64) -> Box<Batch> {
         self.is_applying = true;
         Batch::new(self.next.take().expect("a batch is ready"), term)

@@ -1,8 +1,8 @@
 //! Replication of a node's log with Raft. All of it runs on core 0, in place of the [sequencer](crate::log::sequencer).
 //!
 //! The leader executes commands first, and then proposes their effects. Its cores hold back the replies until a majority has the effects on
-//! disk. A follower passes committed effects to its cores, which apply them. The replica controls the cores with
-//! [directives](directive).
+//! disk. A follower passes committed effects to its cores, which apply them. On each node, the `Replica` takes part in the Raft group, and
+//! controls the node's cores by sending them [directives](directive).
 //!
 //! A node's memory can get ahead of its log: a deposed leader has executed writes that may never be committed, and an aborted snapshot
 //! transfer leaves partial data. Effects cannot be undone, so such a node restarts and recovers from its disk.
@@ -59,14 +59,14 @@ use transfer::Transfer;
 /// wait long behind them.
 const PIECE_MAX: usize = 256 * 1024;
 
-/// This node's part in its cluster.
+/// The component of a node that takes part in the Raft group.
 #[derive(Debug)]
 pub(crate) struct Replica {
     config: Replication,
-    /// The names and values of the options that other nodes should share.
+    /// The names and values of the options that should be the same on all nodes.
     options: Vec<(String, String)>,
     /// The last known election timeout of each member. An entry is kept after the member's link has closed, because the member may just
-    /// have confirmed a lease.
+    /// have confirmed a lease, and the length of that lease depends on the member's timeout.
     election_timeouts: BTreeMap<u16, Duration>,
     cores: u16,
     warn: Option<fn(&str)>,
@@ -76,7 +76,8 @@ pub(crate) struct Replica {
     links: Links,
     joining: Joining,
     shards: Shards,
-    /// Present from the moment when this node has applied all entries of earlier leaders, until it stops being the leader.
+    /// The state that this node keeps as the leader. It is set once the node has been elected and has applied all entries of earlier
+    /// leaders, and is cleared when the node stops being the leader.
     leadership: Option<Leadership>,
     leases: Leases,
     pub(crate) directives: Directives,
@@ -92,13 +93,14 @@ pub(crate) struct Replica {
     is_disk_full: bool,
     /// The view that was last sent to the cores.
     published: View,
-    /// The number of leaders that this node has known since its start, and the term of the last one.
+    /// The number of leaders that this node has known since its start. `last_leader_term` is the term of the last of these leaders.
     elections: u64,
     last_leader_term: u64,
     next_tick: Instant,
-    /// An event of this turn may have given the group something to do.
+    /// Whether an event in this turn may have created work, which `on_turn_end` then does.
     has_work: bool,
-    /// The position of a new membership record that must be durable before the node restarts, and the reason for the restart.
+    /// If this is set, the node restarts once the log is durable up to this position, which is that of a new membership record. The string
+    /// is the reason for the restart.
     restart_at: Option<(LogPosition, &'static str)>,
     /// The number of cores that have drained during a shutdown.
     drained: u16,
@@ -166,12 +168,12 @@ impl Replica {
         &self.entries.membership.checkpoint.member_list
     }
 
-    /// Whether the data in memory are a complete state of the cluster.
+    /// Whether this node has a complete, though possibly outdated, copy of the cluster's data in memory.
     fn has_data(&self) -> bool {
         self.install.is_none() && self.group.applied() > 0
     }
 
-    /// Whether the group must get no messages and no timers at the moment.
+    /// Whether the Raft group is paused, so that no messages or timer events may be passed to it.
     fn is_suspended(&self) -> bool {
         self.has_ended
             || self.is_waiting_for_claims()
@@ -236,7 +238,7 @@ impl Replica {
         }
     }
 
-    /// Closes a link, or handles its end.
+    /// Closes a link, or cleans up after the other side has closed it.
     pub(crate) fn close_link(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
         self.has_work = true;
         if self.shards.owns(conn) {
@@ -308,8 +310,8 @@ impl Replica {
                 self.set_disk_full(false, cx);
             }
             StorageEvent::DiskFull => {
-                // Only a record that becomes durable shows that the disk has space again. If a snapshot filled the disk, there might be no
-                // pending record, so append an empty record.
+                // The node learns that the disk has space again only when a record becomes durable. If a snapshot has filled the disk, no
+                // record may be pending, so append an empty record.
                 cx.append_record(record::EMPTY);
                 self.set_disk_full(true, cx);
             }
@@ -380,14 +382,14 @@ impl Replica {
         cx.set_timer_at(Timer::Replica.id(), wake_at);
     }
 
-    /// Called when all cores have drained. A leader hands over before the process exits.
+    /// Called when all cores have drained. A leader hands its leadership over to another member before the process exits.
     fn stop(&mut self, cx: &mut impl DhtContext) {
         if self.has_ended || self.begin_handover(None, cx).is_err() {
             self.end(cx);
         }
     }
 
-    /// Leaves the group. If the process is shutting down, it may now exit.
+    /// Stops taking part in the Raft group. If all cores have drained for a shutdown, this also allows the process to exit.
     fn end(&mut self, cx: &mut impl DhtContext) {
         self.has_ended = true;
         // A snapshot in progress may include writes that are not in the log.
@@ -400,7 +402,7 @@ impl Replica {
         }
     }
 
-    /// Discards the data in memory, which no longer match the log.
+    /// Restarts the node, so that it reloads its data from disk. This is needed when the data in memory no longer match the log.
     fn restart(&mut self, why: &str, cx: &mut impl DhtContext) {
         if !self.has_ended && self.drained == 0 {
             cx.restart(&format!("{why}, so the node reloads its data from disk"));

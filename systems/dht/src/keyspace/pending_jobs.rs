@@ -1,14 +1,14 @@
-//! The elements that were popped from [job queues](super::job_queues), and that may not have reached their clients.
+//! Pending jobs: copies of elements that were popped from [job queues](super::job_queues) and may not have reached their clients yet.
 //!
-//! They are replicated and stored in snapshots, but no command can see them. The pending jobs of a key travel with its value when the key
-//! is lent to another core.
+//! Pending jobs are replicated and stored in snapshots, but no command can see them. When a key is lent to another core, its pending jobs
+//! move there together with its value.
 
 use crate::keyspace::effect::{Consumer, Effect};
 use crate::values::list::End;
 use state::Slot;
 use std::collections::BTreeMap;
 
-/// While the pending jobs of one core use this many bytes, further jobs are popped without a pending copy.
+/// While the pending jobs of one core use at least this many bytes, further pops succeed but keep no copy of the element.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 
 #[derive(Debug)]
@@ -16,8 +16,8 @@ pub(super) struct Job {
     pub(super) database: u8,
     pub(super) end: End,
     pub(super) element: Box<[u8]>,
-    /// The number of calls of `age_jobs` since this process popped the job, or `None` if the job was read from the log. The age is not
-    /// replicated.
+    /// How often `age_jobs` has been called since this process popped the job. It is `None` if the job was read from the log, or was popped
+    /// in an earlier Raft term. The age is not replicated.
     pub(super) age: Option<u8>,
 }
 
@@ -27,7 +27,7 @@ impl Job {
     }
 }
 
-/// The pending jobs of one key name in all databases.
+/// The pending jobs of all keys that have the same name, whichever database they are in.
 #[derive(Debug, Default)]
 pub(super) struct KeyJobs {
     jobs: BTreeMap<Consumer, Job>,
@@ -94,8 +94,8 @@ impl PendingJobs {
             .for_each(|(_, pending)| self.bytes -= pending.bytes);
     }
 
-    /// Adds the jobs of another shard. Their `Consumer` gets the term 0, which matches no client of this shard, so no client can confirm
-    /// them by accident.
+    /// Adds the jobs of another shard. Each job gets a `Consumer` with the Raft term 0. No client of this shard has that term, so no client
+    /// can confirm such a job by accident.
     pub(super) fn inherit(&mut self, other: Self) {
         for (key, pending) in other.keys {
             for (client, job) in (0..).zip(pending.jobs.into_values()) {
@@ -114,7 +114,7 @@ impl PendingJobs {
         }
     }
 
-    /// Removes the jobs of a key, so that they can travel with the value.
+    /// Removes the jobs of a key, so that they can move to another core with the key's value.
     #[inline]
     pub(super) fn take(&mut self, key: &[u8]) -> Option<Box<KeyJobs>> {
         self.keys.remove(key).inspect(|pending| self.bytes -= pending.bytes)

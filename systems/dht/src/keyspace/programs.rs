@@ -1,7 +1,7 @@
 //! The loaded scripts and functions, and the interpreter that runs them.
 //!
-//! Every store has the same programs, because a command that changes them borrows all stores. Each interpreter compiles a program when it
-//! first runs it.
+//! Every store has the same programs, because a command that changes them borrows all stores. Each store has its own interpreter, which
+//! compiles a program the first time that the program runs there.
 
 use crate::keyspace::libraries::Libraries;
 use scripting::{Flags, Interpreter, Library, Script, Sha};
@@ -11,12 +11,13 @@ use std::sync::Arc;
 /// The version of a shard's [definitions](super::definitions). It stays zero until the cluster has a second shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DefinitionsVersion {
-    /// The number of the last change of the users and libraries. It is 0 on a shard that has yet to receive them.
+    /// The sequence number of the last change to the users or libraries. It is 0 on a shard that has not received the users and libraries
+    /// yet.
     pub(crate) changes: u64,
     pub(crate) script_flushes: u64,
 }
 
-/// Returns the script for source code that has been compiled successfully before.
+/// Builds a `Script` from logged source code without compiling it. The code was compiled successfully before it was logged.
 pub(super) fn logged_script(body: &[u8]) -> Option<Arc<Script>> {
     Some(
         Script { sha: scripting::sha(body), body: body.into(), flags: scripting::script_flags(body).ok()? }
@@ -27,12 +28,12 @@ pub(super) fn logged_script(body: &[u8]) -> Option<Arc<Script>> {
 #[derive(Debug, Default)]
 pub(crate) struct Programs {
     pub(crate) interpreter: Interpreter,
-    /// The scripts of SCRIPT LOAD, which stay until SCRIPT FLUSH.
+    /// The scripts that SCRIPT LOAD has added. They stay until SCRIPT FLUSH.
     pub(super) loaded: BTreeMap<Sha, Arc<Script>>,
-    /// The scripts of EVAL, each with the time of its last use on this store, in microseconds.
+    /// The scripts that EVAL has cached, each with the time of its last use on this store, in microseconds.
     pub(super) evictable: BTreeMap<Sha, (Arc<Script>, u64)>,
     pub(crate) libraries: Libraries,
-    /// Whether the scripts of SCRIPT LOAD are part of the log and of snapshots.
+    /// Whether the scripts in `loaded` are written to the log and to snapshots.
     pub(crate) are_scripts_replicated: bool,
     pub(crate) version: DefinitionsVersion,
 }
@@ -58,7 +59,7 @@ impl Programs {
         self.loaded.contains_key(sha) || self.evictable.contains_key(sha)
     }
 
-    /// Returns the library of a function, and the function's index in it.
+    /// Returns the library that defines a function, and the function's index in that library.
     pub(crate) fn function(&self, name: &[u8]) -> Option<(Arc<Library>, usize)> {
         self.libraries.function(name).cloned()
     }

@@ -10,13 +10,13 @@ use state::{Slot, Table};
 
 /// The number of table entries that one step of active expiry examines. Such a step takes some tens of microseconds.
 const EXPIRY_ENTRIES: usize = 1024;
-/// The number of hash segments that one step examines in each database. A segment has at most 64 fields.
+/// To find expired hash fields, one step examines at most this many segments of hashes in each database. A segment has at most 64 fields.
 const EXPIRY_SEGMENTS: usize = 32;
-/// The maximum number of attempts, per eviction, to pick a victim that is not locked.
+/// An eviction gives up after this many attempts to pick a key that is not locked.
 const DRAWS_MAX: usize = 16;
 
 impl Store {
-    /// A time before which no key and no field expires.
+    /// Returns a lower bound on the time at which the next key or hash field expires.
     pub(crate) fn next_expiry(&self) -> Option<WallTime> {
         let of_database = |(database, table): (u8, &Table)| {
             let of_keys = if table.expiring() > 0 { table.next_expiry() } else { None };
@@ -26,7 +26,7 @@ impl Store {
         self.databases.iter().flat_map(of_database).flatten().min()
     }
 
-    /// Whether removed data waits for [`free_some`](Self::free_some).
+    /// Whether there is removed data that [`free_some`](Self::free_some) has yet to free.
     pub(crate) fn has_garbage(&self) -> bool {
         !self.garbage.is_empty()
             || self.moving.staging.as_ref().is_some_and(|staging| !staging.garbage.is_empty())
@@ -89,14 +89,14 @@ impl Keyspace<'_> {
             let Some((_, name)) = first.filter(|(due, _)| *due <= self.now.millis()).cloned() else { return };
             let key = self.key(&name).in_database(database);
             if self.remove_expired_fields(key, 1).is_err() {
-                // Replaying a flush during recovery does not clear the index of field expiries. This entry is such a leftover, and its key
-                // now holds another type.
+                // The index entry is stale, and its key holds a value that is not a hash. This can happen because replaying a flush during
+                // recovery does not clear the index of field expiries.
                 self.stores[0].field_expiries[usize::from(database)].set(&name, None);
             }
         }
     }
 
-    /// Evicts one key of the first store that is not in a locked slot. Returns false if it found none.
+    /// Evicts one key from the first store, skipping keys in locked slots. Returns false if no key to evict was found.
     pub(crate) fn evict(&mut self, policy: EvictionPolicy, is_locked: impl Fn(Slot) -> bool) -> bool {
         for _ in 0..DRAWS_MAX {
             let store = &mut *self.stores[0];
@@ -104,7 +104,7 @@ impl Keyspace<'_> {
             if count == 0 {
                 return false;
             }
-            // Each database is chosen in proportion to its evictable keys.
+            // The probability of choosing a database is proportional to its number of evictable keys.
             let mut drawn = store.random.below(count);
             let is_chosen = |(_, table): &(u8, &Table)| {
                 drawn.checked_sub(evictable(table, policy)).map(|rest| drawn = rest).is_none()

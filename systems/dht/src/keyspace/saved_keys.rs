@@ -1,4 +1,4 @@
-//! The earlier states of the keys that a script has changed, from which a [rollback](super::undo) restores them.
+//! The earlier states of the keys that a script has changed. A [rollback](super::undo) restores the keys to these states.
 
 use crate::keyspace::watches::KeyWatch;
 use crate::values::sorted_set::Element;
@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use state::table::Detached;
 use std::collections::BTreeMap;
 
-/// This many keys are searched linearly. Most scripts change fewer.
+/// Up to this many saved keys are kept in a vector and searched linearly. Further keys go into a map, but most scripts change fewer keys.
 const LISTED_MAX: usize = 16;
 
 pub(super) type Name = SmallVec<[u8; 48]>;
@@ -25,10 +25,10 @@ pub(super) enum Part<'a> {
 pub(super) struct Saved {
     /// The saved entry. `Some(None)` means that the key did not exist, and `None` means that only parts of its value have been saved.
     pub(super) entry: Option<Option<Detached>>,
-    /// The overwritten parts of a long string with their offsets, oldest first, and the string's original length.
+    /// The overwritten parts of a long string with their offsets, oldest first. `length` is the string's original length.
     pub(super) parts: Vec<(usize, Box<[u8]>)>,
     pub(super) length: Option<usize>,
-    /// Members of a large sorted set with their earlier scores, oldest first. A new member has no score.
+    /// Members of a large sorted set with their earlier scores, oldest first. The score is `None` for a member that did not exist before.
     pub(super) scores: Vec<(Name, Option<f64>)>,
     pub(super) watches: Vec<KeyWatch>,
 }

@@ -1,4 +1,4 @@
-//! The methods for commands that look at all keys: SCAN, KEYS, DBSIZE, RANDOMKEY and the keys of a slot.
+//! The methods for commands that look at all keys: SCAN, KEYS, DBSIZE, RANDOMKEY and the commands that count or list the keys of a slot.
 
 use super::Keyspace;
 use state::{Entry, Slot};
@@ -35,8 +35,8 @@ impl From<Cursor> for u64 {
 }
 
 impl Keyspace<'_> {
-    /// Visits keys from `cursor` on, and stops soon after `visit` has returned false. Returns the next cursor, or `None` at
-    /// the end. A key that exists during a whole scan is visited exactly once.
+    /// Calls `visit` with each key, starting at `cursor`. After `visit` has returned false, it may still be called for a few more keys.
+    /// Returns the next cursor, or `None` at the end. A key that exists from the start to the end of a scan is visited exactly once.
     pub(crate) fn scan(&self, cursor: Cursor, mut visit: impl FnMut(&Entry<'_>) -> bool) -> Option<Cursor> {
         let mut goes_on = true;
         for store in self.stores.iter().filter(|store| u64::from(store.core.0) >= cursor.core) {

@@ -7,7 +7,8 @@ use crate::keyspace::programs::Programs;
 use scripting::{Script, Sha};
 use std::sync::Arc;
 
-/// The maximum number of cached scripts that only EVAL has loaded, as in Redis. Beyond it, the least recently used script is evicted.
+/// As in Redis, at most this many scripts from EVAL are cached. Adding another evicts the least recently used of them. Scripts from SCRIPT
+/// LOAD do not count towards the limit.
 const EVICTABLE_MAX: usize = 500;
 
 impl Keyspace<'_> {

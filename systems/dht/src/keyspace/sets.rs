@@ -11,7 +11,7 @@ use crate::values::set::{Set, SetRef};
 use crate::values::{Collection, ValueRef};
 use smallvec::SmallVec;
 
-/// The sets of a command on several keys.
+/// The sets that a multi-key command reads.
 pub(crate) type Sets<'a> = SmallVec<[SetRef<'a>; 4]>;
 
 /// A set whose changes are recorded.
@@ -75,7 +75,7 @@ fn as_set(value: Option<ValueRef<'_>>) -> Result<SetRef<'_>> {
 }
 
 impl Keyspace<'_> {
-    /// Returns a set, which is empty if the key does not exist. It counts as a hit or a miss.
+    /// Returns a set, which is empty if the key does not exist. The lookup is counted as a keyspace hit or miss.
     #[inline]
     pub(crate) fn set(&mut self, key: Key<'_>) -> Result<SetRef<'_>> {
         as_set(self.read(key))
@@ -124,7 +124,7 @@ impl Keyspace<'_> {
         })
     }
 
-    /// Applies a logged effect. Returns `None` if the effect does not fit the key's value.
+    /// Applies a logged effect. Returns `None` if the key holds a value of another type.
     pub(super) fn apply_to_set(&mut self, key: Key<'_>, effect: SetEffect<'_>) -> Option<()> {
         let apply = |set: &mut SetEditor<'_, '_>| match effect {
             SetEffect::Add(member) => set.insert(member),
@@ -148,7 +148,7 @@ mod tests {
 
     const NAMES: [&[u8]; 3] = [b"a", b"b", b"c"];
 
-    /// Returns the members of each set. Those of a large set are sorted, because their order depends on the seed.
+    /// Returns the members of each set. The members of a large set are sorted first, because their stored order depends on the hash seed.
     fn contents(stores: &mut [Box<Store>]) -> [Vec<Vec<u8>>; 3] {
         let mut journal = Journal::default();
         let mut keyspace = Keyspace::new(stores, &mut journal, WallTime::default());

@@ -3,16 +3,18 @@
 use super::Keyspace;
 use state::{Entry, Slot};
 
-/// A page of SCAN may end inside a slot only after it has visited this many keys of that slot. Ending there is avoided because a position
-/// inside a slot is valid only for one table. If the slot moves or the leader changes, the slot must be scanned again from its start.
+/// A SCAN call normally stops between two slots. It may stop inside a slot only after it has visited this many keys of that slot. The
+/// reason is that a position inside a slot is valid only for the table that produced it. If the slot then moves or the leader changes, the
+/// slot must be scanned again from its start.
 const WHOLE_SLOT_MAX: usize = 1000;
 
-/// The low bits of a position that a cursor omits. They are 0 unless a slot has millions of segments.
+/// A cursor omits this many low bits of the position within the slot. These bits are 0 unless a slot has millions of segments.
 const OMITTED_BITS: u32 = 8;
 const SLOT_AT: u32 = 32 - OMITTED_BITS;
 const TABLE_AT: u32 = SLOT_AT + 14;
 const TABLE_MASK: u64 = (1 << 14) - 1;
-/// Distinguishes these cursors from those of [one node](super::scan::Cursor). All cursors stay below 2^53.
+/// This bit is set in every encoded `SlotCursor`, to distinguish it from the [cursor of an unsharded node](super::scan::Cursor). All
+/// cursors stay below 2^53.
 const MARK: u64 = 1 << 52;
 
 /// A position in the keys of a sharded cluster.
@@ -20,7 +22,7 @@ const MARK: u64 = 1 << 52;
 pub(crate) struct SlotCursor {
     pub(crate) slot: Slot,
     within_slot: u64,
-    /// A random tag of the table for which `within_slot` is valid.
+    /// A random tag that identifies the table for which `within_slot` is valid.
     table: u64,
 }
 

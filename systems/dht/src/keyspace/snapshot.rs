@@ -1,10 +1,11 @@
 //! A point-in-time copy of a core's tables. The copy is made in steps, while commands continue to change the tables.
 //!
 //! A scan copies the keys in the order of database, slot and hash. If a key is about to change before the scan has reached it, the key is
-//! copied early. The snapshot remembers only the database, slot and hash of such a key. It therefore copies all keys with that hash
-//! together, and the scan later skips them all. A large collection is first duplicated, which is cheap because the duplicate shares its
-//! chunks, and is then written in steps too. When a database is flushed, the snapshot takes over its whole table. It
-//! likewise takes over the slots that leave the shard, and it skips the slots that arrive.
+//! copied early. The snapshot remembers only the database, slot and hash of such a key, so it cannot distinguish keys with the same hash.
+//! It therefore copies all keys with that hash together, and the scan later skips them all. A large collection is first duplicated, and the
+//! duplicate is then written in steps. Duplicating is cheap, because the duplicate shares the chunks of the original. When a database is
+//! flushed, the snapshot takes over the database's old table. The snapshot likewise takes over the keys of slots that leave the shard, and
+//! it skips slots that arrive.
 //!
 //! The [`Output`] decides the format: [`Effects`] for the server's own snapshots, an [export](super::export), or a
 //! [checksum](super::checksum).
@@ -60,13 +61,13 @@ impl SharedValue {
 
 /// Receives the keys of a snapshot.
 pub(crate) trait Output {
-    /// Copies a key. A large value must be shared and not encoded, so that this takes little time.
+    /// Copies a key. This call must be fast, so for a large value it must keep a `SharedValue` and leave the encoding for later.
     fn add(&mut self, database: u8, slot: Slot, entry: &Entry<'_>);
 
-    /// The encoded bytes that were not yet taken.
+    /// The number of encoded bytes that the caller has not taken yet.
     fn bytes(&self) -> usize;
 
-    /// Returns the collections that were not yet written.
+    /// Returns the copies of large collections that have not been written yet.
     fn into_objects(self) -> impl Iterator<Item = Box<dyn Object>>;
 }
 
@@ -81,7 +82,7 @@ pub(crate) struct Snapshot<O> {
     /// For each slot, a bit mask in which bit `n` means that the slot is ignored in `sources[n]`. The vector is empty if no slot is
     /// ignored.
     skipped: Vec<u16>,
-    /// The tables with the slots that have left the shard, by the position at which each slot starts.
+    /// For each slot that has left the shard, the table that holds the slot's keys. The map's key is the position at which the slot starts.
     departed: BTreeMap<u64, Arc<Table>>,
     pub(crate) output: O,
     pub(crate) keys_ahead: u64,
@@ -148,8 +149,8 @@ impl<O: Output> Snapshot<O> {
         slots.slots().for_each(|slot| self.skipped[slot.index()] |= live);
     }
 
-    /// Keeps `table` if the snapshot still needs it. The table holds slots that were removed from `database`. The caller must then
-    /// [skip](Self::skip) those slots.
+    /// `table` holds slots that were removed from `database`. Keeps a reference to `table` if the snapshot has yet to copy any of them. The
+    /// caller must then [skip](Self::skip) those slots.
     pub(super) fn adopt_slots(&mut self, database: u8, table: &Arc<Table>) {
         let Some(origin) = self.origin_of(database) else { return };
         let next = |slot: &Slot| table.occupied_from(Slot::new(slot.number() + 1)?);
@@ -164,13 +165,14 @@ impl<O: Output> Snapshot<O> {
         self.next >= position_of(DATABASES, Slot::default(), 0)
     }
 
-    /// The memory that the snapshot uses, in bytes. Chunks that the snapshot shares with stored values, or used to share with them, are not
-    /// counted.
+    /// The memory that the snapshot uses, in bytes. The chunks of duplicated values are not counted, even if the stored value has since
+    /// released them.
     pub(crate) fn memory(&self) -> usize {
         self.output.bytes() + self.ahead.len() * size_of::<u64>() * 3 / 2
     }
 
-    /// Returns the database number that this table had when the snapshot began. `database` is its current number.
+    /// Takes the current database number of a table, and returns the number that the table had when the snapshot began. The two numbers
+    /// differ after SWAPDB.
     fn origin_of(&self, database: u8) -> Option<u8> {
         let is_it = |source: &Source| matches!(source, Source::Live(live) if *live == database);
         self.sources.iter().position(is_it).map(|origin| origin as u8)
@@ -224,7 +226,7 @@ impl<O: Output> Snapshot<O> {
         }
     }
 
-    /// Returns the slot at which the scan of a database continues. `table` is the database's source.
+    /// Returns the slot at which the scan of a database continues. `table` is the table that the database had when the snapshot began.
     fn next_slot(&self, database: u8, table: &Table) -> Option<Slot> {
         let slot_at =
             |position: u64| Slot::new((position >> SLOT_AT) as u16 % Slot::COUNT as u16).unwrap_or_default();
@@ -277,9 +279,9 @@ impl Snapshot<Effects> {
         self.has_scanned_all() && self.output.large.is_empty()
     }
 
-    /// Writes a part of a large collection, or else [scans](Self::scan_some). If this call finishes a collection, it returns the snapshot's
-    /// copy of that collection. The caller must free the copy in steps, because the key may have been deleted, which leaves the copy as the
-    /// only owner of the elements.
+    /// If a large value is waiting to be written, writes a part of it. Otherwise continues the [scan](Self::scan_some). If this call
+    /// finishes a collection, it returns the snapshot's copy of that collection. The caller must free the copy in steps. If the key has
+    /// been deleted, the copy is the only owner of the elements, and freeing them all at once would stall the core.
     pub(crate) fn copy_some(
         &mut self,
         databases: &Databases,
@@ -348,7 +350,8 @@ impl LargeValue {
     }
 }
 
-/// Writes a string from its end to its start, so that recovery allocates it only once. `written` is the number of bytes written so far.
+/// Writes the next part of a string, working from the string's end to its start. Recovery thus learns the full length from the first part,
+/// and allocates the string only once. `written` is the number of bytes written so far.
 fn write_bytes(string: &[u8], written: &mut u64, length_max: usize, into: &mut Vec<u8>) -> bool {
     let end = string.len() - *written as usize;
     let start = end.saturating_sub(length_max.saturating_sub(into.len()).max(1));

@@ -51,7 +51,7 @@ impl SortedSetEditor<'_, '_> {
         existed
     }
 
-    /// Removes the elements with these ranks, which must exist.
+    /// Removes the elements with these ranks. The range must lie within the set.
     pub(crate) fn remove_range(&mut self, ranks: Range<usize>) {
         if !ranks.is_empty() {
             let effect =
@@ -62,7 +62,8 @@ impl SortedSetEditor<'_, '_> {
     }
 }
 
-/// A new sorted set that has no key yet. It does not borrow the keyspace, so it can be filled from other values.
+/// A new sorted set that is not stored under a key yet. It does not borrow the keyspace, so a command can fill it while reading other
+/// values.
 #[derive(Debug)]
 pub(crate) struct SortedSetBuilder {
     set: SortedSet,
@@ -95,7 +96,7 @@ impl<'a> Operand<'a> {
 }
 
 impl Keyspace<'_> {
-    /// Returns a sorted set, which is empty if the key does not exist. It counts as a hit or a miss.
+    /// Returns a sorted set, which is empty if the key does not exist. The lookup is counted as a keyspace hit or miss.
     #[inline]
     pub(crate) fn sorted_set(&mut self, key: Key<'_>) -> Result<SortedSetRef<'_>> {
         match self.read(key) {
@@ -105,7 +106,7 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Returns the sets or sorted sets of several keys. Each counts as a hit or a miss.
+    /// Returns the sets or sorted sets of several keys. Each lookup is counted as a keyspace hit or miss.
     pub(crate) fn operands(&mut self, keys: &[Key<'_>]) -> Result<Vec<Operand<'_>>> {
         // Removing an expired key can move other entries, so the values are borrowed in a second pass.
         keys.iter().try_for_each(|key| Operand::of(self.read(*key)).map(drop))?;
@@ -164,7 +165,7 @@ impl Keyspace<'_> {
         .expect("a missing key has no wrong type")
     }
 
-    /// Applies a logged effect. Returns `None` if the effect does not fit the key's value.
+    /// Applies a logged effect. Returns `None` if the effect cannot be applied to the key's current value.
     pub(super) fn apply_to_sorted_set(&mut self, key: Key<'_>, effect: SortedSetEffect<'_>) -> Option<()> {
         let fits = self.edit_sorted_set(key, |set| match effect {
             SortedSetEffect::Insert(element) => {

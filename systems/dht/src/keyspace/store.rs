@@ -24,8 +24,8 @@ use std::sync::Arc;
 
 /// A removed object of at least this many bytes is freed in steps.
 const FREE_LATER_MIN: usize = 256 * 1024;
-/// The maximum number of objects that wait to be freed. Commands can remove objects faster than the steps free them, so beyond this number
-/// each removal frees the smallest object at once.
+/// The maximum number of objects that wait to be freed. The limit is needed because commands can remove objects faster than the steps free
+/// them. At the limit, each further removal frees the smallest waiting object at once.
 const FREE_LATER_MAX: usize = 16;
 /// The number of segments of a removed table that one step frees. Each segment has at most 64 entries.
 const FREE_SEGMENTS: usize = 128;
@@ -62,7 +62,7 @@ pub(crate) struct Store {
     pub(crate) core: CoreId,
     /// The slots that the core owns.
     pub(crate) slots: SlotSet,
-    /// The slots of the whole shard. All stores have equal copies.
+    /// The slots that the whole shard owns. This value is the same in every store.
     pub(crate) ownership: Arc<Ownership>,
     pub(crate) moving: Moving,
     pub(crate) databases: Databases,
@@ -76,7 +76,7 @@ pub(crate) struct Store {
     pub(crate) upstream: Arc<Upstream>,
     /// The snapshot that is being copied, if there is one.
     pub(crate) snapshot: Option<Box<Snapshot<Effects>>>,
-    /// The snapshots that clients are reading.
+    /// The snapshots that are being exported to clients.
     pub(crate) exports: Vec<Snapshot<Backlog>>,
     /// The checksum that is being computed, if there is one.
     pub(crate) check: Option<Box<Snapshot<Checksum>>>,
@@ -91,18 +91,19 @@ pub(crate) struct Store {
     pub(super) garbage: Garbage,
 }
 
-/// A store's part of the [slots that are moving](super::moving_slots) between shards.
+/// The state that one store keeps for [slots that are moving](super::moving_slots) between shards.
 #[derive(Debug, Default)]
 pub(crate) struct Moving {
     /// The copy of the slots that are being sent to another shard. `attempt` identifies the transfer for which the copy is made.
     pub(crate) outgoing: Option<Box<Snapshot<Effects>>>,
     pub(crate) attempt: u64,
-    /// The keys of the current import.
+    /// A separate store that collects the keys of the slots that are being imported from another shard.
     pub(super) staging: Option<Box<Store>>,
-    /// The bytes of effects that the current import has received for all cores.
+    /// How many bytes of effects the current import has received, in total for all cores.
     pub(crate) imported_bytes: u64,
     pub(super) imported_bytes_at_snapshot: u64,
-    /// The unfinished snapshot of a staging store whose import has ended. It is kept because it is a part of the node's snapshot.
+    /// If an import ends while its staging store is being copied, the unfinished copy moves here. The copy must still be completed, because
+    /// it is a part of the node's snapshot.
     pub(super) import_copy: Option<Box<Snapshot<Effects>>>,
     /// The time of the last FLUSHDB or FLUSHALL. Only the first store records it.
     pub(crate) flushed_at: Option<WallTime>,
@@ -113,8 +114,8 @@ pub(crate) struct Moving {
 pub(super) struct Garbage {
     objects: Vec<Box<dyn Object>>,
     tables: Vec<Table>,
-    /// Indexes of field expiries that became outdated when slots left or arrived. Each of their keys that still exists is added to the
-    /// store's current index.
+    /// Indexes of field expiries that became outdated when slots left or arrived. `reindex_some` empties these indexes in steps, and adds
+    /// each key that still exists to the store's current index.
     indexes: Vec<FieldExpiries>,
 }
 
@@ -222,12 +223,13 @@ impl Store {
         for_each_snapshot!(self, |snapshot| snapshot.preserve(database, table, location));
     }
 
-    /// Whether a hash may have fields that expire.
+    /// Whether any hash in the store may have fields that expire.
     pub(crate) fn has_field_expiries(&self) -> bool {
         self.field_expiries.iter().chain(&self.garbage.indexes).any(|expiries| expiries.first().is_some())
     }
 
-    /// Whether a hash of a database may have expired fields. The index cannot rule that out while it is being rebuilt.
+    /// Whether any hash in `database` may have expired fields. While the index of field expiries is being rebuilt, the result is always
+    /// true.
     #[inline]
     pub(super) fn may_have_due_fields(&self, database: u8, now_ms: u64) -> bool {
         self.field_expiries[usize::from(database)].first().is_some_and(|(due, _)| *due <= now_ms)
@@ -275,7 +277,7 @@ impl Store {
         self.garbage.add_table(table);
     }
 
-    /// Frees a table with slots that have left a database, once no snapshot needs it.
+    /// Takes a table with the slots that were removed from `database`, and frees it once no snapshot needs it.
     pub(super) fn retire_slots(&mut self, database: u8, table: Table) {
         let table = Arc::new(table);
         for_each_snapshot!(self, |snapshot| snapshot.adopt_slots(database, &table));
@@ -323,7 +325,7 @@ impl Store {
         }
     }
 
-    /// Ends the copy of slots for another shard, whether or not it is complete.
+    /// Stops copying slots for another shard, whether or not the copy is complete.
     pub(crate) fn end_outgoing(&mut self) {
         if let Some(copy) = self.moving.outgoing.take() {
             self.garbage.add_snapshot(*copy);

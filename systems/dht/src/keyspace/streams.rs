@@ -79,7 +79,7 @@ impl StreamEditor<'_, '_> {
         self.record(StreamEffect::RemoveConsumer { group, consumer })
     }
 
-    /// Makes entries pending for a consumer that exists, whichever consumer had them before.
+    /// Makes entries pending for `consumer`, which must exist. Entries that are pending for another consumer are transferred.
     pub(crate) fn assign(&mut self, group: &[u8], consumer: &[u8], deliveries: &[Delivery]) -> Option<()> {
         if deliveries.is_empty() {
             return Some(());
@@ -134,7 +134,7 @@ impl StreamEditor<'_, '_> {
 }
 
 impl Keyspace<'_> {
-    /// Returns a stream, if the key exists. It counts as a hit or a miss.
+    /// Returns a stream, if the key exists. The lookup is counted as a keyspace hit or miss.
     #[inline]
     pub(crate) fn stream(&mut self, key: Key<'_>) -> Result<Option<&Stream>> {
         match self.read(key) {
@@ -160,7 +160,7 @@ impl Keyspace<'_> {
         result
     }
 
-    /// Applies a logged effect. Returns `None` if the effect does not fit the key's value.
+    /// Applies a logged effect. Returns `None` if the effect cannot be applied to the key's current value.
     pub(super) fn apply_to_stream(&mut self, key: Key<'_>, effect: StreamEffect<'_>) -> Option<()> {
         self.edit_stream(key, |stream| stream.apply(effect)).ok()?
     }

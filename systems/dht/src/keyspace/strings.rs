@@ -10,7 +10,7 @@ use state::table::{Content, Place};
 use state::{Expiry, Value, View};
 
 impl Keyspace<'_> {
-    /// Returns a string, and counts a hit or a miss.
+    /// Returns a string, and counts the lookup as a keyspace hit or miss.
     #[inline]
     pub(crate) fn string(&mut self, key: Key<'_>) -> Result<Option<View<'_>>> {
         match self.read(key) {
@@ -43,15 +43,15 @@ impl Keyspace<'_> {
         self.stores[0].hll_sparse_max
     }
 
-    /// Stores a string without an expiry in place of any value. A long string is not copied.
+    /// Stores a string without an expiry, replacing any existing value of the key. A long string is not copied.
     pub(crate) fn set_owned_string(&mut self, key: Key<'_>, bytes: Vec<u8>) {
         let value =
             if bytes.len() < BLOB_MIN { Value::Bytes(&bytes) } else { Value::Blob(Blob::from(bytes)) };
         self.set_string(key, value, Expiry::Never);
     }
 
-    /// Replaces a string by a changed copy, and keeps its expiry. Unless the string shrinks, only the part from the first to the last
-    /// difference is logged.
+    /// Replaces a string with `new`, and keeps its expiry. If `new` is at least as long as the old string, only the range from the first to
+    /// the last changed byte is logged.
     pub(crate) fn rewrite_string(&mut self, key: Key<'_>, new: &[u8]) {
         match self.string_for_update(key) {
             Ok(Some(old)) if old.len() <= new.len() => {
@@ -64,7 +64,7 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Stores a string in place of any value. An expiry in the past removes the key instead.
+    /// Stores a string, replacing any existing value of the key. An expiry in the past removes the key instead.
     #[inline]
     pub(crate) fn set_string(&mut self, key: Key<'_>, value: Value<'_>, expiry: Expiry) {
         let mut place = self.find_and_touch(key);
@@ -98,14 +98,15 @@ impl Keyspace<'_> {
         let expiry = old.and_then(|old| old.expiry);
         let mut value = match old.map(|old| old.value) {
             Some(View::Blob(blob)) => {
-                // Once the table's reference is dropped, this is usually the only reference to the blob. The blob then grows like a vector,
-                // so a million appends to one value do not each copy it.
+                // Storing an empty string drops the table's reference to the blob, which usually leaves the clone as the only reference.
+                // `into_vec` then reuses the allocation, so repeated appends do not each copy the whole value.
                 let blob = blob.clone();
                 self.put_string(key, place, Value::Bytes(b""), expiry);
                 blob.into_vec()
             }
             Some(View::Bytes(bytes)) => bytes.to_vec(),
-            // The allocator provides zeroed pages without touching them, which matters for the first part of a long string.
+            // The allocator provides zeroed pages without touching them, which keeps this fast when recovery creates a long string by
+            // writing its last part first.
             None => vec![0; range.end],
         };
         value.resize(value.len().max(range.end), 0);

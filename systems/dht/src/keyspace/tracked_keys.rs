@@ -1,6 +1,7 @@
-//! The keys that clients with CLIENT TRACKING have read. The next change of such a key invalidates it and ends its tracking.
+//! The keys that clients with CLIENT TRACKING have read. When such a key next changes, its clients receive an invalidation and the key is
+//! removed from this table.
 //!
-//! As in Redis, the table ignores databases, and a client that has disconnected stays in it until the key is invalidated.
+//! As in Redis, the table ignores databases, and a client that has disconnected stays listed under a key until that key is invalidated.
 
 use crate::keyspace::invalidations::{Invalidation, Invalidations, Tracker};
 use crate::shard_map::slot_ranges::SlotRanges;
@@ -8,7 +9,8 @@ use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Included, Unbounded};
 
-/// A key is invalidated when it has this many clients. Otherwise a key that never changes would collect disconnected clients forever.
+/// If a key already has this many tracking clients, the next tracked read invalidates the key first. Otherwise a key that never changes
+/// would collect disconnected clients forever.
 const TRACKERS_MAX: usize = 1 << 16;
 /// The number of keys that one call of `sweep_some` examines.
 const SWEEP_KEYS: usize = 4096;
@@ -23,7 +25,8 @@ pub(crate) struct TrackedKeys {
     items: usize,
     /// The last key that was evicted. Eviction rotates through the table, so that it does not always hit the same keys.
     evicted: Box<[u8]>,
-    /// The slots whose keys are being invalidated, and the key at which the search for them continues.
+    /// The running sweep, followed by at most one waiting sweep. Each has the slots whose keys it invalidates, and the key at which it
+    /// continues.
     sweeps: VecDeque<(SlotRanges, Box<[u8]>)>,
 }
 
@@ -44,7 +47,7 @@ impl TrackedKeys {
         self.restore(key, [tracker]);
     }
 
-    /// Ends the tracking of a key, and invalidates it for all its clients except `writer`.
+    /// Stops tracking a key, and queues an invalidation for each client that tracked the key, except `writer`.
     pub(super) fn invalidate(
         &mut self,
         key: &[u8],
@@ -91,7 +94,7 @@ impl TrackedKeys {
         moved.iter().for_each(|key| self.invalidate(key, None, invalidations));
     }
 
-    /// Removes the trackers of a key, so that they can travel with its value.
+    /// Removes the trackers of a key, so that they can move to another core with the key's value.
     pub(super) fn take(&mut self, key: &[u8]) -> Trackers {
         let trackers = self.keys.remove(key).unwrap_or_default();
         self.items -= trackers.len();

@@ -7,7 +7,8 @@ use crate::keyspace::tracked_keys::TrackedKeys;
 use machine::CoreId;
 
 impl Store {
-    /// Marks the watches and the waiters of a changed key, and invalidates it in the caches of clients.
+    /// Handles a change of a key: marks its watches as changed, signals the commands that are blocked on it, and invalidates it in the
+    /// caches of clients.
     #[inline]
     pub(super) fn signal_change(&mut self, database: u8, key: &[u8], invalidations: &mut Invalidations) {
         // Add the counts, so that checking all of them takes only one branch.
@@ -29,7 +30,7 @@ impl Keyspace<'_> {
         self.stores[store].tracked.add(name, tracker, &mut self.journal.invalidations);
     }
 
-    /// Sets the client that gets no invalidations for the following changes.
+    /// Sets the client that makes the following changes and must not receive invalidations for them (the NOLOOP option).
     pub(crate) fn set_writer(&mut self, writer: Option<Tracker>) {
         self.journal.invalidations.writer = writer;
     }

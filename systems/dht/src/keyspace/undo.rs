@@ -1,8 +1,9 @@
 //! Rolls back the changes of a script that has to start again elsewhere, or that has reached its time limit.
 //!
 //! Each key is saved before its first change. Saving a large collection is cheap, because the copy shares its chunks. A long string has no
-//! chunks, so when part of it changes, only the overwritten bytes are saved. Likewise, ZADD on a large sorted set saves only the
-//! earlier scores, because it would otherwise copy a path of the tree and a segment of the map.
+//! chunks, so when part of it changes, only the overwritten bytes are saved. Likewise, ZADD on a large sorted set saves only the earlier
+//! scores, because changing a set that shares its chunks with a saved copy would duplicate a path of the set's tree and a segment of its
+//! map.
 
 use super::{Key, Keyspace};
 use crate::keyspace::saved_keys::{Name, Part, Saved};
@@ -10,7 +11,7 @@ use crate::values::sorted_set::{Element, SortedSet, SortedSetRef};
 use crate::values::{ValueRef, downcast_mut};
 use state::{Value, View};
 
-/// The maximum number of saved scores of one key. For further changes, the whole sorted set is saved.
+/// At most this many individual scores are saved for one key. If more scores change, the whole sorted set is saved.
 const SCORES_MAX: usize = 16;
 
 impl Keyspace<'_> {
@@ -20,11 +21,11 @@ impl Keyspace<'_> {
         self.journal.begin_undo();
     }
 
-    /// Keeps the changes since [`begin_undo`](Self::begin_undo), if it was called.
+    /// Keeps the changes that were made since [`begin_undo`](Self::begin_undo). Does nothing if no undo has begun.
     pub(crate) fn commit(&mut self) {
-        // The copies need not be freed in steps. A copy shares its unchanged chunks with the original, which is either still in use or
-        // already waits to be freed. Dropping a copy therefore frees only the chunks that the commands have changed, or would have freed
-        // themselves.
+        // The saved copies need not be freed in steps. A copy shares its unchanged chunks with the original value, which is either still in
+        // use or already queued to be freed. Dropping a copy therefore frees only the chunks that the script's commands have replaced or
+        // removed.
         self.journal.saved.clear();
         self.journal.undo = None;
     }
@@ -48,7 +49,7 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Like [`save`](Self::save), for a change of `part`. An undo must have begun.
+    /// Like [`save`](Self::save), but for a change that affects only `part`. `begin_undo` must have been called.
     #[inline(never)]
     pub(super) fn save_part(&mut self, key: Key<'_>, part: Part<'_>) {
         let store = &self.stores[usize::from(key.store)];
@@ -92,7 +93,7 @@ impl Keyspace<'_> {
                 store.attach(key.database, key.location, key.name, entry);
             }
         }
-        // The parts were saved before the whole entry, so they are restored after it.
+        // Changes are undone in reverse order. Any scores or bytes were saved before the whole entry, so they are restored after the entry.
         for (member, score) in scores.iter().rev() {
             let place = self.find_stored(key).expect("the sorted set exists again");
             let seed = self.store(key).hash_seed;

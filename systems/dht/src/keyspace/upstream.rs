@@ -1,5 +1,5 @@
-//! The stored state of REPLICAOF. It is logged together with the changes that it describes, so a restarted node or a new leader knows
-//! exactly where to continue. Its archive is part of the storage format.
+//! The stored state of REPLICAOF. This state is logged together with the writes that were received from the primary, so a restarted node or
+//! a new leader knows exactly where to resume the primary's stream. The rkyv layout of these types is part of the storage format.
 
 use super::Keyspace;
 use crate::config::replica_of::Primary;
@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Upstream {
-    /// While there is a primary, only its writes change the data.
+    /// While this is set, only the writes that come from the primary change the data.
     pub primary: Option<Primary>,
     pub contents: Contents,
-    /// A command has set `primary`, so the configuration's `replicaof` no longer applies.
+    /// Whether a command has set `primary`. If so, the `replicaof` option of the configuration is ignored.
     pub is_set_by_command: bool,
 }
 
@@ -73,7 +73,7 @@ impl Keyspace<'_> {
         &self.stores[0].upstream
     }
 
-    /// The keyspace must have the stores of all cores.
+    /// Logs the new state and sets it in every store. The keyspace must have the stores of all cores.
     pub(crate) fn set_upstream(&mut self, upstream: Upstream) {
         self.journal.record_for_all(1, &Effect::Upstream(&archive::encode(&upstream)));
         let upstream = Arc::new(upstream);
@@ -84,7 +84,7 @@ impl Keyspace<'_> {
         self.journal.changes
     }
 
-    /// The bytes of the effects that have not been sent to the log yet.
+    /// The size in bytes of the effects that have not been sent to the log yet.
     pub(crate) fn effect_bytes(&self) -> usize {
         self.journal.bytes()
     }

@@ -12,8 +12,8 @@ use std::sync::Arc;
 pub(crate) enum UserChange {
     /// Undoes all earlier changes, so that only the configured users exist.
     Reset,
-    /// Removes all users, and ignores those of the ACL file from now on. A node without an ACL file keeps its configured users. A `Set` of
-    /// the default user must follow.
+    /// Removes all users. From then on, the users in the ACL file are ignored. As an exception, a node without an ACL file keeps the users
+    /// that its configuration defines. This change must be followed by a `Set` of the default user.
     Clear,
     Set(Arc<User>),
     Remove(Box<str>),
@@ -23,13 +23,14 @@ pub(crate) enum UserChange {
 pub(crate) struct UserStore {
     pub(crate) table: Arc<UserTable>,
     configured: Arc<UserTable>,
-    /// A `Clear` is in effect, so a snapshot must begin with one.
+    /// Whether a `Clear` has been applied since the last `Reset`. If so, the changes in a snapshot must begin with a `Clear`.
     pub(super) is_cleared: bool,
     pub(super) has_file: bool,
     pub(crate) is_replicated: bool,
-    /// The context for new rules, which the engine sets.
+    /// The context in which new ACL rules are parsed. The engine sets this field.
     pub(crate) context: RuleContext,
-    /// A digest of the last change, if that change was an ACL SETUSER from a cluster client.
+    /// If the last change was an ACL SETUSER from a cluster client, a hash of its arguments. Such a client sends the request to every core
+    /// or node, and the hash lets the repeats be ignored.
     pub(crate) last_request: Option<u64>,
 }
 
@@ -71,7 +72,8 @@ impl UserStore {
         (self.is_replicated && self.is_changed()).then(|| self.stored_changes())
     }
 
-    /// Describes all users, including the configured ones, for [`matching`](Self::matching) on another shard.
+    /// Returns changes that describe all users, including the configured ones. Another shard passes these changes to
+    /// [`matching`](Self::matching).
     pub(super) fn describe_all(&self) -> Vec<UserChange> {
         let start = if self.is_cleared { UserChange::Clear } else { UserChange::Reset };
         [start].into_iter().chain(self.table.iter().cloned().map(UserChange::Set)).collect()

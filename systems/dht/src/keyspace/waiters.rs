@@ -1,10 +1,10 @@
 //! The blocked commands that wait for keys, in the order of their arrival.
 //!
-//! A change marks its key as ready. The waiters of ready keys are served when the command, transaction or script has ended. A key's queue
-//! travels with its value when the key is lent to another core.
+//! A change marks its key as ready. The waiters of ready keys are served when the command, transaction or script has ended. When a key is
+//! lent to another core, its queue of waiters moves there together with its value.
 //!
-//! A waiter may be in the queues of several cores, and its client may be connected to yet another core. Its [`WaitToken`] decides which of
-//! these cores ends the wait. The waiter then stays in the queues, where it is skipped until it is removed.
+//! A waiter may be in the queues of several cores, and its client may be connected to yet another core. The first of these cores to take
+//! the waiter's [`WaitToken`] ends the wait. The waiter is not removed from its queues at once, but the cores skip it from then on.
 
 use crate::acl::user::User;
 use crate::protocol::buffer::Buffer;
@@ -34,8 +34,8 @@ impl WaitToken {
         self.0.load(Ordering::Acquire) != 0
     }
 
-    /// Takes the token for a client whose connection is closed. This also cancels the first attempt of its command, if that is still
-    /// pending.
+    /// Takes the token for a client whose connection is closed. If the client's blocking command has not been executed for the first time
+    /// yet, this also cancels the command.
     pub(crate) fn abandon(&self) {
         self.0.fetch_or(Self::ABANDONED, Ordering::AcqRel);
     }
@@ -48,9 +48,9 @@ impl WaitToken {
 /// The keys and the timeout for which a blocked command waits.
 #[derive(Clone, Debug)]
 pub(crate) struct Condition {
-    /// The indexes of the words that are the awaited keys.
+    /// The positions of the awaited keys among the words of the request.
     pub(crate) keys: Range<usize>,
-    /// The index of another key that the command changes, such as the destination of BLMOVE.
+    /// The position of another key that the command changes, such as the destination of BLMOVE.
     pub(crate) destination: Option<usize>,
     /// The type that an awaited key must have. With `None`, any change of the key can end the wait, including its deletion.
     pub(crate) wanted: Option<Type>,
@@ -71,7 +71,7 @@ pub(crate) struct Waiter {
     pub(crate) token: WaitToken,
 }
 
-/// The waiters of one key name in all databases.
+/// The waiters of all keys that have the same name, whichever database they are in.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     pub(super) waiters: VecDeque<Arc<Waiter>>,
@@ -81,7 +81,8 @@ pub(super) struct Queue {
     pub(super) awaits_deletion: bool,
     /// One bit for each database in which the key is marked as ready.
     pub(super) ready: u16,
-    /// One bit for each database for which a transaction has been started to serve the waiters, but has not reached this key yet.
+    /// One bit for each database. The bit is set from the moment that a transaction is started to serve the key's waiters until that
+    /// transaction reaches the key.
     pub(super) waking: u16,
 }
 
@@ -138,7 +139,7 @@ impl Waiters {
         }
     }
 
-    /// Removes the queue of a key, so that it can travel with the value.
+    /// Removes the queue of a key, so that the queue can move to another core with the key's value.
     pub(super) fn take(&mut self, key: &[u8]) -> Option<Queue> {
         self.queues.remove(key).inspect(|queue| assert_eq!(queue.ready, 0, "a ready key is not lent"))
     }

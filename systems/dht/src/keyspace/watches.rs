@@ -20,7 +20,7 @@ impl Watches {
         self.0.len()
     }
 
-    /// The client must not be watching this key already.
+    /// Begins a watch. The client must not be watching this key already.
     pub(super) fn add(&mut self, client: u64, database: u8, key: &[u8]) {
         self.0.entry(key.into()).or_default().push(KeyWatch { client, database, has_changed: false });
     }
@@ -45,7 +45,7 @@ impl Watches {
         }
     }
 
-    /// Marks every watched key of a database for which `is_affected` is true.
+    /// Marks as changed each watched key in `database` for which `is_affected` returns true.
     pub(super) fn touch_all(&mut self, database: u8, is_affected: impl Fn(&[u8]) -> bool) {
         self.0
             .iter_mut()
@@ -70,7 +70,7 @@ impl Watches {
         self.restore(key, copy);
     }
 
-    /// Removes all watches of a key, so that they can travel with its value.
+    /// Removes all watches of a key, so that they can move to another core with the key's value.
     pub(super) fn take(&mut self, key: &[u8]) -> Vec<KeyWatch> {
         self.0.remove(key).unwrap_or_default()
     }

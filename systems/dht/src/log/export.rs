@@ -63,7 +63,7 @@ impl Default for Restored {
 }
 
 impl Restored {
-    /// Reads a record or a part of a snapshot. They must be passed in the order in which the runtime delivers them.
+    /// Reads a record or a part of a snapshot. Records and parts must be passed in the order in which the runtime delivers them.
     pub fn take(&mut self, stored: Recovered<'_>) {
         self.recovery.read(stored, &mut self.store);
     }
@@ -83,7 +83,7 @@ impl Restored {
         summary.unreadable
     }
 
-    /// After [`end`](Self::end), the number of the last snapshot, if there is one.
+    /// Returns the number of the last snapshot, if there is one. Call this only after [`end`](Self::end).
     #[must_use]
     pub fn last_snapshot(&self) -> Option<u64> {
         (self.last_snapshot > 0).then_some(self.last_snapshot)
@@ -101,7 +101,7 @@ impl Restored {
         self.len() == 0
     }
 
-    /// Calls `visit` with the database, key, value and expiry of every string, in the order of databases, until it returns false.
+    /// Calls `visit` with the database, key, value and expiry of every string, in the order of databases. Stops when `visit` returns false.
     pub fn each(&self, mut visit: impl FnMut(u8, &[u8], &[u8], Option<WallTime>) -> bool) {
         self.each_entry(|database, entry| match ValueRef::of(entry) {
             ValueRef::String(value) => visit(database, entry.key, value.as_bytes(), entry.expiry),
@@ -109,8 +109,8 @@ impl Restored {
         });
     }
 
-    /// Calls `visit` with the database and the words of each request that rebuilds a key of any type, in the order of databases,
-    /// until it returns false. The requests of a key begin with exactly one SET or DEL.
+    /// Generates the requests that rebuild the keys of all types, in the order of databases. Calls `visit` with the database and the words
+    /// of each request, and stops when `visit` returns false. The requests of a key begin with exactly one SET or DEL.
     pub fn each_request(&self, mut visit: impl FnMut(u8, &[&[u8]]) -> bool) {
         self.each_entry(|database, entry| {
             rebuild(entry.key, ValueRef::of(entry), entry.expiry, &mut |words| visit(database, words))
@@ -122,7 +122,7 @@ impl Restored {
         self.store.programs.libraries.iter().map(|library| &*library.code)
     }
 
-    /// Passes the bytes of an RDB file to `write`, with the keys that have not expired at `now`. Returns the number of keys.
+    /// Encodes the keys that have not expired at `now` as an RDB file, and passes the file's bytes to `write`. Returns the number of keys.
     ///
     /// # Errors
     /// The first error of `write`.

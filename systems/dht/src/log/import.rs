@@ -1,10 +1,11 @@
 //! Loads the keys of RDB files, and replays append-only files and exports, outside a server.
 //!
-//! The [`Loader`] keeps the keys in ordinary stores, and runs the ordinary command functions on them. Nothing expires meanwhile, because
-//! a later command may extend the life of a key or rename it. Redis logs a deletion for each key that really expired.
+//! The [`Loader`] keeps the keys in ordinary stores, and runs the ordinary command functions on them. No key expires during the load,
+//! because a later command in the input may extend the key's expiry or rename the key. If a key really expired in Redis, the input contains
+//! a deletion for it.
 //!
-//! A key whose type dht does not have is stored as a placeholder, which is a string with a unique prefix. It can then be renamed,
-//! replaced and deleted like any key, and is reported only if it exists at the end.
+//! If dht does not support the type of a key, the key is stored as a placeholder, which is a string with a unique prefix. The placeholder
+//! can be renamed, replaced and deleted like any key. It is reported as unsupported only if it still exists at the end of the input.
 
 mod loaded;
 pub(crate) mod logged_commands;
@@ -176,7 +177,7 @@ impl Loader {
         Ok(())
     }
 
-    /// Runs MOVE or COPY, whose destination database is named by `words[index]`. While the command runs, that database is swapped into
+    /// Runs MOVE or COPY. `words[index]` is the number of the destination database. While the command runs, that database is swapped into
     /// table 1 of the selected store.
     fn with_other_database(
         &mut self,
@@ -201,7 +202,7 @@ impl Loader {
         self.swap_tables((self.selected, 1), (other, 0)).and(result)
     }
 
-    /// Exchanges two tables. Each is identified by the number of its store and its index within that store.
+    /// Exchanges two tables. Each table is identified by the number of its store and its index within that store.
     fn swap_tables(&mut self, one: (u64, u8), other: (u64, u8)) -> Result<(), Failure> {
         self.create_store(one.0)?;
         self.create_store(other.0)?;
@@ -326,7 +327,7 @@ impl Loader {
 
 const STORE_EXISTS: &str = "a database gets its store before it is used";
 
-/// Returns a keyspace in which nothing expires, and whose commands read the time `now`.
+/// Returns a keyspace in which nothing expires, but in which commands still see `now` as the current time.
 fn frozen_keyspace<'a>(store: &'a mut Box<Store>, journal: &'a mut Journal, now: WallTime) -> Keyspace<'a> {
     let mut keyspace = Keyspace::new(core::slice::from_mut(store), journal, BEFORE_ANY_EXPIRY);
     keyspace.clock_ms = now.millis();

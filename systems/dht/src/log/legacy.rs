@@ -1,4 +1,4 @@
-//! Reading formats 1 and 2, in which each core wrote a log of its own and all values were strings.
+//! Reads log formats 1 and 2, in which each core wrote a log of its own and all values were strings.
 
 pub(crate) mod record;
 pub(super) mod recovery;

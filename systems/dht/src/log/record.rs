@@ -1,8 +1,7 @@
-//! The framing of format 3. A record, or a part of a snapshot, is one byte for its kind followed by
-//! [effects](crate::keyspace::effect).
+//! The framing of log format 3. A record, or a part of a snapshot, is one byte for its kind followed by [effects](crate::keyspace::effect).
 //!
-//! The first byte of formats 1 and 2 is below 128, which distinguishes the formats. Effects that are too long for one record are
-//! split into pieces, which count only if the last piece is found.
+//! In formats 1 and 2 the first byte of a record is below 128, and in format 3 it is at least 128. Effects that are too long for one record
+//! are split into pieces. Recovery applies the pieces only if it finds the last one.
 
 const WHOLE: u8 = 128;
 const FIRST_PIECE: u8 = 129;
@@ -24,7 +23,7 @@ pub(crate) const PLACED_MEMBERSHIP: u8 = 138;
 /// A record without effects.
 pub(crate) const EMPTY: &[u8] = &[WHOLE];
 
-/// The most bytes of effects in one record.
+/// A record holds at most this many bytes of effects. Longer effects are split into pieces.
 const PIECE_MAX: usize = 16 * 1024 * 1024;
 
 /// Effects that are gathered for one record.
@@ -97,7 +96,8 @@ pub(crate) struct RecordReader {
 }
 
 impl RecordReader {
-    /// Returns the buffered part of an incomplete record as pieces. Another reader can read them and then continue the record.
+    /// Returns the buffered part of an incomplete record as pieces. If another reader reads these pieces, it can then continue with the
+    /// remaining pieces of the record.
     pub(crate) fn buffered_pieces(&self, piece_max: usize) -> Vec<Vec<u8>> {
         let kinds = core::iter::once(FIRST_PIECE).chain(core::iter::repeat(MIDDLE_PIECE));
         kinds.zip(self.pieces.chunks(piece_max)).map(|(kind, piece)| [&[kind][..], piece].concat()).collect()

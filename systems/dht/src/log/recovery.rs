@@ -16,25 +16,25 @@ pub(crate) struct Recovery {
     reader: RecordReader,
     /// Present once the membership record of a replicated node has been read.
     replicated: Option<Stored>,
-    /// The bytes of applied Raft entries that stay in memory for other nodes.
+    /// Up to this many bytes of applied Raft entries stay in memory, so that they can be sent to nodes that lag behind.
     pub(crate) tail_bytes: usize,
     summary: Summary,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Summary {
-    /// The number of records and parts of snapshots.
+    /// The number of records and snapshot parts that were read.
     pub(crate) pieces: u64,
-    /// The bytes of the last snapshot, and of the records after it.
+    /// The size of the last snapshot in bytes. `log_bytes` is the size of the records after that snapshot.
     pub(crate) snapshot_bytes: u64,
     pub(crate) log_bytes: u64,
     /// The number of the last snapshot, or 0 if there is none.
     pub(crate) last_snapshot: u64,
-    /// Incomplete transactions of format 1 or 2 that were undone.
+    /// The number of incomplete transactions of format 1 or 2 that were undone.
     pub(crate) undone: u64,
     /// Whether any effects were read.
     pub(crate) has_data: bool,
-    /// Records that this program does not understand.
+    /// The number of records that this program does not understand.
     pub(crate) unreadable: u64,
 }
 
@@ -85,9 +85,9 @@ impl Recovery {
         }
     }
 
-    /// Reads a membership record. If the node already has a group, the record means that the operator has replaced the cluster after it
-    /// lost its majority. The new cluster keeps every entry of the old one. A record without a member number means that the node has given
-    /// up a shard in which it never held keys.
+    /// Reads a membership record. If an earlier record has already started a Raft group, that cluster has lost its majority and the
+    /// operator has replaced it with a new cluster. The new cluster keeps every entry of the old one, committed or not. A record whose node
+    /// number is 0 means that the node has left a shard in which it never held keys.
     fn read_membership(&mut self, bytes: &[u8], store: &mut Box<Store>) {
         self.apply_all_entries(store);
         let earlier = self.replicated.take().and_then(|stored| stored.entries.placement);
@@ -99,7 +99,8 @@ impl Recovery {
             self.summary.has_data = false;
             return store.clear();
         }
-        // The entries that were not known to be committed may include a newer map.
+        // The entries that were not known to be committed have just been applied, and may have contained a newer shard map than this
+        // record.
         if let Some(earlier) = earlier {
             let time = WallTime::from_micros(membership.checkpoint.time_us);
             let placement = placement.get_or_insert_with(|| earlier.clone().next_generation(time));
@@ -135,14 +136,14 @@ impl Recovery {
         self.replicated.take()
     }
 
-    /// Whether the directory belongs to a shard that began without slots.
+    /// Whether the data directory belongs to a shard that was added to an existing cluster. Such a shard begins without slots.
     pub(super) fn is_added_shard(&self) -> bool {
         let placement = self.replicated.as_ref().and_then(|stored| stored.entries.placement.as_ref());
         placement.is_some_and(|placement| placement.shard != ShardId::FIRST)
     }
 
-    /// Ends the recovery. If a Raft group has not been [taken](Self::take_replicated), all its entries are applied, because the last
-    /// acknowledged writes are usually not yet marked as committed.
+    /// Ends the recovery. If the log has a Raft group that the caller has not [taken](Self::take_replicated), all entries of the group are
+    /// applied, committed or not. The reason is that the last acknowledged writes are usually not yet marked as committed in the log.
     pub(crate) fn finish(mut self, store: &mut Box<Store>) -> Summary {
         self.apply_all_entries(store);
         self.finish_legacy(store);

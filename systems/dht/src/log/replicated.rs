@@ -2,7 +2,7 @@
 //!
 //! A [`Membership`] record starts a Raft group, whose records follow it. Each entry of the group begins with the leader's wall-clock time
 //! in eight bytes. The time is followed by a [record](super::record) of effects, a new member list, a new shard map, or a marker that
-//! starts a checksum. A snapshot has a membership record and the state of the group, in addition to the data.
+//! starts a checksum. Besides the data, a snapshot contains a membership record and the state of the group.
 
 use crate::log::record::{
     CHECK, GROUP, MEMBER_LIST, MEMBERSHIP, PLACED_MEMBERSHIP, PLACEMENT, Record, RecordReader,
@@ -24,8 +24,8 @@ pub(crate) struct Checkpoint {
     pub(crate) data_index: u64,
     /// The latest time in any entry, in microseconds.
     pub(crate) time_us: u64,
-    /// The term of a record whose last piece has not been read. An entry of a later term shows that the record will never be completed. In
-    /// a snapshot, the pieces that were read come right before the membership record.
+    /// If only some pieces of a record have been read, the Raft term of those pieces. If an entry of a later term follows, the record will
+    /// never be completed. A snapshot stores the pieces that have been read right before its membership record.
     pub(crate) incomplete_in: Option<u64>,
 }
 
@@ -38,11 +38,12 @@ pub(crate) struct Membership {
     pub(crate) checkpoint: Checkpoint,
 }
 
-/// The shard map, and the place of this node's Raft group in it.
+/// The shard map, and the shard that this node's Raft group serves.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub(crate) struct Placement {
     pub(crate) shard: ShardId,
-    /// The group's [generation](crate::shard_map::Shard::generation), which the map may not have yet.
+    /// The group's [generation](crate::shard_map::Shard::generation), which may be newer than the generation that `map` lists for the
+    /// shard.
     pub(crate) generation: u64,
     pub(crate) map: Arc<ShardMap>,
 }
@@ -115,7 +116,7 @@ pub(crate) enum Committed<'a> {
     Check {
         cutoff: WallTime,
     },
-    /// The data already include the entry, or it is a piece of a record that is still incomplete.
+    /// Either the data already include the entry, or the entry is a piece of a record that is still incomplete.
     Nothing,
 }
 
@@ -130,7 +131,7 @@ pub(crate) struct EntryReader {
 
 impl EntryReader {
     /// Creates a reader that continues from `membership`. If `membership` comes from a snapshot, `records` must be the reader that has read
-    /// that snapshot, because it may hold the pieces of an incomplete record.
+    /// that snapshot, because that reader may hold the pieces of an incomplete record.
     pub(crate) fn new(membership: Membership, placement: Option<Placement>, records: RecordReader) -> Self {
         let pieces = membership.checkpoint.incomplete_in.map(|_| records).unwrap_or_default();
         Self { membership, placement, pieces }

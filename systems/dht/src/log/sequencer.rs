@@ -1,7 +1,7 @@
 //! The one writer of a node's log. It orders the batches of all cores, appends them in groups, and reports which are durable.
 //!
-//! It copies bytes and parses nothing. While the disk is slow or full, it tells all cores to stop reading requests or to refuse
-//! writes, so the effects that wait here are bounded.
+//! The sequencer copies bytes and parses nothing. While the disk is slow, it makes all cores stop reading requests. While the disk is full,
+//! it makes them refuse writes. This bounds the amount of effects that wait here.
 
 use crate::config::{Config, Durability};
 use crate::log::record::RecordWriter;
@@ -18,20 +18,20 @@ use std::collections::VecDeque;
 /// How long effects may wait to be appended under [`Durability::Batch`]. They become durable a little later, once the disk has written
 /// them.
 const BATCH_TIME: Duration = Duration::from_millis(5);
-/// Effects of this many bytes are appended without waiting.
+/// Once this many bytes of effects have accumulated, they are appended without waiting for `BATCH_TIME`.
 const BATCH_BYTES: usize = 1024 * 1024;
 /// The log becomes congested when this many bytes are not yet durable. It stays congested until the backlog is below half of this.
 pub(crate) const CONGESTED_BYTES: usize = 16 * 1024 * 1024;
 
-/// Work for the sequencer that must keep its order.
+/// The inputs of the sequencer that must be processed in the order in which they were sent.
 #[derive(Debug)]
 pub(crate) enum LogInput {
-    /// The effects of one turn of the sender. `changes` is their number.
+    /// The effects that the sending core has produced in one turn. `changes` is the number of changes in the batch.
     Batch {
         number: u64,
         effects: Vec<u8>,
         changes: u64,
-        /// The sender must learn when this batch is durable, even under `batch`.
+        /// Whether the sender must be notified when this batch is durable, even under `Durability::Batch`.
         is_awaited: bool,
         /// The Raft term in which the sender has executed the commands, or 0 if it was not serving as a leader.
         term: u64,
@@ -53,7 +53,7 @@ pub(crate) struct Sequencer {
     pending: Group,
     /// The records that are not durable yet, each with the position after it.
     appended: VecDeque<(LogPosition, Group)>,
-    /// The bytes in `appended`.
+    /// The total size in bytes of the records in `appended`.
     appended_bytes: usize,
     has_timer: bool,
     state: LogState,
@@ -115,7 +115,8 @@ impl Sequencer {
         self.snapshots.on_message(from, message, cx);
     }
 
-    /// Appends the effects of this turn, or lets them wait for more. `snapshot_after` is the value of `Limits::snapshot_after`.
+    /// Appends the effects of this turn, or holds them back so that they can be appended together with later effects. `snapshot_after` is
+    /// the value of `Limits::snapshot_after`.
     #[inline]
     pub(crate) fn on_turn_end(&mut self, snapshot_after: u64, cx: &mut impl DhtContext) {
         self.snapshots.begin_if_due(snapshot_after, cx);
@@ -154,8 +155,8 @@ impl Sequencer {
     pub(crate) fn on_storage(&mut self, event: StorageEvent, cx: &mut impl DhtContext) {
         match event {
             StorageEvent::LogDurable(position) => self.on_durable(position, cx),
-            // Effects that arrive now may have been acknowledged under `batch`. They must be kept until the disk has room, because dropping
-            // them would leave a gap in the log.
+            // Under `Durability::Batch`, effects that still arrive may belong to writes that clients have already seen succeed. These
+            // effects must be kept until the disk has room, because dropping them would leave a gap in the log.
             StorageEvent::DiskFull => self.set_state(LogState::Refusing(StorageError::DiskFull), cx),
             StorageEvent::DiskFailed => self.set_state(LogState::Refusing(StorageError::DiskFailed), cx),
             StorageEvent::SnapshotCommitted(_) | StorageEvent::SnapshotAborted => {}

@@ -1,8 +1,10 @@
 //! The sequencer's side of snapshots. Only one snapshot is written at a time.
 //!
-//! A transaction on all stores begins the copy on every core and sends the snapshot's point, which is a position in the log. The
-//! cores then send their chunks, which are written to one file. When all chunks are there and the log is durable up to the point,
-//! the snapshot is committed and replaces the log before it. If anything fails, the previous snapshot stays.
+//! A transaction that borrows all stores starts the copy on every core. It also sends the sequencer a marker that fixes the snapshot's
+//! point, which is the position in the log up to which the snapshot includes all writes. The cores then send their data in chunks, which
+//! are written to one file. Each chunk uses up one unit of the core's credit, and the sequencer grants new credit when the disk can accept
+//! more. When all chunks have arrived and the log is durable up to the point, the snapshot is committed and replaces the log up to that
+//! point. If anything fails, the previous snapshot stays.
 
 use crate::config::{Config, Durability};
 use crate::log::SEQUENCER;
@@ -15,11 +17,11 @@ use crate::timer::Timer;
 use core::time::Duration;
 use machine::{CoreId, Instant, LogPosition, StorageEvent};
 
-/// After a failure, no snapshot starts automatically for this long. A client can still request one.
+/// After a failure, no snapshot starts automatically for this long. A client can still request a snapshot.
 const FAILURE_PAUSE: Duration = Duration::from_secs(30);
 /// After replication has interrupted a snapshot, no snapshot starts automatically for this long.
 const INTERRUPTION_PAUSE: Duration = Duration::from_secs(1);
-/// The interval at which a busy disk is polled for room.
+/// While the disk cannot accept more snapshot data, the sequencer checks again at this interval.
 const DISK_INTERVAL: Duration = Duration::from_millis(1);
 
 pub(crate) const LAST_SNAPSHOT_LOST: &str = "the last snapshot could not be written, or not within --drain-timeout: the changes since the previous snapshot are lost";
@@ -27,18 +29,18 @@ pub(crate) const LAST_SNAPSHOT_LOST: &str = "the last snapshot could not be writ
 #[derive(Debug)]
 pub(crate) struct Snapshots {
     current: Option<Current>,
-    /// Another snapshot follows the current one.
+    /// Whether another snapshot must start when the current one ends.
     is_scheduled: bool,
     last_number: u64,
     /// No snapshot starts automatically before this time, however much the log grows.
     not_before: Instant,
-    /// The bytes logged since the last committed snapshot, and the size of that snapshot.
+    /// The number of bytes logged since the last committed snapshot. `bytes` is the size of that snapshot.
     pub(crate) log_bytes: u64,
     bytes: u64,
     committed: u64,
-    /// The number of cores that have drained.
+    /// During shutdown, the number of cores that have finished draining.
     drained: u16,
-    /// Writes are not logged, so a graceful shutdown must write a snapshot.
+    /// Whether a graceful shutdown must write a snapshot. That is necessary if the node has a data directory but does not log its writes.
     saves_at_stop: bool,
     warn: Option<fn(&str)>,
 }
@@ -56,7 +58,7 @@ struct Current {
     is_point_durable: bool,
     /// The snapshot includes writes that a majority of the cluster may not have yet.
     is_point_unconfirmed: bool,
-    /// A node that receives this snapshot cannot accept more of it yet.
+    /// Whether the copy is paused because another node, to which this snapshot is being sent, cannot accept more data yet.
     is_throttled: bool,
     /// The number of cores that have sent their last chunk.
     complete_cores: u16,
@@ -130,8 +132,8 @@ impl Snapshots {
         }
     }
 
-    /// Called when all cores have drained. If a snapshot is in progress, the final snapshot replaces it, because the earlier one would miss
-    /// the latest writes.
+    /// Called when all cores have drained. If a final snapshot is needed, a snapshot in progress cannot serve as the final one, because it
+    /// would miss the latest writes. The final snapshot replaces it, or follows it if it is already being committed.
     fn stop(&mut self, cx: &mut impl DhtContext) {
         match &self.current {
             _ if !self.saves_at_stop => cx.send_to_all_cores(Message::FromSequencer(FromSequencer::Stopped)),
@@ -225,7 +227,7 @@ impl Snapshots {
                 self.committed += 1;
                 self.end(None, cx);
             }
-            // The snapshot would have to wait for the log until the disk has room again.
+            // The snapshot cannot be committed until the log is durable up to its point, which cannot happen while the disk is full.
             StorageEvent::DiskFull if !current.is_point_durable => {
                 self.end(Some(StorageError::NoSpaceForSnapshot), cx)
             }
@@ -291,7 +293,7 @@ impl Snapshots {
         self.current.as_ref().is_some_and(|current| current.is_committing)
     }
 
-    /// Abandons the snapshot in progress, unless it is complete, and any snapshot that is scheduled after it.
+    /// Cancels any scheduled snapshot. Also abandons the snapshot in progress, unless it is already being committed.
     pub(crate) fn interrupt(&mut self, cx: &mut impl DhtContext) {
         self.is_scheduled = false;
         if !self.is_committing() {

@@ -1,4 +1,5 @@
-//! Presents a [`View`] as Redis Sentinel would: the leader is the master, the others are its replicas, and every member is a Sentinel.
+//! Presents a [`View`] as Redis Sentinel would: the leader is the master, the other members are its replicas, and every member is a
+//! Sentinel.
 
 use crate::membership::member_list::Endpoint;
 use crate::membership::view::{MemberView, Standing, View};
@@ -32,7 +33,7 @@ pub(crate) struct Discovery<'a> {
 }
 
 impl Discovery<'_> {
-    /// Writes the reply to a query about the cluster with this name.
+    /// Writes the reply to a query about the cluster. `name` is the master name that the client has asked for, if any.
     pub(crate) fn reply(&self, query: SentinelQuery, name: Option<&[u8]>, into: &mut Writer<'_>) -> Result {
         let view = self.view;
         let is_known = name.is_none_or(|name| name == self.name.as_bytes());
@@ -138,7 +139,7 @@ fn flags(role: &str, is_reachable: bool) -> String {
     if is_reachable { role.to_owned() } else { format!("s_down,{role},disconnected") }
 }
 
-/// Formats a number as an ID of Redis, which has 40 hexadecimal digits.
+/// Formats a number as a Redis run ID, which has 40 hexadecimal digits.
 pub(crate) fn run_id(number: u64) -> String {
     format!("{number:040x}")
 }

@@ -1,7 +1,7 @@
 //! The list of a cluster's members, which is replicated through the log.
 //!
 //! The member list defines which nodes belong to the cluster, and where they are. The leader changes the voters and learners of the Raft
-//! group until they match it. These types are stored on disk and sent to other nodes, so their layout never changes.
+//! group until they match the list. The types in this file are stored on disk and sent to other nodes, so their layout must never change.
 
 use crate::config::tls::TlsAddress;
 use core::fmt;
@@ -15,7 +15,8 @@ pub(crate) const FOUNDER: u16 = 1;
 /// The address of a node.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Endpoint {
-    /// A host name or an IP address. It is empty while a node that listens on a wildcard address has had no link.
+    /// A host name or an IP address. A node that listens on a wildcard address does not know its own host until its first link to another
+    /// node. Until then, this field is empty.
     pub host: String,
     /// The port for clients.
     pub port: u16,
@@ -65,20 +66,21 @@ impl fmt::Display for Endpoint {
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Member {
     pub(crate) node: u16,
-    /// A random number that identifies the member's data directory. A node that has lost its data gets a new one, and so becomes a new
+    /// A random number that identifies the member's data directory. A node that has lost its data gets a new number, and so becomes a new
     /// member.
     pub(crate) disk: u64,
     pub(crate) endpoint: Endpoint,
-    /// The member is being removed. It stays in the member list until it has left the Raft group, because that change may need its vote.
+    /// The member is being removed. It stays in the member list until it has left the Raft group, because committing its removal from the
+    /// group may need its vote.
     pub(crate) is_leaving: bool,
 }
 
-/// The default is the member list of a node that has no cluster.
+/// The members of a cluster. A node that has no cluster has the default value, which is an empty list.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MemberList {
     /// A random number that identifies the cluster.
     pub(crate) cluster: u64,
-    /// The cluster that this one has replaced after its majority was lost.
+    /// If this cluster has replaced an earlier cluster that lost its majority, the ID of that earlier cluster.
     pub(crate) predecessor: Option<u64>,
     /// This is 1 in a new cluster, and grows with every change.
     pub(crate) version: u64,

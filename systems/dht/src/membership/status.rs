@@ -1,5 +1,5 @@
-//! The reply to `REPLICATION STATUS` and to `/replication`. `dht cluster` of another release may read it, so its fields are never renamed
-//! or removed.
+//! The reply to `REPLICATION STATUS` and to `/replication`. The `dht cluster` command of another release may read this reply, so its fields
+//! must never be renamed or removed.
 
 use crate::membership::view::{MemberView, Standing, View};
 use serde_json::json;
@@ -27,7 +27,7 @@ impl View {
             })
         };
         let status = json!({
-            // Many JSON parsers would round a number of 64 bits.
+            // Many JSON parsers would round a 64-bit number, so the ID is sent as a string.
             "cluster": format!("{:016x}", self.cluster),
             "node": self.node,
             "leader": self.leader,

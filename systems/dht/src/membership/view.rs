@@ -5,7 +5,7 @@ use crate::membership::member_list::Endpoint;
 use rkyv::{Archive, Deserialize, Serialize};
 use std::borrow::Cow;
 
-/// Core 0 sends the view to all cores when anything other than the log indexes has changed.
+/// One node's view of its cluster. Core 0 sends the view to all cores when anything other than the log indexes has changed.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
 pub struct View {
     /// The random number that identifies the cluster.
@@ -20,9 +20,9 @@ pub struct View {
     pub elections: u64,
     /// The number of snapshot transfers that this node has begun as a leader since its start.
     pub transfers: u64,
-    /// This node is receiving a snapshot, or has yet to receive its first one.
+    /// This node is receiving a snapshot, or has yet to receive its first snapshot.
     pub lacks_data: bool,
-    /// This node refuses plain links and plain pipes.
+    /// Whether this node requires TLS on links from other nodes, and on the pipes over which they forward client requests.
     pub requires_tls: bool,
     /// The index of the last log entry that this node knows to be committed.
     pub committed: u64,
@@ -40,20 +40,21 @@ pub struct MemberView {
     pub standing: Standing,
     /// Whether this node has a link to the member, or is the member.
     pub is_reachable: bool,
-    /// The member or this node is known not to offer TLS.
+    /// Whether connections to the member are made without TLS, because either the member or this node is known not to offer TLS.
     pub is_plain: bool,
     pub is_disk_full: bool,
     /// The member's checksum differed from this node's in the last comparison.
     pub has_different_data: bool,
     /// A description of each option in which the member differs from this node.
     pub different_options: Vec<String>,
-    /// The index of the last log entry that the member is known to have. On a follower, the values of other members may be a second old.
+    /// The index of the last log entry that the member is known to have. On a follower, the indexes of the other members may be a second
+    /// out of date.
     pub index: u64,
     /// While this node sends a snapshot to the member, the number of bytes that have arrived.
     pub snapshot_bytes: Option<u64>,
 }
 
-/// The part that a member has in the Raft group.
+/// The role of a member in the Raft group.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
     /// The member counts towards the majority.
@@ -72,7 +73,7 @@ impl MemberView {
 }
 
 impl View {
-    /// Returns the view with the addresses that a TLS client or a plain client can use.
+    /// Returns the view for a client. For a TLS client, each member's address is replaced with its TLS address.
     pub(crate) fn for_client(&self, is_tls: bool) -> Cow<'_, Self> {
         let mut view = Cow::Borrowed(self);
         if is_tls {

@@ -10,14 +10,15 @@ pub(crate) struct Buffer {
     /// Each blob with the number of bytes that precede it.
     blobs: Vec<(usize, Blob)>,
     blob_bytes: usize,
-    /// The unwritten parts of replies, each with the index of the blob that marks its place. They are ordered by that index.
+    /// The unwritten parts of long replies. Each has the index of the marker blob that holds its place (see `Marked`), and the vector is
+    /// sorted by that index.
     continuations: Vec<(usize, Continuation)>,
     /// The sum of the [charges](Continuation::charge) of all continuations.
     charges: usize,
 }
 
-/// A continuation outside its buffer, together with its marker. Reply queues can hold only bytes and blobs, so a one-byte blob, the marker,
-/// is queued in place of the continuation.
+/// A continuation that has been copied out of a `Buffer`, together with its marker. The marker is a one-byte blob that is queued in place
+/// of the continuation, because reply queues can hold only bytes and blobs.
 #[derive(Debug)]
 pub(crate) struct Marked {
     marker: Blob,
@@ -132,7 +133,7 @@ impl Buffer {
         self.pieces(from, to, |piece| into.push(piece));
     }
 
-    /// Copies all blobs into `bytes`, and writes the rest of all long replies there.
+    /// Copies all blobs into `bytes`, and runs all continuations to their end, so that `bytes` holds the complete replies.
     #[inline]
     pub(crate) fn make_contiguous(&mut self) {
         if self.blobs.is_empty() {

@@ -1,6 +1,6 @@
 //! The unwritten rest of a long reply.
 //!
-//! Writing millions of elements at once would stop the core, and the reply would need as much memory as the collection. So a command
+//! Writing millions of elements at once would stall the core, and the reply would need as much memory as the collection. So a command
 //! writes only the start of such a reply, and adds a continuation that owns a copy-on-write copy of the collection. The client's core
 //! writes the rest in steps, whenever the connection has room.
 
@@ -11,8 +11,9 @@ use wire::resp::{Version, Writer};
 
 /// One step writes about this many bytes.
 pub(crate) const STEP_BYTES: usize = 64 * 1024;
-/// The maximum number of bytes that one continuation counts towards the limits on unread replies. Counting the full size would greatly
-/// overstate its memory, because its copy shares memory with the stored collection until the collection changes.
+/// One continuation counts as at most this many bytes towards the limits on unread replies. Counting the full size of the reply would
+/// greatly overstate the memory in use, because the continuation's copy shares memory with the stored collection until the collection
+/// changes.
 const CHARGE_MAX: usize = 16 * 1024 * 1024;
 
 /// The output of one step.
@@ -39,7 +40,7 @@ impl<'a> Output<'a> {
         self.bytes.len() >= self.length_max
     }
 
-    /// Writes elements until they end or the step is full. Returns how many it has written.
+    /// Writes elements until the iterator ends or the step is full. Returns the number of elements written.
     #[inline]
     pub(crate) fn fill<T>(
         &mut self,
@@ -109,8 +110,8 @@ impl Continuation {
         while !(self.step)(&mut *self.value, &mut Output::new(into, self.version)) {}
     }
 
-    /// Returns the copy of the collection. The caller must free the copy in steps, because the key may have been deleted, which leaves the
-    /// copy as the only owner of the elements.
+    /// Returns the copy of the collection. The caller must free the copy in steps. If the key has been deleted, the copy is the only owner
+    /// of the elements, and freeing them all at once would stall the core.
     pub(crate) fn into_value(self) -> Box<dyn Object> {
         self.value
     }

@@ -79,7 +79,7 @@ pub enum StorageError {
     DiskFailed,
     NoDataDirectory,
     SnapshotInProgress,
-    /// The disk has no space for a snapshot, or its file cannot be created.
+    /// The disk has no space for a snapshot, or the snapshot file cannot be created.
     NoSpaceForSnapshot,
     /// The node is a member of a cluster and is not its leader.
     NotLeader,
@@ -116,7 +116,7 @@ impl From<StorageError> for Error {
     }
 }
 
-/// The maximum number of bytes of a client's argument that an error message quotes, as in Redis.
+/// As in Redis, an error message quotes at most this many bytes of a client's argument.
 pub(crate) const SHOWN_MAX: usize = 128;
 
 /// Returns the beginning of an argument, for an error message.

@@ -1,7 +1,7 @@
 //! Glob patterns as in Redis: `*`, `?`, `[a-z]`, `[^a]`, and `\` to escape a character.
 //!
-//! Patterns come from clients, so matching takes at most O(pattern × text) steps. It backtracks only to the most recent
-//! `*`, which is sufficient because an earlier `*` never needs to match more than its minimum.
+//! Patterns come from clients, so a hostile pattern must not be slow. Matching takes at most O(pattern × text) steps. The matcher
+//! backtracks only to the most recent `*`, which is sufficient because an earlier `*` never needs to match more than its minimum.
 
 /// Whether the pattern matches all of the text.
 pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {

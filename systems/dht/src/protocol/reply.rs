@@ -184,7 +184,7 @@ impl<'a> Reply<'a> {
         self.buffer.push_continuation(Continuation::new(value, step, self.version(), bytes));
     }
 
-    /// Returns the bytes to which a reply in RESP can be appended.
+    /// Returns the underlying byte vector, so that the caller can append a reply that it encodes as RESP itself.
     pub(crate) fn bytes_mut(&mut self) -> &mut Vec<u8> {
         &mut self.buffer.bytes
     }

@@ -1,13 +1,13 @@
-//! Finds the ends of replies in the bytes that a follower relays from the leader, without buffering them.
+//! Counts the replies that a follower relays from the leader to a client. It finds the end of each reply without buffering the reply.
 
 use wire::frame;
 use wire::resp::integer;
 
-/// The maximum length of a line that announces a length, in bytes.
+/// A header line such as `$5` or `*3` may have at most this many bytes. A longer one is malformed.
 const HEADER_MAX: usize = 32;
 
-/// The last byte that the leader sends on a pipe, the connection over which a follower forwards one client's requests. No reply of either
-/// protocol begins with one of these bytes.
+/// The last byte that the leader sends on a pipe, the connection over which a follower forwards one client's requests. No reply in RESP or
+/// in framed text begins with one of these bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Farewell {
@@ -15,18 +15,18 @@ pub(crate) enum Farewell {
     Retry = 0xff,
     /// The client's connection must be closed too, for example after CLIENT KILL.
     Close = 0xfe,
-    /// The follower has asked for the end of the pipe, and all earlier requests have their replies.
+    /// The follower has asked to end the pipe, and all earlier requests have been answered.
     Ended = 0xfd,
 }
 
 /// The result of [`ReplyCounter::scan`].
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Scanned {
-    /// The number of bytes that belong to the client. The next call must pass the remaining bytes again.
+    /// The number of bytes that were consumed and can be relayed to the client. The next call must pass the remaining bytes again.
     pub(crate) used: usize,
-    /// The number of replies that ended in these bytes. Pushes do not count.
+    /// The number of replies that ended in these bytes. RESP3 push messages do not count.
     pub(crate) replies: u64,
-    /// The farewell that follows the bytes. Malformed input counts as [`Farewell::Close`].
+    /// The farewell that follows the consumed bytes, if there is one. Malformed input counts as [`Farewell::Close`].
     pub(crate) farewell: Option<Farewell>,
 }
 
@@ -87,8 +87,8 @@ impl ReplyCounter {
         scanned
     }
 
-    /// Reads the header of a value, and returns the header's length and the position after it. The error is `None` if the header is
-    /// incomplete.
+    /// Reads the header of a value, and returns the header's length and the parser's state after the header. Returns `Err(None)` if the
+    /// header is incomplete.
     fn begin_value(&mut self, bytes: &[u8]) -> Result<(usize, Position), Option<Farewell>> {
         let kind = bytes[0];
         if let Some(farewell) =

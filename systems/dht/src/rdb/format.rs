@@ -5,10 +5,10 @@ pub(crate) mod value_type {
     pub(crate) const STRING: u8 = 0;
     pub(crate) const LIST: u8 = 1;
     pub(crate) const SET: u8 = 2;
-    /// Scores are text.
+    /// A sorted set whose scores are stored as text.
     pub(crate) const SORTED_SET_TEXT: u8 = 3;
     pub(crate) const HASH: u8 = 4;
-    /// Scores are little-endian doubles.
+    /// A sorted set whose scores are stored as little-endian doubles.
     pub(crate) const SORTED_SET: u8 = 5;
     pub(crate) const MODULE: u8 = 7;
     pub(crate) const HASH_ZIPMAP: u8 = 9;
@@ -23,10 +23,10 @@ pub(crate) mod value_type {
     pub(crate) const SORTED_SET_LISTPACK: u8 = 17;
     /// A sequence of nodes, each a [`PLAIN_NODE`](super::PLAIN_NODE) or a [`PACKED_NODE`](super::PACKED_NODE).
     pub(crate) const LIST_QUICKLIST_2: u8 = 18;
-    /// Adds the first ID, the greatest deleted ID, and the counts of added and read entries.
+    /// Extends `STREAM_1` with the first ID, the greatest deleted ID, and the counts of added and read entries.
     pub(crate) const STREAM_2: u8 = 19;
     pub(crate) const SET_LISTPACK: u8 = 20;
-    /// Adds the time at which each consumer was last active.
+    /// Extends `STREAM_2` with the time at which each consumer was last active.
     pub(crate) const STREAM_3: u8 = 21;
     /// Only the release candidates of Redis 7.4 wrote these two types, which do not store the hash's earliest expiry.
     pub(crate) const HASH_EXPIRING_RC: u8 = 22;
@@ -34,9 +34,9 @@ pub(crate) mod value_type {
     /// A hash with fields that expire. The earliest expiry precedes the fields.
     pub(crate) const HASH_EXPIRING: u8 = 24;
     pub(crate) const HASH_LISTPACK_EXPIRING: u8 = 25;
-    /// Adds idempotent producers.
+    /// Extends `STREAM_3` with the state of idempotent producers.
     pub(crate) const STREAM_4: u8 = 26;
-    /// Adds the entries that were released with XNACK.
+    /// Extends `STREAM_4` with the entries that were released with XNACK.
     pub(crate) const STREAM_5: u8 = 27;
     pub(crate) const ARRAY: u8 = 28;
     pub(crate) const VALKEY_HASH_EXPIRING: u8 = 22;

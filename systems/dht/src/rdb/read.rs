@@ -36,7 +36,7 @@ impl<'a> Payload<'a> {
         (crc64(0, covered) == u64::from_le_bytes(*checksum)).then_some(Self { body, dialect })
     }
 
-    /// Decodes the value. Its compressed parts may expand to `expansion_max` bytes in all.
+    /// Decodes the value. Fails if its compressed parts expand to more than `expansion_max` bytes in total.
     pub(crate) fn decode(self, expansion_max: usize) -> Result<Decoded<'a>, ReadError> {
         let mut input = Input { bytes: self.body, expansion_max };
         let mut value_type = input.byte()?;
@@ -51,7 +51,7 @@ impl<'a> Payload<'a> {
         Ok(value)
     }
 
-    /// Decodes a payload of FUNCTION DUMP into the code of its libraries. The error is the text of the reply.
+    /// Decodes a payload of FUNCTION DUMP into the code of its libraries. On failure, returns the text of the error reply.
     pub(crate) fn decode_libraries(self, expansion_max: usize) -> Result<Vec<Cow<'a, [u8]>>, &'static str> {
         let mut input = Input { bytes: self.body, expansion_max };
         let mut libraries = Vec::new();

@@ -1,7 +1,8 @@
 //! Applies a batch of the primary's keys or commands to the stores of all cores.
 //!
-//! Nothing expires meanwhile: a command that arrives late must find the keys that it found on the primary. The primary sends only commands
-//! that have succeeded, so any error means that the copy would differ, and stops the replication.
+//! No key expires while a batch is applied, because a command that arrives late must find the same keys that it found on the primary. The
+//! primary sends only commands that have succeeded, so an error here means that this node's copy would differ from the primary. Any error
+//! therefore stops the replication.
 
 use crate::commands::args::Args;
 use crate::commands::row::{CHANGES_USERS, Handler};
@@ -27,7 +28,8 @@ use smallvec::SmallVec;
 use std::collections::BTreeSet;
 use wire::resp::{self, Reader};
 
-/// After this many bytes of effects, the remaining commands are left for the next batch. A short command such as COPY can have long effects.
+/// After this many bytes of effects, the remaining commands are left for the next batch. A short command such as COPY can produce many
+/// bytes of effects.
 const EFFECTS_MAX: usize = 4 << 20;
 
 const MODULE_DATA: &str =
@@ -39,7 +41,8 @@ const OVER_MEMORY: &str = "the copy exceeds maxmemory, so keys will be evicted a
 #[derive(Debug)]
 pub(crate) enum Work {
     Store(Upstream),
-    /// A part of a snapshot. The first part removes all data, and the last part has the position of the snapshot.
+    /// A part of a snapshot. Before the first part is applied, all existing data are removed. In the last part, `end` is the stream
+    /// position at which the snapshot was taken.
     Load {
         is_first: bool,
         /// Each key with its database.
@@ -48,7 +51,7 @@ pub(crate) enum Work {
         has_module_data: bool,
         end: Option<Position>,
     },
-    /// Whole commands and transactions of the stream with this ID.
+    /// Complete commands and transactions from the primary's stream. `id` is the stream's replication ID.
     Commands {
         id: String,
         bytes: Vec<u8>,
@@ -172,7 +175,7 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// Executes commands from the start of `bytes`, and returns their length.
+    /// Executes commands from the start of `bytes`, and returns the number of bytes that were consumed.
     fn execute_commands(&mut self, bytes: &[u8]) -> Result<usize, String> {
         let effects_max = self.keyspace.effect_bytes() + EFFECTS_MAX;
         let mut reader = command_reader();
@@ -264,7 +267,8 @@ impl Applier<'_> {
     }
 }
 
-/// Returns a parser that accepts commands of any size, so that the error about a limit can name the command.
+/// Returns a parser that accepts commands of any size. The size limits are checked after parsing, so that the error can say which command
+/// exceeded them.
 pub(super) fn command_reader() -> Reader {
     let max = i32::MAX as usize;
     Reader::new(resp::Limits {

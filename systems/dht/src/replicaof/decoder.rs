@@ -11,7 +11,7 @@ use wire::resp::Reader;
 
 /// A batch ends after this many bytes of input, because no core serves keys while the batch is applied.
 const BATCH_BYTES: usize = 64 * 1024;
-/// The maximum length of a key's record or of a transaction. Each must be in memory as a whole.
+/// The maximum length of one key in the snapshot, or of one transaction in the stream. Each is buffered completely before it is applied.
 const UNIT_MAX: usize = u32::MAX as usize;
 /// The maximum length of a reply in the handshake.
 const LINE_MAX: usize = 4096;
@@ -20,7 +20,7 @@ const ID_BYTES: usize = 40;
 
 #[derive(Debug)]
 pub(super) enum Fault {
-    /// A new connection may succeed.
+    /// The connection or the handshake has failed. A new connection may succeed.
     Link(String),
     /// The primary's data cannot be applied.
     Data(String),
@@ -30,7 +30,8 @@ pub(super) enum Fault {
 pub(super) enum Step {
     NeedInput,
     Continue,
-    /// PSYNC must be sent now. The primary refuses it while earlier replies are pending.
+    /// PSYNC must be sent now. It cannot be pipelined with the handshake, because the primary refuses PSYNC while earlier replies are
+    /// pending.
     RequestSync(Option<Position>),
     FullSync,
     Apply(Work),
@@ -41,10 +42,10 @@ pub(super) struct Decoder {
     buffer: Vec<u8>,
     /// The number of bytes of `buffer` that have been consumed.
     start: usize,
-    /// The number of unconsumed bytes that the next attempt needs.
+    /// The next attempt to decode needs at least this many unconsumed bytes.
     needed: usize,
     phase: Phase,
-    /// The ID of the stream, and the offset of the commands that have been consumed.
+    /// The replication ID of the stream, and the offset up to which its commands have been consumed.
     position: Option<Position>,
 }
 
@@ -73,7 +74,7 @@ struct Snapshot {
 #[derive(Debug)]
 struct Commands {
     reader: Reader,
-    /// The length of the commands of an unfinished transaction that have already been parsed.
+    /// How many bytes of an unfinished transaction have already been parsed.
     scanned: usize,
     is_in_transaction: bool,
 }
@@ -104,7 +105,7 @@ impl Decoder {
         self.position.as_ref().map_or(0, |position| position.offset) + self.unread().len() as u64
     }
 
-    /// Returns the received bytes of the current snapshot, and its length if that is known.
+    /// Returns how many bytes of the current snapshot have been received, and the snapshot's total length if that is known.
     pub(super) fn snapshot_progress(&self) -> (u64, Option<u64>) {
         let Phase::Snapshot(snapshot) = &self.phase else { return (0, None) };
         (snapshot.consumed + self.unread().len() as u64, snapshot.length)
@@ -189,7 +190,7 @@ fn unexpected(line: &[u8]) -> Fault {
     let is_about_login =
         [&b"-NOAUTH"[..], b"-WRONGPASS", b"-ERR AUTH"].iter().any(|code| line.starts_with(code));
     Fault::Link(match line {
-        // This error repeats the arguments, which may include the password.
+        // This error is not quoted, because it repeats the command's arguments, which may include the password.
         _ if line.starts_with(b"-ERR unknown command") => {
             "the primary does not offer replication: copy its keys with dht export and dht import".to_owned()
         }
@@ -205,7 +206,7 @@ fn unexpected(line: &[u8]) -> Fault {
 }
 
 impl Snapshot {
-    /// Decodes the records at the start of `bytes`, and returns their length.
+    /// Decodes the records at the start of `bytes`. Returns the number of bytes consumed, and the next step.
     fn next(
         &mut self,
         bytes: &[u8],
@@ -230,7 +231,8 @@ impl Snapshot {
                     return Err("the snapshot is truncated".to_owned());
                 }
                 Err(ReadError::Truncated(_)) => {
-                    // Each attempt decodes the record from its start. Doubling the input keeps the total time linear.
+                    // Each attempt decodes the record from its start. Waiting for twice as much input before the next attempt keeps the
+                    // total time linear.
                     *needed = 2 * (bytes.len() - used) + 1;
                     break;
                 }
@@ -274,7 +276,7 @@ impl Snapshot {
 }
 
 impl Commands {
-    /// Finds the whole commands and transactions at the start of `bytes`, and returns their length.
+    /// Finds the complete commands and transactions at the start of `bytes`. Returns their length in bytes, and the next step.
     fn next(
         &mut self,
         bytes: &[u8],

@@ -14,12 +14,13 @@ use machine::{ConnId, Dial, DisconnectReason, Instant, Tls};
 use std::collections::VecDeque;
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
-/// The default `repl-timeout` of Redis. An idle primary sends a PING every 10 seconds.
+/// The link is closed if the primary sends nothing for this long. This is the default `repl-timeout` of Redis. An idle primary sends a PING
+/// every 10 seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// The primary expects a sign of life at this interval.
+/// At this interval, the node sends the primary an acknowledgement or an empty line, so that the primary does not time out the link.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// A promotion waits for the primary to close the connection. It stops waiting once the primary has been silent for this long, or after
-/// `DRAIN_TIMEOUT` in total.
+/// Before this node is promoted, it drains the link: it keeps reading until the primary closes the connection. The node stops waiting once
+/// the primary has been silent for this long, or after `DRAIN_TIMEOUT` in total.
 const DRAIN_SILENCE_MAX: Duration = Duration::from_secs(1);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Reading pauses while this many bytes wait to be decoded. The primary then buffers its writes.
@@ -27,7 +28,7 @@ const BACKLOG_MAX: usize = 4 << 20;
 /// Replaces `BACKLOG_MAX` during a promotion. It is large enough for the contents of the socket buffers of both machines.
 const DRAIN_BACKLOG_MAX: usize = 64 << 20;
 
-/// The state of the node that receives from the primary.
+/// The parts of this node's state that the link and the `Receiver` need to read.
 pub(crate) struct Node<'a> {
     pub(crate) upstream: &'a Upstream,
     pub(crate) config: &'a Config,
@@ -54,7 +55,8 @@ pub(super) struct Link {
     is_paused: bool,
     received_at: Instant,
     heartbeat_at: Instant,
-    /// The applied batches that are not durable yet. A congested log stops further batches, which bounds this queue.
+    /// The applied batches that are not durable yet. This queue is bounded, because no further batches are applied while the log is
+    /// congested.
     unconfirmed: VecDeque<Applied>,
     durable_offset: Option<u64>,
 }
@@ -81,7 +83,7 @@ impl Link {
         let options: [&[&[u8]]; 3] = [
             &[b"REPLCONF", b"listening-port", port.as_bytes()],
             &[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"],
-            // Valkey sends hashes with expiring fields only to a replica of this version.
+            // Valkey sends hashes with expiring fields only to a replica that reports at least this version.
             &[b"REPLCONF", b"version", b"9.0.0"],
         ];
         options.iter().for_each(|words| send(conn, words, cx));
@@ -128,7 +130,7 @@ impl Link {
         cx.abort(self.conn);
     }
 
-    /// Shuts down the write side, which makes the primary close the connection. The bytes that it has already sent still arrive.
+    /// Shuts down the write side, which makes the primary close the connection. The bytes that the primary has already sent still arrive.
     pub(super) fn drain(&mut self, cx: &mut impl DhtContext) {
         if !self.is_draining() {
             self.drain_deadline = Some(cx.now() + DRAIN_TIMEOUT);

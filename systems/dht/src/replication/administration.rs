@@ -1,4 +1,5 @@
-//! The operator's requests. Each is checked and begun at once, and the operator watches its progress in the status.
+//! Handles the operator's requests to change the cluster. A request is checked and started at once, but finishes later. The operator
+//! follows its progress in the cluster's status.
 
 use super::Replica;
 use crate::commands::server_command::ClusterChange;
@@ -6,7 +7,7 @@ use crate::message::DhtContext;
 use machine::NodeId;
 
 impl Replica {
-    /// Begins a change. An error is a sentence for the operator.
+    /// Begins a change. On failure, returns a message for the operator.
     pub(crate) fn administer(
         &mut self,
         change: ClusterChange,
@@ -55,8 +56,8 @@ impl Replica {
         self.propose_member_list(member_list, cx).then_some(()).ok_or_else(|| BUSY.to_owned())
     }
 
-    /// Replaces a cluster that has lost its majority with a new cluster of this node alone. The node restarts once the record is durable,
-    /// and its recovery then applies all entries of the old cluster.
+    /// Replaces a cluster that has lost its majority with a new cluster whose only member is this node. The node logs a new membership
+    /// record and restarts once that record is durable, and its recovery then applies all entries of the old cluster.
     fn recover(&mut self, cx: &mut impl DhtContext) -> Result<(), String> {
         if self.group.leader().is_some() || self.leadership.is_some() {
             return Err("the cluster has a leader, so it needs no recovery".to_owned());

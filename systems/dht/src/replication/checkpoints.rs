@@ -1,9 +1,9 @@
-//! Fixes the point of a snapshot on a replicated node, which is the moment whose data the snapshot contains. Besides the data, the snapshot
-//! stores the node's membership and the state of the Raft group.
+//! Fixes the point of a snapshot on a replicated node. The point is the moment at which the snapshot captures the data. Besides the data,
+//! the snapshot stores the node's membership and the state of the Raft group.
 //!
 //! On the leader, a transaction on all stores fixes the point, as on a node without a cluster. On a follower, the point is a position in
-//! the sequence of directives. The same holds for a new leader that has not committed an entry yet. Such a leader may be unable to commit
-//! an entry until a follower has received its snapshot.
+//! the sequence of directives. A new leader that has not committed an entry yet uses the follower's method. It cannot wait for its first
+//! commit, because that commit may be impossible until a follower has received a snapshot from this leader.
 
 use super::{PIECE_MAX, Replica};
 use crate::log::record;
@@ -23,7 +23,7 @@ pub(super) enum SnapshotPoint {
     Travelling {
         term: u64,
     },
-    /// The snapshot includes the entries up to this index, which are not all committed yet.
+    /// The snapshot includes the entries up to this index, and cannot be committed to disk until Raft has committed all these entries.
     Unconfirmed {
         index: u64,
     },
@@ -65,7 +65,7 @@ impl Replica {
         self.point = SnapshotPoint::Unconfirmed { index: self.entries.membership.checkpoint.data_index };
     }
 
-    /// Starts the snapshot's file. The group must have no pending effects.
+    /// Starts the snapshot's file. The Raft group must have no pending effects, which means that `drive` must have handled them all.
     fn write_point(&mut self, number: u64, cx: &mut impl DhtContext) {
         let position = cx.append_record(record::EMPTY);
         self.snapshots.on_point(number, Ok(position), cx);

@@ -1,7 +1,8 @@
 //! Compares the data of the nodes in the background, in order to detect a bug or faulty memory that has made them differ.
 //!
-//! The leader begins a checksum on all its cores at one moment, and marks that moment with an entry. A follower begins its checksum when it
-//! applies the entry. Each node puts its result into its status, and raises an alarm if another node reports a different result.
+//! The leader begins a checksum on all its cores at one moment, and marks that moment with an entry in the Raft log. A follower begins its
+//! checksum when it applies the entry. Each node includes its result in the status that it sends to the other nodes, and logs a warning if
+//! another node reports a different result.
 //!
 //! A check is identified by its *cutoff*, which is its start time plus `DURATION_MAX`.
 
@@ -14,7 +15,8 @@ use core::time::Duration;
 use machine::{Instant, WallTime};
 use std::collections::BTreeSet;
 
-/// A check ignores the keys that expire within this time, and is abandoned if it takes longer.
+/// A check is abandoned if it takes longer than this. It ignores the keys that expire within this time, because the nodes may remove those
+/// keys at different moments during the check.
 const DURATION_MAX: Duration = Duration::from_secs(30 * 60);
 
 #[derive(Debug, Default)]
@@ -51,8 +53,8 @@ impl Replica {
         self.compare_checksums();
     }
 
-    /// Proposes the entry that marks the start of the leader's checksum. If that is not possible now, no other node computes this checksum,
-    /// so it is never compared.
+    /// Proposes the entry that marks the start of the leader's checksum. If that is not possible now, no other node computes a checksum for
+    /// this check, so the leader's result is never compared.
     pub(crate) fn on_check_point(&mut self, cutoff: WallTime, term: u64, cx: &mut impl DhtContext) {
         self.has_work = true;
         if self.has_ended

@@ -20,9 +20,9 @@ pub(crate) enum Directive {
     BeginCheck { cutoff: WallTime },
     /// Until this time, the data are recent enough for clients that have sent READONLY.
     Fresh { until: Instant },
-    /// Execute the commands of clients, and report `Settled` at once.
+    /// Begin to execute the commands of clients as the leader of `term`, and reply at once with `ToReplica::Settled`.
     Lead { term: u64, round: u64 },
-    /// Read no more commands, and report `Settled` once all earlier commands have been answered.
+    /// Read no more commands, and reply with `ToReplica::Settled` once all earlier commands have been answered.
     Pause { round: u64 },
 }
 
@@ -37,12 +37,12 @@ impl Directive {
 pub(crate) struct Directives {
     queue: VecDeque<Directive>,
     bytes: usize,
-    /// The number of the last `Lead` or `Pause`.
+    /// The round number of the last `Lead` or `Pause`. A core repeats this number in its `Settled` reply.
     round: u64,
 }
 
 impl Directives {
-    /// A follower accepts no more data while this many bytes of effects wait for its cores.
+    /// While this many bytes of effects are queued for the cores, a follower accepts no more data from the leader.
     const BYTES_MAX: usize = 64 * 1024 * 1024;
 
     pub(super) fn push(&mut self, directive: Directive) {

@@ -1,5 +1,6 @@
-//! A planned change of the leader. The cores first finish their commands, so that no write is left with an unknown outcome, and no core
-//! uses the lease after the successor has been elected.
+//! A handover is a planned transfer of the leadership to another member, the successor. The old leader's cores first finish their commands.
+//! This ensures that no write is left with an unknown outcome, and that no core uses the old leader's lease after the successor has been
+//! elected.
 
 use super::Replica;
 use crate::message::DhtContext;
@@ -17,7 +18,7 @@ pub(super) enum Handover {
 }
 
 impl Replica {
-    /// Begins a handover to a member, or by default to the voter with the longest log. An error is a sentence for the operator.
+    /// Begins a handover to a member, or by default to the voter with the longest log. On failure, returns a message for the operator.
     pub(super) fn begin_handover(&mut self, to: Option<u16>, cx: &impl DhtContext) -> Result<(), String> {
         let successor = self.successor(to);
         let leadership = self.leadership.as_mut().ok_or("this node is not the leader")?;
@@ -63,7 +64,8 @@ impl Replica {
                     self.abandon_handover(cx);
                 }
             }
-            // The successor may still receive the request and be elected despite the lease, so this node must not serve again in this term.
+            // The transfer is over, but this node may still be the leader. The successor may receive the transfer request late, and can
+            // then be elected even during this node's lease. So this node must step down, and must not serve again in this term.
             Some(Handover::Transferring) if !self.group.is_transferring() => {
                 if self.group.role() == consensus::Role::Leader {
                     self.inform("the successor has not taken over in time, so an election follows");

@@ -1,7 +1,7 @@
 //! Receives a snapshot from the leader. Each part is written to disk and applied to the stores as it arrives.
 //!
-//! The old snapshot and log stay valid until the new snapshot is durable. Only then does the Raft group learn of it, so a crash at any
-//! moment leaves either the old state or the new one.
+//! The old snapshot and log stay valid until the new snapshot is durable. The Raft group learns of the new snapshot only then, so a crash
+//! at any moment leaves either the old state or the new one.
 
 use super::Replica;
 use crate::log::record::{self, Record, RecordReader};
@@ -14,8 +14,8 @@ use consensus::SnapshotPosition;
 use core::time::Duration;
 use machine::{ConnId, LogPosition, NodeId, StorageEvent};
 
-/// The time allowed for reads to finish after the last lease has ended. Until then, the node declines snapshots, because receiving one
-/// clears the data.
+/// Receiving a snapshot clears the data, which reads under a lease may still be using. The node therefore declines snapshots until this
+/// long after its last lease has ended.
 const READ_TIME: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub(super) struct Install {
     checkpoint: Checkpoint,
     placement: Option<Placement>,
     records: RecordReader,
-    /// The bytes of records that were received, and those that were reported to the leader.
+    /// The number of bytes of records that have been received. `reported` is how many of them have been acknowledged to the leader.
     received: u64,
     reported: u64,
     stage: Stage,
@@ -38,7 +38,7 @@ pub(super) struct Install {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Receiving,
-    /// The snapshot replaces the log up to this position, which must be durable first.
+    /// The snapshot is complete, and will replace the log up to this position. It is committed once the log is durable up to there.
     AwaitingLog(LogPosition),
     Committing,
 }

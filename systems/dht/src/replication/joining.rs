@@ -1,11 +1,12 @@
 //! Decides which cluster this node belongs to, from the statuses that other nodes send.
 //!
 //! A node without a cluster joins an existing cluster in two cases: it was started with `--join`, or it is dialled by a cluster that
-//! expects a member at this address. The second case occurs when a member's disk was wiped. Otherwise the node creates a cluster, but first
-//! waits long enough for such a dial. A node whose data cannot belong to the cluster around it stops with an error, and leaves its data
-//! unchanged.
+//! expects a member at this address. Such a dial is called a claim, and occurs when a member's disk was wiped. Otherwise the node creates a
+//! cluster, but first waits long enough for a claim to arrive. If a node has data that cannot belong to the cluster that it finds, the node
+//! stops with an error and leaves its data unchanged.
 //!
-//! In this file, a cluster is one Raft group. A node with `--shard` first [finds the group](super::shards) of its shard.
+//! In this file, a cluster is one Raft group, and a tick is `peers::TICK` (100 ms). A node with `--shard` first [finds the
+//! group](super::shards) of its shard.
 
 use super::{Replica, start_group};
 use crate::config::replication::Replication;
@@ -21,27 +22,27 @@ use std::collections::BTreeSet;
 /// The only member of a cluster waits for this many ticks after start-up before it serves, in case another cluster expects a member at its
 /// address. The nodes of such a cluster redial a refused address within this time.
 const CLAIM_TICKS: u64 = 7;
-/// The ticks that a node waits before it creates a cluster. This is long enough for another node to redial, even if its last dial went
-/// unanswered because this machine was down.
+/// A node waits for this many ticks before it creates a cluster. This is long enough for another node to redial, even if that node's last
+/// dial went unanswered because this machine was down.
 const FOUNDING_TICKS: u64 = peers::REDIAL_TICKS + 2;
-/// The interval, in ticks, at which the status is repeated.
+/// The node sends its status on all links at this interval, in ticks.
 const STATUS_TICKS: u64 = 10;
 /// The interval, in ticks, at which warnings may be repeated.
 const WARNING_TICKS: u64 = 600;
-/// A node that has not been able to join warns after this many ticks.
+/// If a node has not been able to join after this many ticks, it logs a warning.
 const PATIENCE_TICKS: u64 = 50;
 const WARNINGS_MAX: usize = 16;
 
-/// The suffix of every error that reports that a node cannot be a member with its current data directory. A restart does not fix such an
+/// If a node cannot be a member with its current data directory, its error message ends with this text. A restart does not fix such an
 /// error.
 pub const TO_JOIN_AGAIN: &str =
     "to make this node a new member, move its data directory away and start it with --join";
 
 #[derive(Debug)]
 pub(super) struct Joining {
-    /// The addresses of `--join`, except those that have turned out to be this node's own.
+    /// The seeds, which are the addresses given with `--join`, except those that have turned out to be this node's own.
     pub(super) seeds: Vec<Address>,
-    /// The newest member list that another node has sent, if this node belongs to that cluster or is joining it.
+    /// The newest member list received from another node of the cluster that this node belongs to or is joining.
     seen: MemberList,
     /// Whether the node has data from before it was replicated.
     pub(super) has_data: bool,
@@ -81,14 +82,14 @@ impl Replica {
         self.joining.ticks >= PATIENCE_TICKS
     }
 
-    /// Forgets the cluster that this node was joining, unless its number is `cluster`.
+    /// Forgets the cluster that this node was joining, unless the ID of that cluster is `cluster`.
     pub(super) fn forget_other_cluster(&mut self, cluster: u64) {
         if self.joining.seen.cluster != cluster {
             self.joining.seen = MemberList::default();
         }
     }
 
-    /// Sets the host of a node that listens on a wildcard address, unless it is already known.
+    /// Sets this node's own host if it is still unknown, as it initially is on a node that listens on a wildcard address.
     pub(super) fn learn_host(&mut self, host: Option<String>, cx: &mut impl DhtContext) {
         if let Some(host) = host.filter(|_| self.links.endpoint.host.is_empty()) {
             self.links.endpoint.host = host;
@@ -144,13 +145,13 @@ impl Replica {
         }
     }
 
-    /// Returns the number of the cluster that this run of the process would create.
+    /// Returns the ID that a cluster gets if this run of the process creates it.
     pub(super) fn new_cluster_id(&self, cx: &impl DhtContext) -> u64 {
         cx.seed().derive("cluster", process_id(&self.config)).stream("id").next_u64()
     }
 
     pub(super) fn new_cluster(&self, predecessor: Option<u64>, cx: &impl DhtContext) -> Membership {
-        // This run of the process may also have created the predecessor, whose number must not be used again.
+        // This run of the process may also have created the predecessor, whose ID must not be used again.
         let cluster = self.new_cluster_id(cx).wrapping_add(predecessor.unwrap_or(0));
         let disk = self.entries.membership.disk;
         let member_list = MemberList::of_new_cluster(cluster, predecessor, disk, self.links.endpoint.clone());
@@ -166,7 +167,8 @@ impl Replica {
         }
     }
 
-    /// Becomes a member. The record precedes all records of the group, so the node never votes without having stored its identity.
+    /// Makes this node a member. The membership record is logged before all records of the Raft group, so the node never votes without
+    /// having stored its identity.
     pub(super) fn enter(
         &mut self,
         membership: Membership,
@@ -190,7 +192,7 @@ impl Replica {
         self.publish_view(cx);
     }
 
-    /// Returns the newest member list of this node's cluster, which may not be in its log yet.
+    /// Returns the newest member list of this node's cluster, which may not be in this node's log yet.
     fn newest_member_list(&self) -> &MemberList {
         let seen = &self.joining.seen;
         let is_newer = self.member_list().is_empty()
@@ -199,7 +201,7 @@ impl Replica {
     }
 
     /// Returns the link addresses of the members. If this node's address has changed, its old address is included. Dialling the old address
-    /// shows whether this data directory is a copy of one that is still in use there.
+    /// shows whether this data directory is a copy of a directory that another process still uses at that address.
     fn member_addresses(&self) -> impl Iterator<Item = Address> {
         let endpoints = self.newest_member_list().members.iter().map(|member| &member.endpoint);
         endpoints
@@ -209,7 +211,8 @@ impl Replica {
 
     pub(super) fn dial_members(&mut self, cx: &mut impl DhtContext) {
         // A node whose address has changed first dials only its old address. The node might be a copy of a member that still runs there. If
-        // a copy reached the leader, it would acknowledge entries on behalf of the original node, which does not have them.
+        // a copy reached the leader, it would acknowledge entries under the original node's identity, although the original node does not
+        // have those entries.
         if self.joining.ticks < CLAIM_TICKS
             && self.member_list().members.len() > 1
             && let Some(me) = self.member_list().member(self.me())
@@ -275,8 +278,8 @@ impl Replica {
                 member.node != self.me() && !member.is_leaving && member.endpoint.link_address() == *address
             })
         };
-        // Ask to join only the cluster that this node has chosen. Another shard may dial this address in search of a former member, and
-        // must not admit this node.
+        // Set `is_joining` only on links to the cluster that this node has chosen. Another shard may dial this address in search of a
+        // former member, and that shard must not admit this node.
         let theirs = self.links.up.get(&conn).and_then(|link| link.status.as_ref());
         let is_chosen = theirs.is_some_and(|status| status.member_list.cluster == self.joining.seen.cluster);
         let status = Status {
@@ -315,7 +318,7 @@ impl Replica {
             return self.dial_members(cx);
         }
         self.learn_host(status.seen_from.clone(), cx);
-        // Links to the previous run of a node may still look alive after its machine has lost power.
+        // If the sender has restarted after a power loss, the links to its previous process may still look alive. Close them.
         let is_outdated = |link: &Link| {
             link.status.as_ref().is_some_and(|old| old.disk == status.disk && old.process != status.process)
         };
@@ -347,7 +350,7 @@ impl Replica {
     fn on_status_without_cluster(&mut self, status: Status, is_seed: bool, cx: &mut impl DhtContext) {
         let seen = &self.joining.seen;
         // A node that has --join ignores other clusters that dial it. The exception is a cluster with the same shard name, if the nodes in
-        // --join are gone.
+        // --join have not answered with a shard map.
         let is_wanted = match seen.is_empty() {
             true if self.found_group().is_some() => self.found_group() == Some(status.member_list.cluster),
             true => {
@@ -418,10 +421,12 @@ impl Replica {
         if ours.predecessor == Some(status.member_list.cluster) {
             return;
         }
-        // The --join of a recovered node still names a member of the cluster that it has replaced.
+        // After `dht cluster recover`, this node's --join still points to a member of the replaced cluster. So finding another cluster at
+        // an address in --join is an error only if this node's cluster has no predecessor.
         let is_expected = status.expects_member || (is_seed && ours.predecessor.is_none());
         let is_alone = ours.members.len() == 1 && (self.me() == FOUNDER || status.expects_member);
-        // A former member may have created a single-node cluster at an address in --join. That must not stop the nodes of its old cluster.
+        // A former member may have created a single-node cluster at an address in --join. Finding such a cluster must not make the nodes of
+        // the old cluster stop, so `is_stray` requires a cluster with several members.
         let is_stray = status.member_list.members.len() > 1
             && self.joining.ticks >= FOUNDING_TICKS
             && self.elections == 0
@@ -435,8 +440,8 @@ impl Replica {
         }
     }
 
-    /// Postpones the creation of a cluster. This node may have lost its key together with its disk, and must not create a second cluster at
-    /// an address that its old cluster still dials.
+    /// Postpones the creation of a cluster when a node with a different cluster key dials this node. This node may be a former member that
+    /// has lost its key together with its disk. It must not create a second cluster at an address that its old cluster still dials.
     pub(super) fn on_dial_with_other_key(&mut self) {
         if self.member_list().is_empty() && !self.is_joining() {
             self.joining.founds_at = self.joining.ticks + FOUNDING_TICKS;
@@ -451,7 +456,7 @@ impl Replica {
         if self.member_list().is_empty() && self.joining.seeds.contains(peer) {
             return self.fail(&format!("cannot join the cluster through its link address {peer}: {why}"), cx);
         }
-        // The source port of an accepted link differs each time.
+        // The port is left out, because the source port of an accepted link differs each time and would make every warning look new.
         let host = if let Address::Ip(at) = peer { at.ip().to_string() } else { peer.to_string() };
         self.warn_once(format!("a link with {host} was refused: {why}"));
     }

@@ -11,33 +11,36 @@ use crate::replication::handover::Handover;
 use machine::CoreId;
 use std::collections::VecDeque;
 
-/// The most bytes that are proposed in one turn, so that a large record does not delay heartbeats.
+/// Once this many bytes have been proposed in one turn, the rest waits for the next turn, so that a large record does not delay heartbeats.
 const TURN_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// The most bytes that are proposed in a turn in which a snapshot or a checksum begins.
+/// When a snapshot or a checksum begins, all pending effects must be proposed in the same turn. That is not attempted if more than this
+/// many bytes are uncommitted.
 const STEP_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Leadership {
     pub(super) term: u64,
-    /// The number of the last `Lead` or `Pause` directive, and the number of cores that have answered it with `Settled`.
+    /// The round number of the last `Lead` or `Pause` directive. `settled` is the number of cores that have answered that directive with
+    /// `Settled`.
     round: u64,
     settled: u16,
     /// The effects of the next record, and the batches that they come from.
     record: RecordWriter,
     batches: Batches,
-    /// The entries that wait to be proposed. The last entry of a record has the record's batches.
+    /// The entries that wait to be proposed. If a record is split into several entries, its batches are attached to the last entry.
     queued: VecDeque<(Vec<u8>, Batches)>,
     proposed: VecDeque<Proposed>,
-    /// The bytes in `queued` and `proposed`.
+    /// The total size in bytes of the entries in `queued` and `proposed`.
     bytes: usize,
     /// The index of the last member list or shard map that was proposed.
     pub(super) configuration_index: u64,
     pub(super) handover: Option<Handover>,
-    /// The commit index at the last step of reconfiguration. A learner must reach this index before it becomes a voter.
+    /// The commit index at the time when the learners were last considered for promotion. A learner must reach this index before it becomes
+    /// a voter.
     pub(super) earlier_commit: u64,
 }
 
-/// Cores, each with the number of one of its batches.
+/// Identifies batches of effects, each by the core that sent it and that core's batch number.
 type Batches = Vec<(CoreId, u64)>;
 
 #[derive(Debug)]
@@ -166,8 +169,8 @@ impl Replica {
         }
     }
 
-    /// Proposes the effects that have arrived. With `is_urgent`, none are left for a later entry or turn. Returns whether entries remain
-    /// that the next turn must propose.
+    /// Proposes the effects that have arrived. If `is_urgent` is true, all of them are proposed now, instead of being held back for a later
+    /// entry or turn. Returns whether entries remain that the next turn must propose.
     pub(super) fn propose_records(&mut self, is_urgent: bool, cx: &mut impl DhtContext) -> bool {
         let Some(leadership) = &mut self.leadership else { return false };
         let waiting = leadership.record.len();
@@ -214,7 +217,8 @@ impl Replica {
         acknowledge(batches, cx);
     }
 
-    /// Makes the cores stop reading requests while too much is uncommitted, and refuse writes while full disks prevent any commit.
+    /// While too many bytes are uncommitted, makes the cores stop reading requests. While full disks prevent a majority from storing
+    /// entries, makes the cores refuse writes.
     pub(super) fn update_log_state(&mut self, cx: &mut impl DhtContext) {
         let uncommitted = self.leadership.as_ref().map_or(0, Leadership::uncommitted_bytes);
         let limit = if self.log_state == LogState::Congested { CONGESTED_BYTES / 2 } else { CONGESTED_BYTES };

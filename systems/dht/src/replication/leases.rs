@@ -1,8 +1,8 @@
 //! Leases, which let the cores answer reads without a message to another node.
 //!
-//! Leaders and followers both get a lease from a Raft read index, which is requested when a core needs a lease. On the leader, the lease is
-//! the time in which no other leader can be elected. On a follower, a read index shows that the data include every write that was
-//! acknowledged before the request.
+//! When a core needs a lease, the replica requests a Raft read index, and grants the lease once that request completes. Leaders and
+//! followers both do this. On the leader, the lease is the time in which no other leader can be elected. On a follower, a read index shows
+//! that the data include every write that was acknowledged before the read index was requested.
 
 use super::Replica;
 use crate::message::{DhtContext, FromSequencer, Message};

@@ -26,13 +26,13 @@ pub(super) struct Link {
     pub(super) status: Option<Status>,
     /// The number of the other node, if it is a member of this node's cluster.
     pub(super) node: Option<u16>,
-    /// Two members dial each other. Both send over the link that the lower-numbered member has dialled, so that TCP can combine its
-    /// acknowledgements with the responses.
+    /// Two members dial each other. Both send over the link that the lower-numbered member has dialled, so that TCP can piggyback its ACKs
+    /// on the responses. This field is true for that link.
     pub(super) is_preferred: bool,
 }
 
-/// Returns a number that identifies this run of the process. The number is sent to other nodes, so it is a hash of the secret and not a
-/// part of it.
+/// Returns a number that identifies this run of the process. The number is sent to other nodes, so it must not reveal any bytes of the
+/// process's random secret. It is therefore a hash of the secret.
 pub(super) fn process_id(config: &Replication) -> u64 {
     twox_hash::XxHash3_64::oneshot(&config.secret)
 }
@@ -99,7 +99,7 @@ impl Links {
         self.up.values().filter_map(|link| link.status.as_ref())
     }
 
-    /// Keeps the links to a process from timing out. Returns the number of its node, if that is a member.
+    /// Keeps the links to the process with this `process_id` from timing out. If that process is a member, returns its node number.
     pub(super) fn keep_alive(&mut self, process: &[u8]) -> Option<u16> {
         let mut node = None;
         for (conn, link) in &self.up {

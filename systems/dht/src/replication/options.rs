@@ -1,4 +1,5 @@
-//! Compares the options that should be the same on all nodes, because any node may become the leader.
+//! Compares this node's options with those of the other nodes. Some options should be the same everywhere, because any node may become the
+//! leader.
 
 use super::Replica;
 use crate::config::Config;
@@ -48,8 +49,9 @@ impl Replica {
         }
     }
 
-    /// Returns the length of the leader's lease. A follower with a shorter election timeout withholds its vote for a shorter time, so the
-    /// lease is scaled to the shortest timeout of any member.
+    /// Returns the length of the leader's lease. The lease relies on each follower refusing to vote for about one election timeout after a
+    /// message from the leader. A follower with a shorter timeout refuses for a shorter time, so the lease is scaled to the shortest
+    /// timeout of any member.
     pub(super) fn lease_length(&self) -> Duration {
         let ours = self.config.election_timeout;
         let timeouts =

@@ -5,9 +5,9 @@ use super::Replica;
 use crate::message::{DhtContext, FromSequencer, Message, Progress};
 
 impl Replica {
-    /// Answers the requests of the cores that do not know the current progress.
+    /// Sends a report to each core that has requested one, if the progress has changed since that core's last report.
     pub(super) fn report_progress(&mut self, cx: &mut impl DhtContext) {
-        // The commit index of a new leader includes all earlier writes only once its leadership has begun.
+        // The commit index of a new leader includes all earlier writes only once `leadership` is set.
         if self.progress_requests.is_empty() || self.leadership.is_none() {
             return;
         }

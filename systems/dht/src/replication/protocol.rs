@@ -15,13 +15,15 @@ use rkyv::{Archive, Deserialize, Serialize};
 /// The protocol versions that this release speaks.
 pub(super) const VERSIONS: RangeInclusive<u16> = 1..=1;
 
-/// The kind of a `consensus::Message`.
+/// The first byte of a message that contains a `consensus::Message`.
 pub(super) const RAFT: u8 = 1;
-/// The kind of a [`Control`].
+/// The first byte of a message that contains a [`Control`].
 pub(super) const CONTROL: u8 = 2;
-/// The kind of the message that a node sends while its core 0 is busy with a long command. It is followed by the node's process number.
+/// The first byte of the message that a node sends while its core 0 is busy with a long command. This byte is followed by the node's
+/// `process_id`.
 pub(super) const BUSY: u8 = 3;
-/// The kind of a leader's message about other shards. It is sent only to members that support shards.
+/// The first byte of a message in which a leader informs its followers about other shards. The message is sent only to members that support
+/// shards.
 pub(super) const RELAY: u8 = 4;
 
 #[derive(Archive, Serialize, Deserialize, Debug)]
@@ -63,7 +65,7 @@ pub(super) enum SnapshotPart {
     Abort,
 }
 
-/// The description of a node. It is the first message on a link, and is repeated when it changes and once a second.
+/// The description of a node. It is the first message on a link, and is sent again whenever it changes, and also once a second.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub(super) struct Status {
     /// A random number that is different after every start.
@@ -77,14 +79,16 @@ pub(super) struct Status {
     /// The sender has dialled this link because its member list has a member at the receiver's address.
     pub(super) expects_member: bool,
     /// The highest member number in the last status that the sender has received on this link. It proves that the sender was still running
-    /// after that member had been admitted. Older nodes have padding in place of this field, and so send 0.
+    /// after the member with that number was admitted, which lets the leader ignore stale requests to join. Older releases have padding in
+    /// place of this field, and so send 0.
     pub(super) last_node_seen: u16,
-    /// If the sender has accepted this link, the IP address from which it came.
+    /// If the sender has accepted this link, the IP address from which the receiver has dialled. A node that listens on a wildcard address
+    /// learns its own host from this field.
     pub(super) seen_from: Option<String>,
     pub(super) is_disk_full: bool,
     pub(super) election_timeout_us: u64,
-    /// The names and values of the options that all nodes should share, and the sender's own options. A receiver ignores
-    /// names that it does not know.
+    /// The names and values of the options that should be the same on all nodes, followed by options that describe only the sender (see
+    /// `own_options`). A receiver ignores names that it does not know.
     pub(super) options: Vec<(String, String)>,
     pub(super) applied: u64,
     /// The term and the index of the last entry in the sender's log.

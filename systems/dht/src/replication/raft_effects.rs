@@ -9,8 +9,8 @@ use consensus::{ArchivedMessage, Effect, ParseError, Role};
 use machine::{ConnId, NodeId, WallTime};
 use rkyv::rancor::Failure;
 
-/// Limits the log that the leader keeps for a follower that is catching up. The limit is this factor times `tail_bytes`, or the size of a
-/// snapshot if that is larger.
+/// For a follower that is catching up, the leader keeps more than `tail_bytes` of its log in memory. It keeps at most this factor times
+/// `tail_bytes`, or the size of a snapshot if that is larger.
 const TAIL_FACTOR_MAX: usize = 8;
 
 impl Replica {
@@ -18,7 +18,8 @@ impl Replica {
         let Some(from) = self.links.node_of(conn).filter(|_| !self.is_suspended()) else { return };
         let aligned = archive::aligned(bytes);
         let result = match rkyv::access::<ArchivedMessage, Failure>(&aligned) {
-            // The message can be dropped, because the leader resends the entries until they are accepted.
+            // This node cannot store more entries now. Dropping the message is safe, because the leader resends the entries until they are
+            // accepted.
             Ok(message) if message.has_entries() && (self.is_disk_full || self.directives.is_full()) => {
                 Ok(())
             }
@@ -59,13 +60,14 @@ impl Replica {
             Effect::Leads { term } => self.begin_leadership(term, cx),
             Effect::ReadReady { .. } => self.grant_lease(cx),
             Effect::Members(_) => self.publish_view(cx),
-            // These effects need no handling. A proposal is lost only after a role change, and snapshots are streamed outside the group.
+            // These effects need no handling. A proposal is lost only after a role change, which `on_role` handles. Snapshots are streamed
+            // outside the group.
             Effect::ProposalLost { .. } | Effect::Restore { .. } | Effect::SnapshotWanted => {}
         }
     }
 
     fn on_committed(&mut self, index: u64, term: u64, entry: &[u8], cx: &mut impl DhtContext) {
-        // The snapshot that is being received includes the entry.
+        // While a snapshot is being received, the entry is skipped, because the snapshot includes it.
         if self.install.is_some() {
             return;
         }

@@ -14,7 +14,7 @@ use machine::NodeId;
 const MEMBERS_MAX: usize = 9;
 
 impl Replica {
-    /// Whether this node is the leader, and no earlier change of the member list, the shard map or the leader is in progress.
+    /// Whether this node is the leader, and neither a handover nor an earlier change of the member list or the shard map is in progress.
     pub(super) fn may_reconfigure(&self) -> bool {
         let leadership = self.leadership.as_ref().filter(|_| !self.has_ended);
         leadership.is_some_and(|leadership| {
@@ -93,8 +93,9 @@ impl Replica {
                 .iter_mut()
                 .find(|member| member.endpoint == endpoint && !member.is_leaving)
             {
-                // The request may come from a process that ran at this address before the member did, and whose link has not timed out
-                // yet. A running process repeats its request as soon as it learns of the member.
+                // The newcomer has not seen the member at its address yet, so its request may be stale. It may come from a process that ran
+                // at this address before the member did, and whose link has not timed out yet. Ignoring the request is safe, because a
+                // process that is still running repeats it on learning of the member.
                 Some(old) if old.node > last_node_seen => continue,
                 Some(old) if old.node == self.me() || self.links.to(old.node).is_some() => {
                     let why = format!("node {} is still reachable there", old.node);
@@ -126,7 +127,7 @@ impl Replica {
         let (leaving, staying): (Vec<&Member>, Vec<&Member>) =
             self.member_list().members.iter().partition(|member| member.is_leaving);
         if let Some(member) = leaving.iter().find(|member| member.node != me.0) {
-            // The cluster may depend on this member while another voter is receiving a snapshot.
+            // While another voter still needs a snapshot, the cluster may need this member for its majority, so the removal waits.
             let is_needed = self.can_store(member.node)
                 && self.voters_needing_snapshots(&group.voters).iter().any(|node| node.0 != member.node);
             return (!is_needed).then_some(Change::Leaves(NodeId(member.node)));
@@ -151,8 +152,8 @@ impl Replica {
         (voters < wanted && ready.len() >= needed).then(|| Change::Voter(ready[0]))
     }
 
-    /// A learner has caught up when it has the entries that were committed at the previous step. Under constant load it might never reach
-    /// the current commit index.
+    /// Returns the learners that have caught up, which means that they have all entries that were committed at the previous call. The
+    /// current commit index is not used, because under constant load a learner might never reach it.
     fn caught_up_learners(&mut self, group: &Members) -> Vec<NodeId> {
         let committed = self.group.committed();
         let Some(earlier) = self

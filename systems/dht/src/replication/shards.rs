@@ -1,7 +1,8 @@
-//! This node's part in a cluster of shards. This file holds the state, and routes the messages of other shards.
+//! Connects this node to the other shards of a sharded cluster. Here a shard is one Raft group, which owns some of the slots. This file
+//! holds the node's state, and routes the messages from other shards.
 //!
-//! Events only record what has been learned and mark the state as stale. [`Replica::refresh_shards`] then derives the rest: which nodes to
-//! dial, which links connect two leaders, and the topology for the cores.
+//! Event handlers only record what has been learned and mark the state as stale. [`Replica::refresh_shards`] then derives the rest: which
+//! nodes to dial, which links connect two leaders, and the topology for the cores.
 
 mod coordinator;
 mod founding;
@@ -29,7 +30,7 @@ use states::States;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// A node that has had no leader for this many ticks contacts the other shards itself.
+/// A follower normally learns about the other shards from its leader. After this many ticks without a leader, it contacts them itself.
 const LEADERLESS_TICKS: u64 = 10;
 
 /// An event that the service of core 0 must handle. The service takes all events in every turn.
@@ -37,7 +38,8 @@ const LEADERLESS_TICKS: u64 = 10;
 pub(crate) enum ShardEvent {
     /// The cores need this new topology.
     Topology(Arc<Topology>),
-    /// This leader has a link to the leader of the shard. Messages arrive in order and without gaps until `Down`.
+    /// This node, which leads its own shard, has a link to the leader of the given shard. Messages arrive in order and without gaps until
+    /// `Down`.
     Up(ShardId),
     /// The link was lost, or one of the two leaders has changed.
     Down(ShardId),
@@ -48,7 +50,7 @@ pub(crate) enum ShardEvent {
         channel: Channel,
         bytes: Vec<u8>,
     },
-    /// This node has begun to lead, or it leads and its log has committed a newer map.
+    /// Either this node has just become the leader, or it is the leader and its Raft group has committed a newer shard map.
     MapStored,
     /// The service must ask the cores to count their keys in these slots, and pass the total to [`Replica::report_key_count`].
     CountKeys {
@@ -61,19 +63,20 @@ pub(crate) enum ShardEvent {
 pub(super) struct Shards {
     /// This node's shard. A new member learns it from its leader.
     own: Option<ShardId>,
-    /// The generation of this node's Raft group.
+    /// The generation of this node's Raft group. It grows whenever `dht cluster recover` replaces the group.
     generation: u64,
-    /// The newest map that this node knows. The coordinator has committed it, but this node's log may not have it yet.
+    /// The newest shard map that this node knows. The coordinator, which is the shard that decides changes to the map, has committed it,
+    /// but this node's log may not have it yet.
     map: Option<Arc<ShardMap>>,
     /// The tick until which this node waits for a map that it has requested.
     awaits_map_until: u64,
     /// The log has committed a map that has not been reported to the service.
     has_stored_map: bool,
-    /// The `--shard` of each member whose last status showed that it supports shards. It is empty if the member has no `--shard`.
+    /// The `--shard` of each member whose last status showed that it supports shards. The name is empty if the member has no `--shard`.
     member_names: BTreeMap<u16, String>,
     /// The term in which this node acts as its shard's leader towards other shards.
     leads_in: Option<u64>,
-    /// If this node's shard has been removed, the tick at which the node stops, and its error.
+    /// If this node's shard has been removed, the tick at which the node stops, and the error message that it then reports.
     removal: Option<(u64, String)>,
     mesh: Mesh,
     states: States,
@@ -157,7 +160,7 @@ impl Replica {
         self.shards.leaderless_ticks >= LEADERLESS_TICKS
     }
 
-    /// Makes the end of this turn refresh the state.
+    /// Marks the derived state as stale, so that `refresh_shards` updates it at the end of this turn.
     fn wake_shards(&mut self) {
         self.has_work = true;
         self.shards.is_stale = true;
@@ -268,7 +271,8 @@ impl Replica {
             NodeMessage::Hello(hello) => link.hello = *hello,
             NodeMessage::Version(version) => {
                 link.version = Some(version);
-                // Every leader sends its version to every other leader. To avoid a refresh for each message, leave it to the next tick.
+                // Every leader sends the version of its map to every other leader. A refresh for each of these messages would be costly, so
+                // the refresh is left to the next tick.
                 if link.leader_of.is_some() {
                     return;
                 }

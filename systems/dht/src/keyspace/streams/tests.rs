@@ -1,4 +1,4 @@
-//! Tests streams and their effects against maps as the model.
+//! Tests streams and their effects by comparing them with a simple model that is built from maps.
 
 use super::*;
 use crate::config::Durability;

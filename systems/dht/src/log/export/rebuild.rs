@@ -7,15 +7,16 @@ use crate::values::stream::{Id, Stream, Word};
 use machine::WallTime;
 use std::borrow::Cow;
 
-/// A request for a collection is ended once it has this many words or bytes.
+/// A large collection is split over several requests. A request ends once it has `REQUEST_WORDS` words or `REQUEST_BYTES` bytes.
 const REQUEST_WORDS: usize = 1024;
 const REQUEST_BYTES: usize = 1024 * 1024;
 
 /// Receives the words of a request, and returns whether to go on.
 pub(crate) type Visit<'a> = dyn FnMut(&[&[u8]]) -> bool + 'a;
 
-/// Calls `visit` with each request that replaces `key` with a value. The first request is a SET or a DEL, and no later request is. If a
-/// collection has an expiry, the last request sets it. Returns false as soon as `visit` does.
+/// Generates the requests that set `key` to `value`, and calls `visit` with each of them. The first request is always a SET or a DEL, and
+/// these two commands never appear later. If a collection has an expiry, the last request sets it. Returns false as soon as `visit` returns
+/// false.
 pub(crate) fn rebuild(
     key: &[u8],
     value: ValueRef<'_>,

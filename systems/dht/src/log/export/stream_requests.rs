@@ -1,8 +1,8 @@
 //! The requests that rebuild a stream with its counters and consumer groups.
 //!
-//! An entry can be pending although it was deleted or trimmed, but XCLAIM ignores such an ID. So a placeholder entry with that ID is added,
-//! and is removed again after the XCLAIM requests. No command sets the times at which a consumer was last seen, so they become the time of
-//! the import.
+//! The pending entries of a group are recreated with XCLAIM. An ID can still be pending after its entry was deleted or trimmed, but XCLAIM
+//! ignores an ID without an entry. So a placeholder entry with that ID is added, and is removed again after the XCLAIM requests. No command
+//! can set the times at which a consumer was last seen, so after an import these times equal the time of the import.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ type Visit<'a> = dyn FnMut(&[&[u8]]) -> bool + 'a;
 /// Produces the requests for one stream, whose key must not exist.
 ///
 /// First describe the groups, then write the entries in the order of their IDs, and then finish. The methods that take `visit` call it with
-/// the words of each request. They stop and return false as soon as it returns false.
+/// the words of each request. They stop and return false as soon as `visit` returns false.
 #[derive(Debug)]
 pub struct StreamRequests {
     key: Vec<u8>,
@@ -21,10 +21,11 @@ pub struct StreamRequests {
     max_deleted_id: Id,
     entries_added: u64,
     groups: Vec<Group>,
-    /// The pending IDs that are greater than that of the last written entry.
+    /// The pending IDs that are greater than the ID of the last written entry.
     unwritten: BTreeSet<Id>,
     length: u64,
-    /// The number of placeholders before the first entry, and the IDs of the placeholders after it.
+    /// The number of placeholders before the first real entry, which XTRIM removes. `deleted` has the IDs of the later placeholders, which
+    /// XDEL removes.
     trimmed: u64,
     deleted: Vec<Id>,
 }

@@ -1,4 +1,4 @@
-//! The keys that result from an import, as requests for a server or as a snapshot for a data directory.
+//! The keys that an import has loaded. They can be converted into requests for a server, or into a snapshot for a data directory.
 
 use crate::keyspace::effect::{self, Effect};
 use crate::log::export;
@@ -25,7 +25,7 @@ pub enum Loaded<'a> {
         /// The name of the value's type in the plural, such as "arrays".
         description: &'a str,
     },
-    /// The key, or each of its fields, has expired.
+    /// The key has expired, or it is a hash whose fields have all expired.
     Expired,
 }
 
@@ -44,7 +44,7 @@ impl<'a> Loaded<'a> {
 /// A key with its value.
 #[derive(Debug)]
 pub struct LoadedKey<'a> {
-    /// The number of the key's database. It may be beyond the databases that a server has.
+    /// The number of the key's database. It may be higher than any database number that dht supports.
     pub database: u64,
     entry: Entry<'a>,
 }
@@ -87,7 +87,7 @@ impl LoadedKey<'_> {
         self.entry.cost()
     }
 
-    /// Calls `visit` with each request that rebuilds the key, until it returns false. The first request is a SET or a DEL.
+    /// Calls `visit` with each request that rebuilds the key, until `visit` returns false. The first request is a SET or a DEL.
     pub fn each_request(&self, mut visit: impl FnMut(&[&[u8]]) -> bool) -> bool {
         export::rebuild(self.entry.key, ValueRef::of(&self.entry), self.entry.expiry, &mut visit)
     }
@@ -98,7 +98,7 @@ impl LoadedKey<'_> {
         matches!(ValueRef::of(&self.entry), ValueRef::Stream(stream) if stream.groups().next().is_some())
     }
 
-    /// Returns the result of DUMP.
+    /// Returns the value serialized as by DUMP.
     #[must_use]
     pub fn payload(&self) -> Vec<u8> {
         dump(ValueRef::of(&self.entry))

@@ -9,7 +9,7 @@ const NAME_MAX: usize = "RESTORE-ASKING".len();
 /// The reason why a command was not replayed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The command does not fit the data, and would fail in Redis too. It has changed nothing.
+    /// The command fails on the current data, for example with WRONGTYPE, and would fail in Redis too. It has changed nothing.
     Rejected(String),
     /// The command or its arguments are unknown, so any key may now differ from Redis.
     Unsupported(String),
@@ -76,7 +76,8 @@ pub(crate) fn translate<'a>(words: &'a [&'a [u8]]) -> Translation<'a> {
     }
 }
 
-/// Removes `IDMP producer message`, `IDMPAUTO producer`, the default `KEEPREF` and a `LIMIT` without effect from XADD or XTRIM.
+/// Removes these options from XADD or XTRIM: `IDMP producer message`, `IDMPAUTO producer`, `KEEPREF` (which is the default), and a `LIMIT`
+/// that has no effect.
 fn without_newer_options<'a>(words: &[&'a [u8]]) -> Translation<'a> {
     let mut kept = Vec::with_capacity(words.len());
     let (start, mut rest) = words.split_at(words.len().min(2));
@@ -92,7 +93,7 @@ fn without_newer_options<'a>(words: &[&'a [u8]]) -> Translation<'a> {
             _ if is("NOMKSTREAM") => (1, true),
             Some(&(b"=" | b"~")) if is("MAXLEN") || is("MINID") => (3, true),
             _ if is("MAXLEN") || is("MINID") => (2, true),
-            // Redis logs approximate trimming as exact, and ignores its LIMIT in a replay.
+            // Redis logs approximate trimming (`~`) as exact trimming (`=`), and ignores the LIMIT option when it replays the command.
             _ if is("LIMIT") && kept.contains(&&b"="[..]) => (2, false),
             _ if is("LIMIT") => (2, true),
             // When Redis adds an entry, it logs the actual ID in place of `*`. A logged `*` therefore marks a duplicate message, which
@@ -121,8 +122,8 @@ fn with_one_condition<'a>(start: &[&'a [u8]], options: &[&'a [u8]]) -> Option<Tr
     Some(Translation::Words([start, &conditions, fields].concat()))
 }
 
-/// Translates XNACK, which releases pending entries, into a claim. The entries go to the consumer with the empty name, and other consumers
-/// can claim them at once.
+/// Translates XNACK, which releases pending entries, into XCLAIM. The entries are assigned to a consumer with an empty name and get the
+/// delivery time 0, so other consumers can claim them at once.
 fn as_claim<'a>(
     key: &'a [u8],
     group: &'a [u8],
@@ -142,8 +143,8 @@ fn as_claim<'a>(
     )
 }
 
-/// Only errors that depend on the data mean that Redis would reject the command too. Any other error may come from an option that
-/// dht does not have.
+/// Classifies the error of a replayed command. If the error depends on the data, Redis would reject the command too. Any other error may
+/// come from an option that dht does not have.
 pub(super) fn classify(error: &Error) -> Failure {
     const OF_DATA: [&str; 9] = [
         "WRONGTYPE",

@@ -3,8 +3,8 @@
 use crate::keyspace::Keyspace;
 use crate::values::stream::Id;
 
-/// `options` are the words `[KEEPREF | DELREF | ACKED] IDS count id…`. With a `group`, only entries that are pending in that group are
-/// acknowledged and deleted. Returns `None` if the command is malformed.
+/// Deletes entries from a stream. `options` are the words `[KEEPREF | DELREF | ACKED] IDS count id…`. With a `group`, only entries that are
+/// pending in that group are acknowledged and deleted. Returns `None` if the command is malformed.
 pub(crate) fn delete_entries(
     keyspace: &mut Keyspace<'_>,
     key: &[u8],

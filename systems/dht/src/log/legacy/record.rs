@@ -1,5 +1,5 @@
-//! Records of formats 1 and 2. They contain the new values of keys and not the commands, so that replaying them gives
-//! the same table at any time. A record is a sequence of entries. The reader checks each length before it uses it.
+//! Records of log formats 1 and 2. They contain the new values of keys instead of commands, so the result of a replay does not depend on
+//! when it runs. A record is a sequence of entries. The reader checks each length before it uses it.
 //!
 //! A transaction is a command that changes keys of several cores. Each of those cores logs its part, with the transaction's ID and the
 //! number of parts; [recovery](crate::log::legacy::recovery) decides whether all parts are present.
@@ -129,13 +129,13 @@ impl<'a> LogReader<'a> {
         self.is_whole
     }
 
-    /// The database of the last change, or None for all of them.
+    /// The database of the change that was read last, or `None` if that change applies to all databases.
     #[must_use]
     pub fn database(&self) -> Option<u8> {
         (self.database != ALL_DATABASES).then_some(self.database)
     }
 
-    /// Whether a snapshot begins with these bytes.
+    /// Whether `bytes` is the first part of a snapshot.
     pub(crate) fn begins_snapshot(bytes: &[u8]) -> bool {
         bytes.first() == Some(&SNAPSHOT)
     }

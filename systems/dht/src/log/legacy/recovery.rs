@@ -1,10 +1,11 @@
-//! Recovery of formats 1 and 2. A core rebuilds its tables from the snapshots and logs of all cores, because the number
-//! of cores may have changed. It reads everything and applies the changes to its own slots.
+//! Recovery of log formats 1 and 2. A core rebuilds its tables from the snapshots and logs of all cores, because the number of cores may
+//! have changed. It reads everything, but applies only the changes that concern its own slots.
 //!
-//! A transaction is committed only if all its parts are found, or if a snapshot includes it. Until that is known, its changes are
-//! recorded so that they can be undone. A later change to the same key is never undone: with `sync`, no command could use the key before
-//! all parts were durable, and with `batch` the last change wins. With `batch`, several incomplete transactions may have changed one key,
-//! and they are undone in reverse order.
+//! A transaction is committed only if all its parts are found, or if a snapshot includes it. Until that is known, the previous values of
+//! its keys are kept so that the transaction can be undone. If a committed change to the same key follows, the key keeps that later value.
+//! With `sync` durability, this is correct because no command could use the key before all parts of the transaction were durable. With
+//! `batch` durability, the last change wins. Several incomplete transactions may also have changed one key under `batch`, and they are
+//! undone in reverse order.
 
 use crate::config::DATABASES;
 use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases, visit_slot};
@@ -17,15 +18,15 @@ use std::collections::BTreeMap;
 #[derive(Debug, Default)]
 pub(crate) struct Recovery {
     transactions: BTreeMap<TransactionId, PartialTransaction>,
-    /// The number of undoable changes so far, which orders the transactions.
+    /// The number of undoable changes so far. It serves as a sequence number by which the transactions are ordered.
     changes: u64,
-    /// Keys whose last change may be undone, with the transaction that made it.
+    /// The keys whose last change may still be undone, each with the transaction that made the change.
     undoable: BTreeMap<(u8, Vec<u8>), TransactionId>,
     /// The highest number among the snapshots that were found.
     snapshot: Option<u64>,
     /// The highest number among the snapshots that were started.
     snapshot_point: u64,
-    /// The current snapshot is skipped, because it contains none of this core's slots.
+    /// Whether the snapshot that is being read is skipped, because it contains none of this core's slots.
     is_skipping: bool,
     /// The number of unreadable records, which come from a newer version or indicate a bug.
     unreadable: u64,
@@ -38,19 +39,19 @@ pub(crate) struct Recovered {
     pub(crate) undone: Vec<TransactionId>,
     /// The highest number of any snapshot that was started.
     pub(crate) last_snapshot: u64,
-    /// Records that could not be read.
+    /// The number of records that could not be read.
     pub(crate) unreadable: u64,
 }
 
 #[derive(Debug, Default)]
 struct PartialTransaction {
-    /// Parts that were not found yet.
+    /// The number of parts that have not been found yet.
     missing: u16,
     undo: Vec<Undo>,
     /// The value of `Recovery::changes` after this transaction's last change.
     last_change: u64,
-    /// The cores whose logs contain the transaction's parts, and the first snapshot that started after the transaction in one of those
-    /// logs.
+    /// The cores whose logs contain the transaction's parts. `snapshot_point` is the number of the first snapshot that started after the
+    /// transaction in one of those logs.
     cores: Vec<CoreId>,
     snapshot_point: Option<u64>,
 }
@@ -122,8 +123,8 @@ impl Recovery {
         self.unreadable += u64::from(!reader.is_whole());
     }
 
-    /// Records the start of a snapshot in a core's log. Transactions earlier in that log are committed if any core has
-    /// finished this snapshot.
+    /// Records the start of a snapshot in a core's log. If any core has finished this snapshot, the transactions earlier in that log count
+    /// as committed.
     fn snapshot_began(&mut self, number: u64, core: CoreId) {
         self.snapshot_point = self.snapshot_point.max(number);
         for transaction in self.transactions.values_mut().filter(|one| one.cores.contains(&core)) {
@@ -225,7 +226,8 @@ impl Recovery {
         }
     }
 
-    /// Records how to undo a transaction's change. A change that cannot be undone makes the key's earlier changes permanent.
+    /// Records how to undo a change that `transaction` is about to make. If `transaction` is `None`, the change is final, and the key's
+    /// earlier changes cannot be undone after it either.
     fn before_change(
         &mut self,
         database: u8,

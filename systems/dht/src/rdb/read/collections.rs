@@ -52,7 +52,7 @@ pub(super) fn reader(value_type: u8, dialect: Dialect) -> Result<ReadValue> {
     })
 }
 
-/// Reads a count, and collects the strings that `add` reads for each item.
+/// Reads a count, and calls `add` that many times. Returns the strings that `add` has collected.
 fn read_each<'a>(
     input: &mut Input<'a>,
     mut add: impl FnMut(&mut Input<'a>, &mut Strings) -> Result,
@@ -207,7 +207,7 @@ fn skip_array<'a>(input: &mut Input<'a>) -> Result<Decoded<'a>> {
     Ok(Decoded::Unsupported("arrays".to_owned()))
 }
 
-/// Skips the value of a module. It begins with the name of its type (nine characters of six bits each) and a ten-bit version.
+/// Skips the value of a module. The value begins with the name of the module type (nine characters of six bits each) and a ten-bit version.
 fn skip_module_value<'a>(input: &mut Input<'a>) -> Result<Decoded<'a>> {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let id = input.length()?;

@@ -23,7 +23,7 @@ pub enum RdbRecord<'a> {
     ModuleData,
     /// A part that the caller can ignore, such as the header.
     Nothing,
-    /// The end of the file. Its checksum is right.
+    /// The end of the file. The file's checksum has been verified, if it has one.
     End,
 }
 
@@ -56,7 +56,7 @@ pub struct RdbReader {
     expiry_ms: Option<i64>,
     /// The checksum of the records so far.
     checksum: u64,
-    /// In a snapshot for a replica, the database in which the stream of commands continues.
+    /// If a primary has sent this snapshot to a replica, the database that is selected for the commands that follow the snapshot.
     pub(crate) stream_database: u64,
 }
 
@@ -70,7 +70,8 @@ impl RdbReader {
     /// Returns the record at the start of `bytes`, and its length.
     ///
     /// # Errors
-    /// If `bytes` ends within the record, the call can be repeated with more bytes.
+    /// Returns `ReadError::Truncated` if `bytes` ends within the record. The call can then be repeated with more bytes. Returns
+    /// `ReadError::Invalid` if the record is damaged or not understood.
     pub fn next<'a>(&mut self, bytes: &'a [u8]) -> core::result::Result<(RdbRecord<'a>, usize), ReadError> {
         let mut input = Input::new(bytes);
         let record = match self.version {

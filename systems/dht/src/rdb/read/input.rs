@@ -32,8 +32,8 @@ pub(super) enum Dialect {
 }
 
 impl Dialect {
-    /// A new version only adds types. Versions 15 and 81 are accepted although some of their types are unknown here. This is
-    /// safe because input that uses an unknown type is refused.
+    /// Returns the dialect of an RDB version. Versions 15 and 81 are accepted although this reader does not know all their types. This is
+    /// safe because a new version only adds types, and input that uses an unknown type is refused.
     pub(super) fn of(version: u32) -> Result<Self> {
         match version {
             0..=15 => Ok(Self::Redis),

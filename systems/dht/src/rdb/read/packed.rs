@@ -7,7 +7,7 @@ use super::value::Strings;
 /// The last byte of every block.
 const END: u8 = 0xff;
 
-/// Announces a four-byte length in a ziplist or a zipmap.
+/// In a ziplist or a zipmap, this byte means that a four-byte length follows.
 const LONG_LENGTH: u8 = 0xfe;
 
 #[derive(Clone, Copy, Debug)]
@@ -132,7 +132,7 @@ impl<'a> Bytes<'a> {
     }
 
     /// Skips the size that follows a listpack element. The size is stored with seven bits per byte. For a size just below a power of 128,
-    /// Redis may begin with an unnecessary zero.
+    /// Redis may write an unnecessary leading zero byte.
     fn skip_back_length(&mut self, size: usize) -> Option<()> {
         let mut stored = usize::from(self.byte()?);
         while stored < size {
@@ -176,7 +176,7 @@ impl<'a> Bytes<'a> {
 mod tests {
     use super::*;
 
-    /// Checks the elements of a block, and that no truncation of it is accepted.
+    /// Checks that a block has the expected elements, and that every truncated copy of the block is refused.
     #[track_caller]
     fn check(packing: Packing, block: &[u8], expected: &[&str]) {
         let mut strings = Strings::default();
@@ -189,7 +189,8 @@ mod tests {
         assert!((0..block.len()).all(|length| packing.unpack(&block[..length]).is_err()));
     }
 
-    /// Current servers do not write zipmaps. `scripts/clients/coming_from_redis.py` covers the other blocks.
+    /// Zipmaps are tested here because current servers do not write them. `scripts/clients/coming_from_redis.py` covers the other kinds of
+    /// blocks.
     #[test]
     fn a_zipmap_has_unused_bytes_and_long_lengths() {
         check(Packing::Zipmap, b"\x02\x01a\x02\x03xy...\x00\x00\x00\xff", &["a", "xy", "", ""]);

@@ -9,7 +9,8 @@ use crate::values::sorted_set::Element;
 use machine::WallTime;
 use state::{Expiry, Value};
 
-/// The latest expiry that a field can have, which is in the year 4199. Valkey can store later expiries.
+/// The latest expiry that a hash field can have, which is in the year 4199. Valkey can store later expiries, which are clamped to this
+/// value.
 const FIELD_EXPIRY_MAX_MS: i64 = (1 << 46) - 1;
 
 /// Replaces the value and the expiry of a key. Fields that have expired are left out. If the value has an unsupported type, the key is

@@ -1,6 +1,7 @@
 //! Decodes a stream with its consumer groups, and checks the invariants on which the stream commands rely.
 //!
-//! Each RDB type of stream extends the one before it, so the types are compared by their numbers.
+//! RDB has several type codes for streams, each of which extends the previous one. So a test such as `value_type >= STREAM_2` decides
+//! whether a field is present.
 
 use super::input::{Input, Result, ensure, invalid};
 use super::packed::{Element, Packing};
@@ -11,8 +12,9 @@ use crate::values::stream::{Activity, Counters, Delivery, Id, Position};
 use core::ops::Range;
 use std::collections::BTreeMap;
 
-/// The entries of a node can share field names. Once the names are repeated for each entry, they may total at most this many times the
-/// node's size. Redis puts 100 entries in a node by default. Without a limit, a short payload could describe terabytes.
+/// A stream is stored in nodes, and the entries of a node can share one list of field names. A node is refused if these names, counted once
+/// for each entry, exceed this many times the node's size. Redis puts at most 100 entries in a node by default, so ordinary nodes stay
+/// below the limit. Without a limit, a short payload could describe terabytes.
 const REPETITION_MAX: usize = 256;
 
 pub(super) fn read_stream(input: &mut Input<'_>, value_type: u8) -> Result<Decoded<'static>> {
@@ -72,7 +74,7 @@ struct Node<'e, 'a>(&'e [Element<'a>]);
 
 impl Node<'_, '_> {
     /// Reads a node, which consists of the counts of its live and deleted entries, the fields of its first entry, a zero, and then the
-    /// entries. Returns the bytes of the field names that the entries repeat.
+    /// entries. Returns the size in bytes of the shared field names, multiplied by the number of live entries.
     fn read(mut self, base: Id, bytes: usize, stream: &mut DecodedStream) -> Option<usize> {
         let live = self.count()?;
         let deleted = self.count()?;
@@ -127,7 +129,7 @@ impl Node<'_, '_> {
     }
 }
 
-/// Reads a consumer group, which lists its pending entries, and then its consumers with the IDs that each of them owns.
+/// Reads a consumer group. The input first lists the group's pending entries. It then lists the consumers, each with the IDs that it owns.
 fn read_group(input: &mut Input<'_>, value_type: u8, stream: &DecodedStream) -> Result<Group> {
     let name = input.string()?.into_owned();
     let last_delivered = read_id(input)?;
@@ -177,8 +179,8 @@ fn read_group(input: &mut Input<'_>, value_type: u8, stream: &DecodedStream) -> 
     Ok(Group { name, position: Position { last_id: last_delivered, entries_read }, consumers })
 }
 
-/// Estimates how many entries a group has read, which Redis 6 did not store. The count can be derived only if the group is at the start or
-/// the end of the stream.
+/// Estimates how many entries a group has read. Redis 6 did not store this count. The count can be derived only if the group is at the
+/// start or the end of the stream.
 fn estimate_entries_read(stream: &DecodedStream, last_delivered: Id) -> Option<u64> {
     match stream.entries.first().map(|first| first.id) {
         None => Some(0),

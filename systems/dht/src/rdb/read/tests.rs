@@ -124,7 +124,8 @@ fn a_huge_count_or_length_is_not_allocated() {
     }
 }
 
-/// Returns a stream of Redis 6 with the node 5-0. `numbers` are the elements of that node, and `counters` the length and the last ID.
+/// Returns a stream in the format of Redis 6, with one node whose base ID is 5-0. `numbers` are the elements of that node. `counters` has
+/// the stream's length and the two parts of its last ID.
 fn stream(numbers: &[u8], counters: [u8; 3], pending: &[u8], owned: &[u8]) -> Vec<u8> {
     let id = |ms: &u8| (u128::from(*ms) << 64).to_be_bytes();
     let size = 7 + 2 * numbers.len() as u8;

@@ -86,7 +86,7 @@ impl Strings {
 pub(crate) struct DecodedStream {
     /// In ascending order of their IDs.
     pub(super) entries: Vec<StreamEntry>,
-    /// The names of fields. Entries with the same fields may share them.
+    /// The names of fields. Entries with the same fields may share one range of names.
     pub(super) names: Strings,
     pub(super) values: Strings,
     pub(super) counters: Counters,
@@ -96,7 +96,7 @@ pub(crate) struct DecodedStream {
 #[derive(Debug)]
 pub(super) struct StreamEntry {
     pub(super) id: Id,
-    /// The indexes of the names of its fields, and the index of its first value.
+    /// The indexes of the entry's field names in `DecodedStream::names`. Its values start at `first_value` in `DecodedStream::values`.
     pub(super) names: Range<usize>,
     pub(super) first_value: usize,
 }

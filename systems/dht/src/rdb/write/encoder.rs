@@ -7,7 +7,8 @@ use core::pin::{Pin, pin};
 use core::task::{Context, Poll, Waker};
 use std::sync::Mutex;
 
-/// The work of one step, in bytes. Each element also counts as `ELEMENT_WORK` bytes, so a step has at most 2,048 elements.
+/// A step ends after this much work, measured in bytes. Each element counts as its length plus `ELEMENT_WORK` bytes, so a step has at most
+/// 2,048 elements.
 const STEP_WORK: usize = 64 * 1024;
 const ELEMENT_WORK: usize = 32;
 

@@ -5,7 +5,8 @@ use crate::rdb::format::{crc64, opcode};
 use crate::rdb::write::encoder::write_at_once;
 use machine::WallTime;
 
-/// The RDB version of Redis 7.0, which is the first to store all of a stream's counters, such as `entries_added`. Valkey reads it too.
+/// The RDB version of Redis 7.0, which is the first to store all of a stream's counters, such as `entries_added`. Valkey reads this version
+/// too.
 pub(super) const STREAM_VERSION: u16 = 10;
 /// The RDB version of Redis 7.4, which is the first to have fields that expire. Valkey has another format for them.
 pub(super) const FIELD_EXPIRY_VERSION: u16 = 12;
@@ -35,7 +36,8 @@ impl FileWriter {
         header
     }
 
-    /// Adds encoded keys, or a part of one key, to the checksum. Returns the bytes that must precede them in the file.
+    /// Adds encoded keys, or a part of one key, to the checksum. Returns the bytes that must precede `keys` in the file: a SELECT record if
+    /// the database changes, and otherwise nothing.
     pub(crate) fn add(&mut self, database: u8, keys: &[u8]) -> Vec<u8> {
         let is_selected = self.database.replace(database) == Some(database);
         let select = if is_selected { Vec::new() } else { vec![opcode::SELECT, database] };

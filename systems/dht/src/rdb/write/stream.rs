@@ -1,7 +1,7 @@
 //! Writes a stream: its entries in nodes, its counters, and its consumer groups.
 //!
-//! The format is that of Redis 7.0, so that every later server reads it. It lacks only the time of each consumer's last successful read. A
-//! server that loads the stream uses the time of the last attempted read instead.
+//! The format is that of Redis 7.0, so that every later server reads it. That format lacks only the time of each consumer's last successful
+//! read. A server that loads the stream uses the time of the last attempted read instead.
 
 use crate::rdb::format::ENTRY_SAME_FIELDS;
 use crate::rdb::write::encoder::Encoder;
@@ -9,7 +9,7 @@ use crate::rdb::write::listpack::Listpack;
 use crate::values::stream::{Entry, Group, Id, Stream, Word};
 use core::iter::Peekable;
 
-/// A node is closed at this many entries or bytes, which are the defaults of Redis.
+/// A node ends once it has `NODE_ENTRIES` entries or `NODE_BYTES` bytes. These are the default limits of Redis.
 const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4096;
 

@@ -1,8 +1,9 @@
-//! The changes that the coordinator's leader makes to the map by itself: new shards, changed members, the progress of moves, and the
-//! handover of its role.
+//! The coordinator is the shard that decides changes to the shard map. This file has the changes that the coordinator's leader makes
+//! without an operator's request: it adds new shards, records changed members and the progress of slot moves, and hands the role of
+//! coordinator over to another shard.
 //!
-//! The leader compares the map with the last reports on its links, and proposes one new map at a time. Nodes repeat their reports on every
-//! new link, so a new leader continues where its predecessor stopped.
+//! The leader compares the map with the latest reports that it has received from other nodes, and proposes one new map at a time. Nodes
+//! repeat their reports on every new link, so a new leader continues where its predecessor stopped.
 
 use super::protocol::{Application, Hello, LeaderMessage, NodeMessage};
 use crate::message::DhtContext;
@@ -20,7 +21,8 @@ const ABANDONED_ELECTIONS: u32 = 8;
 /// Every node stores every map, so a change costs more in a larger cluster. The minimum interval between maps that record progress or
 /// changed members is therefore one tick, plus one tick for every `SHARDS_PER_TICK` shards.
 const SHARDS_PER_TICK: usize = 10;
-/// A recovered coordinator skips this many epochs, so that its maps replace any map of its predecessor that an absent node still has.
+/// A recovered coordinator skips this many epochs, because an unreachable node may still have a newer map from before the recovery. The
+/// jump ensures that the recovered coordinator's maps replace that map.
 const RECOVERY_EPOCHS: u64 = 1_000_000;
 
 /// The state that a leader keeps for one term.
@@ -28,14 +30,14 @@ const RECOVERY_EPOCHS: u64 = 1_000_000;
 pub(super) struct Coordination {
     /// The tick at which the leadership began.
     pub(super) leads_since: u64,
-    /// This shard's last report as the source of a move.
+    /// The last progress report of a move in which this shard gives slots away.
     own_progress: Option<MoveProgress>,
     /// The coordinator and the link to which `own_progress` was sent.
     reported_to: Option<(ShardId, Option<ConnId>)>,
-    /// On the coordinator, the last report about the running move, until the map has it.
+    /// On the coordinator, the last report about the running move. It is kept until it has been recorded in the map.
     progress: Option<MoveProgress>,
     confirmed_successor: Option<ShardId>,
-    /// The tick from which changes that are not urgent may be recorded again.
+    /// Changes that are not urgent are not recorded in the map before this tick.
     next_update: u64,
 }
 
@@ -62,7 +64,7 @@ impl Replica {
         }
     }
 
-    /// Allows the coordinator to hand over its role to the successor in the map.
+    /// Allows the coordinator to hand over its role to the shard that the map lists as its successor.
     pub(crate) fn confirm_successor(&mut self, successor: ShardId) {
         self.shards.coordination.confirmed_successor = Some(successor);
         self.wake_shards();
@@ -80,14 +82,14 @@ impl Replica {
     }
 
     pub(super) fn on_move_progress(&mut self, progress: MoveProgress) {
-        // The sources of earlier moves repeat their last reports too.
+        // The source shards of earlier moves also repeat their last reports. Such a report must not replace the report of a later move.
         let pending = &mut self.shards.coordination.progress;
         if pending.as_ref().is_none_or(|pending| pending.id <= progress.id) {
             *pending = Some(progress);
         }
     }
 
-    /// Whether this node is the leader of the coordinator.
+    /// Whether this node is the leader of the coordinator shard.
     pub(super) fn is_coordinating(&self) -> bool {
         self.shards.leads_in.is_some()
             && self.shards.map.as_ref().is_some_and(|map| Some(map.coordinator) == self.shards.own)
@@ -142,8 +144,8 @@ impl Replica {
     }
 
     /// Whether a recovered coordinator, which may have lost its last maps, has caught up with the other shards. Slots move only after their
-    /// source has stored the map that orders the move. The coordinator therefore waits for every shard that owns slots, and adopts the
-    /// newest of their maps.
+    /// source shard has stored the map that orders the move, so every map that has moved slots survives on such a shard. The coordinator
+    /// therefore waits for every shard that owns slots, and adopts the newest of their maps.
     fn has_collected_maps(&self, map: &ShardMap) -> bool {
         self.link_with_newer_map().is_none()
             && map.shards.iter().all(|shard| {
@@ -189,7 +191,8 @@ impl Replica {
         }
     }
 
-    /// Adds the applicant's shard unless it exists. An abandoned shard is replaced, because its founder may never return.
+    /// Adds the shard that a new node has applied to found, unless a shard with that name exists. If the existing shard has never had slots
+    /// and is abandoned, it is replaced, because its founder may never return.
     fn register(
         &self,
         application: &Application,

@@ -1,9 +1,10 @@
-//! Finds the shard that `--shard` names, or founds it.
+//! Finds the shard whose name was given with `--shard`, or creates (founds) that shard if it does not exist.
 //!
-//! A new node gets the map from a node in its `--join`, and dials the named shard and the coordinator. If it finds the shard's leader, it
-//! [joins](crate::replication::joining) that leader's group. Meanwhile it applies to the coordinator, which accepts one founder for each
-//! name. The node founds the shard only when the map has the group number of its own application. That number is different after every
-//! start, so a node that has lost its disk never founds its shard a second time.
+//! A new node gets the shard map from a node in its `--join`. It then dials the members of its shard and of the coordinator, which is the
+//! shard that decides changes to the map. If the node finds its shard's leader, it [joins](crate::replication::joining) that leader's
+//! group. While it searches, the node also sends the coordinator an application to found the shard. The coordinator accepts one founder for
+//! each name. Each application contains a random ID for the new Raft group, and the node founds the shard only when the map lists that ID.
+//! The ID is different after every start, so a node that has lost its disk never founds its shard a second time.
 
 use super::mesh::ShardLink;
 use super::protocol::{Application, Identity};
@@ -19,12 +20,12 @@ use wire::link_tls::LinkTls;
 
 #[derive(Debug, Default)]
 pub(super) struct Search {
-    /// The name of the shard to which this node belongs, according to a node that has dialled it. It is used only if this node has neither
-    /// a cluster nor `--join`.
+    /// If another node has dialled this node and expects a member of some shard at this address, the name of that shard. The name is used
+    /// only if this node has neither a cluster nor `--join`.
     claimed_by: Option<String>,
     /// The Raft group that this node wants to join.
     group: Option<u64>,
-    /// The link address of a member of this node's shard, which the member list may not have.
+    /// The link address at which the search has found a member of this node's shard. The member list may not contain this address.
     member: Option<Address>,
     /// The coordinator's last reason for not accepting this node as a founder.
     pub(super) refusal: Option<String>,
@@ -68,7 +69,7 @@ impl Replica {
         link.dialled.as_ref().is_some_and(|address| self.joining.seeds.contains(address))
     }
 
-    /// Whether a node without a map may take one from this link.
+    /// Whether this node, while it has no shard map, may accept a map that arrives on this link.
     pub(super) fn leads_to_own_cluster(&self, link: &ShardLink) -> bool {
         self.is_seed(link) || (self.is_claimed_by_shard() && link.greeting.expected.is_some())
     }
@@ -148,7 +149,7 @@ impl Replica {
         }
     }
 
-    /// Keeps a wiped node without `--join` from creating a new cluster at an address where other shards expect it.
+    /// Keeps a wiped node without `--join` from creating a new cluster at an address where other shards expect a member.
     fn accept_claim(&mut self, cx: &mut impl DhtContext) {
         let expected = self.shards.mesh.links.values().find_map(|link| link.greeting.expected.clone());
         let Some(name) = expected.filter(|_| self.joining.seeds.is_empty() && !self.is_claimed_by_shard())
@@ -184,8 +185,8 @@ impl Replica {
         }
     }
 
-    /// If this node has no leader, searches for the other members of its shard, which may have new addresses. If the node is stranded, for
-    /// example because the shard was founded again, it joins as a new node instead.
+    /// If this node has no leader, searches for the other members of its shard, which may have new addresses. If the node is stranded (see
+    /// `is_stranded`), for example because the shard was founded again, it joins as a new node instead.
     fn find_own_members(&mut self, cx: &mut impl DhtContext) {
         let group = self.member_list().cluster;
         if self.published.reachable_leader().is_some() {
@@ -200,7 +201,8 @@ impl Replica {
         }
     }
 
-    /// Whether this node has no keys, and belongs to a group that has lost its founder before it could elect another leader.
+    /// Whether this node is stranded: it has no keys, and its Raft group lost its founder before the group was able to elect another
+    /// leader.
     fn is_stranded(&self) -> bool {
         let Some(map) = self.shards.map.as_ref().filter(|_| self.is_leaderless()) else { return false };
         // A node that does not know its shard has never received any data, so it has never been a voter.
@@ -216,7 +218,8 @@ impl Replica {
         is_replaced || (is_map_current && is_abandoned)
     }
 
-    /// Whether another node has the same `--shard`, and this node has got no map from the nodes in `--join`.
+    /// Whether this node may join the group of the node that sent `status`, although that node is not in `--join`. That is allowed if both
+    /// have the same `--shard`, and this node has waited in vain for a map from the nodes in `--join`.
     pub(in crate::replication) fn may_join_without_seeds(&self, status: &Status) -> bool {
         self.shards.map.is_none()
             && self.shards.ticks >= peers::REDIAL_TICKS
@@ -227,7 +230,7 @@ impl Replica {
         self.config.shard.is_some() && !self.joining.seeds.is_empty()
     }
 
-    /// Gives up a membership in which this node has never held keys, and restarts as a new node.
+    /// Leaves the current Raft group, in which this node has never held keys, and restarts as a new node.
     pub(super) fn join_again(&mut self, cx: &mut impl DhtContext) {
         let why =
             "this node's shard lost its leader before it had any slots, so the node joins it as a new member";
@@ -251,8 +254,8 @@ impl Replica {
         })
     }
 
-    /// Replaces a shard that has lost all its disks with an empty one, which has the same slots. Returns `None` unless this node is
-    /// waiting to join a shard. An error is a sentence for the operator.
+    /// Replaces a shard that has lost all its disks with an empty shard that owns the same slots. Returns `None` unless this node is
+    /// waiting to join a shard. On failure, the result has a message for the operator.
     pub(in crate::replication) fn recover_lost_shard(
         &mut self,
         cx: &mut impl DhtContext,

@@ -1,4 +1,4 @@
-//! Spreads the shard map, and stores it in this shard's log.
+//! Distributes the shard map among the nodes, and stores it in this shard's log.
 //!
 //! The coordinator sends each new map to all leaders. Nodes also announce the versions of their maps, so a node that has missed a map can
 //! request it from any other node.
@@ -17,11 +17,13 @@ use crate::shard_map::{DEFAULT_NAME, ShardId, ShardMap, Usage};
 use machine::ConnId;
 use std::sync::Arc;
 
-/// The interval, in ticks, at which a leader sends the version of its map to the other leaders, if it has changed.
+/// At this interval, in ticks, a leader checks whether the version of its map has changed, and if so sends the version to the other
+/// leaders.
 const VERSION_TICKS: u64 = 20;
-/// A request for a map is repeated after this many ticks.
+/// An unanswered request for a map is repeated after this many ticks.
 const REQUEST_TICKS: u64 = 5;
-/// A node of a removed shard stops after this many ticks, so that it can still forward the reply to the request for the removal.
+/// When its shard has been removed, a node waits for this many ticks before it stops. If the operator has requested the removal through
+/// this node, the delay lets the node forward the reply.
 const REMOVAL_TICKS: u64 = 4;
 
 impl Replica {
@@ -48,14 +50,16 @@ impl Replica {
         }
     }
 
-    /// Returns a member that might not understand the first map, and so prevents it from being stored.
+    /// If no map has been stored yet, returns a member that is not known to support shards. Such a member might not understand a map, so
+    /// the first map cannot be stored while there is one.
     pub(super) fn member_without_shards(&self) -> Option<&Member> {
         let members = &self.member_list().members;
         members.iter().find(|member| self.stored_map().is_none() && self.shard_name_of(member.node).is_none())
     }
 
-    /// Returns the name for a shard that has not stored one: the founder's `--shard`, or else a `--shard` that all members share. A name
-    /// that only some members have is ignored, because the operator may have meant to move those nodes to a new shard.
+    /// Returns the name to use for a shard that has not stored a name yet. That is the founder's `--shard`, or else a `--shard` that all
+    /// members share. A name that only some members have is ignored, because the operator may have meant to move those nodes to a new
+    /// shard.
     pub(super) fn proposed_name(&self) -> Option<&str> {
         let name_of = |node| self.shard_name_of(node).filter(|name| !name.is_empty());
         let is_shared =
@@ -101,8 +105,8 @@ impl Replica {
     }
 
     pub(super) fn adopt_placement(&mut self, placement: Placement, cx: &mut impl DhtContext) {
-        // A wrong name stops a node that is starting. Nodes that are already serving only warn, because stopping them might cost the shard
-        // its majority.
+        // If `--shard` differs from the shard's name, a node that is starting stops with an error. Nodes that are already serving only log
+        // a warning, because stopping them might cost the shard its majority.
         match self.wrong_name(placement.map.name_of(placement.shard)) {
             Some(sentence) if self.shards.own.is_none() => return self.fail(&sentence, cx),
             Some(sentence) => self.warn_once(sentence),
@@ -122,7 +126,8 @@ impl Replica {
         }
     }
 
-    /// Begins to use a map if it is newer. The node leaves if the map has no place for its Raft group.
+    /// Begins to use a map if it is newer. If the map shows that this node's shard has been removed, or that its Raft group has been
+    /// replaced, the node stops or joins again.
     fn adopt_map(&mut self, map: Arc<ShardMap>, cx: &mut impl DhtContext) {
         let old = self.shards.map.as_ref();
         if old.is_some_and(|old| old.epoch >= map.epoch) {
@@ -220,7 +225,7 @@ impl Replica {
         self.propose_configuration(replicated::entry(cx.wall_time(), &placement.record()), cx)
     }
 
-    /// Reports a stored map to the service of a leader.
+    /// On a leader, queues `ShardEvent::MapStored` if a new map has been stored, or if this node has just become the leader.
     pub(super) fn announce_stored_map(&mut self, is_new_leader: bool) {
         if core::mem::take(&mut self.shards.has_stored_map) || is_new_leader {
             self.shards.events.push_back(ShardEvent::MapStored);

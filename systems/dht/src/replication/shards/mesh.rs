@@ -16,11 +16,12 @@ use peers::Peers;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A leader waits for this many ticks before it dials a shard with a higher number. That shard's leader dials at once, so a lost link is
-/// usually replaced by one link instead of two.
+/// A leader waits for this many ticks before it dials a shard with a higher number. The delay applies after a link was lost. The other
+/// shard's leader dials at once, so the lost link is usually replaced by one link instead of two.
 const DIAL_DELAY_TICKS: u64 = 3;
 
-/// The link to the best-informed node of each shard, which is the leader if there is a link to it.
+/// For each shard, the link to the node with the most recent knowledge of that shard. That node is the shard's leader if this node has a
+/// link to the leader.
 pub(super) type Contacts = BTreeMap<ShardId, ConnId>;
 
 #[derive(Debug)]
@@ -30,9 +31,9 @@ pub(super) struct Mesh {
     pub(super) links: BTreeMap<ConnId, ShardLink>,
     /// The link on which this leader sends to the leader of each shard.
     pub(super) leaders: BTreeMap<ShardId, ConnId>,
-    /// The shards in `leaders` whose `Up` the service has taken.
+    /// The shards in `leaders` for which the service has already taken the `ShardEvent::Up` event.
     pub(super) announced: BTreeSet<ShardId>,
-    /// The addresses to which links are kept, each with the shard that is expected there.
+    /// The addresses that this node dials and keeps links to, each with the shard that is expected there.
     dialled: BTreeMap<Address, Option<ShardId>>,
     /// The description of this node that was last sent.
     hello: Hello,
@@ -40,14 +41,14 @@ pub(super) struct Mesh {
 
 #[derive(Debug, Default)]
 pub(super) struct ShardLink {
-    /// The address, if this node has dialled it.
+    /// If this node has dialled the link, the address that it dialled.
     pub(super) dialled: Option<Address>,
     /// The tick at which the link came up.
     pub(super) since: u64,
     pub(super) greeting: Greeting,
     pub(super) hello: Hello,
     pub(super) version: Option<MapVersion>,
-    /// The other node's shard, while both nodes lead.
+    /// The other node's shard, while both nodes are the leaders of their shards.
     pub(super) leader_of: Option<ShardId>,
     /// A message was ignored because its sender was not known to lead, so the link can no longer promise delivery without gaps.
     has_gap: bool,
@@ -61,7 +62,8 @@ impl ShardLink {
         self.version.is_some_and(|version| version.cluster == map.cluster)
     }
 
-    /// Returns the other node's identity, unless it belongs to another cluster, or to a Raft group that the map does not allow.
+    /// Returns the other node's identity, unless that node belongs to another cluster, or to a shard or Raft group that has been removed or
+    /// replaced according to `map`.
     pub(super) fn identity(&self, map: &ShardMap) -> Option<&Identity> {
         let Hello::Member(identity) = &self.hello else { return None };
         (self.is_in_cluster(map) && identity.state.generation >= map.shard(identity.shard)?.generation)
@@ -71,7 +73,8 @@ impl ShardLink {
 
 impl Mesh {
     pub(super) fn new(config: &Replication) -> Self {
-        // The challenges of these links must differ from those of the member links.
+        // Derive a separate secret, because the authentication challenges on these links must differ from those on the links within a
+        // shard.
         let secret = Sha256::new_with_prefix(protocol::SYSTEM).chain_update(config.secret).finalize().into();
         let mut peers = Peers::new(protocol::SYSTEM, protocol::VERSIONS, config.key.clone(), &secret);
         peers.set_tls(config.link_tls);
@@ -191,7 +194,8 @@ impl Replica {
         self.learn_host(host, cx);
     }
 
-    /// Closes a link, or handles its end. Either leader may have been sending on it, so all links between the two end together.
+    /// Closes a link, or cleans up after the other side has closed it. If the link connects two leaders, either of them may have lost
+    /// messages on it, so all links between the two are closed together.
     pub(in crate::replication) fn close_shard_link(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
         if self.shards.mesh.peers.awaits_proof(conn) {
             self.on_dial_with_other_key();
@@ -262,7 +266,7 @@ impl Replica {
         let mut outdated = Vec::new();
         let mut new = Vec::new();
         for (conn, link) in &self.shards.mesh.links {
-            // The other leader would ignore messages until its map has this shard.
+            // The other leader would ignore messages until its map includes this node's shard.
             let knows_own = link.version.is_some_and(|version| version.last_shard >= own);
             match (link.leader_of, self.shard_led_by(link, contacts).filter(|_| knows_own)) {
                 (old, current) if old == current => {}
@@ -282,7 +286,7 @@ impl Replica {
 
     /// Returns the shard whose leader has sent a message on this link, or `None` if the message must be ignored.
     pub(super) fn sending_leader(&mut self, conn: ConnId, cx: &mut impl DhtContext) -> Option<ShardId> {
-        // The sender's description may have arrived in the same read.
+        // The `Hello` that identifies the sender as a leader may have arrived in the same read as this message, so refresh the state first.
         if self.shards.mesh.links.get(&conn)?.leader_of.is_none() {
             self.refresh_shards(cx);
         }
