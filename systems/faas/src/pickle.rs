@@ -116,7 +116,7 @@ pub fn inspect(bytes: &[u8]) -> Result<PickleInfo, PickleError> {
     }
 }
 
-/// Like [`inspect`], but also rejects a pickle that cannot be a function.
+/// Like [`inspect`], but also rejects a pickle that refers to no name in a module, because such a pickle cannot hold a function.
 pub fn inspect_function(bytes: &[u8]) -> Result<PickleInfo, PickleError> {
     let pickle = inspect(bytes)?;
     if pickle.has_global { Ok(pickle) } else { Err(PickleError::NotCallable) }
@@ -172,7 +172,7 @@ fn unicode(text: &str, into: &mut Vec<u8>) {
 mod tests {
     use super::*;
 
-    /// `pickle.dumps(os.path.join, protocol)`, and a few values, by CPython 3.11.
+    /// Pickles made by CPython 3.11: `os.path.join` with protocol 4, the same function with protocol 2, and the number 5.
     const FUNCTION: &[u8] =
         b"\x80\x04\x95\x16\x00\x00\x00\x00\x00\x00\x00\x8c\x09posixpath\x94\x8c\x04join\x94\x93\x94.";
     const OLD: &[u8] = b"\x80\x02cposixpath\njoin\nq\x00.";

@@ -1,4 +1,4 @@
-//! The embedded Python source of the zygote and its slots.
+//! The embedded Python source of the slots (the processes that run tasks) and of the zygote (the process that forks the slots).
 
 /// Embeds one module of the package as a form feed, its name, a newline and its source.
 macro_rules! module {
@@ -38,7 +38,7 @@ macro_rules! client {
     };
 }
 
-/// The client package, which tasks import to submit tasks. The zygote receives it with its settings.
+/// The client package, which tasks import to submit tasks. The worker sends the package to the zygote together with the zygote's settings.
 pub(crate) const CLIENT: &[(&str, &str)] = client! {
     __init__ _version addresses background calls children client connection data errors function futures
     generators groups inner_imports inspection mapping modules nested notebook outcomes pickler pickling

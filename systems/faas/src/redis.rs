@@ -1,11 +1,11 @@
 //! A core's session with the shared store: pipelined commands, scripts and subscriptions, on Redis, Valkey or `dht`.
 //!
 //! A session has one socket for commands and one for subscriptions, because Redis disconnects a subscriber that
-//! receives large replies. With Sentinel, a third socket finds the master and then listens for failovers. The command
-//! socket would not reveal a failover, because a replaced master keeps accepting writes that it will later discard.
+//! receives large replies. With Sentinel, a third socket finds the master and then listens for failovers. The command socket alone would
+//! not reveal a failover: the old master keeps accepting writes, although it will later discard them.
 //!
-//! Every failure has the same remedy: close all sockets, fail the unanswered commands, and connect to the next host. That
-//! includes `NOSCRIPT`, since each handshake loads the scripts. Commands are never repeated here.
+//! Every failure has the same remedy: close all sockets, fail the unanswered commands, and connect to the next host. Reconnecting also
+//! fixes a `NOSCRIPT` error, because each handshake loads the scripts. This module never retries a command.
 
 mod diagnosis;
 mod handshake;
@@ -20,12 +20,12 @@ use socket::Socket;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 pub(crate) use value::Value;
 
-/// The pause before the next attempt grows by this much after each round through all hosts.
+/// Each time all hosts have been tried without success, the pause between connection attempts grows by this much.
 const RETRY_STEP: Duration = Duration::from_millis(25);
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// The interval between pings. Without them, an idle dispatcher would wait forever for messages from a machine that has
-/// lost power.
+/// The interval between pings. Without pings, an idle dispatcher would not notice that the store's machine has lost power, and would wait
+/// forever for messages.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The maximum number of distinct problems that are logged during one outage.
@@ -34,14 +34,14 @@ const LOGGED_MAX: usize = 32;
 /// Each command causes exactly one `Reply` or `Failed`, in the order of the commands.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// The scripts are loaded and the subscriptions are active. Earlier messages have been missed.
+    /// The scripts are loaded and the subscriptions are active. Any message that was published before this event has been missed.
     Connected,
     /// The session has ended. `Failed` follows for each unanswered command.
     Disconnected,
     Reply(Value),
     /// The command may or may not have been executed.
     Failed,
-    /// A published message. Messages are not ordered with replies.
+    /// A published message. Messages and replies arrive on different sockets, so their relative order is undefined.
     Message(Vec<u8>),
 }
 
@@ -69,7 +69,8 @@ enum Request {
 
 #[derive(Debug)]
 enum State {
-    /// The next attempt goes to `target` if a server has named one, and otherwise to a host of the URL.
+    /// Waiting to connect. If a server has redirected the client, the next attempt goes to `target`. Otherwise it goes to the next host in
+    /// the URL.
     Waiting {
         until: Instant,
         target: Option<Address>,
@@ -129,7 +130,7 @@ impl Redis {
         matches!(self.state, State::Connected { .. })
     }
 
-    /// Returns whether the client has connected once, or has failed to reach each host.
+    /// Returns whether the initial attempt to connect is over: either the client has connected at least once, or every host has failed.
     pub(crate) fn has_tried(&self) -> bool {
         let Outage { failures, misconfigurations, .. } = self.outage;
         self.has_connected || (failures > self.url.hosts.len() && misconfigurations < self.url.hosts.len())
@@ -140,7 +141,7 @@ impl Redis {
         self.outage.problem.as_deref().unwrap_or("the store is not connected yet")
     }
 
-    /// Returns the size of the unanswered commands, which the caller must bound.
+    /// Returns the total size of the unanswered commands. The client does not limit this size, so the caller must.
     pub(crate) fn pending_bytes(&self) -> usize {
         self.sockets.get(&Link::Commands).map_or(0, Socket::pending_bytes)
     }
@@ -240,7 +241,7 @@ impl Redis {
         }
     }
 
-    /// Checks the sockets of an established session, and replaces a lost Sentinel.
+    /// Pings the idle sockets of an established session. If the connection to the Sentinel was lost, dials the next Sentinel.
     fn ping(&mut self, cx: &mut impl Context) {
         self.state = State::Connected { ping_at: cx.now() + PING_INTERVAL };
         for socket in self.sockets.values_mut().filter(|socket| socket.pending() == 0) {
@@ -291,7 +292,7 @@ impl Redis {
             Failure::Transient(reason) | Failure::Misconfigured(reason) => (reason, None),
             Failure::Moved(target) => (format!("reports that the master is {target}"), Some(target)),
         };
-        // The master remains usable without its Sentinel.
+        // If only the Sentinel socket failed, keep the session, because the master is still usable. The next ping dials a Sentinel.
         if let (Link::Sentinel, None, State::Connected { ping_at }) = (link, &target, &mut self.state) {
             *ping_at = cx.now() + RETRY_PAUSE_MAX;
             return self.close(link, cx);

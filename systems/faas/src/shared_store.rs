@@ -1,11 +1,13 @@
-//! The shared store: functions, tasks, results and large data in Redis, Valkey or `dht`, for any number of services.
+//! The shared store: it keeps functions, tasks, results and large data in Redis, Valkey or `dht`, where any number of services can use
+//! them.
 //!
-//! The store holds the only state, and every change is one run of the Lua script in `shared_store/lua`. Each core has
-//! its own connection and lease. To the dispatcher, the store is an owner that lends tasks and receives their lease
-//! events. The core's embedded store has no tasks then, and serves as a cache of functions and data.
+//! All state lives in the store, and every change is one run of the Lua script in `shared_store/lua`. Each core has
+//! its own connection and lease. The dispatcher treats the store like another core that owns tasks: it borrows tasks from the store, and
+//! reports what happens to them as `LeaseEvent`s. When a shared store is in use, the core's embedded store holds no tasks and only caches
+//! functions and data.
 //!
 //! A core reports results, claims tasks and renews its lease in a single request, called an *exchange*. The store
-//! publishes *notices* about changes, such as a task that has become ready or has ended.
+//! publishes *notices* about changes, for example when a task becomes ready or ends.
 //!
 //! `runtime/decisions/faas-store.md` explains the design.
 
@@ -49,8 +51,8 @@ use transfers::Transfers;
 /// How long unused large data stays in the cache.
 const CACHE_TTL: Duration = Duration::from_secs(60);
 
-/// If a core has at most this many workers, it publishes their list whenever it reports on a task. The task counts in
-/// the list then match the stored results.
+/// If a core has at most this many workers, it publishes their list whenever it reports on a task. The workers' task counts in the
+/// published list are then always consistent with the stored results.
 const SMALL_WORKER_LIST: usize = 4;
 
 /// An event for the REST interface.
@@ -62,7 +64,7 @@ pub(crate) enum Event {
     Ended(Vec<Uuid>),
     /// These tasks have new output.
     Output(Vec<Uuid>),
-    /// Any task may have changed without a notice, because the store was flushed or disconnected.
+    /// The store was flushed or the connection was lost, so any task may have changed without a notice.
     Unknown,
 }
 
@@ -74,15 +76,15 @@ pub(crate) struct SharedStore {
     attempts: Attempts,
     loader: Loader,
     exchange: Exchange,
-    /// Tasks that were revoked during the current exchange. They are checked after its reply, because that reply may
-    /// still lend them to this core.
+    /// Tasks that were revoked during the current exchange. The core checks whether it holds them only after the exchange's reply has
+    /// arrived, because that reply may still lend them to this core.
     revoked: Vec<Uuid>,
     /// The reason why the local worker is not running, as last published.
     missing_worker: Option<String>,
     /// The error of the latest exchange. A repeated error is logged once.
     error: Option<String>,
     log_warning: fn(&str),
-    /// `None` once it has been called.
+    /// A callback that runs once, when the initial attempt to connect is over. It is `None` afterwards.
     on_first_attempt: Option<fn()>,
     is_shutting_down: bool,
     pub events: VecDeque<Event>,
@@ -141,7 +143,7 @@ impl SharedStore {
         self.session.totals
     }
 
-    /// Returns the counts of the changes that this core has made.
+    /// Returns the task counters (accepted, completed and so on), counting only the changes that this core's requests caused.
     pub(crate) fn counts(&self) -> Counts {
         let [accepted, completed, failed, cancelled, dead, lost, retried, late, expired] =
             self.session.own_counters;
@@ -172,7 +174,7 @@ impl SharedStore {
         self.exchange.start_over(now);
     }
 
-    /// Whether the store has everything that this core has to report.
+    /// Whether this core holds no attempts and the store has confirmed all of the core's reports.
     pub(crate) fn is_settled(&self) -> bool {
         self.attempts.is_empty() && !self.exchange.is_in_flight()
     }
@@ -195,8 +197,8 @@ impl SharedStore {
                     self.events.push_back(Event::Unknown);
                 }
                 session::Event::Answer(ticket, answer) => self.on_answer(ticket, answer, dispatcher, cx),
-                // The request that made these tasks ready ran no later than the latest exchange, so that exchange has
-                // already seen them.
+                // This core's own request made the tasks ready, and that request was either the latest exchange or an earlier request. The
+                // exchange has therefore already seen the tasks, and the notice can be ignored.
                 session::Event::Work(Some(cause)) if cause <= self.exchange.ticket => {}
                 session::Event::Work(_) => self.expect_work(),
                 session::Event::Ended(tasks) => self.events.push_back(Event::Ended(tasks)),
@@ -233,8 +235,8 @@ impl SharedStore {
         }
         self.attempts.verify(self.revoked.drain(..));
         let in_transit = self.loader.len() + self.attempts.uploads();
-        // Resize the workers' reserve of extra tasks only between exchanges. Otherwise the workers might no longer have
-        // room for the tasks that an exchange has claimed.
+        // The reserve is the number of tasks that workers may hold beyond their free slots. Resize it only between exchanges. Otherwise the
+        // workers might no longer have room for the tasks that an exchange has claimed.
         let reserve = self.exchange.reserve;
         dispatcher.set_reserve(reserve);
         let offers = if self.is_shutting_down {
@@ -251,13 +253,13 @@ impl SharedStore {
         let worker_list = has_worker_list
             .then(|| if self.is_shutting_down { WorkerList::default() } else { worker_list(dispatcher) });
         self.exchange.begin(&mut self.attempts, (&offers, worker_list), &mut self.session, &self.config, now);
-        // Wake the waiting clients without waiting for the reply. The store runs requests in order, so their reads see
-        // the results that this exchange commits.
+        // Wake the waiting clients without waiting for the reply. The store runs requests in order, so the clients' reads will see the
+        // results that this exchange commits.
         self.events.push_back(Event::Ended(self.attempts.ending()));
         None
     }
 
-    /// Sends the requests of this event. Returns when the connection needs attention next.
+    /// Sends the requests that were queued while the current runtime event was handled. Returns when the connection needs attention next.
     pub(crate) fn flush(&mut self, cx: &mut impl Context) -> Option<Instant> {
         if self.redis().has_tried()
             && let Some(report) = self.on_first_attempt.take()

@@ -1,8 +1,8 @@
-//! The routes that a running task may use. Both its worker and the service enforce this list.
+//! The HTTP routes that a running task may use. Both the task's worker and the service enforce this list.
 //!
 //! A task can submit tasks, and can use the tasks, groups and data whose names it knows. It cannot list anything.
 
-/// Returns the reason if a task may not use this route.
+/// Checks that a task may use this route. The error is a message for the task.
 pub(crate) fn check(method: &str, path: &str) -> Result<(), String> {
     if is_allowed(method, path) {
         Ok(())

@@ -51,7 +51,7 @@ pub(crate) struct Counts {
     pub retried: u64,
     /// Results of attempts whose lease had ended.
     pub late: u64,
-    /// Results that were removed because they were too old or too many.
+    /// Results that were removed because their TTL ended or the results exceeded a limit.
     pub expired: u64,
 }
 
@@ -93,7 +93,8 @@ pub(crate) struct Tasks {
     by_id: UuidMap<Key>,
     tasks: Slab<Task>,
     queue: Queue<LeaseHolder>,
-    /// The queue's group number for each function. The groups are served round-robin.
+    /// A number for each function, which determines the queue groups that hold the function's tasks. The queue serves its groups
+    /// round-robin. Queue groups are unrelated to the named groups in `groups`.
     lines: UuidMap<u32>,
     groups: Groups,
     /// The tasks that were leased to `LeaseHolder::Absent`, and the end of their grace period.
@@ -104,8 +105,8 @@ pub(crate) struct Tasks {
     bytes: Bytes,
     /// The counts since this process started.
     counts: Counts,
-    /// The counts from replaying the log, which are left out of the metrics. They can be lower than the counts that the
-    /// previous process reported. Prometheus would treat such a drop as a reset to zero, and would count the recovered
+    /// The events that were counted while the log was replayed. They are left out of the metrics, because they can be lower than the counts
+    /// that the previous process reported. Prometheus would assume that the counter had restarted from zero, and would count the recovered
     /// tasks a second time.
     recovered: Counts,
     /// The references from tasks to large arguments and results.

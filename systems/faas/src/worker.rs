@@ -4,8 +4,9 @@
 //! *slots*. Each slot is a process that connects to the worker's socket and runs one task at a time.
 //!
 //! Invariants:
-//! - Every received task is reported once in its session. If the session ends before the service has acknowledged the
-//!   result, the worker keeps the task or its result until the next service either resumes or refuses the attempt.
+//! - The worker reports on each task once in the session (the connection to the service) in which it received the task. If the session ends
+//!   before the service has acknowledged the result, the worker keeps the task or its result. After the worker has reconnected, the service
+//!   either resumes or refuses the attempt.
 //! - A function that exits, hangs or corrupts its process affects only its own task.
 //! - No slot process survives when the worker is killed. The runtime's supervisor and the kernel's parent-death signal
 //!   ensure this. If the worker runs as root, each slot also has its own PID namespace, whose processes end with the slot.

@@ -9,7 +9,8 @@ use core::time::Duration;
 use machine::{CoreId, Instant};
 use std::collections::BTreeSet;
 
-/// How long to wait after the set of workers changes before concluding that no worker can run a task.
+/// A task that no worker can run is failed only after the set of workers has been unchanged for this long, because a suitable worker may
+/// still be about to connect.
 const WORKER_WAIT: Duration = Duration::from_secs(3);
 
 /// Replaces `WORKER_WAIT` after a restart of the service, because workers on other machines may take a long time to
@@ -27,7 +28,7 @@ pub(crate) struct Needs<'a> {
     pub python: Option<&'a str>,
     /// The label that the worker must have.
     pub queue: Option<&'a str>,
-    /// The lowest protocol version that can carry the task, or 0 if all can.
+    /// The lowest protocol version that can carry the task, or 0 if any version can.
     pub version: u16,
 }
 
@@ -96,10 +97,10 @@ impl<'a> Needs<'a> {
 #[derive(Debug)]
 pub(crate) struct WorkerKinds {
     by_core: Vec<BTreeSet<WorkerKind>>,
-    /// The kinds that have room, according to each core's last announcement.
+    /// For each core, the kinds of workers that had room for more tasks when that core last announced its room.
     with_room: Vec<BTreeSet<WorkerKind>>,
-    /// Every kind of worker seen since startup. Tasks keep waiting for these kinds, because a worker that has left may
-    /// come back. Labels are left out.
+    /// Every kind of worker seen since startup. If one of these kinds can run a task, the task keeps waiting, because a worker that has
+    /// disconnected may come back. The kinds are stored without their labels.
     seen: BTreeSet<WorkerKind>,
     /// From this time on, no further kinds of workers are expected, and tasks that no worker can run are failed.
     complete_at: Instant,
@@ -151,8 +152,8 @@ impl WorkerKinds {
     }
 
     /// Returns when to fail a task because the workers have the wrong Python version or cannot receive large data.
-    /// Returns `None` if the task should wait: it asks for a label, a suitable worker has been seen, or there are no
-    /// workers at all.
+    /// Returns `None` if the task should keep waiting instead. That is the case if the task requires a label, if a suitable worker has been
+    /// connected at some time, or if no workers are connected at all.
     pub(crate) fn fails_at(&self, needs: Needs<'_>) -> Option<Instant> {
         let waits = needs.queue.is_some()
             || Needs { version: needs.version.min(WITH_DATA), ..needs }.are_met_by_any(&self.seen)

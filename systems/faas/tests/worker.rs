@@ -33,7 +33,7 @@ struct Received {
     reports: Vec<String>,
     /// The data that the reports refer to.
     data: Vec<u8>,
-    /// Heartbeats that came between two parts of a frame.
+    /// The number of heartbeats that arrived between two parts of a frame.
     heartbeats_between: usize,
 }
 

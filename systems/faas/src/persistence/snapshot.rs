@@ -1,8 +1,8 @@
 //! Snapshots of everything that this core stores, which allow the older part of the log to be deleted.
 //!
 //! A snapshot is written incrementally, between other events, while the state keeps changing. This is safe because
-//! those changes are logged after the position at which the snapshot began, and records are idempotent. An existing
-//! task is not accepted again, an ended task does not end again, and a removed task stays removed.
+//! recovery replays the log from the position at which the snapshot began, and replaying a change that the snapshot already contains has no
+//! effect: an existing task is not accepted again, an ended task does not end again, and a removed task stays removed.
 
 use super::Store;
 use super::record::{self, Record};
@@ -12,11 +12,11 @@ use core::time::Duration;
 use machine::{Context, Instant, LogPosition, StorageEvent};
 use std::collections::VecDeque;
 
-/// The minimum growth of the log between two snapshots, in bytes. The log must also have grown by at least twice the
-/// size of the stored tasks and data.
+/// A new snapshot begins only after the log has grown by this many bytes since the previous snapshot began. The log must also have grown by
+/// at least twice the size of the stored tasks and data.
 const LOG_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
-/// The maximum number of tasks written per step.
+/// One call of `continue_snapshot` writes at most this many tasks.
 const STEP_MAX: usize = 1000;
 
 /// How long to wait when the snapshot's write buffer is full.

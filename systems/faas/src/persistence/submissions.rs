@@ -1,4 +1,4 @@
-//! Accepts one core's part of a submission. See `api/submissions.rs` for how the cores agree.
+//! Accepts one core's part of a submission. See `api/submissions.rs` for how the cores agree to accept or reject the whole submission.
 //!
 //! A part that must wait for other cores is *staged*. Staged calls count towards the limits, and their functions, data
 //! and inputs are not evicted, so a staged part can always be accepted.
@@ -19,7 +19,7 @@ pub(crate) struct Part {
     pub calls: Vec<PartCall>,
     /// The submission's idempotency key, and the ID that it maps to.
     pub key: Option<(Vec<u8>, Uuid)>,
-    /// No other core has a part.
+    /// Whether this part is the whole submission, so that no other core has a part.
     pub is_whole: bool,
 }
 
@@ -27,7 +27,7 @@ pub(crate) struct Part {
 pub(crate) struct PartCall {
     pub id: Uuid,
     pub call: Call,
-    /// The inputs that must already exist, because they do not come earlier in the submission.
+    /// The call's inputs that are not earlier calls of the same submission. These tasks must already exist.
     pub required: Vec<Uuid>,
 }
 
@@ -40,7 +40,7 @@ impl Part {
         self.calls().map(Call::bytes).sum()
     }
 
-    /// Whether the part can be accepted without waiting for a message.
+    /// Whether the part can be accepted without waiting for a message from another core.
     pub(crate) fn is_independent(&self) -> bool {
         self.is_whole && self.calls().all(|call| call.inputs().is_empty())
     }
@@ -67,7 +67,7 @@ impl Staged {
         self.parts.values().flat_map(|staged| staged.part.calls())
     }
 
-    /// Records which of one core's inputs do not exist.
+    /// Records the reply of a core that has checked the inputs that it owns. `absent` lists the inputs that do not exist.
     pub(crate) fn add_check(&mut self, id: SubmissionId, absent: impl Iterator<Item = Uuid>) {
         if let Some(staged) = self.parts.get_mut(&id) {
             staged.missing_checks -= 1;
@@ -75,7 +75,7 @@ impl Staged {
         }
     }
 
-    /// Once all inputs have been checked, returns the part and its required inputs that do not exist.
+    /// Once all inputs have been checked, returns the part and the IDs of any required inputs that do not exist.
     pub(crate) fn checked(&self, id: SubmissionId) -> Option<(&Part, Vec<u128>)> {
         let StagedPart { part, missing_checks: 0, absent } = self.parts.get(&id)? else { return None };
         let required = part.calls.iter().flat_map(|call| &call.required);
@@ -110,7 +110,7 @@ impl Store {
     /// Accepts the calls whose tasks do not exist yet. A part that has inputs must have been staged.
     pub(crate) fn accept(&mut self, Part { calls, key, .. }: Part, cx: &mut impl Context) {
         let (key, first) = key.unwrap_or((Vec::new(), Uuid(0)));
-        // A single task and its key share one record, so a crash keeps both or neither.
+        // A single task is logged in the same record as its idempotency key, so either both survive a crash or neither does.
         let is_single = matches!(&*calls, [call] if call.id == first);
         for PartCall { id, call, .. } in calls {
             self.accept_call(id, call, if is_single { &key } else { b"" }, cx);

@@ -1,10 +1,12 @@
 """Large parts of arguments and results, which are stored in files named by their SHA-256.
 
 A task or report has one list of hashes for its large parts. Buffers, such as those of arrays, use the out-of-band
-mechanism of pickle protocol 5 and come first in the list, in order. A large `bytes` object is replaced by the
-persistent ID ("ringwise.data", n), where n is an index from the end of the list.
+mechanism of pickle protocol 5. Their hashes come first in the list, in the order in which the pickle uses them. A large
+`bytes` object is replaced by the persistent ID ("ringwise.data", n), where n is the position of its hash, counted from
+the end of the list.
 
-If the pickle is still too large, it is stored as a buffer itself, and the payload is a small pickle that loads it.
+If the pickle is too large even without these parts, the pickle itself is stored as a buffer. The payload is then a
+small pickle that loads the stored one.
 """
 
 from __future__ import annotations
@@ -99,7 +101,7 @@ class Writer:
         return self.divide(Pickled(value, base), pickle.Pickler)
 
     def divide(self, value: Any, base: Any) -> tuple[bytes, tuple[str, ...]]:
-        """Pickles a value and writes its large parts to files. Returns the pickle and their hashes."""
+        """Pickles a value and writes its large parts to files. Returns the pickle and the hashes of the parts."""
         written: set[str] = set()
         buffers: list[str] = []
         pieces: list[str] = []
@@ -155,7 +157,7 @@ class Writer:
             self.untaken = {name for name in self.untaken if os.path.exists(os.path.join(self.place, name))}
 
     def wait(self) -> None:
-        """Waits for the worker to take the files. A slot must wait before it exits, because its exit deletes them."""
+        """Waits for the worker to take the files. Call this before the slot exits, or the files are lost."""
         until = time.monotonic() + TAKEN_SECONDS_MAX
         while self.untaken and time.monotonic() < until:
             time.sleep(0.005)

@@ -43,7 +43,8 @@ class Libraries:
     def restore(self) -> None:
         """Undoes a task's changes to the standard library's state.
 
-        This must run before the task's output is collected, because closing handlers and helpers may print.
+        This must run before the task's output is collected, because log handlers and helper processes may print when
+        they are closed.
         """
         if getattr(events, "_event_loop_policy", None) is not None:
             self.forget_loop()
@@ -51,14 +52,14 @@ class Libraries:
             methods, tracker = start_methods(), resource_tracker()
             if methods is not None:
                 methods._actual_context = self.start_method
-            # The fork server keeps the resource tracker alive, so it must be stopped first. It is the default start
-            # method from Python 3.14 on.
+            # Stop the fork server first, because it keeps the resource tracker alive. From Python 3.14 on, the fork
+            # server is the default start method.
             server = getattr(sys.modules.get("multiprocessing.forkserver"), "_forkserver", None)
             if server is not None and server._forkserver_pid is not None:
                 end_helper(server._forkserver_alive_fd, server._forkserver_pid)
                 server.__init__()
-            # Forget the directory that holds the sockets of `multiprocessing`. It is deleted with the task's other
-            # files.
+            # Forget the directory that holds the sockets of `multiprocessing`. That directory is deleted with the
+            # task's other files.
             sys.modules["multiprocessing"].current_process()._config.pop("tempdir", None)
             if tracker is not None and tracker._fd is not None:
                 end_helper(tracker._fd, tracker._pid)

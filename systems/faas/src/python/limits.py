@@ -7,7 +7,7 @@ import signal
 import subprocess
 from typing import Any
 
-CAUSES_MAX = 10  # How far the chain of causes is followed.
+CAUSES_MAX = 10  # At most this many exceptions in a chain of causes are examined.
 
 
 def exceeded(error: BaseException | None, config: dict[str, Any], restrictions: set[str], has_forked: bool) -> str:

@@ -1,4 +1,4 @@
-"""Gives the zygote access to a slot's output, so that reading it does not depend on the task or interrupt it."""
+"""Lets the zygote read a slot's output while a task runs, without the task's help and without interrupting the task."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ import os
 from .restrictions import call
 
 MFD_CLOEXEC = 1
-# The most bytes that one read returns. If more are new, the older ones are skipped.
+# One read returns at most this many bytes. If there is more unread output, the oldest part of it is skipped.
 READ_MAX = 256 * 1024
 ID = 16
 
 
 class OutputFile:
-    """The file that a slot prints to, and shared memory with the IDs of the running task and of the last task read."""
+    """A slot's output file, and two IDs in shared memory: the running task, and the task whose output was last read."""
 
     def __init__(self) -> None:
         self.ids = mmap.mmap(-1, 2 * ID)

@@ -17,7 +17,7 @@ REQUESTS, CHILDREN = 0, 1
 
 
 class ClientImporter:
-    """Imports `ringwise` from the worker's copy, even if it is installed, because another version may lack the relay."""
+    """Imports the worker's copy of `ringwise`, never an installed copy, whose version may not support the relay."""
 
     def __init__(self, modules: list[tuple[str, str]]) -> None:
         self.sources = {"ringwise" if name == "__init__" else f"ringwise.{name}": source for name, source in modules}
@@ -35,7 +35,7 @@ class ClientImporter:
 
 
 class Relay:
-    """The slot's side of the relay. The client finds it as `sys._ringwise_relay`."""
+    """The slot's side of the relay. The client package finds this object as `sys._ringwise_relay`."""
 
     def __init__(self) -> None:
         self.path = ""
@@ -65,7 +65,7 @@ class Relay:
         return conn
 
     def add_child(self, task_id: str) -> None:
-        """Registers a task that the worker must cancel if this task is stopped."""
+        """Registers a child task, which the worker must cancel if the running task is stopped."""
         self.children = self.children or self.connect(CHILDREN)
         self.children.sendall(bytes.fromhex(task_id.replace("-", "")))
 
@@ -84,7 +84,7 @@ RELAY = Relay()
 
 
 def client() -> Any:
-    """Returns the client that replaces a pickled `Client`."""
+    """Returns the slot's shared client. A `Client` that was pickled with a task is unpickled as this client."""
     if RELAY.shared_client is None:
         RELAY.shared_client = importlib.import_module("ringwise").Client()
     return RELAY.shared_client

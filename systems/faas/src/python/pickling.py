@@ -56,28 +56,28 @@ def share_by_value() -> None:
     forking = reduction.ForkingPickler
 
     def reducer_override(pickler: Any, value: Any) -> Any:
-        # A copy of a global generator would give every call the same numbers.
+        # Pickle a global random number generator by name. A copy would give every call the same numbers.
         for name, attribute in GLOBAL_GENERATORS:
             if name in sys.modules and value is getattr(sys.modules[name], attribute, pickler):
                 return getattr, (sys.modules[name], attribute)
         return cloudpickle.Pickler.reducer_override(pickler, value)
 
     def dumps(value: Any, protocol: int | None = None) -> Any:
-        # While `multiprocessing` spawns a process, pickling adds the descriptors that the child inherits to this list.
-        # If the value must be pickled a second time, the additions of the first attempt are removed below.
+        # While `multiprocessing` spawns a process, pickling appends to this list each descriptor that the child must
+        # inherit. If the value must be pickled a second time, the additions of the first attempt are removed below.
         inherited = getattr(multiprocessing.context.get_spawning_popen(), "_fds", [])
         count = len(inherited)
         file = io.BytesIO()
         try:
             forking(file, protocol).dump(value)
-            data = file.getvalue()  # This avoids the copy that `bytes` of a view would make.
+            data = file.getvalue()  # Unlike `bytes(file.getbuffer())`, this does not copy the data.
             if b"__main__" not in data:
                 return memoryview(data)
         except Exception:
             pass
         del inherited[count:]
 
-        # The dispatch table must be a class attribute, because one on the instance is ignored.
+        # The dispatch table must be a class attribute, because an instance attribute is ignored.
         table = ChainMap(forking._extra_reducers, cloudpickle.Pickler.dispatch_table)
         members = {"dispatch_table": table, "reducer_override": reducer_override}
         file = io.BytesIO()
@@ -107,8 +107,8 @@ def guarded(plain: Callable[..., Any]) -> Callable[..., Any]:
 def guard_types(inner: types.ModuleType, plain: Callable[[str], Any]) -> None:
     """Makes cloudpickle reject code from another Python version.
 
-    cloudpickle looks up the code type by name and calls it to build code objects, so the lookup is changed to return a
-    stand-in that checks the version first.
+    To build a code object, cloudpickle looks up the code type by name and calls it. This function patches the lookup to
+    return a stand-in type that checks the version first.
     """
 
     class Code(type):
@@ -119,7 +119,7 @@ def guard_types(inner: types.ModuleType, plain: Callable[[str], Any]) -> None:
 
     stand_in = Code("code", (), {})
 
-    @wraps(plain)  # cloudpickle refers to this function by name in results.
+    @wraps(plain)  # Keep the original name, because pickled results refer to this function by name.
     def _builtin_type(name: str) -> Any:
         return stand_in if name == "CodeType" else plain(name)
 

@@ -31,8 +31,8 @@ def show_name(name: str) -> None:
 def become(user: int, keeps_search: bool) -> None:
     """Switches from root to `user`.
 
-    With `keeps_search`, the process keeps the capability to read any file. It needs that if Python's files or a mounted
-    directory are not world-readable.
+    With `keeps_search`, the process keeps the capability to read any file. That capability is needed if Python's files
+    or a mounted directory are not world-readable.
     """
     if keeps_search:
         call("prctl", PR_SET_KEEPCAPS, 1, 0, 0, 0)
@@ -72,7 +72,7 @@ def back_to_own_pids() -> None:
 
 
 def run_in_child(work: Callable[[], Any]) -> Any:
-    """Runs `work` in a child process, so that it has no side effects here, and returns its result."""
+    """Runs `work` in a child process, so that its side effects do not reach this process. Returns the result."""
     ours, theirs = os.pipe()
     pid = os.fork()
     if pid == 0:

@@ -1,4 +1,4 @@
-"""The records between the worker and a slot, sent over a Unix socket.
+"""The records that the worker and a slot exchange over a Unix socket.
 
 Numbers are little-endian, sizes in parentheses are in bytes, and each record has a 4-byte length prefix.
 
@@ -6,15 +6,16 @@ Hello, from the slot: launch number (8), secret (16).
 
 Task, from the worker: task ID (16), attempt (4), function ID (16), flags (1), code length (4), code, and finally the
 pickled arguments. If the flag HAS_DATA is set, a count (2) and that many hashes (32 each) precede the arguments.
-Next, HAS_ENV adds a length (4) and variables, each as NAME=VALUE and a zero byte. Then HAS_INPUTS adds a count (4) of
-inputs. Each input follows the task as a record of its own, with a count (2) of hashes, the hashes, and a pickle.
+If HAS_ENV is set, a length (4) and the environment variables come next, each as NAME=VALUE and a zero byte. If
+HAS_INPUTS is set, the number of inputs (4) is the last field before the arguments. Each input follows the task as a
+record of its own, with a count (2) of hashes, the hashes, and a pickle.
 
 Report, from the slot: task ID (16), attempt (4), outcome (1), failure kind (1), whether the slot is about to exit (1),
 run time in microseconds (8), message length (2), output length (4), traceback length (4), number of hashes (2),
 hashes (32 each), message, output, traceback, and finally the pickled value or exception.
 
-A report with the outcome PRINTED may precede the real one. Its value is the end of the task's output, and its run time
-is the position of those bytes.
+A report with the outcome PRINTED may precede the final report. Its value field holds the last part of the task's
+output, and its run time field holds the offset at which that part begins.
 
 On the relay's socket, the hello is followed by a task ID (16), whether the slot exits after that task (1), and the
 connection's purpose (1). After that come either HTTP requests or the IDs (16 each) of submitted tasks.

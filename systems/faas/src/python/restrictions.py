@@ -50,9 +50,9 @@ def hide(places: Iterable[str]) -> None:
 def isolate(is_needed: bool) -> None:
     """Prevents this process from inspecting processes outside its sandbox.
 
-    Any Landlock ruleset has this effect, so a harmless one is applied. In Landlock versions before `CAN_MOVE`, every
-    ruleset also forbids moving files between directories. With those versions, the ruleset is applied only if
-    `is_needed` is true.
+    Any Landlock ruleset has this effect, so this function applies a harmless ruleset that only forbids creating block
+    devices. In Landlock versions before `CAN_MOVE`, every ruleset also forbids moving files between directories. With
+    those versions, the ruleset is applied only if `is_needed` is true.
     """
     if is_needed or landlock_version() >= CAN_MOVE:
         restrict(MAKE_BLOCK, [])

@@ -17,7 +17,7 @@ class Sandbox:
         self.mounts: list[str] = config.get("mounts") or config.get("mount") or []
         self.restrictions: set[str] = set()
         self.remarks: list[str] = []
-        # If slots get the capability to read any file, they are confined to these paths.
+        # A slot that gets the capability to read any file is confined to these paths with Landlock.
         self.open_places: list[str] = []
 
     def set_up(self) -> str | None:

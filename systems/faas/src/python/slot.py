@@ -30,9 +30,9 @@ from .restrictions import call, confine, isolate, landlock_version
 from .state import FORKS, UMASK, State
 
 CONN = 500  # The connection to the worker. output.py reserves the neighbouring descriptors.
-LOG = 504  # The worker's log, which gets the slot's start-up errors. Standard error is reserved for task output.
+LOG = 504  # Start-up errors go to the worker's log through this descriptor, because stderr captures task output.
 LOST = 113  # The exit status of a slot whose connection to the worker was closed by user code.
-MAPPED_TIMES = 8  # The ratio of address space to memory. numpy and its threads map far more than they use.
+MAPPED_TIMES = 8  # The address space limit is this multiple of the memory limit. numpy maps far more than it uses.
 CPU_SLACK_SECONDS = 0.25  # The CPU limit is renewed only after tasks have used this much CPU time.
 LATER = types.CoroutineType, types.GeneratorType, types.AsyncGeneratorType
 
@@ -40,7 +40,8 @@ LATER = types.CoroutineType, types.GeneratorType, types.AsyncGeneratorType
 def called(function: Callable[..., Any], args: Any, kwargs: Any) -> Any:
     """Calls the function. The slot runs this code with a fresh dict of globals for each task.
 
-    If the task's function is `exec` or `eval`, it uses its caller's globals, and these must not be the slot's own.
+    The task's function may be `exec` or `eval`, which use their caller's globals. The fresh dict keeps them away from
+    the slot's own globals.
     """
     return function(*args, **kwargs)
 
@@ -173,7 +174,7 @@ class Slot:
         self.state.libraries.restore()
         size = self.output.flush()
         if size:
-            if size > HEAD and self.output.file.is_followed(task.id):  # The report may omit the middle.
+            if size > HEAD and self.output.file.is_followed(task.id):  # `take` may cut out the middle.
                 records.send_output(self.conn, task, *self.output.file.read(0))
             printed = self.output.take()
             if size > self.output.most:
@@ -193,7 +194,8 @@ class Slot:
                 self.writer.forget_taken()
                 self.state.restore(self.writer.untaken)
             except BaseException:
-                # The slot cannot be reused. The worker does not count this kill as a failure of the queued tasks.
+                # The slot cannot be reused. The worker does not count this kill as a failure of the tasks that are
+                # queued for the slot.
                 os.kill(os.getpid(), signal.SIGKILL)
 
     def call(self, task: Task) -> Ended:

@@ -29,8 +29,8 @@ from .libraries import Libraries
 from .output import Output
 from .restrictions import libc
 
-# This many descriptors above stderr are checked after each task, and all of them must be closed. The kernel assigns the
-# lowest free number, so a descriptor that a task leaked shows up in this range.
+# After each task, the slot checks that this many descriptors, starting at descriptor 3, are closed. The kernel assigns
+# the lowest free number, so a descriptor that a task leaked shows up in this range.
 CLOSED = 16
 SIGNALS = range(1, 65)
 TIMERS = signal.ITIMER_REAL, signal.ITIMER_VIRTUAL, signal.ITIMER_PROF
@@ -70,7 +70,7 @@ class Environment:
         self.values[b"FAAS_TASK_ID"], self.values[b"FAAS_ATTEMPT"] = name, count
 
     def add(self, variables: bytes) -> None:
-        """Sets a function's variables until the next `restore`."""
+        """Sets a function's environment variables. They stay set until the next `restore`."""
         for line in variables.split(b"\0")[:-1]:
             name, _, value = line.partition(b"=")
             if name not in (b"FAAS_TASK_ID", b"FAAS_ATTEMPT"):
@@ -166,8 +166,8 @@ def settings() -> Iterator[Setting]:
 def noted_settings() -> Iterator[tuple[str, Setting]]:
     """Yields the settings that can only be read through the kernel or libc.
 
-    Each setting comes with the name of the function that changes it. The setting then has to be read only if a task
-    called that function.
+    Each setting comes with the name of the function that changes it, so that the slot can skip reading the setting
+    unless the task called that function.
     """
     place = partial(locale._setlocale, locale.LC_ALL)  # type: ignore[attr-defined]
     yield "_setlocale", (place, place)
@@ -235,7 +235,7 @@ class State:
                 os.umask(UMASK)
             if "dup2" in self.noted:
                 self.output.connect()
-            self.noted.clear()  # Clear last, because the calls that restore state are recorded too.
+            self.noted.clear()  # Clear last, because the calls above add their own names to `noted`.
         if self.random.raw != self.seeded:
             random.seed()
             self.seeded = self.random.raw

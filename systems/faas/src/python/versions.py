@@ -24,7 +24,7 @@ GOES = {"JUMP_ABSOLUTE", "JUMP_FORWARD", "JUMP_BACKWARD", "JUMP_BACKWARD_NO_INTE
 REWRITTEN = {"NOP", "ROT_TWO", "ROT_THREE", "ROT_FOUR"}
 
 KNOWN_MAX = 1000
-known: set[tuple[Any, ...]] = set()  # Code that passed the check, so that a resent function is checked once.
+known: set[tuple[Any, ...]] = set()  # Code that passed the check. A resent function is not checked again.
 
 
 class Numbers(NamedTuple):
@@ -73,8 +73,8 @@ def find_maker(fields: Sequence[Any]) -> str | None:
         is_ours = all(opcode.opname[number][0] != "<" for number in code[::2])
     else:
         is_ours = fits(fields, numbers_of_ours())
-    # Build the code object only if `is_ours` is true, because unknown opcodes make Python write past the end of the
-    # code.
+    # Build the code object only if `is_ours` is true. Given unknown opcodes, the constructor writes past the end of the
+    # bytecode.
     if is_ours and can_run(CodeType(*fields)):
         return None
     return maker(fields)
@@ -83,7 +83,7 @@ def find_maker(fields: Sequence[Any]) -> str | None:
 def maker(fields: Sequence[Any]) -> str:
     """Guesses which other Python version created code that this version has rejected.
 
-    The result never names the running version, although the code could be corrupt bytecode from that version.
+    The result is never the running version, even if the code is in fact corrupt bytecode from the running version.
     """
     found = LAYOUTS.get(len(fields), "")
     if len(fields) == 16 and is_of_310(fields):

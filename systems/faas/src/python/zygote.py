@@ -1,13 +1,13 @@
-"""The zygote: it imports the preloaded modules and then forks a process for each slot, so that slots start warm.
+"""The zygote: it imports the preloaded modules and then forks a process for each slot, so that slots start quickly.
 
-It first reads one line of JSON settings from the worker. After that, each line is a command. LAUNCH is the number that
-identifies a slot's process:
+The zygote first reads one line of JSON settings from the worker. After that, each line is a command. LAUNCH is the
+number that identifies a slot's process:
     start LAUNCH SECRET
     kill LAUNCH
     output LAUNCH TASK POSITION
     import MODULE
 
-It writes these events to the worker, one per line:
+The zygote writes these events to the worker, one per line:
     ready JSON
     failed MESSAGE
     ended LAUNCH exit|signal NUMBER
@@ -41,11 +41,11 @@ from .sandbox import Sandbox
 from .slot import LOG, Slot
 from .state import empty
 
-LINE_MAX = 4000  # Short enough that a write to a pipe is atomic.
+LINE_MAX = 4000  # Event lines are cut to this length, so that writing a line to the pipe is atomic.
 # The original stdin and stdout are moved to these descriptors, so that preloaded modules do not use them.
 COMMANDS, EVENTS = 502, 503
 READ = 64 * 1024
-OUTPUT_PER_LINE = 2880  # In base64, this many bytes fit into a line.
+OUTPUT_PER_LINE = 2880  # The bytes of output per event line. In base64, they still fit into `LINE_MAX`.
 
 
 class Zygote:
@@ -54,7 +54,7 @@ class Zygote:
         self.launches: dict[int, int] = {}  # process -> launch
         self.pids: dict[int, int] = {}  # launch -> process
         self.outputs: dict[int, OutputFile] = {}
-        # The zygote has one open file for each slot.
+        # Raise the limit on open files, because the zygote keeps one file open for each slot.
         self.files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
         with contextlib.suppress(ValueError, OSError):
             resource.setrlimit(resource.RLIMIT_NOFILE, (self.files_max[1], self.files_max[1]))
@@ -85,7 +85,7 @@ class Zygote:
 
     def run_command(self, line: list[bytes]) -> None:
         if line[0] == b"import":
-            with contextlib.suppress(Exception):  # A task that needs the module reports the error.
+            with contextlib.suppress(Exception):  # If the import fails, a task that needs the module will report it.
                 __import__(line[1].decode())
             return gc.freeze()
         launch = int(line[1])

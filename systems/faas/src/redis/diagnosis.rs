@@ -1,4 +1,4 @@
-//! Interprets a server's errors and its `INFO`, and words the findings for the operator.
+//! Interprets a server's errors and its `INFO`, and turns the findings into messages for the operator.
 
 use crate::config::redis_url::address;
 use machine::{Address, DisconnectReason};
@@ -20,8 +20,8 @@ const UNAVAILABLE: &[&str] = &[
     "TRYAGAIN",
 ];
 
-/// The reason for abandoning a server. Each text continues a sentence that begins with the server, such as "refused the
-/// connection".
+/// The reason for abandoning a server. Each string completes a sentence whose subject is the server. For example, "the store at ADDRESS" is
+/// followed by "refused the connection".
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Failure {
     /// A later attempt may succeed.
@@ -112,7 +112,7 @@ pub(super) fn check_server(info: &str, must_be_master: bool) -> Result<(), Failu
     Ok(())
 }
 
-/// Returns a warning unless the server never evicts keys. It relies on `INFO`, because hosted servers forbid `CONFIG`.
+/// Returns a warning unless the server never evicts keys. The policy is read from `INFO`, because hosted servers forbid `CONFIG`.
 pub(super) fn eviction_warning(info: &str) -> Option<String> {
     let reason = match field(info, "maxmemory_policy") {
         Some("noeviction") => return None,

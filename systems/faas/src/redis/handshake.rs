@@ -22,12 +22,13 @@ impl Redis {
         host
     }
 
-    /// Asks the next Sentinel for the master, and subscribes to its failovers. Does nothing if the URL has no Sentinels.
+    /// Asks the next Sentinel for the master's address, and subscribes to failover announcements. Does nothing if the URL has no Sentinels.
     pub(super) fn dial_sentinel(&mut self, cx: &mut impl Context) {
         let Some(name) = self.url.master_name.clone() else { return };
         let mut socket = Socket::dial(self.take_host(), self.url.is_tls(), cx);
         if self.url.sentinel_login == Login::default() {
-            // Most Sentinels have either no password or that of their master.
+            // The URL has no login for Sentinels. Most Sentinels have either no password or the master's password, so try the master's
+            // login and ignore an error.
             log_in(&mut socket, &self.url.login, Request::Optional, cx);
         } else {
             log_in(&mut socket, &self.url.sentinel_login, Request::Required, cx);
@@ -146,7 +147,7 @@ impl Redis {
         match self.sockets.get(&Link::Commands) {
             None => self.dial_server(master, cx),
             Some(socket) if socket.address != master => {
-                // Return to the same Sentinel, because the others may not know of the failover yet.
+                // Use the same Sentinel the next time, because the other Sentinels may not know of the failover yet.
                 self.next_host = self.next_host.checked_sub(1).unwrap_or(self.url.hosts.len() - 1);
                 return Err(Failure::Moved(master));
             }

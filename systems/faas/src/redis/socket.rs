@@ -7,10 +7,11 @@ use std::collections::VecDeque;
 use wire::Outcome;
 use wire::resp::{Replies, ReplyFault, ReplyLimits, write_request};
 
-/// How long a server may be silent while a reply is due.
+/// A server counts as lost if it sends nothing for this long while a request is unanswered.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The slowest upload that is tolerated, in bytes per second. A large request extends the timeout accordingly.
+/// The slowest upload that is tolerated, in bytes per second. The reply timeout is extended by the time that it takes to send the request
+/// at this rate.
 const UPLOAD_RATE_MIN: u64 = 512 * 1024;
 
 /// A connection whose requests each have a tag of type `T`.

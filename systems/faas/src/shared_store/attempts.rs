@@ -1,8 +1,8 @@
 //! The attempts that this core holds, and the reports about them that the store has not confirmed yet.
 //!
-//! A report is repeated until the store confirms it, so results outlast an outage. The workers' capacity bounds the
-//! number of reports, because a request to the store (an *exchange*) claims new tasks only if it includes all pending
-//! reports.
+//! A report is repeated until the store confirms it, so results survive an outage. Reports are sent in an *exchange*, the same request that
+//! claims new tasks. An exchange claims tasks only if it includes all pending reports. The number of pending reports is therefore bounded
+//! by the workers' capacity.
 
 use super::script::{Operation, Reply, STEP};
 use super::session::{Session, Ticket};
@@ -17,7 +17,7 @@ use crate::uuid::Uuid;
 use machine::Instant;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// No more reports are added to an exchange once their values and output have this many bytes.
+/// No more reports are added to an exchange once the result values and output in that exchange reach this many bytes.
 const BATCH_BYTES: usize = 4 * 1024 * 1024;
 
 /// Live output is dropped while this many reports are waiting.
@@ -44,7 +44,7 @@ pub(super) struct Attempts {
     reports: VecDeque<(Attempt, Report)>,
     /// The number of reports at the front of `reports` that the latest exchange included.
     sent: usize,
-    /// The results whose data is being uploaded, each with the index of the data in transfer.
+    /// The results whose data is being uploaded, each with the index in `AttemptResult::data` of the item that is being uploaded.
     uploads: BTreeMap<Ticket, (AttemptResult, usize)>,
 }
 
@@ -81,7 +81,7 @@ impl Attempts {
         }
     }
 
-    /// Returns whether the attempt was held.
+    /// Stops holding the attempt and unpins its data. Returns whether the attempt was held.
     fn release(&mut self, attempt: Attempt, cache: &mut Store, now: Instant) -> bool {
         let Some(held) = self.held.remove(&attempt) else { return false };
         cache.tasks.data_uses.remove(&held.data);
@@ -116,8 +116,8 @@ impl Attempts {
         }
     }
 
-    /// Withdraws each `Resume` request whose worker has disconnected during an outage. That worker may have moved to
-    /// another service, and the request would take the attempt away from that service.
+    /// Withdraws each `Resume` request whose worker disconnected from this core while the store was unreachable. The worker may have moved
+    /// to another service since. Sending the request would then take the attempt away from that service.
     pub(super) fn drop_stale_resumes(&mut self, dispatcher: &mut Dispatcher, now: Instant) {
         self.sent = 0;
         for (attempt, report) in core::mem::take(&mut self.reports) {
@@ -130,7 +130,8 @@ impl Attempts {
         }
     }
 
-    /// Asks the store whether this core still holds its attempts at these tasks.
+    /// For each attempt that this core holds for one of `tasks`, queues a report that asks the store whether the attempt is still this
+    /// core's.
     pub(super) fn verify(&mut self, tasks: impl IntoIterator<Item = Uuid>) {
         for task in tasks {
             let held = self.held.range(Attempt { task, number: 0 }..=Attempt { task, number: u32::MAX });
@@ -138,7 +139,8 @@ impl Attempts {
         }
     }
 
-    /// Reports the differences between this core's attempts and those that the store attributes to it.
+    /// Compares the attempts that this core holds with `stored`, the attempts that the store has recorded for this core. Queues a report
+    /// for each difference.
     pub(super) fn reconcile(&mut self, mut stored: BTreeSet<Attempt>) {
         let unknown = self.held.keys().filter(|attempt| !stored.remove(attempt));
         self.reports.extend(unknown.map(|attempt| (*attempt, Report::Kept)));
@@ -203,8 +205,8 @@ impl Attempts {
         })
     }
 
-    /// Removes the batch, given the indexes of the reports that the store has refused. Returns the results whose data
-    /// must be uploaded first.
+    /// Removes the reports of the latest exchange from the queue. `refused` lists the indexes of the reports that the store refused.
+    /// Returns the refused results, whose data must be uploaded before they are reported again.
     pub(super) fn confirm_batch(
         &mut self,
         refused: Reply,
@@ -228,7 +230,7 @@ impl Attempts {
         lacking_data
     }
 
-    /// Uploads the result's data at `index`. After the last upload, reports the result again.
+    /// Starts to upload item `index` of the result's data. If `index` is past the last item, queues the result's report again instead.
     pub(super) fn upload(
         &mut self,
         (result, index): (AttemptResult, usize),
@@ -249,8 +251,8 @@ impl Attempts {
         }
     }
 
-    /// If the ticket belongs to the upload of a result, returns that result and the index of its next data. A failed
-    /// upload needs no handling, because the store then refuses the result again.
+    /// If the ticket belongs to the upload of a result, returns that result and the index of the next data item to upload. A failed upload
+    /// needs no handling: the store refuses the result again, which restarts the uploads.
     pub(super) fn end_upload(&mut self, ticket: Ticket) -> Option<(AttemptResult, usize)> {
         self.uploads.remove(&ticket).map(|(result, index)| (result, index + 1))
     }

@@ -14,8 +14,8 @@ use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 
-/// Determines the task IDs of a request. The store keeps it under the request's idempotency key, so that a repeated
-/// request gets the same IDs.
+/// A random value from which the task IDs of a request are derived. The store keeps the receipt under the request's idempotency key, so
+/// that a repeated request gets the same IDs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Receipt(Uuid);
 
@@ -24,7 +24,7 @@ impl Receipt {
         Self(Uuid::random(rng))
     }
 
-    /// Returns the IDs of the calls, given the IDs that the client has chosen.
+    /// Returns an ID for each call: the ID that the client chose if there is one, and otherwise an ID derived from the receipt.
     pub(crate) fn ids(self, chosen: &[Option<Uuid>]) -> Vec<Uuid> {
         let Uuid(bits) = self.0;
         let mut rng = Seed::new((bits >> 64) as u64).stream("batch");
@@ -64,8 +64,9 @@ impl From<Reply> for Submitted {
 }
 
 impl Operation {
-    /// Registers a function as `id`, unless an identical function exists and `may_reuse` is set. Listings return the
-    /// `description`. The reply is `ok` and the ID, or `functions_max`.
+    /// Registers a function as `id`. If `may_reuse` is set and an identical function exists, that function is reused instead. The
+    /// `description` is stored for listings of functions. The reply is `ok` followed by the function's ID, or `functions_max` if the limit
+    /// on functions has been reached.
     pub(crate) fn register(id: Uuid, function: &Function, may_reuse: bool, description: &str) -> Self {
         let mut record = Vec::new();
         write_function(function, &mut record);
@@ -91,7 +92,7 @@ impl Operation {
         })
     }
 
-    /// The reply has the number of tasks that exist, and the IDs of the cancelled tasks.
+    /// Cancels tasks. The reply contains the number of `ids` that exist, followed by the IDs of the tasks that were cancelled.
     pub(crate) fn cancel(ids: &[Uuid], only_queued: bool, config: &Config) -> Self {
         let operation = Self::new("cancel").joined(ids).flag(only_queued);
         operation.failure("concurrent.futures.CancelledError", "the task was cancelled", config)
@@ -135,7 +136,7 @@ fn options(call: &Call) -> Option<Value> {
     (!options.is_empty()).then(|| options.into())
 }
 
-/// Leaves out absent fields, because Lua decodes a JSON `null` to a value that counts as true.
+/// Builds a JSON object and omits the fields that are `None`, because Lua decodes a JSON `null` to a value that counts as true.
 fn object<const N: usize>(fields: [(&str, Option<impl Into<Value>>); N]) -> Map<String, Value> {
     fields
         .into_iter()

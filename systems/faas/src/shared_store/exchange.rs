@@ -1,9 +1,9 @@
 //! The exchange with the store, which commits reports, claims tasks and renews this core's lease in one round trip.
 //!
-//! Only one exchange is in flight, so batches grow with the load. Exchanges are numbered, and each names the last one
-//! whose reply this core has processed. If the store remembers another number, the core compares the attempts that it
-//! holds with those that the store has recorded for it. That one mechanism covers lost replies, missed notices, an
-//! expired lease, and a store that has lost writes.
+//! Only one exchange is in flight at a time. Reports accumulate in the meantime, so batches grow with the load. Exchanges are numbered, and
+//! each request includes the number of the last exchange whose reply this core has processed. If that number differs from the one that the
+//! store has recorded, the core compares the attempts that it holds with those that the store has recorded for it. That one mechanism
+//! covers lost replies, missed notices, an expired lease, and a store that has lost writes.
 
 use super::attempts::Attempts;
 use super::offers::{Backlog, Offer, Offers};
@@ -19,14 +19,14 @@ use machine::Instant;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// A core without tasks runs an exchange this often. That keeps its workers listed, and finds the background work that
-/// a dead service has left.
+/// A core without tasks runs an exchange this often. These exchanges keep the core's workers listed in the store, and pick up background
+/// work that a dead service has left undone.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The number of times that a lease is renewed within its duration.
 const RENEWALS: u32 = 3;
 
-/// The counts in the published list of workers lag by at most this time.
+/// When the task counts of workers change, the list of workers is published again within this time.
 const WORKER_LIST_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The pause after a failed request.
@@ -66,7 +66,7 @@ pub(super) struct Exchange {
     connected_at: Instant,
     sent_at: Instant,
     paused_until: Instant,
-    /// When the list of workers must be published, if it has changed.
+    /// The deadline for publishing the list of workers, or `None` if the list has not changed.
     pub worker_list_due: Option<Instant>,
 }
 
@@ -175,7 +175,7 @@ impl Exchange {
         self.in_flight = Some(self.backlogs.keys().cloned().collect());
     }
 
-    /// Ends the exchange in flight. `has_more` has a flag for each kind of worker.
+    /// Ends the exchange in flight. For each kind of worker, `has_more` holds a flag that is set if the store still has ready tasks.
     pub(super) fn on_reply(&mut self, mut has_more: Reply, has_claimed: bool, now: Instant) {
         self.reserve.record_rtt(now.nanos().saturating_sub(self.sent_at.nanos()) / 1000);
         self.acknowledged = self.number;

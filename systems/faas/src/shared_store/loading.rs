@@ -14,7 +14,8 @@ use crate::uuid::Uuid;
 use machine::{Blob, Context, Instant};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The limits of a core's cache of functions. Functions whose tasks the core holds are kept regardless.
+/// The limits of a core's cache of functions. A function is never evicted while the core holds one of its tasks, even if the cache exceeds
+/// these limits.
 const FUNCTIONS_MAX: usize = 256;
 const FUNCTION_BYTES_MAX: usize = 64 * 1024 * 1024;
 
@@ -31,7 +32,7 @@ struct Claimed {
     attempt: Attempt,
     call: Call,
     values: Vec<TaskInput>,
-    /// The data of the call and its inputs that has not been found in the cache yet.
+    /// The large data that the call or its inputs refer to. An ID is removed once its data has been found in the cache.
     data: Vec<DataId>,
 }
 
@@ -169,7 +170,7 @@ fn lost(attempt: Attempt) -> LeaseEvent {
     LeaseEvent::Lost(attempt, reason.to_owned())
 }
 
-/// Evicts the least recently used functions that exceed the limits.
+/// Evicts the least recently used functions until the cache is within its limits. Functions in `needed` are never evicted.
 fn trim_functions(functions: &mut Functions, needed: &BTreeSet<Uuid>) {
     let mut by_age: Vec<_> =
         functions.iter().map(|(id, function)| (function.used, id, function.code.len())).collect();

@@ -8,16 +8,16 @@ use machine::Instant;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// Tasks beyond the workers' free slots (the *reserve*) are claimed only if their function has run on this core within
-/// this time.
+/// A core may claim more tasks than its workers have free slots. These extra tasks are the *reserve*. A task is claimed for the reserve
+/// only if its function has run on this core within this time.
 const RECENT: Duration = Duration::from_secs(1);
 
-/// The room of all workers of one kind.
+/// How many more tasks all workers of one kind can take together.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(super) struct Offer {
-    /// The room for tasks of any function.
+    /// How many tasks they can take, regardless of the tasks' functions.
     free: u32,
-    /// The room for tasks of short functions, which includes `free`.
+    /// How many tasks they can take if the tasks' functions have short run times. This number includes `free`.
     reserve: u32,
 }
 
@@ -26,7 +26,7 @@ pub(super) struct Offer {
 pub(super) enum Backlog {
     /// No task is ready. The store publishes a notice when that changes.
     Empty,
-    /// The next task needs a free slot.
+    /// A task is ready, but it cannot be claimed for the reserve. It must wait for a free slot.
     NeedsSlot,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct Offers<'a> {
 
 impl<'a> Offers<'a> {
     /// Computes the offers. `in_transit` is the number of tasks that are being loaded from the store or whose results
-    /// are being uploaded. They count against the workers' room, although no worker has them.
+    /// are being uploaded. These tasks are subtracted from each offer, although no worker holds them.
     pub(super) fn new(dispatcher: &'a Dispatcher, reserve: Reserve, in_transit: usize, now: Instant) -> Self {
         let recent = dispatcher.store.functions.iter().filter(|(_, function)| function.used + RECENT > now);
         let run_times = recent.filter_map(|(id, function)| Some((id, function.run_us?))).collect();

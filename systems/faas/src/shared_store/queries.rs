@@ -21,8 +21,8 @@ impl Operation {
         Self::new("status").text(id)
     }
 
-    /// The reply is an [`Output`]. The text before `offset` is left out if `attempt` is 0 or is the attempt that
-    /// printed the output.
+    /// The reply is an [`Output`]. If `attempt` is 0 or is the attempt that printed the stored output, the reply begins at `offset`.
+    /// Otherwise `offset` is ignored.
     pub(crate) fn output(id: Uuid, attempt: u64, offset: u64) -> Self {
         Self::new("output").text(id).text(attempt).text(offset)
     }
@@ -80,7 +80,8 @@ impl StoredTask {
     }
 }
 
-/// A task in a status or a listing. Of its result, only the error and the cause are reliable.
+/// A task in a status or a listing. The task's result is read only in part, so do not rely on any of its fields except the error and the
+/// cause.
 #[derive(Debug)]
 pub(crate) struct Description {
     pub task: StoredTask,
@@ -153,7 +154,7 @@ impl From<Reply> for Output {
 pub(crate) enum Listing {
     /// Each row is a [`Description`].
     Tasks(TaskFilter),
-    /// At least this many groups, if they exist. A row has the name, size and chunk size, and the counts by state.
+    /// Lists groups, and may stop once it has found this many. Each row has the name, size and chunk size, and the counts by state.
     Groups(usize),
     /// Each row has the ID, the description and the mean run time.
     Functions,

@@ -1,5 +1,5 @@
-//! The stored form of functions, calls and results, which the script treats as opaque bytes. A change here needs a new
-//! `FORMAT` in `lua/main.lua`.
+//! The stored form of functions, calls and results, which the script treats as opaque bytes. If you change this encoding, you must also
+//! change `FORMAT` in `lua/main.lua`.
 
 use super::script::Operation;
 use crate::config::Config;
@@ -43,7 +43,8 @@ pub(super) fn read_function(record: &Blob, now: Instant) -> Result<Function, Inv
     Ok(Function::new(&name, &python, tail(record, rest), settings, now))
 }
 
-/// Writes the parts of a call that a dispatcher needs. The script keeps the scheduling options and the group.
+/// Writes the parts of a call that a dispatcher needs. The scheduling options and the group are not included, because the script stores
+/// them separately.
 pub(super) fn write_call(call: &Call, into: &mut Vec<u8>) {
     into.extend(call.function.0.to_be_bytes());
     into.extend(call.timeout_ms.to_le_bytes());
@@ -91,8 +92,8 @@ impl Operation {
     }
 }
 
-/// Reads a result, and the microseconds for which its task waited and ran on the worker. A listing fetches only the
-/// beginning of the record, so the fields after the times may be truncated or missing.
+/// Reads a result. Also returns how long its task waited on the worker and how long it ran, both in microseconds. A listing fetches only
+/// the beginning of the record, so the fields after the times may be truncated or missing.
 pub(super) fn read_result(record: &Blob, outcome: Outcome) -> Result<(TaskResult, [u64; 2]), InvalidBody> {
     let mut rest = BodyReader(record);
     let times = [rest.u64()?, rest.u64()?];

@@ -108,7 +108,8 @@ impl Operation {
     }
 }
 
-/// The unread fields of a reply. A Lua table ends at its first `nil`, so a missing field reads as empty or zero.
+/// The unread fields of a reply. A reply may have fewer fields than expected, because a Lua table ends at its first `nil`. A missing field
+/// reads as empty or zero.
 #[derive(Debug, Default)]
 pub(crate) struct Reply(std::vec::IntoIter<Value>);
 

@@ -8,10 +8,10 @@ use core::time::Duration;
 use machine::{Context, Instant};
 use std::collections::VecDeque;
 
-/// Further requests wait in the session while this many bytes are unanswered.
+/// Once the unanswered requests total this many bytes, further requests are queued in the session instead of being sent.
 const IN_FLIGHT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Clients get 503 while this many bytes or requests wait in the session.
+/// Clients get status 503 while the session's queue of unsent requests exceeds either of these limits.
 const UNSENT_BYTES_MAX: usize = 256 * 1024 * 1024;
 const UNSENT_MAX: usize = 100_000;
 
@@ -28,7 +28,7 @@ pub(super) enum Event {
     Connected,
     Disconnected,
     Answer(Ticket, Result<Reply, Unavailable>),
-    /// Tasks have become ready. The ticket is present if a request of this core caused that.
+    /// Tasks have become ready. If a request from this core made them ready, the event carries that request's ticket.
     Work(Option<Ticket>),
     /// These tasks have ended.
     Ended(Vec<Uuid>),
@@ -76,9 +76,10 @@ pub(super) struct Session {
     pub totals: Totals,
     /// This core's contribution to `totals.counters`.
     pub own_counters: [u64; 9],
-    /// When the store has background work to do, according to the replies since this field was last cleared.
+    /// The earliest time at which the store has background work to do, according to the replies that have arrived since the last exchange
+    /// began.
     pub work_due: Option<Instant>,
-    /// The store has refused a request for lack of memory since this field was last cleared.
+    /// Whether the store has refused a request for lack of memory since the last exchange began.
     pub is_full: bool,
 }
 
@@ -146,7 +147,7 @@ impl Session {
 
     /// Sends the waiting requests. Returns when the connection needs attention next.
     pub(super) fn flush(&mut self, cx: &mut impl Context) -> Option<Instant> {
-        // At startup, requests wait for the first attempt to connect.
+        // At startup, requests stay queued until the initial attempt to connect is over.
         while self.redis.has_tried()
             && self.redis.pending_bytes() < IN_FLIGHT_BYTES_MAX
             && let Some((ticket, via, operation)) = self.unsent.pop_front()

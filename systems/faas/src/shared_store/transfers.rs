@@ -1,4 +1,5 @@
-//! Uploads and downloads of large data. A transfer has one chunk in flight, so other requests pass between its chunks.
+//! Uploads and downloads of large data. A transfer has only one chunk in flight at a time, so that other requests can run between its
+//! chunks.
 
 use super::script::{Operation, Reply};
 use super::session::{Session, Ticket, Unavailable};
@@ -24,7 +25,7 @@ pub(crate) enum Transferred {
 
 #[derive(Debug)]
 enum Progress {
-    /// The limits do not apply to the data of a result, which has nowhere else to go.
+    /// If `is_result` is set, the store does not apply its limits, because refusing the data would lose the result.
     Upload {
         bytes: Blob,
         is_result: bool,
@@ -40,7 +41,7 @@ enum Progress {
 struct Transfer {
     id: DataId,
     progress: Progress,
-    /// Concurrent downloads of the same data share one transfer.
+    /// One ticket for each caller that waits for the outcome. Concurrent downloads of the same data share one transfer.
     tickets: Vec<Ticket>,
 }
 
@@ -140,7 +141,7 @@ impl Operation {
     }
 }
 
-/// Empty data has one empty chunk.
+/// Returns the number of chunks in which `bytes` is stored. Empty data is stored as one empty chunk.
 fn chunk_count(bytes: &[u8]) -> usize {
     bytes.len().div_ceil(CHUNK_BYTES).max(1)
 }

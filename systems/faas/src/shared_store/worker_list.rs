@@ -8,14 +8,15 @@ use std::collections::BTreeMap;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct WorkerList {
-    /// The number of slots and the entry in `GET /workers`, by worker ID.
+    /// Maps each worker's ID to its number of slots and its entry in the response to `GET /workers`.
     pub workers: BTreeMap<String, (u32, String)>,
     /// The reasons why local workers are not running.
     pub missing: Vec<String>,
 }
 
 impl From<Reply> for WorkerList {
-    /// Merges the lists of all dispatchers. A worker that has failed over may still be in a dead dispatcher's list.
+    /// Merges the lists of all dispatchers. A worker that has failed over may appear in both its old and its new dispatcher's list, but the
+    /// merged list contains it only once.
     fn from(reply: Reply) -> Self {
         let mut all = Self::default();
         for worker_list in

@@ -1,5 +1,5 @@
-//! The inputs of this core's tasks. The core keeps one copy of each input's result, however many of its tasks use it.
-//! See `persistence/pipelines.rs` for how the results arrive.
+//! The inputs of this core's tasks. An *input* is a task whose result another task, its *dependent*, takes as an argument. The core keeps
+//! one copy of each input's result, however many of its tasks use it. See `persistence/pipelines.rs` for how the results arrive.
 
 use super::{Links, Outcome, TaskInput, TaskResult, Tasks};
 use crate::uuid::{Uuid, UuidMap};
@@ -12,7 +12,7 @@ pub(crate) struct Inputs {
     /// The tasks that have inputs and may still run.
     dependents: UuidMap<Dependent>,
     last_number: u64,
-    /// The inputs whose last reference was released in this event.
+    /// The inputs whose last reference was released during the current runtime event.
     unused: Vec<Uuid>,
 }
 
@@ -52,7 +52,8 @@ impl Inputs {
         }
     }
 
-    /// Adds a task, which takes over the references that were acquired for its call.
+    /// Registers the task `id` as a dependent of its inputs. The caller must already have added a reference to each input with
+    /// `Tasks::acquire_input`. The task takes over these references.
     pub(crate) fn add_dependent(&mut self, id: Uuid, links: Arc<Links>) {
         self.last_number += 1;
         let mut missing = 0;
@@ -108,18 +109,19 @@ impl Inputs {
 }
 
 impl Tasks {
-    /// Adds a reference to an input. Returns whether its result must be requested from its owner.
+    /// Adds a reference to an input. Returns whether the input's result must be requested from the core that owns the input.
     pub(crate) fn acquire_input(&mut self, id: Uuid) -> bool {
         let input = self.inputs.by_id.entry(id).or_default();
         input.references += 1;
-        // A failure may be out of date, because a client can retry a dead task.
+        // Discard a stored failure. It may be out of date, because a client can retry a dead task.
         if let Some(failure) = input.result.take_if(|result| result.outcome != Outcome::Completed) {
             self.data_uses.remove(&failure.data);
         }
         input.result.is_none()
     }
 
-    /// Records the result of an input. Returns the tasks that can now run or, if the input failed, that must fail.
+    /// Records the result of an input. If the input completed, returns the tasks that have become ready to run. If it failed, returns the
+    /// tasks that must fail as well.
     pub(crate) fn resolve_input(&mut self, id: Uuid, result: &TaskResult) -> Vec<Uuid> {
         let Inputs { by_id, dependents, .. } = &mut self.inputs;
         let Some(input) = by_id.get_mut(&id).filter(|input| input.completed().is_none()) else {

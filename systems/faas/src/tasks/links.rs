@@ -46,7 +46,7 @@ impl Links {
         (!inputs.is_empty() || group.is_some()).then(|| Arc::new(Self { inputs, group, values: Vec::new() }))
     }
 
-    /// Returns the bytes that the links count towards the limits.
+    /// Returns the size of the links in bytes, as counted towards the memory limits.
     pub(super) fn bytes(&self) -> usize {
         let name = self.group.as_ref().map_or(0, |group| group.name.len());
         size_of::<Self>() + name + self.inputs.len() * INPUT_BYTES

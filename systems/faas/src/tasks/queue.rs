@@ -42,9 +42,9 @@ impl Tasks {
         self.by_id.insert(id, key);
     }
 
-    /// Restores a task during recovery. The task may already have been restored from an older log, written when the
-    /// service had a different number of cores. Since that log was written, the task may have left its group, or it may
-    /// have been evicted and a client may have reused its ID.
+    /// Restores a task during recovery. If the service once ran with a different number of cores, a task with this ID may already have been
+    /// restored from an older log. Two things can have happened since that log was written: the task left its group, or the task was
+    /// evicted and a client reused its ID. In both cases, the newer record takes precedence.
     pub(crate) fn recover_task(&mut self, id: Uuid, call: Call, accepted: u64) {
         match self.get(id) {
             Some(task) if task.times.accepted != accepted => self.remove(id),
@@ -67,9 +67,9 @@ impl Tasks {
         item
     }
 
-    /// Keeps a task from being leased until [`end_hold`](Self::end_hold) is called, unless it is already leased. The
-    /// queue stores a held task in its `Dead` state. That state is free for this purpose, because a task that has used
-    /// up its attempts leaves the queue.
+    /// Keeps a task from being leased until [`end_hold`](Self::end_hold) is called. Does nothing if the task is already leased. A held task
+    /// is stored in the queue's `Dead` state. That state has no other use here, because a task that has used up its attempts leaves the
+    /// queue.
     pub(crate) fn hold(&mut self, id: Uuid) {
         if let Some(item) = self.queue_key(id)
             && !matches!(self.queue.state(item), Some(State::Leased(_)))
@@ -88,7 +88,7 @@ impl Tasks {
         }
     }
 
-    /// Returns the number of tasks that are waiting for an input or a permit.
+    /// Returns the number of tasks that are waiting for an input, or for a permit to run under their function's concurrency limit.
     pub(crate) fn held(&self) -> usize {
         self.queue.counts().dead
     }

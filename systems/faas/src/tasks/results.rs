@@ -25,7 +25,7 @@ impl Tasks {
         self.data_uses.add(&result.data);
         let mut unused: Arc<[DataId]> = Arc::default();
         self.change(id, |task| {
-            // Only a task that may be tried again needs its arguments.
+            // Free the arguments, unless the task is dead. A client can retry a dead task, and the retry needs the arguments.
             if result.outcome != Outcome::Dead {
                 task.call.payload = Blob::from(Vec::new());
                 unused = core::mem::take(&mut task.call.data);

@@ -1,6 +1,6 @@
-//! The owner's side of resumed tasks. A remote worker keeps running its tasks while it has no service, and then asks to
-//! continue their attempts. In the meantime the tasks are leased to [`LeaseHolder::Absent`], so that they do not start
-//! elsewhere.
+//! How the core that owns a task lets a worker resume it. A remote worker that loses its connection to the service keeps running its tasks.
+//! When it has reconnected, it asks to continue their attempts. In the meantime the tasks are leased to [`LeaseHolder::Absent`], so that
+//! they do not start elsewhere.
 
 use super::Tasks;
 use super::task::{Attempt, LastAttempt, LeaseHolder};
@@ -10,7 +10,7 @@ use machine::{Instant, Now};
 use state::queue::State;
 
 /// How long a task waits for its worker to reconnect. This must exceed the time between a worker's attempts to connect,
-/// which is one second, or up to four seconds while an address does not respond.
+/// which is normally one second but can reach four seconds if an address does not respond.
 pub(crate) const RESUME_GRACE: Duration = Duration::from_secs(5);
 
 impl Tasks {
@@ -45,7 +45,7 @@ impl Tasks {
         true
     }
 
-    /// After recovery, reserves the tasks that were running for their workers.
+    /// After recovery, reserves each task that was running, so that its worker can reconnect and resume it.
     pub(crate) fn await_workers(&mut self, now: Now) {
         let sent = self.tasks.iter().filter(|(_, task)| task.last_attempt == LastAttempt::Sent);
         let attempts: Vec<_> =
@@ -55,7 +55,7 @@ impl Tasks {
         }
     }
 
-    /// Reserves a task for its worker, which has left `holder` and is expected to reconnect.
+    /// Reserves a task for a worker that has disconnected and is expected to reconnect. Does nothing unless the task is leased to `holder`.
     pub(crate) fn detach(&mut self, attempt: Attempt, holder: LeaseHolder, now: Now) {
         if self.is_leased_to(attempt.task, holder) {
             self.reassign(attempt, LeaseHolder::Absent, now);

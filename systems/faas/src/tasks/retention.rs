@@ -1,9 +1,9 @@
 //! How long results are kept.
 //!
-//! Results expire after a TTL. If they exceed the count or size limit, those that a client has fetched are evicted
-//! first. A result that is the input of another task is *pinned*. If a pinned result is due for eviction, it is set
-//! aside until it is unpinned. In the meantime it counts towards the size of the queued tasks, so that it slows down new
-//! submissions instead of displacing other results.
+//! Results expire after a TTL. Results are also evicted when they exceed the count or size limit, starting with the results that a client
+//! has fetched. A result that is the input of another task is *pinned*. If a pinned result is due for eviction, it is set aside until it is
+//! unpinned. In the meantime it counts towards the size of the queued tasks, so that it slows down new submissions instead of displacing
+//! other results.
 
 use super::{Stage, Task, Tasks};
 use crate::config::Limits;
@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 /// The maximum number of results removed per call.
 const EXPIRE_MAX: usize = 1000;
 
-/// Fetched results are evicted first only while they exceed `1 / FETCHED_PART` of a limit. Otherwise a full store would
-/// evict each result as soon as it is fetched, and the client could not use it as an input.
+/// Eviction prefers fetched results only while they take up more than `1 / FETCHED_PART` of the count or size limit. Otherwise a full store
+/// would evict each result as soon as it is fetched, and the client could not use it as an input.
 const FETCHED_PART: usize = 16;
 
 /// Ended tasks, keyed by a sequence number in the order in which they ended.
@@ -27,7 +27,7 @@ pub(super) struct EndedTasks {
     /// The sizes of the tasks whose result a client has fetched.
     fetched: BTreeMap<u64, u32>,
     fetched_bytes: usize,
-    /// The pinned tasks that are overdue for eviction, and are not in `tasks`.
+    /// The tasks that would have been evicted if they were not pinned. They have been moved here from `tasks`.
     overdue: BTreeMap<u64, Overdue>,
     pub(super) overdue_bytes: usize,
     last_number: u64,
@@ -57,7 +57,7 @@ impl EndedTasks {
         self.tasks.values_mut().for_each(|(_, since)| *since = now);
     }
 
-    /// Returns `false` if the task was already marked, or has been set aside.
+    /// Marks the task's result as fetched. Returns `false` if it was already marked, or if the task is in `overdue`.
     fn mark_fetched(&mut self, task: &Task) -> bool {
         let is_new = self.tasks.contains_key(&task.end) && !self.fetched.contains_key(&task.end);
         if is_new {
@@ -68,7 +68,7 @@ impl EndedTasks {
         is_new
     }
 
-    /// If the results exceed a limit, returns the number of the task to evict. `bytes` is the size of all ended tasks.
+    /// If the results exceed a limit, returns the sequence number of the task to evict. `bytes` is the size of all ended tasks.
     fn excess(&self, bytes: usize, limits: &Limits) -> Option<u64> {
         // If only one result is left, keep it regardless of its size, because its client may be about to fetch it.
         let is_too_large =
@@ -83,8 +83,8 @@ impl EndedTasks {
 }
 
 impl Tasks {
-    /// Records that a client has fetched the task's result. This has no effect on a member of a group, because another
-    /// client may collect the group later.
+    /// Records that a client has fetched the task's result. Does nothing if the task belongs to a group, because another client may fetch
+    /// the group's results later.
     pub(crate) fn set_fetched(&mut self, id: Uuid) {
         let Self { by_id, tasks, ended, data_uses, .. } = self;
         let Some(task) = by_id.get(&id).and_then(|key| tasks.get(*key)) else { return };

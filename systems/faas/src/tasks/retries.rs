@@ -1,6 +1,5 @@
-//! Retries. A task whose worker or process was lost is retried after a backoff, until its attempts are used up. It is
-//! then *dead*, and only a client can retry it. A task that raised an exception is retried as often as its options
-//! allow.
+//! Retries. A task whose worker or process was lost is retried after a backoff, until its attempts are used up. The task is then *dead*,
+//! and only a client can retry it. A task that raised an exception is retried as often as its options allow.
 
 use super::Tasks;
 use super::task::{Attempt, LastAttempt, LeaseHolder, Outcome, Stage};

@@ -35,7 +35,7 @@ impl Call {
         self.links.as_ref().map_or(&[], |links| &links.inputs)
     }
 
-    /// Whether the call has inputs, or their results.
+    /// Whether the call has inputs, either as task IDs or as the results that replace those IDs in a leased task.
     pub(crate) fn has_inputs(&self) -> bool {
         !self.inputs().is_empty() || !self.values().is_empty()
     }
@@ -53,7 +53,7 @@ impl Call {
         Self { links: (!values.is_empty()).then(|| Arc::new(Links { values, ..Links::default() })), ..self }
     }
 
-    /// Returns the bytes that the call counts towards the limits.
+    /// Returns the size of the call in bytes, as counted towards the memory limits.
     pub(crate) fn bytes(&self) -> usize {
         self.payload.len() + self.links.as_deref().map_or(0, Links::bytes)
     }
@@ -107,8 +107,8 @@ pub(crate) struct Task {
     /// The number of attempts that were started, including the one that a worker holds now.
     pub attempts: u32,
     pub last_attempt: LastAttempt,
-    /// The state of the attempt before the latest. It is restored to `last_attempt` if the latest attempt is returned
-    /// unstarted.
+    /// The state of the attempt before the latest. If a worker returns the latest attempt without starting it, `last_attempt` is reset to
+    /// this value.
     pub previous_attempt: LastAttempt,
     /// The number of retries that were scheduled after exceptions.
     pub retried: u16,
@@ -124,7 +124,7 @@ pub(crate) struct Task {
 const TASK_BYTES: usize = 400;
 
 impl Task {
-    /// Returns the bytes that the task counts towards the limits.
+    /// Returns the size of the task in bytes, as counted towards the memory limits.
     pub(super) fn bytes(&self) -> usize {
         let result = match &self.stage {
             Stage::Queued(_) => 0,
@@ -231,13 +231,14 @@ pub(crate) struct TaskResult {
     pub output: TaskOutput,
     /// The large data that the value refers to.
     pub data: Arc<[DataId]>,
-    /// If the task failed because of an input, the task in which the failure began. The box keeps other results small.
+    /// If the task failed because an input failed, this is the ID of the task in which the failure began. The ID is boxed to keep
+    /// `TaskResult` small.
     pub cause: Option<Box<Uuid>>,
 }
 
 impl TaskResult {
-    /// Returns this result of the task `id` as its dependents receive it. A failure keeps its exception and traceback,
-    /// and names the task in which it began.
+    /// Converts this result, which belongs to the task `id`, to the form that the task's dependents receive. A failed result keeps its
+    /// exception and traceback, and records in which task the failure began.
     pub(crate) fn for_dependents(&self, id: Uuid, function: &str) -> Self {
         let mut result = self.clone();
         result.output.output = Box::default();

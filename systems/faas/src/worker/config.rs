@@ -27,11 +27,11 @@ pub struct Config {
     pub directory: Box<str>,
     /// Provides access to the files in `directory`.
     pub files: Arc<dyn Files>,
-    /// The maximum bytes of large arguments that are cached in `directory`, or 0 for no limit.
+    /// The size limit of the cache of large arguments in `directory`, in bytes, or 0 for no limit.
     pub data_bytes_max: u64,
     /// The resource limits of each slot.
     pub slot_limits: SlotLimits,
-    /// Functions may use the network.
+    /// Whether functions may use the network.
     pub is_networked: bool,
     /// Directories that functions may read, in addition to the world-readable ones.
     pub mounts: Vec<Box<str>>,
@@ -71,9 +71,9 @@ impl From<Config> for Settings {
 pub struct SlotLimits {
     /// The writable memory of a process, in bytes. The process's address space is limited to eight times this value.
     pub memory: u64,
-    /// The size of a file, in bytes.
+    /// The maximum size of a file that a task writes, in bytes.
     pub file_size: u64,
-    /// The CPU time of a process per task.
+    /// The maximum CPU time that a process may use for one task.
     pub cpu: Duration,
     /// The number of processes in a slot.
     pub processes: u64,

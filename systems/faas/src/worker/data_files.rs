@@ -16,14 +16,14 @@ pub trait Files: fmt::Debug + Send + Sync {
     /// Returns a human-readable message if the file cannot be written.
     fn append(&self, path: &str, bytes: &[u8]) -> Result<(), String>;
 
-    /// Renames a complete file to its final path, and makes it readable but not writable for every slot.
+    /// Renames a complete file to its final path, and gives all slots read-only access to it.
     ///
     /// # Errors
     /// Returns a human-readable message if the file cannot be published.
     fn publish(&self, from: &str, to: &str) -> Result<(), String>;
 
-    /// Reads and then removes a file that a slot has written. The slot may have put something else at that path, so
-    /// only a regular file is read. `SlotLimits` bounds the file's size.
+    /// Reads and then removes a file that a slot has written. Only a regular file is read, because user code may have put something else,
+    /// such as a symbolic link, at that path. `SlotLimits` bounds the file's size.
     ///
     /// # Errors
     /// Returns a human-readable message if the path is not a regular file or cannot be read.
@@ -136,7 +136,8 @@ impl DataFiles {
         }
     }
 
-    /// Handles a lost connection to the service. Tasks in transit will never arrive, so their data becomes evictable.
+    /// Handles a lost connection to the service. Tasks that were still on their way will never arrive, so the data that was sent ahead of
+    /// them becomes evictable.
     pub(super) fn on_service_lost(&mut self) {
         self.drop_incoming();
         self.entries.values_mut().for_each(|entry| entry.used = entry.used.or(Some(0)));

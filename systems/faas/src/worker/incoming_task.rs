@@ -1,4 +1,4 @@
-//! The parts of a task that the service sends ahead of it: its function's environment variables, and its inputs.
+//! Holds what the service sends before a task itself: the environment variables of the task's function, and the task's inputs.
 
 use super::function_cache::Environment;
 use crate::data;
@@ -17,7 +17,7 @@ pub(super) struct IncomingTask {
 }
 
 impl IncomingTask {
-    /// Adds the inputs from index `first` on. Returns `false` if they are out of order.
+    /// Appends `inputs`, the first of which has index `first` among the attempt's inputs. Returns `false` if they are out of order.
     pub(super) fn add_inputs(
         &mut self,
         attempt: (Uuid, u32),

@@ -1,6 +1,6 @@
-//! The reports that the service has not acknowledged yet, which the worker may have to send again in its next session.
+//! The reports that the service has not acknowledged yet, kept because the worker may have to send them again in its next session.
 //!
-//! The service bounds their size, because it assigns no tasks to a worker that has too many unacknowledged results.
+//! The total size of the reports is bounded, because the service assigns no tasks to a worker that has too many unacknowledged results.
 
 use crate::dispatch::protocol::{AttemptEnd, FailureKind, FrameSender, Report, ReportFrame, Session};
 use crate::uuid::Uuid;
@@ -40,7 +40,8 @@ impl KeptReport {
         self.frame = Blob::from(frame);
     }
 
-    /// Sends the report's data, and then the report. A small report without data overtakes any long transfers.
+    /// Sends the report's data, and then the report. A small report without data is written at once, ahead of any long transfers that are
+    /// in progress.
     pub(super) fn send(&mut self, conn: ConnId, sender: &mut FrameSender, cx: &mut impl Context) {
         self.is_sent = true;
         if self.frame.len() < BLOB_MIN && self.data.is_empty() {
@@ -70,8 +71,9 @@ impl KeptReports {
         self.reports.remove(&attempt).inspect(|report| self.frame_bytes -= report.frame.len())
     }
 
-    /// Drops the reports that must not be sent twice. The service reuses the attempt number of a returned task, and a
-    /// crash can undo a cancellation, so a repetition of either report could end an attempt that is still wanted.
+    /// Drops the reports that must not be sent twice. These are the reports that return a task or confirm a cancellation. Repeating such a
+    /// report could end an attempt that is still wanted: the service reuses the attempt number of a returned task, and a crash of the
+    /// service can undo a cancellation.
     pub(super) fn on_session_end(&mut self) {
         self.reports.retain(|_, report| report.is_result || !report.is_sent);
         self.frame_bytes = self.reports.values().map(|report| report.frame.len()).sum();

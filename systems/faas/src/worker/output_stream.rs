@@ -8,12 +8,12 @@ pub(super) struct OutputStream {
     /// The offset of `pending` in the decoded text. That text is longer than the file if the file has invalid UTF-8.
     offset: u64,
     pending: Vec<u8>,
-    /// The zygote has not finished answering the last request.
+    /// Whether the worker has asked the zygote for more output and has not received the whole answer yet.
     pub is_requested: bool,
 }
 
 impl OutputStream {
-    /// Adds the bytes at `position` of the slot's file.
+    /// Adds `bytes`, which were read at `position` in the slot's output file.
     pub(super) fn add(&mut self, position: u64, bytes: &[u8]) {
         let end = position.saturating_add(bytes.len() as u64);
         let mut skipped = self.received.saturating_sub(position).min(bytes.len() as u64) as usize;

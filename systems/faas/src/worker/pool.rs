@@ -1,8 +1,8 @@
 //! The process pool: the slots, and the tasks that wait for one.
 //!
-//! A slot is normally sent one task at a time, so that no task waits behind a long one. Only tasks of quick functions
-//! are pipelined, so that the slot can start the next without waiting. Every task must be reported exactly once, even
-//! if a slot, its connection, the zygote or the connection to the service fails.
+//! A slot is normally sent one task at a time, so that no task waits behind a long one. The exception is functions with short run times
+//! (*quick* functions): a slot is sent several of their tasks in advance, so that it can start the next task without waiting for the
+//! worker. Every task must be reported exactly once, even if a slot, its connection, the zygote or the connection to the service fails.
 
 mod connections;
 mod output;
@@ -40,7 +40,7 @@ pub(super) struct SlotPool {
     slots: Vec<Slot>,
     pub zygote: Zygote,
     pub relay: Relay,
-    /// The number of tasks that wait for other tasks.
+    /// The number of running tasks that are waiting for other tasks.
     blocked: usize,
     /// When to read the output of running tasks.
     output_at: Option<Instant>,
@@ -89,7 +89,7 @@ impl SlotPool {
         }
     }
 
-    /// Stops starting new processes.
+    /// Begins the shutdown. The pool starts no more processes after this call.
     pub(super) fn on_shutdown(&mut self) {
         self.is_shutting_down = true;
     }
@@ -112,7 +112,7 @@ impl SlotPool {
         if self.run_times.are_quick() && slots > 0 { slots + window } else { slots }
     }
 
-    /// Evicts cached data that exceeds the limit and that no held task refers to.
+    /// Evicts cached data until the cache is within its limit. Data that a waiting or running task refers to is kept.
     pub(super) fn trim_data(&mut self) {
         let needed: BTreeSet<DataId> = self.tasks().flat_map(AssignedTask::all_data).collect();
         self.data.trim(|id| needed.contains(&id));
@@ -173,8 +173,8 @@ impl SlotPool {
         self.send_inputs(at, cx);
     }
 
-    /// Writes the inputs of a slot's last task until the connection is congested. The inputs cannot all be written at
-    /// once, because they may exceed the connection's buffer.
+    /// Writes the inputs of the task that was last sent to a slot, and stops when the connection's buffer is full. The inputs cannot all be
+    /// written at once, because they may be larger than that buffer.
     fn send_inputs(&mut self, at: usize, cx: &mut impl Context) {
         let slot = &mut self.slots[at];
         while slot.inputs_left > 0
@@ -281,7 +281,7 @@ impl SlotPool {
     }
 }
 
-/// Sends a record that consists of `head` and `rest`. A large rest is not copied.
+/// Sends a record that consists of `head` and `rest`. If `rest` is large, it is sent without being copied.
 fn write_record(conn: ConnId, head: &mut Vec<u8>, rest: &Blob, cx: &mut impl Context) {
     if rest.len() < BLOB_MIN {
         head.extend_from_slice(rest);

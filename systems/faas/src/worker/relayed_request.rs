@@ -1,6 +1,7 @@
 //! Checks and rewrites the HTTP requests that tasks send to the service.
 //!
-//! The worker writes a new head for each request, so the service sees no header that the worker has not chosen.
+//! The worker writes a new head (the request line and headers) for each request, so the service sees only headers that the worker has
+//! chosen.
 
 use crate::task_routes;
 use wire::http::{Framing, RequestHead, reason};
@@ -53,7 +54,7 @@ pub(super) fn write_head(
     head
 }
 
-/// Returns an error response in the service's format. The connection must be closed after it.
+/// Returns an error response in the service's format. The caller must close the connection after sending the response.
 pub(super) fn refusal(status: u16, sentence: &str) -> Vec<u8> {
     let body = serde_json::json!({ "detail": sentence }).to_string();
     let fields = format!("Connection: close\r\nContent-Length: {}", body.len());

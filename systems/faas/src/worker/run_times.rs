@@ -27,7 +27,7 @@ impl RunTimes {
 
     const QUICK_US: u64 = 1000;
 
-    /// Runs are capped at this many microseconds in the average, so that one long run is soon forgotten.
+    /// A run that takes longer than this many microseconds enters the average as this value, so that one long run is soon forgotten.
     const SLOW_US: u64 = 20 * RESERVED_RUN_MAX_US;
 
     pub(super) fn record(&mut self, function: Uuid, run_us: u64) {
@@ -45,12 +45,13 @@ impl RunTimes {
         self.quick_runs.get(&function).is_some_and(|runs| *runs >= RUNS)
     }
 
-    /// Whether runs are quick enough on average to request a reserve of tasks. The service chooses its size.
+    /// Whether runs are quick enough on average for the worker to request a reserve, that is, more tasks than it has slots. The service
+    /// chooses the size of the reserve.
     pub(super) fn are_quick(&self) -> bool {
         self.runs >= RUNS && self.mean_us < RESERVED_RUN_MAX_US
     }
 
-    /// Records that no task has finished for a while, so the running tasks are not quick.
+    /// Raises the average run time. Call this when no task has finished for a while, which shows that the running tasks are not quick.
     pub(super) fn on_stall(&mut self) {
         self.mean_us = self.mean_us.max(Self::SLOW_US);
     }

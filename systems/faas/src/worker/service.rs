@@ -24,7 +24,8 @@ const TIMER: TimerId = TimerId(1);
 /// Running tasks are killed this long before the shutdown deadline.
 const STOP_BEFORE_END: Duration = Duration::from_millis(500);
 
-/// The maximum number of missing pieces of data that a report can list. Any others are listed in the next round.
+/// When the worker returns a task because data is missing, its report lists at most this many data IDs. If more are missing, the worker
+/// lists the rest when the service sends the task again.
 const MISSING_MAX: usize = u16::MAX as usize;
 
 /// A worker. `C` is the type of its configuration: [`Config`] or [`Settings`].
@@ -197,7 +198,7 @@ impl<C> Worker<C> {
         if stop_at <= cx.now() {
             self.pool.kill_busy(KillReason::Stopped, cx);
         }
-        // Without a service, the worker tries to deliver its reports for as long as tasks may run.
+        // If the worker is disconnected, it keeps trying to reconnect and deliver its reports until `stop_at`.
         let is_unreachable = stop_at <= cx.now() && self.pool.service.session().is_none();
         if self.pool.held() == 0 && (self.pool.service.kept.len() == 0 || is_unreachable) {
             if let Some(conn) = self.pool.service.conn() {
@@ -210,7 +211,7 @@ impl<C> Worker<C> {
         (stop_at > cx.now()).then_some(stop_at)
     }
 
-    /// Disconnects from the service. Tasks keep running, unless the service was too old to resume them.
+    /// Disconnects from the service. Tasks keep running, unless the service's version does not support resuming them.
     fn lose_service(&mut self, why: &str, cx: &mut impl Context<Message = ()>) {
         if let Some(conn) = self.pool.service.conn() {
             cx.abort(conn);
@@ -224,7 +225,7 @@ impl<C> Worker<C> {
         self.pool.relay.on_service_lost(cx);
         self.pool.rewind_output();
         self.incoming = IncomingTask::default();
-        // Log consecutive failures of an address at doubling intervals, to avoid flooding the log.
+        // To avoid flooding the log, log only the 1st, 2nd, 4th, 8th (and so on) consecutive failure of an address.
         if failures.is_power_of_two() {
             (self.pool.config.log_line)(&format!("{why} ({address}); trying again"));
         }

@@ -17,12 +17,12 @@ use wire::Outcome;
 /// The timeout for connecting and receiving the reply to the registration.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 
-/// A worker with several addresses waits only this long for a silent service, so that it reaches the next service before
-/// its tasks are started again elsewhere.
+/// A worker with several addresses waits only this long for a silent service, so that it can resume its tasks at the next service before
+/// those tasks are restarted on another worker.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The longest heartbeat interval of a busy worker. If the service's machine has rebooted, the worker only learns of
-/// that when it sends something.
+/// A busy worker sends a heartbeat at least this often. If the service's machine has rebooted, the worker finds out only when it next sends
+/// something.
 const BUSY_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// The initial and maximum reconnect backoff.
@@ -35,7 +35,8 @@ const IDLE_FACTOR: u32 = 3;
 /// The service is considered lost after this many heartbeat intervals without a reply.
 const MISSED_MAX: u32 = 3;
 
-/// The maximum number of extra tasks that a worker queues while tasks are quick. The service also limits their run time.
+/// While run times are short, a worker may hold up to this many tasks in addition to one for each slot. The service also limits the total
+/// expected run time of these extra tasks.
 pub(super) const WINDOW: u16 = 256;
 
 /// The worker stops requesting tasks while its unacknowledged reports exceed this many bytes.
@@ -186,8 +187,8 @@ impl ServiceConnection {
         (self.failures, self.requested, self.last_received, self.last_heartbeat) = (0, 0, now, now);
     }
 
-    /// Completes a registration of version 3. Asks to resume the `open` attempts and those with a kept report, and
-    /// returns their number.
+    /// Completes the registration with a service that supports protocol version 3. Asks the service to resume the `open` attempts and the
+    /// attempts that have a kept report. Returns the total number of these attempts.
     pub(super) fn join(&self, open: Vec<(Uuid, u32)>, cx: &mut impl Context) -> usize {
         let Some(conn) = self.conn() else { return 0 };
         let held: Vec<_> = open.into_iter().chain(self.kept.attempts()).collect();
@@ -225,7 +226,7 @@ impl ServiceConnection {
         if due > cx.now() {
             return true;
         }
-        // Silence counts against the service only if a heartbeat has been sent since its last frame arrived.
+        // The service's silence indicates a failure only if the worker has sent a heartbeat since it last received a frame.
         let is_unanswered = self.last_heartbeat > self.last_received;
         if is_unanswered && cx.now() - self.last_received > self.heartbeat_interval * MISSED_MAX {
             // If this worker was itself stalled, it may not have read the replies yet.
@@ -252,8 +253,8 @@ impl ServiceConnection {
         self.last_heartbeat = cx.now();
     }
 
-    /// Requests enough tasks to fill `room`. Small requests are deferred and combined, because one request per task
-    /// would double the number of frames that the service reads.
+    /// Requests enough tasks to fill `room`. If only a few tasks are needed, the request is deferred until more are needed, because one
+    /// request per task would double the number of frames that the service reads.
     pub(super) fn request_tasks(&mut self, room: usize, cx: &mut impl Context) {
         let Stage::Registered(conn, _) = self.stage else { return };
         let more = u32::try_from(room).unwrap_or(u32::MAX).saturating_sub(self.requested);

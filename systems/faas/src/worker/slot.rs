@@ -1,7 +1,7 @@
 //! A slot: a process that runs one task at a time, together with the tasks that were sent to it.
 //!
 //! The process can exit, or be killed by the worker or from outside, at any time. The outcome of its running task is
-//! known only once the process is gone and all of its output has been read.
+//! known only once the process is gone and the worker has read everything that the process wrote to its connection.
 
 use super::config::SlotLimits;
 use super::function_cache::Environment;
@@ -23,7 +23,7 @@ const CONNECTION_CLOSED: i32 = 113;
 const SIGXCPU: i32 = 24;
 const SIGXFSZ: i32 = 25;
 
-/// How long a process may take from its fork to its first record.
+/// A process is killed if it has not sent its first record within this time after it was started.
 const START_MAX: Duration = Duration::from_secs(30);
 
 /// When a slot ends, its process exits and its connection closes, in either order. After one of these events, the
@@ -37,8 +37,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The maximum number of functions that a slot caches. The cache is cleared when it is full.
 const FUNCTIONS_MAX: usize = 1024;
 
-/// A task that waits for other tasks keeps its process, but lets another task run in its place. This is the maximum
-/// number of waiting tasks that are replaced in this way.
+/// A task that waits for other tasks keeps its process, and the worker starts an extra process so that another task can run in the
+/// meantime. The worker does this for at most this many waiting tasks.
 pub(super) const BLOCKED_MAX: usize = 256;
 
 /// A task that the service has assigned to this worker.
@@ -104,7 +104,7 @@ pub(super) enum KillReason {
     TimedOut,
     /// Its task was cancelled.
     Cancelled,
-    /// Its task waits for other tasks, for which the worker has no place.
+    /// Its task is waiting for other tasks, and the worker has no room to run them.
     Deadlock,
     /// The worker is shutting down, the process is surplus, or it did not start in time.
     Stopped,
@@ -134,17 +134,17 @@ pub(super) struct Slot {
     pub conn: Option<ConnId>,
     /// The tasks that were sent to the slot. The first is running.
     pub sent: VecDeque<AssignedTask>,
-    /// When the first task started.
+    /// When the running task started. If the slot is idle, this is when it last finished a task or was started.
     pub since: Instant,
-    /// The number of inputs of the last task that have not been written to the connection yet.
+    /// How many inputs of the last task in `sent` have yet to be written to the connection.
     pub inputs_left: usize,
-    /// The environment variables of the process's tasks, once it has had a task.
+    /// The environment variables of the process's first task, or `None` before that task. All later tasks must have the same variables.
     pub env: Option<Environment>,
     /// The output of the running task.
     pub output: OutputStream,
-    /// The running task waits for other tasks.
+    /// Whether the running task is waiting for other tasks.
     pub is_blocked: bool,
-    /// The process exits after the tasks that it has.
+    /// Whether the process will exit after the tasks in `sent`, and must therefore not be sent more.
     pub is_last_task: bool,
     /// The tasks that the running task has submitted.
     pub children: VecDeque<Uuid>,
@@ -253,13 +253,14 @@ impl Slot {
         }
     }
 
-    /// Whether the slot's process is gone, and its output has been read to the end or the wait for that output is over.
+    /// Whether the slot can be cleaned up. Its process must be gone. In addition, its connection must have closed, or `LINGER` must have
+    /// passed.
     pub(super) fn is_over(&self, now: Instant) -> bool {
         let is_silent = self.conn.is_none() || self.gone.is_some_and(|gone| gone + LINGER <= now);
         self.stage == Stage::Ending && self.gone.is_some() && is_silent
     }
 
-    /// Returns the outcome of the ended slot's first task, or `None` if there is no task or it had not started.
+    /// After the slot has ended, returns the outcome of the first task in `sent`, or `None` if there is no task or it had not started.
     pub(super) fn task_end(&self, limits: &SlotLimits) -> Option<TaskEnd> {
         let task = self.sent.front().filter(|_| !self.is_retired)?;
         let died = |why: String| TaskEnd::Failed(FailureKind::Died, "RuntimeError", why);
@@ -303,7 +304,7 @@ impl Slot {
         })
     }
 
-    /// Schedules a new process, with a backoff if this one failed to start.
+    /// Schedules a new process, with a backoff if the previous process failed to start.
     pub(super) fn restart(&mut self, now: Instant) {
         let has_started = !self.known_functions.is_empty() || self.conn_closed.is_some();
         self.failures = if has_started { 0 } else { self.failures + 1 };
@@ -316,8 +317,7 @@ impl Slot {
     }
 }
 
-/// Describes a crash. Native code often aborts or crashes when an allocation fails, so the message names the memory
-/// limit.
+/// Describes a crash. Native code often aborts or crashes when an allocation fails, so the message mentions the memory limit.
 fn crash_message(signal: i32, limits: &SlotLimits) -> String {
     let memory = match limits.memory >> 20 {
         0 => String::new(),

@@ -1,4 +1,4 @@
-//! The records between the worker and a slot, over a unix socket. `python/records.py` has their layout.
+//! The records that the worker and a slot exchange over a Unix socket. `python/records.py` describes their layout.
 
 use super::slot::AssignedTask;
 use crate::data::DataId;
@@ -31,7 +31,7 @@ const READS_DATA: u8 = 8;
 const HAS_ENV: u8 = 16;
 const HAS_INPUTS: u8 = 32;
 
-/// The outcome of a report that only carries output.
+/// The value of the outcome field in a report that carries only output, from a task that has not ended yet.
 const PRINTED: u8 = 2;
 
 /// A malformed record, which means that a function has written to the slot's connection.
@@ -55,7 +55,7 @@ pub(super) struct RelayHello {
     /// Whether the slot exits after this task. A child process of the task never sets this flag, because it cannot make
     /// the slot exit.
     pub retires: bool,
-    /// The connection carries the IDs of submitted tasks instead of requests.
+    /// Whether the connection carries the IDs of submitted tasks instead of requests.
     pub lists_children: bool,
 }
 

@@ -67,7 +67,7 @@ pub(super) struct OutputRead {
 
 #[derive(Debug, Default)]
 pub(super) struct Zygote {
-    /// The reads that `on_output` has parsed. Its caller takes them.
+    /// The reads that `on_output` has parsed. The caller of `on_output` must remove and handle them.
     pub(super) reads: Vec<OutputRead>,
     child: Option<ChildId>,
     input: Option<ConnId>,
@@ -165,7 +165,7 @@ impl Zygote {
         }
     }
 
-    /// Makes the zygote import the client package, so that later slots start with it.
+    /// Makes the zygote import the client package, so that slots that are forked later already have it imported.
     pub(super) fn import_client(&self, cx: &mut impl Context) {
         if let Some(conn) = self.input {
             cx.write(conn, b"import ringwise\n");

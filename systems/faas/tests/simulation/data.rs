@@ -1,4 +1,4 @@
-//! Large arguments and results reach all cores, are evicted to make space, and are durable before they are
+//! Tests that large arguments and results reach all cores, are evicted to make space, and are durable before they are
 //! acknowledged.
 
 use crate::http::responses;

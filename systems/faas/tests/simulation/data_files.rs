@@ -1,4 +1,5 @@
-//! Spilling data to files is invisible to clients and workers. A file is deleted once it is unneeded, and no sooner.
+//! Tests of large data that the service moves from memory to files (*spills*). Clients and workers must see no difference, and a file must
+//! be deleted once it is no longer needed, but not before.
 
 use crate::data::{cut_power, data, path};
 use crate::played::{Played, call};

@@ -323,8 +323,8 @@ fn cancel_queued_leaves_running_tasks_alone() {
     assert_eq!(played.ask("POST", "/cancel/queued", json!({"task_ids": []})), (200, nothing));
 }
 
-/// Recovered counts can be lower than those before the restart. Prometheus treats a lower value as a reset to zero, so
-/// it would count the recovered tasks twice if the counters included them.
+/// The counts that are recovered from the log can be lower than the counts before the restart. When a counter drops, Prometheus assumes
+/// that it restarted from zero. If the counters included the recovered tasks, Prometheus would therefore count them twice.
 #[test]
 fn counters_leave_out_recovered_tasks() {
     let mut played = Played::new(15, 2, Limits { results_max: 1, ..Limits::default() });

@@ -64,14 +64,15 @@ struct Node {
     inputs: Vec<usize>,
     is_limited: bool,
     raises: bool,
-    /// The ancestors that run and raise. Any of them may become the task's cause.
+    /// The task's direct and indirect inputs that run and raise an exception. The service may report any of them as the `cause` of this
+    /// task's failure.
     causes: BTreeSet<String>,
 }
 
 /// A random graph of tasks, and the workers that run it.
 struct Graph {
     played: Played,
-    /// A function without a limit, and two functions that share one.
+    /// One function without a concurrency limit, and two functions that share a limit because they have the same name.
     functions: [String; 3],
     nodes: Vec<Node>,
     workers: Vec<usize>,
@@ -102,7 +103,7 @@ impl Graph {
         body
     }
 
-    /// Submits a batch twice, and sometimes crashes while the first request is in progress.
+    /// Submits a batch twice, and sometimes crashes the service while the first request is in progress.
     fn add_batch(&mut self) {
         let tasks: Vec<Value> = (0..=self.played.below(8)).map(|_| self.add_node()).collect();
         self.played.send("POST", "/execute_functions", &json!({"tasks": tasks}));

@@ -20,7 +20,7 @@ pub(crate) struct Played {
     workers: Vec<Worker>,
 }
 
-/// A worker.
+/// A scripted worker's connection, and what the worker has received from the service.
 struct Worker {
     client: Client,
     session: Option<Session>,

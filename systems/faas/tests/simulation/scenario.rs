@@ -211,8 +211,7 @@ impl Scenario {
         }
     }
 
-    /// Sends a late report on a task whose lease has ended. It does so even if the worker has since received the same
-    /// task again.
+    /// Sends a late report on a task whose lease has ended. The report is sent even if the worker has since received the same task again.
     fn report_late(&self, now: Session, (then, task, attempt): (Session, Uuid, u32), into: &mut Vec<u8>) {
         let mark = format!("{LATE}{task}/{attempt}");
         let mut frame = ReportFrame::begin(into, if self.names_old_session { then } else { now });
@@ -279,7 +278,8 @@ impl Scenario {
         Ok((client, responses(self.simulation.received(client))))
     }
 
-    /// Requests every result, and compares it with earlier ones; returns how many tasks have not ended.
+    /// Requests the result of every accepted task, and checks that no result has changed since it was first seen. Returns how many tasks
+    /// have not ended.
     pub(crate) fn check_results(&mut self) -> Result<usize, String> {
         let ids: Vec<String> = self.accepted.iter().cloned().collect();
         let requests: Vec<Vec<u8>> =

@@ -78,7 +78,7 @@ impl SlotPool {
         let launch = slot.launch;
         slot.since = cx.now();
         self.last_progress = cx.now();
-        // The slot is exiting or being killed, and has not started its remaining tasks.
+        // If the slot is exiting or being killed, record that it has not started the other tasks that were sent to it.
         if report.retires || slot.is_killed() {
             slot.retire();
         }

@@ -1,5 +1,5 @@
-//! Sends the output of running tasks to the service. The zygote reads it from the slots' files, so a task does no work
-//! for it, and nothing is read for a task that ends quickly.
+//! Sends the output of running tasks to the service. The zygote reads the output from the slots' files, so the tasks do no extra work.
+//! Nothing is read for a task that ends quickly.
 
 use super::SlotPool;
 use crate::worker::output_stream::OutputStream;
@@ -8,7 +8,7 @@ use crate::worker::zygote::OutputRead;
 use core::time::Duration;
 use machine::{Context, Instant};
 
-/// How often output is read. A task is included once it has run for half of this time.
+/// How often output is read. A task's output is read only once the task has run for half of this interval.
 const INTERVAL: Duration = Duration::from_millis(200);
 
 impl SlotPool {
@@ -33,7 +33,8 @@ impl SlotPool {
         self.output_at
     }
 
-    /// Sends the output of running tasks again from its beginning, because the next service may not have it.
+    /// Makes the pool send each running task's output again from the beginning. The service that the worker connects to next may not have
+    /// the earlier output.
     pub(in crate::worker) fn rewind_output(&mut self) {
         self.slots.iter_mut().for_each(|slot| slot.output = OutputStream::default());
     }

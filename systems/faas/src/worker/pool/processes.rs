@@ -101,7 +101,7 @@ impl SlotPool {
         }
     }
 
-    /// Runs after each event. Starts and kills processes as needed, and sends them tasks. Returns when to call this
+    /// Runs after each event. Starts and kills processes as needed, and sends waiting tasks to the slots. Returns when to call this
     /// again.
     pub(in crate::worker) fn poll(&mut self, cx: &mut impl Context) -> Option<Instant> {
         let mut at = 0;
@@ -145,7 +145,7 @@ impl SlotPool {
         self.zygote.python().is_some() && !self.is_shutting_down
     }
 
-    /// Returns the number of waiting tasks minus the number of slots that will soon be ready.
+    /// Returns how many tasks will still be waiting after each slot that is about to become ready has taken one.
     fn excess(&self) -> usize {
         let coming = self.slots.iter().filter(|slot| slot.stage != Stage::Ready && slot.is_reliable());
         self.waiting.len().saturating_sub(coming.count())

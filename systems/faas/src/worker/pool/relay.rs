@@ -1,9 +1,9 @@
 //! Relays the requests of tasks to the service, so that a task without network access or a token can submit tasks.
 //!
-//! A task connects to the relay's socket and authenticates with its slot's secret. For each such connection, the worker
-//! opens one to the dispatch port, where the service's REST interface takes it over. A task is *blocked* while one of
-//! its requests waits for results. This covers every way of waiting for a future, because the client polls for all
-//! unfinished futures in the background.
+//! A task connects to the relay's socket and authenticates with its slot's secret. For each such connection, the worker opens an upstream
+//! connection to the service's dispatch port. The service hands that connection over to its REST interface. A task is *blocked* while one
+//! of its requests waits for results. This rule detects every way in which a task can wait for a future, because the Python client sends
+//! such a request in the background whenever it has unfinished futures.
 
 use super::SlotPool;
 use crate::dispatch::protocol::{OPENING, RELAY_OPENING};
@@ -16,16 +16,17 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use wire::Outcome;
 use wire::http::{Limits, RequestReader};
 
-/// The maximum number of connections that have not authenticated. The oldest is closed to make room.
+/// The maximum number of connections that have not authenticated. At this limit, a new connection causes the oldest of them to be closed.
 const UNIDENTIFIED_MAX: usize = 256;
 
-/// The maximum number of connections of one slot. A client uses up to a dozen.
+/// One slot may have at most this many connections to the relay. A Python client uses up to a dozen.
 const CONNECTIONS_MAX: usize = 128;
 
-/// The number of most recently submitted tasks that are cancelled when their parent is stopped.
+/// When a task is stopped, the tasks that it has submitted (its *children*) are cancelled. The worker remembers at most this many children
+/// of a task and forgets the oldest, which are then not cancelled.
 const CHILDREN_MAX: usize = 100_000;
 
-/// The number of tasks in one cancellation request, which is the service's limit.
+/// One cancellation request lists at most this many tasks, because the service accepts no more.
 const CANCEL_STEP: usize = 10_000;
 
 #[derive(Debug, Default)]
@@ -39,7 +40,7 @@ pub(in crate::worker) struct Relay {
 #[derive(Debug)]
 struct TaskConnection {
     launch: u64,
-    /// The connection carries the IDs of submitted tasks instead of requests.
+    /// Whether the connection carries the IDs of submitted tasks instead of requests.
     lists_children: bool,
     reader: RequestReader,
     body_left: u64,
@@ -50,9 +51,10 @@ struct TaskConnection {
 /// A connection to the service.
 #[derive(Debug)]
 struct Upstream {
-    /// The connection that gets the responses. It is `None` for the worker's own requests.
+    /// The task's connection, to which the responses are forwarded. It is `None` if the worker itself sent the request.
     task: Option<ConnId>,
-    /// How many bytes of the service's opening must still be skipped.
+    /// The service begins each connection to its dispatch port with a preamble of `OPENING` bytes, which must not be forwarded to the task.
+    /// This many bytes of the preamble have yet to be skipped.
     opening_left: usize,
 }
 
@@ -88,7 +90,7 @@ impl Relay {
         }
     }
 
-    /// Closes the connections to a service that the worker has left, because that service may never respond.
+    /// Closes all upstream connections after the worker has disconnected from the service, because that service may never respond.
     pub(in crate::worker) fn on_service_lost(&mut self, cx: &mut impl Context) {
         while let Some(&conn) = self.upstreams.keys().next() {
             self.close(conn, cx);
@@ -174,7 +176,8 @@ impl SlotPool {
         true
     }
 
-    /// Forwards the available input. The error is a response for the task.
+    /// Forwards the bytes that a task has sent to the service. If a request is refused, returns the HTTP response for the task as the
+    /// error.
     fn relay_requests(
         &mut self,
         conn: ConnId,
@@ -227,7 +230,8 @@ impl SlotPool {
         }
     }
 
-    /// Cancels the tasks that a slot's unfinished task has submitted. They keep running if the service is unreachable.
+    /// Cancels the children of the task that a slot was running when the slot ended. If the service is unreachable, the children are not
+    /// cancelled.
     pub(super) fn cancel_children(&mut self, at: usize, cx: &mut impl Context) {
         let children = core::mem::take(&mut self.slots[at].children);
         let ids: Vec<String> = children.iter().map(Uuid::to_string).collect();
@@ -242,7 +246,7 @@ impl SlotPool {
         }
     }
 
-    /// Counts the blocked tasks, and reports a change to the service.
+    /// Counts the blocked tasks, and sends the count to the service if it has changed.
     pub(super) fn count_blocked(&mut self, cx: &mut impl Context) {
         let relay = &self.relay;
         if relay.tasks.is_empty() && self.blocked == 0 {

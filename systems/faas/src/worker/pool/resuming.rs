@@ -1,5 +1,5 @@
-//! Tasks that outlast the session in which they were received. They keep running, and their reports are kept, until the
-//! next service has decided whether it still wants them.
+//! Tasks that outlast the session in which they were received. Such tasks keep running, and the worker keeps their reports. When the worker
+//! has reconnected, the service decides for each task whether it is still wanted.
 
 use super::SlotPool;
 use crate::uuid::Uuid;
@@ -12,7 +12,8 @@ impl SlotPool {
         self.tasks().filter(|task| !task.is_cancelled).map(|task| (task.id, task.attempt)).collect()
     }
 
-    /// Moves an attempt into the current session, or drops it if the service has refused it.
+    /// Handles the service's answer to a request to resume an attempt. A granted attempt moves into the current session, and a refused
+    /// attempt is dropped.
     pub(in crate::worker) fn on_resumed(
         &mut self,
         attempt: (Uuid, u32),
@@ -33,7 +34,7 @@ impl SlotPool {
         }
     }
 
-    /// Drops all tasks and reports of ended sessions, because the service is too old to resume them.
+    /// Drops all tasks and reports of ended sessions, because the service's version does not support resuming them.
     pub(in crate::worker) fn drop_all(&mut self) {
         self.service.kept = Default::default();
         self.drop_tasks(|_| true);

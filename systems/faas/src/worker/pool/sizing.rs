@@ -1,22 +1,22 @@
 //! Grows and shrinks the pool.
 //!
 //! A task needs a *place* to run, and there is one place for each configured slot. The pool needs more processes than
-//! places in two cases. A *blocked* task, which waits for other tasks, keeps its process but frees its place. And a
-//! process serves only one set of environment variables, because imported modules remember the variables that they have
-//! read.
+//! places in two cases. A *blocked* task, which waits for other tasks, keeps its process but frees its place. Also, functions with
+//! different environment variables need different processes, because imported modules remember the variables that they have read.
 
 use super::SlotPool;
 use crate::worker::slot::{BLOCKED_MAX, KillReason, Slot, Stage};
 use core::time::Duration;
 use machine::{Context, Instant};
 
-/// The number of additional processes that are kept for functions with different environment variables.
+/// The pool may have up to this many more processes than places, to serve functions with different environment variables.
 const SPARE_MAX: usize = 8;
 
 /// A surplus process is stopped after it has been idle for this long.
 const IDLE_MAX: Duration = Duration::from_secs(2);
 
-/// If blocked tasks occupy every process and none ends for this long, the newest one fails, which frees a place.
+/// Blocked tasks free at most `BLOCKED_MAX` places, so further blocked tasks can come to occupy all places. If no task then ends for this
+/// long, the worker fails the most recently started blocked task to free a place.
 const DEADLOCK_AFTER: Duration = Duration::from_secs(30);
 
 impl SlotPool {
@@ -34,7 +34,7 @@ impl SlotPool {
         self.places().saturating_sub(self.slots.iter().filter(|slot| !slot.sent.is_empty()).count())
     }
 
-    /// Adds processes for the queued tasks that have a place, but for which no idle process is suitable.
+    /// Starts additional processes if places are free but no idle process is suitable for the queued tasks.
     pub(super) fn grow(&mut self, cx: &mut impl Context) {
         if self.waiting.is_empty() || !self.can_start() || !self.slots.iter().all(Slot::is_reliable) {
             return;
@@ -70,7 +70,8 @@ impl SlotPool {
             && self.waiting.is_empty()
     }
 
-    /// Fails a task if blocked tasks leave no place for the tasks that they wait for. Returns when to call this again.
+    /// If blocked tasks occupy all places, the tasks that they wait for cannot run here. In that case, fails one blocked task after
+    /// `DEADLOCK_AFTER`. Returns when to call this again.
     pub(super) fn break_deadlock(&mut self, cx: &mut impl Context) -> Option<Instant> {
         if self.blocked < self.places() {
             return None;
