@@ -36,7 +36,7 @@ use web::{
 /// The maximum size of a job as JSON, in bytes. It leaves room for every field at its maximum size, and for JSON escaping.
 pub(crate) const JOB_BYTES_MAX: usize = 1024 * 1024;
 
-/// The minimum interval between updates of open pages.
+/// Web pages that are open in a browser are updated at most once in this interval.
 const UPDATE_EVERY: Duration = Duration::from_millis(250);
 
 /// The event stream that updates open pages.
@@ -55,8 +55,8 @@ const TABLES: &[&[TopicRoute]] = &[
 
 const METRICS: Ticket = Ticket(1);
 
-/// The ticket of the computations that handlers pass to the thread pool, and the maximum number of computations in
-/// progress. Further requests get status 503.
+/// Handlers pass slow computations to the thread pool under the ticket `COMPUTATION`. While `COMPUTATIONS_MAX` computations are in
+/// progress, a request that needs another one gets status 503.
 pub(crate) const COMPUTATION: Ticket = Ticket(2);
 const COMPUTATIONS_MAX: usize = 32;
 
@@ -95,7 +95,7 @@ pub(crate) struct Api {
     ports: BTreeMap<ConnId, u16>,
     /// The jobs whose result has been sent to a client. They are remembered so that each job's delivery is logged only once.
     results_sent: BTreeSet<JobId>,
-    /// When open pages were last updated. `None` forces an update, because a page has just connected.
+    /// When open pages were last updated. It is reset to `None` when a page connects, which forces an update.
     updated_at: Option<Instant>,
     metrics_requests: Vec<RequestId>,
 }

@@ -1,4 +1,5 @@
-//! Parses and validates the JSON of a file of definitions. An error names the job or schedule that caused it.
+//! Parses and validates the JSON of a definitions file, which defines named jobs and schedules. An error message identifies the job or
+//! schedule that is invalid.
 
 use super::submission;
 use crate::job::dependency_order;
@@ -15,7 +16,8 @@ use wire::cluster_auth::Key;
 /// The maximum length of the name of a file, job or schedule, in bytes.
 const NAME_MAX: usize = 100;
 
-/// The maximum number of jobs, and of schedules, in one file. Every node replaces a file in one step of its event loop.
+/// A file may have at most this many jobs and this many schedules. The limit exists because each node replaces a whole file in one turn of
+/// its event loop, and can do nothing else in that time.
 const DEFINITIONS_MAX: usize = 25_000;
 
 #[derive(Deserialize, Default)]
@@ -27,7 +29,7 @@ struct FileJson {
 
 pub(super) fn check_name(name: &str) -> Result<(), String> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
-    // A name that consists of dots could not be a segment of a URL.
+    // Reject a name that consists only of dots, because `.` and `..` cannot be used as segments of a URL path.
     if name.len() > NAME_MAX || name.trim_matches('.').is_empty() || !name.bytes().all(is_allowed) {
         return Err(format!("a name must have 1 to {NAME_MAX} ASCII letters, digits, '_', '.' or '-'"));
     }

@@ -60,7 +60,7 @@ fn existing(call: &Call, node: &Node) -> Result<Arc<DefinitionFile>, Reply> {
     })
 }
 
-/// Replaces a file by the result of `read`. A dry run, or a file without changes, writes nothing to the log.
+/// Replaces a file's contents with the result of `read`. Nothing is written to the Raft log in a dry run, or if the contents are unchanged.
 fn replace(
     call: &Call,
     node: &mut Node,

@@ -1,6 +1,6 @@
 //! The routes that upload inputs and download outputs.
 //!
-//! Every request of an upload is complete in itself and can be repeated, so a client may send each to any node.
+//! An upload consists of several requests. Each request is self-contained and safe to retry, so a client may send it to any node.
 
 use super::routes::{Answer, Call, TopicRoute};
 use super::{Api, Endpoint};
@@ -85,8 +85,8 @@ fn manifest(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     Ok(Answer::ok(json!(download::JobFiles { manifest: manifest.clone(), ended_ms })))
 }
 
-/// Turns an upload into a file set. With the parameter `probe`, the client tests whether the set is already stored. It
-/// has then sent no chunks, and uploads them only if this request fails.
+/// Turns an upload into a file set. A client may first call this route with the parameter `probe`, before it has sent any chunks, to test
+/// whether the set is already stored. The client uploads the chunks only if the probe fails.
 fn seal(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let upload = call.parameter("upload").parse().map_err(|_| malformed())?;
     let set = Digest::parse(call.parameter("set")).ok_or_else(malformed)?;
@@ -144,7 +144,7 @@ impl Api {
         Ok(())
     }
 
-    /// Continues a download once the job can be read.
+    /// Starts to send a job's files. This is called once the node's state is up to date enough to answer the download request.
     pub(super) fn begin_download(
         &mut self,
         request: RequestId,
@@ -161,7 +161,8 @@ impl Api {
         }
     }
 
-    /// Delivers the chunks that have been read or written. Returns whether it has started another read.
+    /// Responds to the requests whose chunk has been read or written, and continues the downloads. Returns whether a download has started
+    /// to read another chunk.
     pub(super) fn continue_transfers(&mut self, node: &mut Node, cx: &mut impl Context) -> bool {
         for reply in core::mem::take(&mut node.chunks.replies) {
             match reply {

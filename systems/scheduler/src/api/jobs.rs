@@ -1,4 +1,4 @@
-//! Handles requests about jobs, and responds once the node knows their outcome.
+//! Handles requests about jobs, and responds once the node knows the outcome of a request.
 
 use super::parameters::idempotency_key;
 use super::{Api, Endpoint, submission, views};
@@ -40,7 +40,8 @@ impl Api {
             }
             spec.set_options(&options);
         }
-        // This node's copy of the secrets may be out of date, so the state machine checks them.
+        // Do not check here whether the job's secrets exist, because this node's copy of the secrets may be out of date. The state machine
+        // checks that when it applies the operation.
         let may_name_secret = !options.secrets.is_empty() || options.notify.is_some();
         if may_name_secret
             || options.inputs.is_some()
