@@ -1,9 +1,9 @@
 //! The replicated store for the chunks of [file sets](crate::file_set).
 //!
 //! Every member keeps every chunk in its runtime's blob store, outside the Raft log. The log has only the
-//! [catalog](crate::state_machine::files). The node that receives a chunk offers it to the others, and adds it to the
-//! catalog once a majority have fsynced it (`writes`). Each node fetches the chunks of the catalog that it lacks
-//! (`repair`), and deletes the chunks that the catalog lacks (`sweep`).
+//! [catalog](crate::state_machine::files), which lists the chunks. The node that receives a chunk offers it to the other nodes, and adds it
+//! to the catalog once a majority have fsynced it (module `writes`). Each node fetches the listed chunks that are not on its disk (module
+//! `repair`), and deletes the chunks on its disk that are not listed (module `sweep`).
 
 mod copies;
 mod repair;
@@ -29,8 +29,8 @@ use writes::Write;
 /// While this many chunks are being read or written, HTTP requests for chunks get status 503 and offers are ignored.
 const BUSY_MAX: usize = 192;
 
-/// The maximum number of chunks that wait for the link to one node. If that node requests more, it has already given up
-/// on its oldest request.
+/// The maximum number of chunks that are queued for sending to one node. Beyond that, the oldest chunk is dropped. The receiving node
+/// requests at most `FETCHES_MAX` chunks at a time, so it has already given up on its request for the dropped chunk.
 const OUTGOING_MAX: usize = 2 * FETCHES_MAX;
 
 /// This node's view of a member of the cluster.
@@ -48,7 +48,7 @@ pub(crate) struct Member {
 pub(crate) enum Caller {
     Request(RequestId),
     Download(ConnId),
-    /// The workspace whose upload has this ID.
+    /// The workspace (the working directory) of a job on this node. The number is the ID of the upload that stores the job's outputs.
     Workspace(u64),
 }
 
@@ -70,7 +70,8 @@ pub(crate) struct Outgoing {
     pub(crate) sent: usize,
 }
 
-/// The node takes the contents of the `pub(crate)` queues after each [`step`](Self::step).
+/// This node's part of the replicated chunk store. The `pub(crate)` fields are output queues, which the node drains after each
+/// [`step`](Self::step).
 #[derive(Debug)]
 pub(crate) struct ChunkStore {
     me: u16,
@@ -79,9 +80,10 @@ pub(crate) struct ChunkStore {
     sweeper: Sweeper,
     waiters: BTreeMap<Digest, Vec<Waiter>>,
     writes: Vec<Write>,
-    /// The number of the last round of offers. It starts at a random value, so that no earlier process has used it.
+    /// The number of the last round of offers (see `writes`). It starts at a random value, so that a restarted node does not reuse a
+    /// number.
     last_round: u64,
-    /// The last [`ChunkMessage::Complete`] of each node.
+    /// For each node, the log index in its last [`ChunkMessage::Complete`]. That node has all chunks that were added up to this index.
     complete: BTreeMap<u16, u64>,
     pub(crate) messages: Vec<(u16, ChunkMessage)>,
     pub(crate) outgoing: BTreeMap<u16, VecDeque<Outgoing>>,
@@ -133,7 +135,7 @@ impl ChunkStore {
         self.writes.push(Write::new(chunk, bytes, caller, cx.now()));
     }
 
-    /// Drops a workspace's upload and its unfinished writes, which get no reply.
+    /// Abandons a workspace's upload. Its unfinished writes are dropped without a reply.
     pub(crate) fn abandon(&mut self, upload: u64) {
         self.writes.retain(|write| write.caller != Caller::Workspace(upload));
         self.operations.push(FileOperation::Abandon { upload });
@@ -258,7 +260,7 @@ impl ChunkStore {
         is_leader: bool,
         cx: &mut impl Context,
     ) -> Option<ChunkMessage> {
-        // An earlier process may have left garbage, even if the catalog is empty.
+        // List the disk even if the catalog is empty, because garbage may remain from before a restart.
         if self.copies.directory.is_some() {
             self.copies.request_list(cx);
         }
@@ -267,13 +269,14 @@ impl ChunkStore {
         (store.topics.files.chunk_count() > 0).then(|| ChunkMessage::Complete(self.repair.complete_index()))
     }
 
-    /// Whether `node` has reported that it has all chunks that the log entries up to `index` have added.
+    /// Whether `node` has reported that it has every chunk that was added to the catalog at or before the log index `index`.
     pub(crate) fn has_copies(&self, node: u16, index: u64, store: &JobStore) -> bool {
         let complete = self.complete.get(&node).copied().unwrap_or_default();
         store.topics.files.chunks_after(complete).next().is_none_or(|(first, _)| first > index)
     }
 
-    /// Forgets the state of a node that has become unreachable. It may return with an empty disk.
+    /// Forgets which chunks the unreachable nodes have, because such a node may return with an empty disk. Also drops the chunks that are
+    /// queued for those nodes.
     pub(crate) fn forget_unreachable(&mut self, is_reachable: impl Fn(u16) -> bool) {
         self.complete.retain(|node, _| *node == self.me || is_reachable(*node));
         self.outgoing.retain(|node, _| is_reachable(*node));

@@ -1,8 +1,8 @@
 //! Encrypts secrets and the URLs of webhooks before they are proposed, so that no log entry or snapshot contains them.
 //!
-//! The cipher is XChaCha20-Poly1305, with a key that is derived from the cluster key. The nonce is an HMAC of the name
-//! and the value. Equal inputs therefore have equal ciphertexts, which keeps a repeated submission or `apply`
-//! idempotent, and reveals nothing but that equality.
+//! The cipher is XChaCha20-Poly1305, with a key that is derived from the cluster key. The nonce is an HMAC of the name and the value. Equal
+//! inputs therefore have equal ciphertexts, which keeps a repeated submission or `apply` idempotent. The ciphertexts reveal only whether
+//! two inputs are equal.
 
 use chacha20poly1305::aead::{Aead as _, Payload};
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305};
@@ -34,7 +34,7 @@ fn cipher(key: &Key) -> XChaCha20Poly1305 {
     XChaCha20Poly1305::new(&derive(key, &["cipher"]).into())
 }
 
-/// Returns the HMAC of `parts`, of which only the last may contain a NUL byte.
+/// Returns the HMAC of `parts`. The parts are joined with NUL bytes, so only the last part may itself contain a NUL byte.
 fn derive(key: &Key, parts: &[&str]) -> [u8; 32] {
     let mac =
         <Hmac<Sha256> as Mac>::new_from_slice(&key.storage_seed()).expect("HMAC takes keys of every length");

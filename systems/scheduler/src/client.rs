@@ -1,9 +1,9 @@
 //! The client page, where users create payloads, submit them and watch their results arrive. A payload is a generated
 //! sample job. In a single-machine cluster, the process that serves this page also runs the nodes.
 //!
-//! The page keeps no copy of the jobs. It polls whichever node responds, and proxies the JSON API to the nodes. The
-//! page must stay correct while the leader changes, so a job is shown as executing until a node reports otherwise. A
-//! job that no node accepted is resubmitted with the same key, so that it is not duplicated.
+//! The page keeps no copy of the jobs. It polls whichever node responds, and proxies the JSON API to the nodes. The page must stay correct
+//! while the leader changes, so it keeps showing a job as executing until a node reports otherwise. If no node confirms a submission, the
+//! page resubmits the job with the same idempotency key, so that the job is not duplicated.
 
 mod cluster_view;
 mod failover;

@@ -10,7 +10,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use wire::cluster_auth::Key;
 
-/// Functions that act on the node's own process. They can be replaced, because a simulated node has no process.
+/// Functions that act on the node's own process. They are configurable because a node in a simulation has no process of its own.
 #[derive(Clone, Copy, Debug)]
 pub struct ProcessHooks {
     /// Prints a log line.
@@ -101,29 +101,32 @@ impl Config {
 pub struct Settings {
     /// The basic configuration.
     pub config: Config,
-    /// The data directory. Files of jobs are refused when its disk is nearly full.
+    /// The data directory. When its disk is nearly full, the node refuses to store the input and output files of jobs.
     pub data_dir: Option<std::path::PathBuf>,
-    /// The user IDs for jobs with files. If the range is empty, their files belong to this process's user.
+    /// Each job with input or output files gets a user ID from this range. If the range is empty, the files of those jobs belong to this
+    /// process's user.
     pub job_users: core::ops::Range<u32>,
     /// The key that all nodes of the cluster share, if they have one.
     pub cluster_key: Option<Key>,
-    /// The path of the key's file, for instructions to the operator.
+    /// The path of the file that holds the cluster key. It appears in messages that tell the operator which file to copy to a new node.
     pub key_file: Option<Box<str>>,
-    /// The link address of each node in [`Config::members`]. Nodes that join later get the addresses from here.
+    /// For each node in [`Config::members`], the address at which it accepts connections (links) from other nodes. These addresses are
+    /// passed on to nodes that join later.
     pub links: BTreeMap<NodeId, Address>,
     /// The address to listen on, if it differs from this node's [`Member::http`].
     pub listen: Option<Address>,
-    /// For a node that has joined a running cluster, the list that it received. [`Config::members`] then has only this node.
+    /// If this node joined a running cluster, the member list that it received when it joined. [`Config::members`] then has only this node.
     pub joined: Option<MemberList>,
     /// Called with a message when the node has been removed from its cluster. The node does nothing afterwards.
     pub on_removed: fn(&str),
-    /// The labels by which jobs can select this node. The node adds the label `node`, with its name.
+    /// The labels by which jobs can select this node. The node adds the label `node`, whose value is the node's name.
     pub labels: BTreeMap<String, String>,
     /// How long this node's jobs keep running without contact to a leader. The default and minimum is one second.
     /// The nodes of a cluster may have different values.
     pub worker_timeout: Duration,
-    /// Identifies the set of processes that `has_exited` can see. If a worker has the same value as the leader, its jobs
-    /// are reassigned as soon as its process has exited. With `None`, they are reassigned only after the timeout.
+    /// Identifies the set of processes that `has_exited` can see. If a worker and the leader have the same value, the leader can check the
+    /// worker's process directly, and reassigns the worker's jobs as soon as that process has exited. With `None`, the jobs are reassigned
+    /// only after the worker timeout.
     pub pid_space: Option<String>,
     /// Returns whether it is certain that no process with this ID is running.
     pub has_exited: fn(u32) -> bool,

@@ -1,8 +1,8 @@
 //! Streams a job's output files as HTTP responses, for both the nodes and the client page.
 //!
-//! The *owner*, which is the node's API or the client page, supplies the chunks. A download asks for its next chunk
-//! only when the connection has room, so it holds a few chunks at most. If a download fails after its response has
-//! begun, the connection is reset, so that the client cannot mistake a part for the whole.
+//! The *owner*, which is the node's API or the client page, supplies the chunks. A download asks for its next chunk only when the
+//! connection can take more data, so each download holds at most a few chunks in memory. If a download fails after its response has begun,
+//! the connection is reset, so that the client cannot mistake a truncated download for a complete one.
 
 use crate::file_set::{Digest, Download, Manifest, Reader, relative_path};
 use machine::{Blob, BlockingWork, ConnId, Context, DisconnectReason, Parcel, Ticket};
@@ -18,7 +18,7 @@ use web::{HttpServer, Method, Request, RequestId, Response};
 /// The ticket of the blocking work that checks and converts chunks.
 pub(crate) const DOWNLOADS: Ticket = Ticket(u64::from_be_bytes(*b"download"));
 
-/// The routes for all files of a job, and for one path.
+/// The two download routes. The first returns all output files of a job, and the second returns one file or directory.
 pub(crate) const ROUTES: [&str; 2] = ["/api/v1/jobs/{id}/files", "/api/v1/jobs/{id}/files/{path..}"];
 
 pub(crate) const OCTETS: &str = "application/octet-stream";
@@ -162,7 +162,8 @@ impl Downloads {
         }
     }
 
-    /// Writes to the connections that have room. Returns the chunks that the owner must pass to [`Self::on_chunk`].
+    /// Writes to the connections that can take more data. Returns the digests of the chunks that are needed next. The owner must fetch each
+    /// chunk and pass it to [`Self::on_chunk`].
     pub(crate) fn step<R: Copy>(
         &mut self,
         server: &mut HttpServer<R>,

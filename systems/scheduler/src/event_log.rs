@@ -1,4 +1,4 @@
-//! A bounded log of human-readable lines. Lines are numbered, so that a follower receives each one once.
+//! A bounded log of human-readable lines. Lines are numbered, so that a reader who follows the log receives each line exactly once.
 
 use std::collections::{BTreeMap, VecDeque};
 

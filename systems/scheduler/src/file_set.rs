@@ -5,9 +5,9 @@
 //! size and not on its number of files. Index chunks hold the names, the modes and the positions of the contents. A
 //! [`Manifest`] lists the chunks of a set.
 //!
-//! [`Packer`] turns files into chunks. [`Reader`] turns chunks into calls of a [`Sink`], such as [`Unpacker`]. They
-//! handle one chunk per call, so their memory does not depend on the size of a file. They hash and use the disk, so a
-//! service must call them as blocking work.
+//! [`Packer`] turns files into chunks. [`Reader`] turns chunks into calls of a [`Sink`], such as [`Unpacker`]. Both the packer and the
+//! reader handle one chunk per call, so their memory use does not depend on the size of a file. Both compute hashes and may use the disk,
+//! so a service must run them on the thread pool, as blocking work.
 
 mod index;
 mod pack;

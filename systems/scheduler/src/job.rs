@@ -46,9 +46,9 @@ pub struct Job {
     pub key: String,
     pub spec: JobSpec,
     pub state: JobState,
-    /// The number of the last attempt, from 1; 0 before the first.
+    /// The number of the last attempt. Attempts are numbered from 1, and the value is 0 until the first attempt.
     pub attempt: u32,
-    /// The number of workers lost since the job was submitted or last retried.
+    /// How many times the job has lost its worker since it was submitted or last retried.
     pub workers_lost: u32,
     /// The worker of the last attempt.
     pub worker: Option<u16>,
@@ -110,7 +110,7 @@ impl JobResult {
         self.exit == 0 && self.why.is_none()
     }
 
-    /// Returns the total length of its strings, in bytes.
+    /// Returns the total length of the result's strings, in bytes.
     pub(crate) fn text_bytes(&self) -> usize {
         let reasons = self.why.iter().chain(&self.note).map(String::len).sum::<usize>();
         self.stdout.len() + self.stderr.len() + reasons

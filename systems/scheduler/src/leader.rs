@@ -1,8 +1,8 @@
 //! The leader's logic. It assigns waiting jobs to workers, asks workers to run their jobs, and reclaims the jobs of
 //! lost workers.
 //!
-//! The leader bases its decisions on the job store and on heartbeats, and proposes every decision as a change. A leader
-//! that dies therefore has no private state that its successor needs.
+//! The leader bases its decisions on the job store and on heartbeats, and proposes every decision as a change. If the leader dies, its
+//! successor therefore needs none of its private state.
 //!
 //! The job store does not reflect a proposal until it is committed. The leader remembers each proposal until it takes
 //! effect, or until a timeout shows that it was lost.
@@ -24,12 +24,12 @@ use machine::{Instant, Now, Rng};
 use reservation::{HeldJob, RESERVE_AFTER, Reservations};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The maximum number of uncommitted assignments. This many assignments are enough to fill one disk write.
+/// The maximum number of uncommitted assignments. At this limit, the leader assigns no more jobs until some assignments have been
+/// committed. The number is large enough for the batch to fill one disk write.
 const ASSIGNING_MAX: usize = 1024;
 
-/// The maximum number of jobs that the leader skips one by one in a pass over the queue, because no worker can take
-/// them. Beyond this limit, the leader skips all jobs with the same *demand* (size and required labels) at once, so
-/// that they never block other jobs.
+/// In one pass over the queue, the leader skips up to this many unplaceable jobs one by one. After that, an unplaceable job makes it skip
+/// all jobs with the same *demand* (size and required labels) at once. Unplaceable jobs therefore never block the jobs behind them.
 const SKIPPED_MAX: usize = 64;
 
 /// A proposal or message that has had no effect is repeated after this interval.
@@ -77,11 +77,11 @@ pub(crate) struct Leader {
     /// The workers whose process has exited, each with its boot ID and the time at which the exit was noticed.
     exited: BTreeMap<u16, (u64, Instant)>,
     pub(crate) confirmations: Confirmations,
-    /// The origins of the log entries that are not applied yet. Nodes resend a proposal that is slow to commit. This
-    /// set keeps the duplicates out of the log, where they would slow commits down further.
+    /// Identifies the proposals that are in the log but have not been applied yet. Nodes resend a proposal that is slow to commit. This set
+    /// keeps the duplicates out of the log, where they would slow commits down further.
     pub(crate) proposed: BTreeSet<Origin>,
-    /// Workers that have announced their shutdown, with their boot IDs. The job store shows a shutdown only once the
-    /// announcement is committed, and a job that was assigned to the worker in the meantime would never start.
+    /// Workers that have announced their shutdown, with their boot IDs. The job store shows a shutdown only once the announcement is
+    /// committed. Without this set, the leader could assign a job to the worker in the meantime, and that job would never start.
     stopping: BTreeSet<(u16, u64)>,
     assigning: BTreeMap<JobId, PendingAssignment>,
     /// For each job whose worker is lost, when the leader proposed `Change::WorkerLost`.
@@ -96,7 +96,7 @@ pub(crate) struct Leader {
     /// has room for it, although some worker still has room for smaller jobs.
     passed_since: BTreeMap<Demand, Instant>,
     purge_at: Instant,
-    /// The store's clock, and when this leader first saw that value.
+    /// The last value of the job store's clock, in Unix milliseconds, and the time at which this leader first saw that value.
     store_clock: (u64, Instant),
 }
 
@@ -276,7 +276,8 @@ impl Leader {
         Action::Propose(Change::Assigned { id, attempt, worker, boot_id, why })
     }
 
-    /// Returns the jobs that workers hold. Jobs that a previous leader started are treated as having just begun.
+    /// Returns the jobs that workers hold. This leader does not know how long the jobs started by a previous leader have been running, so
+    /// it assumes that they have just begun.
     fn held_jobs(&self, now: Instant, store: &JobStore) -> Vec<HeldJob> {
         let held = store.with_workers().filter_map(|job| {
             let ran = self.run_sent.get(&job.id).map_or(Duration::ZERO, |sent| now.since(sent.at));
@@ -299,8 +300,8 @@ impl Leader {
         clocks.at < self.backing_off.entry(job.id).or_insert(until).at
     }
 
-    /// Returns the workers that may get jobs, with their current load. The leader is included only if it can take jobs
-    /// that no other worker can.
+    /// Returns the workers that may get jobs, with their current load. The leader itself is included only if it may be needed: no other
+    /// worker is as large, or a waiting job requires labels.
     fn candidates(&self, now: Instant, store: &JobStore, takes_jobs: impl Fn(u16) -> bool) -> Vec<Candidate> {
         let is_candidate = |number: &u16, worker: &WorkerStatus| {
             let is_stopping = self.is_stopping(*number, worker.heartbeat.boot_id);

@@ -1,13 +1,13 @@
 //! Leases, which limit how long a worker may run programs without an acknowledgement from the leader.
 //!
-//! The lease makes it safe to reassign a job. The worker measures its timeout from when it *sent* its last acknowledged
-//! heartbeat ([`OwnLease`]), and its process supervisor then stops the programs. The leader measures from when the last
-//! heartbeat *arrived* ([`WorkerStatus`]), and also waits for the grace period and a margin. The programs therefore stop
-//! before the leader reassigns their jobs, however long messages take, if the clock rates differ by less than 5 %.
+//! The lease makes it safe to reassign a job. The worker measures its timeout from when it *sent* its last acknowledged heartbeat
+//! ([`OwnLease`]). When the timeout expires, the worker's process supervisor stops the programs. The leader measures the same timeout from
+//! when the last heartbeat *arrived* ([`WorkerStatus`]), and also waits for the grace period and a margin. Provided that the two clocks'
+//! rates differ by less than 5 %, the programs therefore stop before the leader reassigns their jobs, however long messages take.
 //!
-//! A deposed leader must not extend a lease, because its successor starts counting when it is elected. An
-//! acknowledgement therefore states how long ago a majority last confirmed the leader's term ([`Confirmations`]), and
-//! the worker shortens the lease accordingly.
+//! A deposed leader must not extend a lease, because the new leader measures a silent worker's timeout from its own election, and would not
+//! know of the extension. An acknowledgement therefore states how long ago a majority last confirmed the leader's term ([`Confirmations`]),
+//! and the worker shortens the lease accordingly.
 
 use crate::message::Heartbeat;
 use core::time::Duration;
@@ -15,17 +15,20 @@ use machine::Instant;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 
-/// The shortest silence after which a worker's jobs are reassigned. A node that is silent for this long is shown as dead.
+/// A worker must be silent for at least this long before its lease counts as expired and its jobs are reassigned. A node that is silent for
+/// this long is shown as dead.
 pub(crate) const LEASE: Duration = Duration::from_millis(1500);
 
-/// The shortest timeout of a worker, which is also the default. It is long enough for an election.
+/// The minimum and default time for which a worker keeps running its programs without an acknowledgement from the leader. It is long enough
+/// for a new leader to be elected.
 const STOP_AFTER: Duration = Duration::from_millis(1000);
 
-/// A confirmation that is at most this old does not shorten a lease. The value is half of the margin between
-/// `STOP_AFTER` and `LEASE`.
+/// If a majority confirmed the leader's term at most this long ago, the worker gets a full lease. If the confirmation is older, the lease
+/// is shortened by the excess. The value is half of the margin between `STOP_AFTER` and `LEASE`.
 const CONFIRMATION_LASTS: Duration = Duration::from_millis(250);
 
-/// The maximum number of unacknowledged heartbeats that are tracked. Older ones no longer matter.
+/// The maximum number of unacknowledged heartbeats that are tracked. Beyond that, the oldest is forgotten, and an acknowledgement for it is
+/// ignored.
 const UNACKNOWLEDGED_MAX: usize = 64;
 
 /// How long a worker keeps running its programs without an acknowledgement.
@@ -39,8 +42,9 @@ impl WorkerTimeout {
         Self(timeout.max(STOP_AFTER))
     }
 
-    /// Returns how much of a job's grace period applies when the lease expires. An operator who sets a short timeout
-    /// wants a fast failover, which a long grace period would defeat.
+    /// Returns how much of a job's grace period applies when the lease expires. The grace period is capped at the amount by which this
+    /// timeout exceeds `STOP_AFTER`, because an operator who sets a short timeout wants a fast failover, which a long grace period would
+    /// defeat.
     pub(crate) fn limit_grace(self, grace: Duration) -> Duration {
         grace.min(self.0.saturating_sub(STOP_AFTER))
     }
@@ -54,11 +58,11 @@ impl WorkerTimeout {
 /// Tracks the latest time at which this leader is certain not to have been replaced.
 #[derive(Debug, Default)]
 pub(crate) struct Confirmations {
-    /// For each node, when the leader sent the last request that the node has confirmed.
+    /// For each node, the time at which the leader sent the last `ConfirmTerm` request that the node has confirmed.
     asked_at: BTreeMap<u16, Instant>,
-    /// The last time at which no job depended on the leader's leases. This time counts as confirmed. If the leader had
-    /// already been replaced at this time, none of its later assignments can commit, so no job can run under its
-    /// leases.
+    /// The last time at which no job depended on the leader's leases. It is treated as if a majority had confirmed the leader's term then.
+    /// That is safe even if the leader had already been replaced by then, because none of its later assignments can commit, so no job can
+    /// run under its leases.
     pub(crate) unneeded_at: Option<Instant>,
 }
 
@@ -67,7 +71,7 @@ impl Confirmations {
         self.asked_at.insert(node, asked_at);
     }
 
-    /// Returns the latest time that a majority of `voters` has confirmed.
+    /// Returns the latest time at which a majority of `voters` had confirmed the leader's term, or `unneeded_at` if that is later.
     pub(crate) fn latest(&self, voters: impl Iterator<Item = u16>) -> Option<Instant> {
         let mut times: Vec<_> = voters.map(|node| self.asked_at.get(&node).copied()).collect();
         times.sort_unstable();
@@ -90,9 +94,8 @@ impl WorkerStatus {
         Self { heartbeat_at: now, heartbeat, is_reported_dead: false }
     }
 
-    /// Whether the worker may be given a job. The worker must have a recent heartbeat, and report
-    /// resources. The age limit for the heartbeat allows for idle workers, which send heartbeats less often. A worker
-    /// whose disk is full reports no resources.
+    /// Whether the worker may be given a job. Its last heartbeat must be recent and must report some CPU capacity. The age limit is long
+    /// enough for idle workers, which send heartbeats less often. A worker whose disk is full reports no capacity.
     pub(crate) fn is_available(&self, now: Instant) -> bool {
         let is_live = now.since(self.heartbeat_at) < STOP_AFTER;
         is_live && self.heartbeat.resources.cpu_milli > 0

@@ -7,14 +7,15 @@
 //! Invariants:
 //!
 //! - An acknowledged job is on the disks of a majority of nodes, and ends exactly once.
-//! - Only the most recently assigned attempt can end a job. Results of other attempts are stored as late.
+//! - Only the most recently assigned attempt can end a job. The result of any other attempt is stored as a *late result*, which does not
+//!   change the job's state.
 //! - A job marked `at_most_once` is never started twice.
 //! - A worker that has lost contact with the leader stops its programs before their jobs are reassigned.
 //!
-//! Any node receives a job over HTTP (`api`), proposes it to the leader (`node`), and acknowledges it once it is
-//! committed. The leader chooses a worker (`leader`) and proposes the assignment. Once that is committed, the worker
-//! starts the program (`worker`). When the program ends, the worker proposes the result repeatedly, until the result
-//! appears in the worker's own copy of the jobs. There is a [`CrashPoint`] between each pair of steps.
+//! A client can submit a job to any node over HTTP (`api`). That node proposes the job to the leader (`node`), and acknowledges the job
+//! once it is committed. The leader chooses a worker (`leader`) and proposes the assignment. Once that is committed, the worker starts the
+//! program (`worker`). When the program ends, the worker proposes the result repeatedly, until the result appears in the worker's own copy
+//! of the jobs. There is a [`CrashPoint`] between each pair of steps.
 
 #![forbid(unsafe_code)]
 

@@ -1,8 +1,8 @@
 //! The list of a cluster's members, which is replicated through the log.
 //!
-//! The list defines which nodes belong to the cluster, and where they are. The leader changes the voters and learners of
-//! the Raft group until they match the list. A change replaces the whole list, and takes effect only if it is based on
-//! the current version, so two changes that are each safe alone cannot combine into an unsafe one.
+//! The list defines which nodes belong to the cluster, and where they are. The leader changes the voters and learners of the Raft group
+//! until they match the list. A change replaces the whole list, and takes effect only if it is based on the current version. Two concurrent
+//! changes that are each safe alone therefore cannot combine into an unsafe change.
 
 mod changes;
 mod location;
@@ -28,7 +28,7 @@ pub const REMOVED: &str = "this node has been removed from its cluster; to make 
 pub struct MemberList {
     /// Grows by one with every change. Version 0 is the configured list of founders, which is not replicated.
     pub(crate) version: u64,
-    /// The IDs with which the cluster was founded, in ascending order. They are part of its identity.
+    /// The IDs of the nodes that founded the cluster, in ascending order. They are part of the cluster's identity.
     pub(crate) founders: Vec<u16>,
     /// The highest ID that a member has ever had. IDs are never reused.
     pub(crate) last_id: u16,
@@ -50,9 +50,10 @@ pub(crate) struct ListedNode {
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Plan {
     Stay,
-    /// The member starts to leave when the member with this ID has joined.
+    /// The member is being replaced. It starts to leave once its replacement, which has this ID, has joined.
     ReplaceWith(u16),
-    /// The member stays in the list until it has left the Raft group, because that change may need its vote.
+    /// The member is being removed. It stays in the list until it has left the Raft group, because the group may need its vote to commit
+    /// the removal.
     Leave,
 }
 
@@ -80,7 +81,7 @@ impl MemberList {
         self.get(id).is_none_or(|node| node.plan == Plan::Leave)
     }
 
-    /// Returns the members that have become voters. They include any member that is replacing its disk.
+    /// Returns the members that have become voters. A member that has lost its disk and is still catching up is included.
     pub(crate) fn joined(&self) -> impl Iterator<Item = NodeId> {
         self.nodes.iter().filter(|node| node.has_joined).map(|node| NodeId(node.id))
     }

@@ -34,7 +34,8 @@ pub enum Message {
         /// The time since a majority last confirmed `term`.
         unconfirmed_ms: u64,
     },
-    /// Asks a node to confirm that it knows no term after the leader's. `asked_ns` is the leader's monotonic time.
+    /// Sent by the leader to ask a node to confirm that it has seen no term newer than `term`. `asked_ns` is the time of sending, on the
+    /// leader's monotonic clock.
     ConfirmTerm {
         term: u64,
         asked_ns: u64,
@@ -119,6 +120,6 @@ pub enum ChunkMessage {
         offset: u32,
         is_last: bool,
     },
-    /// The sender has all chunks that the log entries up to this index have added.
+    /// The sender has every chunk that was added to the catalog at or before this log index.
     Complete(u64),
 }

@@ -70,9 +70,8 @@ pub(crate) const TICK: TimerId = TimerId(3);
 /// The tick interval while there is work to do. Each tick sends a heartbeat.
 const TICK_EVERY: Duration = Duration::from_millis(100);
 
-/// The tick interval while the cluster is idle. It is longer than `TICK_EVERY`, because each heartbeat wakes every
-/// other node. It is under half a lease, so that nodes still appear alive. When a job arrives in an idle cluster, all
-/// nodes tick immediately.
+/// The tick interval while the cluster is idle. It is longer than `TICK_EVERY`, because each heartbeat wakes every other node. It is less
+/// than half of `LEASE`, so that idle nodes are not taken for dead. When a job arrives in an idle cluster, all nodes tick immediately.
 const IDLE_TICK_EVERY: Duration = Duration::from_millis(700);
 
 /// The factor by which Raft's own heartbeats slow down while the cluster is idle. The election timeout, which is up to
@@ -121,7 +120,7 @@ pub struct Node {
     /// A recent wall-clock time, in Unix milliseconds. It is used only for display.
     wall_ms: u64,
     logs: Logs,
-    /// Whether the node is simulating a crash.
+    /// Whether the node is simulating a crash, which a user can request with `/stop`.
     pub(crate) is_stopped: bool,
     /// Set once the node has been asked to shut down.
     shutdown: Option<Shutdown>,
@@ -197,7 +196,7 @@ impl Node {
         self.leader.is_some()
     }
 
-    /// Returns this node's Raft state, which includes the term and the standing of each node.
+    /// Returns this node's Raft state, which includes the term and each node's standing in the group, such as voter or learner.
     #[must_use]
     pub fn group(&self) -> &Group {
         &self.raft
@@ -274,8 +273,8 @@ impl Node {
         !self.is_stopped && !self.storage.is_full && !self.storage.has_failed
     }
 
-    /// Whether the cluster is idle from this node's point of view: no job is running or can be assigned, no request or
-    /// shutdown is in progress, and there is a leader.
+    /// Whether the cluster is idle from this node's point of view: no job is running or can be assigned, no request, shutdown or membership
+    /// change is in progress, and there is a leader.
     fn is_idle(&self) -> bool {
         self.store.counts().with_workers == 0
             && !self.has_placeable_job()

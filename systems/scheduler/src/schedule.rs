@@ -1,7 +1,7 @@
 //! The calendar side of schedules: what a schedule is, when it occurs, and which occurrences are due.
 //!
-//! This module reads the time-zone database, which may differ between nodes. Only the leader therefore computes
-//! occurrences. It writes them into the log as a [`Step`], which every node applies without a calendar.
+//! This module reads the time-zone database, which may differ between nodes. To keep the nodes' states identical, only the leader computes
+//! occurrences. It writes them into the log as a [`Step`], which every node can apply without any calendar calculations.
 
 mod position;
 mod spec;

@@ -50,7 +50,7 @@ impl<C> Scheduler<C> {
         }
     }
 
-    /// Handles a closed connection. Returns whether it was a child's pipe or led to a webhook.
+    /// Handles a closed connection. Returns whether it was a child's pipe or a connection to a webhook.
     fn on_own_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context) -> bool {
         let is_own = self.node.as_mut().is_some_and(|node| {
             let is_webhook = node.webhooks.client.owns(conn);
@@ -114,7 +114,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Scheduler<C> {
             self.api.on_bytes(conn, input, node, cx);
             self.finish_event(cx);
         } else if !node.workspaces.is_empty() {
-            // The output may have to be written to a file.
+            // The bytes came from a child's pipe. If its job has `keep_output`, they must be written to a file in the job's workspace.
             node.schedule_advance(cx);
         }
     }

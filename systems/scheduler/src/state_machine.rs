@@ -3,11 +3,11 @@
 //!
 //! These invariants hold for any order of entries:
 //!
-//! - A job's outcome never changes unless the job is retried. Only its last attempt can end it, and any other result is
-//!   stored as late.
+//! - A job's outcome never changes unless the job is retried. Only its last attempt can end it, and the result of any other attempt is only
+//!   stored, as a *late result*.
 //! - A job marked `at_most_once` is assigned at most once.
 //! - A job is assigned only while all of its prerequisites are met.
-//! - A key identifies one job for as long as that job is stored.
+//! - An idempotency key identifies one job for as long as that job is stored.
 //!
 //! Entries can race. For example, a result may be in flight when a lease expires, or a job may be cancelled while its
 //! assignment is being proposed. A change to an attempt therefore carries the attempt's number, and has no effect if
@@ -69,12 +69,12 @@ pub struct JobStore {
     jobs: BTreeMap<JobId, Arc<Job>>,
     waiting: Queue,
     with_workers: BTreeSet<JobId>,
-    /// The number of waiting jobs that are not in the queue.
+    /// The number of waiting jobs that are kept out of the queue, for example because they have unmet prerequisites.
     blocked: usize,
     graph: Graph,
     retention: Retention,
     pub(crate) topics: Topics,
-    /// The jobs that [`settle`](Self::settle) has to examine. The list is empty between entries.
+    /// The jobs that [`settle`](Self::settle) has to examine. The list is non-empty only while a log entry is being applied.
     unsettled: VecDeque<JobId>,
     /// All jobs except the elements of arrays, by the index of the entry that accepted them.
     accepted: BTreeSet<(u64, JobId)>,

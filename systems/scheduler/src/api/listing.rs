@@ -1,7 +1,7 @@
 //! The list of jobs, with its filters and pages.
 //!
-//! A page ends with a cursor, which is the sort key of the next item. Unlike an offset, a cursor stays valid while jobs
-//! are added and removed, and a late page costs no more than the first.
+//! A page ends with a cursor, which is the sort key of the next item. Unlike an offset, a cursor stays valid while jobs are added and
+//! removed, and a page far down the list costs no more to fetch than the first page.
 
 use super::routes::{Answer, Call, TopicRoute};
 use super::views;
@@ -19,7 +19,7 @@ pub(super) const ROUTES: &[TopicRoute] = &[TopicRoute::get("/api/v1/jobs", list)
 const LIMIT: usize = 100;
 const LIMIT_MAX: usize = 1000;
 
-/// A page with `results` ends once it has this many bytes of output.
+/// If the request has the parameter `results`, a page ends early once its jobs have this many bytes of output in total.
 const OUTPUT_BYTES_MAX: usize = 256 << 10;
 
 /// A number by which a list is sorted, and an ID that breaks ties.
@@ -146,8 +146,8 @@ fn list(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
         (None, Some(id)) => {
             let found = JobId::parse(&id).and_then(|id| store.job(id).zip(store.array(id)));
             let (job, array) = found.ok_or_else(|| Reply::error(404, "there is no such array"))?;
-            // The elements that have not been created yet differ only in their index, so the filter is applied to just
-            // one of them.
+            // Array elements that have not been created as jobs yet differ only in their index, so the filter is applied to just one of
+            // them.
             let mut allows_planned = None;
             let keys = array.indexes.iter_from(first).map(|index| (u64::from(index), job.id.element(index)));
             let keys = keys.filter(|(_, id)| match store.job(*id) {

@@ -1,5 +1,5 @@
-//! The routes that add, remove and replace nodes. Each request stores a plan in the member list, which the leader then
-//! carries out.
+//! The routes that add, remove and replace nodes. A request only records the intended change (a `Plan`) in the member list. The leader then
+//! carries out the change.
 
 use super::routes::{Answer, Call, TopicRoute};
 use crate::members::{MemberList, NewNode, Plan, Refusal, key_check};
@@ -37,7 +37,8 @@ fn check_join(node: &Node, id: u16, check: &str, now: Instant) -> Result<(), Rep
         };
         return Err(Reply::error(403, why));
     }
-    // Both conditions can be temporary, so the status asks the node to retry.
+    // An existing member may have the same address. Both conflicts below can be temporary, so the reply has status 503, which makes the new
+    // node retry.
     let conflict = match node.member_list().get(id) {
         Some(member) if member.plan == Plan::Leave => "is still being removed",
         Some(_) if node.is_reachable(NodeId(id), now) => "is still running",

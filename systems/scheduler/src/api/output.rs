@@ -120,7 +120,8 @@ fn is_live(job: &Job, attempt: u32, node: &Node, now: Instant) -> bool {
     attempt == job.attempt && (job.state.is_with_worker() || is_cancelling())
 }
 
-/// Returns a stored result's output from `position` on. The stored bytes have a marker line in place of omitted output.
+/// Returns a stored result's output from `position` on. `position` is an offset into everything that the program printed. If `left_out`
+/// bytes of that output were omitted, `bytes` has a marker line in their place.
 fn part_of_result(bytes: &[u8], left_out: u64, position: u64) -> OutputPart {
     let note = gap_line(left_out);
     let gap = bytes.windows(note.len()).position(|window| left_out > 0 && window == note.as_bytes());

@@ -1,4 +1,4 @@
-//! Checks the parameters of API requests. An unknown parameter causes an error that names it. Ignoring the parameter
+//! Checks the parameters of API requests. An unknown parameter is rejected, and the error message includes its name. Ignoring the parameter
 //! would be wrong, because the client expects it to have an effect.
 
 use super::Endpoint;

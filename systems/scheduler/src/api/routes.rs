@@ -1,8 +1,8 @@
 //! The JSON routes of *topics*, which are features such as schedules, secrets and files. A topic lists its routes in a
 //! table, and handles each with a plain function.
 //!
-//! A handler runs once this node has applied everything that was committed before the request, so its reads are
-//! linearizable. It either replies, or proposes operations whose reply goes to the client.
+//! A handler runs once this node has applied everything that was committed before the request, so its reads are linearizable. The handler
+//! either replies directly or proposes operations to the Raft group. In the second case, the client gets the reply of the last operation.
 
 use super::{Api, Endpoint, TABLES, parameters};
 use crate::node::Node;
@@ -59,7 +59,7 @@ impl TopicRoute {
         Self { body_max, ..self }
     }
 
-    /// Runs the handler immediately, on a copy of the state that may be out of date.
+    /// Makes the handler run immediately, without waiting for this node to catch up. The state that the handler reads may be out of date.
     pub(super) const fn local(self) -> Self {
         Self { is_local: true, ..self }
     }
@@ -105,7 +105,7 @@ impl Call {
 
 pub(crate) enum Answer {
     Reply(Reply),
-    /// Proposes each operation once the one before it has succeeded. The client gets the last reply.
+    /// Proposes the operations one at a time, and stops at the first failure. The client gets the last reply.
     Propose(Vec<Operation>),
     /// Like `Propose`, but the client gets this reply if all operations succeed.
     ProposeThenReply(Vec<Operation>, Reply),

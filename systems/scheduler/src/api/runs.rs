@@ -23,7 +23,7 @@ fn list(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let state = listing::state(call, &RunState::ALL.map(RunState::name))?;
     let name = listing::name_pattern(call)?;
     let wanted = store.newest_runs(page.from).filter(|run| {
-        // The name of a schedule's run is `FILE:SCHEDULE`, and either half selects it.
+        // The name of a schedule's run is `FILE:SCHEDULE`, and the pattern may match either half or the whole name.
         let mut names = run.name.split(':').chain([run.name.as_str()]);
         state.is_none_or(|state| run.state.name() == state)
             && name.as_ref().is_none_or(|pattern| names.any(|name| listing::matches(pattern, name)))

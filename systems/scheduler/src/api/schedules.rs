@@ -6,7 +6,8 @@ use crate::schedule::{Occurrence, Timetable};
 use crate::state_machine::{DefinitionChange, DefinitionFile, JobStore, Operation, Reply, Schedule};
 use serde_json::{Value, json};
 
-/// The default number of schedules in a list, the default number of upcoming times, and the maximum for both.
+/// By default, a list has up to `LIST` schedules, and a schedule's details have `UPCOMING` future start times. A request can raise either
+/// number up to `LIST_MAX`.
 const LIST: usize = 100;
 const UPCOMING: usize = 5;
 const LIST_MAX: usize = 1000;
@@ -172,8 +173,7 @@ fn find_schedule<'a>(name: &str, store: &'a JobStore) -> Result<Option<&'a Sched
     Ok(schedule.map(AsRef::as_ref))
 }
 
-/// Returns the file's name and the definition's name for `FILE:NAME`. A bare `NAME` is accepted if only one file
-/// defines it.
+/// Looks up `FILE:NAME`, and returns the file's name and the definition's name. A bare `NAME` is accepted if only one file defines it.
 fn resolve<'a>(
     name: &'a str,
     store: &'a JobStore,

@@ -1,4 +1,4 @@
-//! The routes for secrets and for the default webhook, which is stored as a secret. No response contains a value.
+//! The routes for secrets and for the default webhook, which is stored as a secret. No response contains a secret's value.
 
 use super::routes::{Answer, Call, TopicRoute};
 use crate::cipher;
@@ -9,8 +9,8 @@ use crate::state_machine::{Operation, Reply};
 use serde_json::{Value, json};
 use web::Method;
 
-/// The maximum size of a value in bytes. The size limit of a job's command is this far below the kernel's limit, which
-/// leaves room for the value.
+/// The maximum size of a secret's value in bytes. A secret is passed to a job's program as an environment variable. To leave room for it,
+/// the size limit of a job's command is this many bytes below the kernel's limit.
 const VALUE_BYTES_MAX: usize = 16 * 1024;
 
 pub(super) const ROUTES: &[TopicRoute] = &[

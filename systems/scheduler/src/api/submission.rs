@@ -1,4 +1,5 @@
-//! Parses job submissions. An unknown field causes an error that names the field and suggests the most similar known field.
+//! Parses job submissions. An unknown field is rejected, with an error message that quotes its name and suggests the most similar known
+//! field.
 
 use crate::job::{JobOptions, JobSpec, parse_duration};
 use serde::Deserialize as _;
@@ -83,8 +84,8 @@ impl Kind {
 
 /// Reads and validates a job.
 ///
-/// Options that were added after the first release are stored among the environment variables, under names that no real
-/// variable can have (see [`JobSpec::option`]). This keeps the stored format of jobs compatible across releases.
+/// Options that have no field of their own in `JobSpec` are stored among the job's environment variables, under names that no real variable
+/// can have (see [`JobSpec::option`]). This keeps the stored format of jobs compatible across releases.
 ///
 /// # Errors
 /// Returns a message for the submitter if the job is invalid.
@@ -114,7 +115,7 @@ pub(crate) fn parse_value(json: &Value) -> Result<JobSpec, String> {
     parse(json.to_string().as_bytes())
 }
 
-/// Replaces each duration that is given as text with its number of seconds. Returns whether there was any.
+/// Replaces each duration that is given as text with its number of seconds. Returns whether any field was changed.
 fn convert_durations(fields: &mut Map<String, Value>) -> Result<bool, String> {
     let mut has_text = false;
     for (name, _) in FIELDS.iter().filter(|(_, kind)| *kind == Kind::Seconds) {
@@ -128,7 +129,7 @@ fn convert_durations(fields: &mut Map<String, Value>) -> Result<bool, String> {
     Ok(has_text)
 }
 
-/// Checks the JSON of a job as a node does. It does not look up the jobs, files and secrets that the job names.
+/// Checks the JSON of a job as a node does. It does not check that the jobs, files and secrets to which the job refers exist.
 ///
 /// # Errors
 /// Returns a message for the user if the job is invalid.
@@ -169,7 +170,7 @@ fn nearest(name: &str) -> Option<&'static str> {
     alike.map(|(_, known)| known).or_else(|| known.clone().find(|known| sorted(known) == sorted(&name)))
 }
 
-/// Converts the fields that are stored as options, for [`JobSpec::option`] to read.
+/// Validates the job's name and retry settings, and converts them to the pseudo environment variables that [`JobSpec::option`] reads.
 fn options(fields: &Map<String, Value>) -> Result<Vec<(String, String)>, String> {
     let mut options = Vec::new();
     let mut add = |name: &str, value: String| options.push((name.to_owned(), value));

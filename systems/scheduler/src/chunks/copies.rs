@@ -1,7 +1,8 @@
 //! This node's copies of chunks. A chunk is read from the runtime's blob store. If it is missing or damaged there, it is
 //! fetched from another node, checked against its digest, and stored.
 //!
-//! Chunks are only ever pulled, a few at a time, so a slow disk never accumulates data in memory.
+//! A node receives only the chunks that it has requested, and it requests a few at a time. Chunks therefore do not pile up in memory if its
+//! disk is slow.
 
 use super::Member;
 use crate::file_set::{CHUNK_BYTES_MAX, Digest};
@@ -16,11 +17,11 @@ pub(crate) const CHECKS: Ticket = Ticket(u64::from_be_bytes(*b"chunks  "));
 /// The maximum number of concurrent fetches. A fetch lasts from the request to another node until the chunk is fsynced.
 pub(super) const FETCHES_MAX: usize = 4;
 
-/// Another node is asked if the source has sent nothing for this long.
+/// If the node from which a chunk was requested sends nothing for this long, the chunk is requested from another node.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The disk space that chunks must leave free, in bytes. It is capped at a tenth of the disk. The Raft log needs this
-/// space, because even deleting files requires a log entry.
+/// A chunk is refused if the disk has fewer free bytes than this, or than a tenth of its size if that is less. The space is reserved for
+/// the Raft log, because even deleting files requires a log entry.
 const RESERVE_BYTES: u64 = 1 << 30;
 
 /// The result of [`Copies::obtain`].
@@ -28,11 +29,11 @@ const RESERVE_BYTES: u64 = 1 << 30;
 pub(super) enum Outcome {
     /// The chunk is durable on this node.
     Stored(Blob),
-    /// The chunk was received, but could not be stored for this reason.
+    /// The chunk was received, but could not be stored. The string is the reason.
     Refused(Blob, String),
-    /// The bytes from a client do not have the digest that it named.
+    /// The bytes that a client uploaded do not match the digest that the client gave for them.
     Mismatch,
-    /// No reachable node has the chunk, but another node may have it.
+    /// No reachable node has the chunk, but an unreachable node may have it.
     Unreachable,
     /// No node has the chunk.
     Lost,
@@ -56,7 +57,7 @@ struct Task {
     asked: BTreeMap<u16, bool>,
 }
 
-/// The result of the blocking work before a chunk is stored.
+/// The result of the checks that run on the thread pool before a chunk is stored.
 #[derive(Debug)]
 struct Check {
     is_intact: bool,
@@ -66,7 +67,7 @@ struct Check {
 #[derive(Debug)]
 pub(super) struct Copies {
     pub(super) directory: Option<PathBuf>,
-    /// The chunks on this node's disk. The set is incomplete until `is_listed`.
+    /// The chunks on this node's disk. The set is incomplete until `is_listed` is set.
     pub(super) present: BTreeSet<Digest>,
     pub(super) is_listed: bool,
     has_requested_list: bool,
@@ -209,7 +210,8 @@ impl Copies {
         part: &[u8],
         cx: &mut impl Context,
     ) {
-        // A node sends its chunks one after another, so a part is progress for all requests to that node.
+        // A node sends its chunks one after another, so our other requests to `sender` may be queued behind this chunk. Restart their
+        // timeouts too.
         for waiting in &self.fetching {
             if let Some(Task { stage: Stage::Fetching { from, heard_at, .. }, .. }) =
                 self.tasks.get_mut(waiting)

@@ -1,5 +1,5 @@
-//! Finds the chunks of the catalog that this node lacks, for example after an outage, after the loss of its disk, or as
-//! a new member.
+//! Finds the chunks that the catalog lists but this node does not have. Chunks are missing, for example, after the node was down, lost its
+//! disk, or has just joined the cluster.
 
 use super::copies::{Copies, FETCHES_MAX, Outcome};
 use crate::file_set::Digest;
@@ -39,7 +39,7 @@ impl Repair {
         self.missing.is_empty() && catalog.chunks_after(self.scanned).next().is_none()
     }
 
-    /// Returns the chunks to obtain now. Each must be followed by [`Self::on_outcome`].
+    /// Returns the chunks to obtain now. The caller must report the outcome for each chunk to [`Self::on_outcome`].
     pub(super) fn step(&mut self, catalog: &Catalog, copies: &Copies, now: Instant) -> Vec<Digest> {
         for (index, digest) in catalog.chunks_after(self.scanned).take(SCAN_MAX) {
             self.scanned = index;

@@ -1,10 +1,10 @@
 //! Deletes the chunks that the catalog does not list.
 //!
-//! A chunk that is still being written is not in the catalog either, and its writer may have counted this node's copy
-//! towards a majority. A node therefore first chooses candidates, then proposes a `Sweep`, and deletes them only after
-//! it has applied that entry. By then, either the chunk is in the catalog, or its writer must count the copies again,
-//! because the entry begins a new epoch (see `state_machine/files.rs`). A chunk that a writer offers in the meantime
-//! stops being a candidate.
+//! A chunk that is still being written is not in the catalog either, and its writer may have counted this node's copy towards a majority.
+//! Deleting that copy at once would be unsafe. A node therefore first chooses candidates for deletion, then proposes a `Sweep` entry, and
+//! deletes the candidates only after it has applied that entry. If a candidate has entered the catalog by then, it is kept. Otherwise its
+//! writer must count the copies again, because the `Sweep` begins a new epoch, and the catalog does not accept a count from an earlier
+//! epoch (see `state_machine/files.rs`). If a writer offers a candidate to this node in the meantime, that chunk stops being a candidate.
 
 use super::copies::Copies;
 use crate::file_set::Digest;
@@ -20,7 +20,7 @@ const SEARCH_EVERY: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs
 /// How long uploaded inputs are kept if no job uses them. The time is the result TTL, clamped to this range.
 const UNUSED_KEPT_FOR: [Duration; 2] = [Duration::from_secs(30), Duration::from_secs(3600)];
 
-/// The maximum number of deletions per tick. Reads and writes wait behind them.
+/// The maximum number of deletions per tick. It is limited because reads and writes of chunks queue behind the deletions.
 const REMOVALS_MAX: usize = 1024;
 
 #[derive(Debug)]
@@ -28,7 +28,8 @@ pub(super) struct Sweeper {
     node: u16,
     result_ttl: Duration,
     next_search: Instant,
-    /// The token of the last sweep. It starts at a random value, so that no earlier process has used it.
+    /// Identifies this node's last sweep, so that the node can recognize when the sweep has been applied. It starts at a random value, so
+    /// that a restarted node does not reuse a token.
     token: u64,
     is_pending: bool,
     candidates: BTreeSet<Digest>,

@@ -1,8 +1,8 @@
-//! Writes a chunk to a majority of the nodes, and then to the catalog.
+//! Writes a chunk to a majority of the nodes, and then adds it to the catalog.
 //!
-//! The writer offers the chunk to every member, including itself. Each fetches the chunk unless it has an intact copy,
-//! and replies after the fsync. A sweep for garbage may delete those copies, and begins a new *epoch* of the catalog.
-//! When the epoch changes, the writer therefore discards the replies and starts a new *round* of offers.
+//! The writer offers the chunk to every member, including itself. Each member fetches the chunk unless it already has an intact copy, and
+//! replies after the fsync. Until the chunk is in the catalog, a sweep for garbage may delete those copies. The catalog counts the sweeps
+//! in its *epoch*. When the epoch changes, the writer therefore discards the replies and starts a new *round* of offers.
 
 use super::copies::Outcome;
 use super::{Caller, ChunkStore, Failure, Member};
@@ -12,10 +12,10 @@ use core::time::Duration;
 use machine::{Blob, Context, Instant};
 use std::collections::BTreeMap;
 
-/// An offer or a proposal without effect is repeated after this interval.
+/// An offer or a proposal is repeated if it has had no effect after this long.
 const REPEAT_AFTER: Duration = Duration::from_millis(500);
 
-/// The timeout of a client's write. It is shorter than the client page's timeout for one node.
+/// The timeout of a client's write. It is shorter than the time for which the client page waits for a node's response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The timeout of a worker's write. It is long, because a timeout fails the job.
@@ -83,7 +83,7 @@ impl Write {
     }
 }
 
-/// Returns whether a repeated action is due, and if so records its time.
+/// Returns whether a repeated action is due, and if so sets `last` to `now`.
 fn take_turn(last: &mut Option<Instant>, now: Instant) -> bool {
     let is_due = last.is_none_or(|at| now.since(at) >= REPEAT_AFTER);
     if is_due {
@@ -136,8 +136,8 @@ impl ChunkStore {
         }
     }
 
-    /// Handles this node's failure to obtain an offered chunk. If the write's own bytes do not match the digest, the
-    /// write fails. Otherwise it repeats its offer.
+    /// Handles this node's failure to obtain an offered chunk. If the write's own bytes do not match the digest, the write fails. Otherwise
+    /// the write continues, and the offer is repeated.
     pub(super) fn on_offer_failed(&mut self, round: u64, outcome: &Outcome) {
         if let Some(write) = self.write_in_round(round) {
             write.is_mismatch = write.is_supplied && matches!(outcome, Outcome::Mismatch);

@@ -1,4 +1,4 @@
-//! The state that the client page shows: the jobs and nodes from the last poll, the payloads that are not listed yet,
+//! The state that the client page shows: the jobs and nodes from the last poll, the submitted payloads that no node has listed as jobs yet,
 //! and any error.
 
 use super::payload::Payload;
@@ -90,7 +90,7 @@ impl ClusterView {
         }
     }
 
-    /// Renders the page. `payload` has been created but not sent yet.
+    /// Renders the page. `payload` is the payload that the user has created but not sent yet, if there is one.
     pub(super) fn page(&self, payload: Option<&Payload>) -> String {
         let id = payload.map(Payload::id);
         let payload = id.as_deref().zip(payload.map(|payload| payload.program.as_str()));

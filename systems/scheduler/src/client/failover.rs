@@ -1,6 +1,5 @@
-//! Sends requests to the nodes. Each request uses its own connection, and fails over to the next node if a node does
-//! not respond or is unavailable. Resending is safe, because submissions carry a key and all other requests are
-//! idempotent.
+//! Sends requests to the nodes. Each request uses its own connection, and fails over to the next node if a node does not respond or is
+//! unavailable. Resending is safe, because submissions carry an idempotency key and all other requests are idempotent.
 
 use crate::config::port;
 use core::time::Duration;
@@ -12,7 +11,7 @@ use wire::http::{Fields, Method};
 /// The maximum number of requests in flight. Further requests fail.
 const REQUESTS_MAX: usize = 4096;
 
-/// The timeout for one node. It is longer than the node's own wait for a majority.
+/// How long to wait for one node's response. It is longer than the time for which the node itself waits for a majority.
 const NODE_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// How long a node may take to accept a connection.
@@ -21,7 +20,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
 /// The overall timeout of a request, across all nodes.
 const TIMEOUT: Duration = Duration::from_secs(12);
 
-/// The additional time for each KiB of a PUT body, because a node validates and replicates thousands of definitions.
+/// The timeouts of a PUT request grow by this much for each KiB of its body. The body may contain thousands of definitions, which the node
+/// must validate and replicate.
 const PUT_TIME_PER_KIB: Duration = Duration::from_millis(10);
 
 /// The pause after every node has been tried, before the next round.
@@ -36,7 +36,7 @@ const RESPONSE_FIELDS: &[&str] = &["Location", "Allow"];
 /// The maximum size of a response body, in bytes.
 const BODY_MAX: usize = 64 << 20;
 
-/// A request to the nodes. `P` identifies its purpose.
+/// A request to the nodes. `P` is the caller's tag for the request, and is returned with the response.
 #[derive(Clone, Debug)]
 pub(super) struct OutgoingRequest<P> {
     pub(super) purpose: P,
@@ -94,7 +94,7 @@ pub(super) struct NodeResponse<P> {
 pub(super) struct Exchange<P> {
     request: OutgoingRequest<P>,
     began: Instant,
-    /// The node that is being tried, and how many tries came before.
+    /// `node` is the index of the node that is being tried, and `tried` is the number of earlier tries.
     node: usize,
     tried: usize,
     /// The media type and body of the last 503 response or TLS failure.
@@ -123,7 +123,8 @@ impl<P> Failover<P> {
         let mut config = ClientConfig::default();
         config.timeout = NODE_TIMEOUT;
         config.connect_timeout = CONNECT_TIMEOUT;
-        // A new connection detects a lost node within `CONNECT_TIMEOUT`. A reused one would take `NODE_TIMEOUT`.
+        // Never reuse a connection. If a node is down, connecting to it fails within `CONNECT_TIMEOUT`, whereas a request on a reused
+        // connection would fail only after `NODE_TIMEOUT`.
         config.idle_timeout = Duration::ZERO;
         config.body_max = BODY_MAX;
         config.origin_connections_max = REQUESTS_MAX;
@@ -137,7 +138,7 @@ impl<P> Failover<P> {
         }
     }
 
-    /// Replaces the nodes. A request in flight continues at the same position in the new list.
+    /// Replaces the nodes. A request in flight keeps its node index, which then refers to the new list.
     pub(super) fn set_nodes(&mut self, nodes: Vec<Address>) {
         let preferred = self.nodes.get(self.preferred);
         self.preferred = nodes.iter().position(|node| Some(node) == preferred).unwrap_or(0);
@@ -145,7 +146,7 @@ impl<P> Failover<P> {
         self.nodes = nodes;
     }
 
-    /// Whether a redirect may lead to one of the nodes. Only ports are compared, because a host has several names.
+    /// Whether the target of a redirect could be one of the known nodes. Only ports are compared, because a host can have several names.
     fn may_reach(&self, redirect: &[u8]) -> bool {
         let body: serde_json::Value = serde_json::from_slice(redirect).unwrap_or_default();
         let wanted =
@@ -230,9 +231,9 @@ impl<P> Failover<P> {
             }
             return self.try_next(exchange, cx);
         }
-        // A redirect means that another node has the job's output. The node that responded is healthy, so the preferred
-        // node does not change. The redirect is passed on to the client if every known node has been tried and the
-        // redirect points to none of them.
+        // A redirect means that another node has the job's output. Try the next node, but keep the preferred node, because the node that
+        // responded is healthy. The redirect is passed on to the client if every known node has been tried and the redirect points to none
+        // of them.
         let is_unknown = || exchange.tried >= self.nodes.len() && !self.may_reach(&body);
         if status == 307 && !is_unknown() && exchange.request.only_node.is_none() {
             let preferred = self.preferred;

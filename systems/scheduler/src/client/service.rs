@@ -70,7 +70,7 @@ pub struct ClientPage {
     view: ClusterView,
     /// The last update that was sent to open pages.
     update: Option<Update>,
-    /// The jobs were the same at the last two polls.
+    /// Whether the last two polls returned the same jobs.
     is_quiet: bool,
     /// When the nodes were last polled. `None` forces an immediate poll.
     polled_at: Option<Instant>,
@@ -141,8 +141,8 @@ impl ClientPage {
         self.send_with_token(OutgoingRequest::new("GET", Purpose::PollNodes, "/api/v1/nodes"), cx);
     }
 
-    /// Handles all completed responses. If handling one sends a further request that fails immediately, that failure is
-    /// handled too.
+    /// Handles all completed responses. A handler may send another request. If that request fails immediately, this call handles its
+    /// failure too.
     fn handle_responses(&mut self, cx: &mut impl Context) {
         self.continue_downloads(cx);
         while let Some(response) = self.failover.next_response(cx) {
@@ -262,7 +262,7 @@ impl ClientPage {
         }
     }
 
-    /// If a node cannot run, exits this process with the node's status.
+    /// If a child node has exited because it cannot run, exits this process with the same exit status.
     fn fail_with_node(&self) {
         if let Some((status, why)) = self.supervisor.failure().filter(|_| !self.is_shutting_down) {
             (self.config.fail)(status, &why);

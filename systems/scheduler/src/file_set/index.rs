@@ -1,7 +1,7 @@
 //! The entries in the index chunks of a file set, and the rules that keep their paths inside the set.
 //!
-//! An entry is a tag byte, a 16-bit mode and a path, followed by the fields of its kind. Numbers are little-endian, and
-//! a path has a 16-bit length. No entry spans two chunks. Any client can upload an index, so decoding checks every path.
+//! An entry is a tag byte, a 16-bit mode and a path, followed by the fields of its kind. Numbers are little-endian, and a path is preceded
+//! by its 16-bit length. No entry spans two chunks. Any client can upload an index, so decoding checks every path.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
@@ -10,7 +10,7 @@ use std::path::{Component, Path, PathBuf};
 /// The maximum length of a path or a link's target, in bytes.
 pub(super) const PATH_BYTES_MAX: usize = 4095;
 
-/// The maximum number of components in a path. The packer keeps a directory open for each.
+/// The maximum number of components in a path. The packer keeps one directory open for each component.
 pub(super) const DEPTH_MAX: usize = 128;
 
 /// The mode bits that are kept. The setuid, setgid and sticky bits are not among them.
@@ -67,7 +67,8 @@ impl Entry {
         [&[tag][..], &(self.mode as u16).to_le_bytes(), &counted(&self.path), &fields].concat()
     }
 
-    /// Reads an entry from the front of `bytes`. Returns `None` if the entry is malformed or could leave the set.
+    /// Reads an entry from the front of `bytes`. Returns `None` if the entry is malformed, or if its path or link target could lead outside
+    /// the set's root directory.
     pub(super) fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let [tag] = read_array(bytes)?;
         let mode = u32::from(u16::from_le_bytes(read_array(bytes)?)) & MODE_BITS;
@@ -100,8 +101,8 @@ pub(super) fn is_storable(path: &Path) -> bool {
     bytes.len() <= PATH_BYTES_MAX && !bytes.contains(&0) && path.components().count() <= DEPTH_MAX
 }
 
-/// Returns `path` without `.` and redundant slashes, or `None` if it is absolute, contains `..` or is too long. The empty
-/// path stands for a whole set.
+/// Returns `path` without `.` and redundant slashes, or `None` if it is absolute, contains `..` or is too long. The result may be the empty
+/// path, which stands for the whole file set.
 #[must_use]
 pub fn relative_path(path: &Path) -> Option<PathBuf> {
     let parts = path.components().filter(|part| *part != Component::CurDir);

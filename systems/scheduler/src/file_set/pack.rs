@@ -1,8 +1,8 @@
 //! Walks files and directories in sorted order, and cuts them into chunks.
 //!
-//! A node may be able to read more than the job whose outputs it packs. The walk therefore opens each name relative to
-//! an open directory, never follows a symbolic link, and checks the owner of each opened file. The last check catches a
-//! hard link to another user's file.
+//! A node may have permission to read files that a job cannot read, and the job must not be able to obtain such files by passing them off
+//! as its outputs. The walk therefore opens each name relative to an open directory, never follows a symbolic link, and checks the owner of
+//! each opened file. The last check catches a hard link to another user's file.
 
 use super::index::{DEPTH_MAX, MODE_BITS, PATH_BYTES_MAX, is_storable, stays_inside};
 use super::{CHUNK_BYTES_MAX, Digest, Entry, EntryKind, Manifest, SET_CHUNKS_MAX, relative_path};
@@ -41,9 +41,9 @@ pub struct Chunk {
 /// The origin of a top-level entry.
 #[derive(Debug)]
 enum Source {
-    /// A path that the user of this process has named.
+    /// An input file or directory, at a path that the user of this process has given.
     Input(PathBuf),
-    /// The entry's own path, below a job's directory.
+    /// An output of a job. The field is the job's open directory, and the entry's path is relative to it.
     Output(Arc<File>),
     Open(File),
 }
@@ -63,7 +63,7 @@ pub struct Packer {
     /// If set, files of other users are refused.
     owner: Option<u32>,
     directories: Vec<OpenDirectory>,
-    /// The file that is being read, limited to the size that its entry has.
+    /// The file that is being read. Reading stops at the size that is recorded in the file's index entry, even if the file has grown since.
     file: Option<(PathBuf, io::Take<File>)>,
     index: Vec<u8>,
     data: Vec<u8>,
@@ -109,7 +109,8 @@ impl Packer {
         Ok(packer)
     }
 
-    /// Packs the `paths` below a job's directory, and the `open` files. No path may contain another.
+    /// Packs the `paths`, which are relative to a job's directory, and the already opened files in `open`. No path may lie inside another
+    /// path.
     pub(crate) fn of_outputs(
         directory: &Arc<File>,
         paths: &[PathBuf],
@@ -244,7 +245,8 @@ impl Packer {
                 "it exceeds the limit of {gib} GiB for all files together"
             )));
         }
-        // A large file begins a chunk, so that it has the same chunks in every set.
+        // A large file starts at the beginning of a new chunk. Its full chunks are then identical in every set that contains the file, and
+        // are stored only once.
         if size >= CHUNK_BYTES_MAX as u64 {
             self.flush(false);
         }

@@ -1,4 +1,4 @@
-//! Reads selected entries of a file set. The caller supplies the chunks, and each is checked against its digest.
+//! Reads selected entries of a file set. The caller supplies the chunks, and the reader checks each chunk against its digest.
 
 use super::{Digest, Entry, EntryKind, Manifest, is_within};
 use machine::Blob;
@@ -76,7 +76,7 @@ impl Reader {
         self.entries
     }
 
-    /// Takes the wanted chunk, and continues until another chunk is needed.
+    /// Takes the chunk that `wanted` returned, and passes entries and their contents to `sink` until another chunk is needed.
     ///
     /// # Errors
     /// Fails if the chunk is damaged, the index is malformed, or the sink fails. The reader must then be dropped.

@@ -15,7 +15,7 @@ const NAME_BYTES: usize = 100;
 /// The largest number that fits in 11 octal digits.
 const OCTAL_MAX: u64 = (1 << 33) - 1;
 
-/// A [`Sink`] that produces the download of a path.
+/// A [`Sink`] that produces the response body for one path: the plain contents if the path is a regular file, and otherwise a tar archive.
 #[derive(Debug)]
 pub(crate) struct Download {
     path: PathBuf,
@@ -23,7 +23,7 @@ pub(crate) struct Download {
     modified_s: u64,
     /// The number of zeros that follow the current file.
     padding: usize,
-    /// Whether the path names a regular file. This is known after the first entry.
+    /// Whether `path` is a regular file. This is known after the first entry.
     pub(crate) is_file: bool,
     /// The bytes that the caller has not taken yet.
     pub(crate) output: Vec<u8>,

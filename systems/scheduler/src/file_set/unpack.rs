@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// The mode of a parent directory that has no entry of its own.
 const PARENT_MODE: u32 = 0o755;
 
-/// The effect of an entry whose path exists already. Two directories are always merged.
+/// What to do if an entry's path already exists. A directory entry is always merged with an existing directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OnClash {
     Fail,
@@ -38,13 +38,13 @@ pub struct Unpacker {
     parent: (PathBuf, Arc<File>),
     /// The file that is being written, and its name.
     file: Option<(File, OsString)>,
-    /// The name of an incomplete file that will replace another.
+    /// If set, each file is written under this temporary name, and is renamed once it is complete.
     draft: Option<OsString>,
 }
 
 impl Unpacker {
-    /// Unpacks into the open directory `root`, and replaces existing files. Each file has the name `draft` until it is
-    /// complete.
+    /// Unpacks into the open directory `root`, and replaces existing files. Each file is written under the temporary name `draft`, and is
+    /// renamed once it is complete.
     #[must_use]
     pub fn replacing(root: File, draft: OsString) -> Self {
         let mut unpacker = Self::new(Arc::new(root), PathBuf::new(), None, OnClash::Replace);

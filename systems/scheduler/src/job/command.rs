@@ -37,15 +37,15 @@ impl JobSpec {
         env.extend(variables.map(|(name, value)| (name.as_str().into(), value.as_str().into())));
         env.push(("JOB_ID".into(), id.into()));
         env.push(("ATTEMPT".into(), attempt.to_string().into()));
-        // A leading `=` asks the supervisor of an isolated process to write a file instead of setting a variable.
+        // In a `Command`, a leading `=` has another meaning: the supervisor of an isolated process writes the value to a file with that
+        // name, instead of setting a variable.
         env.push((format!("={file}").into(), plain_text(&self.program).into()));
         let options = self.options();
         env.extend(options.directory.as_deref().map(|directory| (DIRECTORY.into(), directory.into())));
         let mut limits = vec![Limit::Isolated];
         if !options.soft_limits {
-            // The CPU time limit is the number of declared CPUs, rounded up, times the sum of the time limit and the
-            // grace period. A second is added, so that a job can reach this limit only by using more CPUs than it
-            // declared.
+            // The CPU time limit is (time limit + grace period) * (declared CPUs, rounded up) + 1 second. A job can therefore reach this
+            // limit only by using more CPUs than it declared.
             let time_ms = self.timeout_ms.saturating_add(options.grace().as_millis() as u64);
             let cpu = Duration::from_millis(time_ms.saturating_mul(self.cpu_milli.div_ceil(1000)));
             limits.push(Limit::ResidentMemory(self.memory_mb.max(MEMORY_MB_MIN) << 20));

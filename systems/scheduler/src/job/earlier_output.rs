@@ -1,4 +1,4 @@
-//! Stores the output of attempts that did not produce the job's result, because they were retried or cancelled.
+//! Stores the output of attempts that did not produce the job's result, because the job was retried or cancelled.
 //!
 //! The output is stored among the late results, and is marked by a value of `why` that no real result has. This keeps
 //! the stored format of jobs compatible across releases.

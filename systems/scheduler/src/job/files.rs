@@ -4,7 +4,7 @@ use super::JobOptions;
 use crate::file_set::{is_within, relative_path};
 use std::path::{Path, PathBuf};
 
-/// The names under which `keep_output` stores the two streams.
+/// The names of the output files in which a job with `keep_output` stores its standard output and standard error.
 pub(crate) const LOG_NAMES: [&str; 2] = ["stdout", "stderr"];
 
 /// The maximum number of declared outputs. A directory counts as one.

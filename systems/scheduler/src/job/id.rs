@@ -1,4 +1,4 @@
-//! Job IDs. An ID is a hash of the job's idempotency key, so submitting the same job twice creates only one.
+//! Job IDs. An ID is a hash of the job's idempotency key, so submitting the same job twice creates only one job.
 
 use core::fmt;
 use rkyv::{Archive, Deserialize, Serialize};

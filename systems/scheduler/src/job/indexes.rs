@@ -19,7 +19,7 @@ pub(crate) struct Indexes {
     pub(crate) parallel: Option<u32>,
 }
 
-/// The indexes from `first` to `last`, which are a whole number of steps apart.
+/// The indexes from `first` to `last` inclusive, in increments of `step`. `last - first` is always a multiple of `step`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Range {
     first: u32,

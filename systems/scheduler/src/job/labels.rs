@@ -1,4 +1,4 @@
-//! Labels, which describe nodes and constrain jobs to nodes.
+//! Labels, such as `zone=east`. A job that requires labels runs only on a node that has all of them.
 
 use super::Size;
 use serde::de::{Deserialize, Deserializer, Error as _};
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 /// The maximum number of labels that a job requires.
 const REQUIRED_MAX: usize = 16;
 
-/// The maximum length of a label's name and of its value in bytes. It allows for any host name.
+/// A label's name and its value may each have at most this many bytes, which is enough for any host name.
 const TEXT_BYTES_MAX: usize = 255;
 
 /// Label values by name.

@@ -1,8 +1,8 @@
 //! The job options that have no field in [`JobSpec`]. That struct cannot gain fields, because released versions have
 //! stored it on disk.
 //!
-//! They are stored as one JSON object in the [`option`](JobSpec::option) named `options`. A job that uses none of them
-//! has no such entry, and pays nothing for them.
+//! These options are instead stored as one JSON object in the [`option`](JobSpec::option) named `options`. A job that uses none of them has
+//! no such entry, so the options take up no space.
 
 use super::labels::{self, Demand, Labels};
 use super::secrets::{self, Webhook};
@@ -17,7 +17,7 @@ pub(super) const OPTIONS: &str = "options";
 /// The maximum number of direct prerequisites of a job.
 const PREREQUISITES_MAX: usize = 10_000;
 
-/// The maximum number of secrets that a job names.
+/// The maximum number of secrets that one job can use.
 const SECRETS_MAX: usize = 64;
 
 /// The maximum length of a working directory in bytes, as in Linux.
@@ -31,9 +31,9 @@ const GRACE_MAX_S: f64 = 3600.0;
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
 #[serde(default)]
 pub(crate) struct JobOptions {
-    /// The jobs that must succeed first, as the user named them.
+    /// The jobs that must succeed before this job starts. Each string is the name or ID that the user gave.
     pub(crate) after: Vec<String>,
-    /// The jobs that must end first, with any outcome.
+    /// The jobs that must end, with any outcome, before this job starts.
     pub(crate) after_any: Vec<String>,
     /// Makes the job an array, which runs the program once for each index.
     pub(crate) array: Option<Indexes>,
@@ -110,8 +110,8 @@ impl JobSpec {
         Demand { size: self.size(), labels: self.options().labels }
     }
 
-    /// Replaces the job's options. Defaults are omitted, so that a stored job still equals its resubmission after a
-    /// release has added an option.
+    /// Replaces the job's options. Options with their default value are not stored. If they were, a release that adds an option would
+    /// encode the same job differently, and a resubmitted job would not match the stored job.
     pub(crate) fn set_options(&mut self, options: &JobOptions) {
         self.remove_option(OPTIONS);
         if *options != JobOptions::default() {

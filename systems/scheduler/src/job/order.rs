@@ -3,13 +3,13 @@
 use super::JobSpec;
 use std::collections::BTreeMap;
 
-/// The maximum number of jobs that the message about a cycle names.
+/// The error message for a dependency cycle lists at most this many jobs.
 const CYCLE_NAMES_MAX: usize = 20;
 
 /// Returns the positions of the jobs, ordered so that each job follows its prerequisites.
 ///
-/// # Errors
-/// Returns a message that names a duplicate job, an unknown prerequisite, or the jobs of a cycle.
+/// # Errors Fails if two jobs have the same name, if a prerequisite is unknown, or if there is a cycle. The message includes the names
+/// involved.
 pub(crate) fn dependency_order(jobs: &[(&str, &JobSpec)]) -> Result<Vec<usize>, String> {
     let mut positions = BTreeMap::new();
     for (position, (name, _)) in jobs.iter().enumerate() {
@@ -27,7 +27,7 @@ pub(crate) fn dependency_order(jobs: &[(&str, &JobSpec)]) -> Result<Vec<usize>, 
             dependents[needed].push(position);
         }
     }
-    // This is Kahn's algorithm, with the result as its queue.
+    // This is Kahn's algorithm, in which `order` serves as both the result and the queue.
     let mut unmet: Vec<usize> = prerequisites.iter().map(Vec::len).collect();
     let mut order: Vec<usize> = (0..jobs.len()).filter(|job| unmet[*job] == 0).collect();
     let mut visited = 0;
@@ -47,7 +47,7 @@ pub(crate) fn dependency_order(jobs: &[(&str, &JobSpec)]) -> Result<Vec<usize>, 
     Err(format!("the dependencies form a cycle: {} after {}", names.join(" after "), names[0]))
 }
 
-/// Follows unmet prerequisites from `job` until one repeats, and returns the jobs of that cycle.
+/// Follows unmet prerequisites from `job` until a job is visited twice, and returns the jobs of that cycle.
 fn find_cycle(mut job: usize, prerequisites: &[Vec<usize>], unmet: &[usize]) -> Vec<usize> {
     let mut path = Vec::new();
     let mut step_of = vec![None; unmet.len()];

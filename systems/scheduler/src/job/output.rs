@@ -10,7 +10,7 @@ use std::borrow::Cow;
 /// encoded as if it were invalid.
 const FIRST: u32 = 0x10_FF00;
 
-/// The bytes that a shortened result keeps of each stream.
+/// A shortened result keeps this many bytes from the end of stdout, and as many from the end of stderr.
 const TAIL_BYTES: usize = 256;
 
 impl JobResult {
@@ -26,7 +26,7 @@ impl JobResult {
         to_bytes(&self.stderr)
     }
 
-    /// Returns this result with only the end of each stream.
+    /// Returns a copy of this result that keeps only the last `TAIL_BYTES` of stdout and of stderr.
     pub(crate) fn shortened(&self) -> Self {
         let shorten = |text: &str, left_out: u64| {
             let bytes = to_bytes(text);

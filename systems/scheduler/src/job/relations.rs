@@ -4,7 +4,8 @@
 
 use super::{Job, JobEvent, JobId, JobOptions, JobSpec, JobState};
 
-/// The option that lists the IDs of the prerequisites. An ID has the prefix [`ANY`] if any outcome satisfies it.
+/// The option that lists the IDs of the prerequisites. An ID has the prefix [`ANY`] if that prerequisite only has to end, and need not
+/// succeed.
 pub(super) const NEEDS: &str = "needs";
 const ANY: &str = "~";
 const RUN: &str = "run";
@@ -45,7 +46,7 @@ impl JobSpec {
         self.set_option(RUN, run.to_string());
     }
 
-    /// Records the prerequisites. A job that is listed with both conditions has to succeed.
+    /// Records the prerequisites. If a prerequisite is listed in both `after` and `after_any`, it has to succeed.
     pub(crate) fn set_prerequisites(&mut self, mut all: Vec<Prerequisite>) {
         all.sort_unstable();
         all.dedup_by_key(|each| each.id);
@@ -63,8 +64,8 @@ impl JobSpec {
         spec
     }
 
-    /// Returns the specification that is stored for an element of this array while the element has no worker. It has
-    /// the options and limits, but not the program and its input, which are stored once with the array.
+    /// Returns the specification that is stored for an element of this array while the element has no worker. The result has the options
+    /// and limits. It omits the program and its input, which are stored only once, with the array.
     pub(crate) fn idle_element(&self, array: JobId) -> Self {
         let mut spec = Self {
             program: String::new(),
@@ -96,7 +97,7 @@ impl JobSpec {
 }
 
 impl Job {
-    /// Returns the job's direct prerequisites. Those of an element are recorded on its array.
+    /// Returns the job's direct prerequisites. The prerequisites of an array element are recorded on the array's job instead.
     pub(crate) fn prerequisites(&self) -> impl Iterator<Item = Prerequisite> {
         self.spec.option(NEEDS).into_iter().flat_map(|list| list.split(',')).filter_map(|word| {
             Some(Prerequisite {
@@ -106,7 +107,7 @@ impl Job {
         })
     }
 
-    /// Returns the job's run. The run of an element is recorded on its array.
+    /// Returns the job's run. The run of an array element is recorded on the array's job instead.
     pub(crate) fn run(&self) -> Option<JobId> {
         JobId::parse(self.spec.option(RUN)?)
     }

@@ -10,7 +10,7 @@ const NAME_BYTES_MAX: usize = 100;
 /// The maximum length of a webhook's URL in bytes.
 const URL_BYTES_MAX: usize = 2048;
 
-/// The beginning of an encrypted URL.
+/// The prefix that marks a `notify` value as an encrypted URL.
 pub(crate) const SEALED: &str = "sealed:";
 
 /// The meaning of the field `notify`.
@@ -35,7 +35,7 @@ impl<'a> Webhook<'a> {
         }
     }
 
-    /// Validates the field. The error does not quote it, because it may be a mistyped URL.
+    /// Validates the field. The error does not quote the value, which may be a mistyped URL that must stay secret.
     pub(crate) fn check(self) -> Result<(), String> {
         match self {
             Self::Url(url) => check_url(url),
@@ -67,7 +67,7 @@ pub(crate) fn check_url(url: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Validates the name of a secret. The error does not quote it, because users may write `NAME=VALUE` by mistake.
+/// Validates the name of a secret. The error does not quote the name. If a user wrote `NAME=VALUE` by mistake, that would reveal the value.
 pub(crate) fn check_name(name: &str) -> Result<(), String> {
     let is_valid = name.len() <= NAME_BYTES_MAX
         && name.starts_with(|first: char| !first.is_ascii_digit())

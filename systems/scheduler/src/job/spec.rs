@@ -1,7 +1,7 @@
 //! A job specification: a program text for an interpreter, with its input, environment and limits.
 //!
-//! It arrives as untrusted JSON and is then replicated, stored and sent to a worker. It is validated once, here, and
-//! every field has a size limit.
+//! A specification arrives as untrusted JSON and is then replicated, stored and sent to a worker. It is validated once, here, and every
+//! field has a size limit.
 
 use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -103,8 +103,8 @@ impl JobSpec {
         Self::validate(job)
     }
 
-    /// Returns an option that was added after the first release. Options are stored in `env`, with a name prefix (`=`)
-    /// that no variable can have.
+    /// Returns the value of an option that has no field of its own, such as `name` or `retries`. Options are stored in `env`, with a name
+    /// prefix (`=`) that no variable can have.
     #[must_use]
     pub fn option(&self, name: &str) -> Option<&str> {
         let found = self.env.iter().find(|(known, _)| known.strip_prefix('=') == Some(name));
@@ -115,8 +115,8 @@ impl JobSpec {
         Size { cpu_milli: self.cpu_milli, memory_mb: self.memory_mb }
     }
 
-    /// Whether `again` is a resubmission of this job. The first release ignored `#!` lines, so a job stored by that
-    /// release may have a different interpreter from its resubmission.
+    /// Whether `again` is a resubmission of this job. The first release ignored `#!` lines, so a job that it stored has the default
+    /// interpreter even if the program has such a line. That job still matches a resubmission whose interpreter comes from the `#!` line.
     pub(crate) fn is_same(&self, again: &Self) -> bool {
         let is_line_unread = || {
             self.interpreter == [INTERPRETER]

@@ -9,7 +9,8 @@ use core::time::Duration;
 use machine::Instant;
 use std::collections::BTreeSet;
 
-/// The time that a worker's supervisor gets to kill the jobs after the worker's process has exited.
+/// When a worker's process exits, its supervisor kills the worker's programs. The leader allows this much time for that before it reassigns
+/// the jobs.
 const KILL_WITHIN: Duration = Duration::from_millis(100);
 
 impl Leader {
@@ -34,8 +35,8 @@ impl Leader {
         }
     }
 
-    /// If the job's last attempt is certain to have stopped, although its worker has not reported that, returns the
-    /// reason.
+    /// Returns a reason if the job's last attempt has certainly stopped without its worker reporting it: the worker has restarted or
+    /// exited, or its lease has ended. `number` is the worker's node ID.
     fn dead_reason(&self, now: Instant, job: &Job, number: u16, store: &JobStore) -> Option<String> {
         let worker = self.workers.get(&number);
         if worker.is_some_and(|worker| worker.heartbeat.boot_id != job.worker_boot_id) {
@@ -44,8 +45,8 @@ impl Leader {
         if self.exited_at(number, job.worker_boot_id).is_some_and(|at| now.since(at) >= KILL_WITHIN) {
             return Some(format!("worker {number}: its connection ended, and its process has exited"));
         }
-        // A worker that this leader has never reached may hold a lease from the previous leader, so its silence is
-        // measured from when this node became the leader.
+        // A worker that has sent no heartbeat to this leader may still hold a lease from the previous leader, so its silence is measured
+        // from when this node became the leader.
         let silence = now.since(worker.map_or(self.since, |worker| worker.heartbeat_at));
         // The first comparison avoids parsing the options of every job in every step.
         let is_over = silence >= LEASE
@@ -70,7 +71,8 @@ impl Leader {
         !has_stopped && self.dead_reason(now, job, number, store).is_none()
     }
 
-    /// Returns the schedules that have a cancelled job in its grace period. A run that replaces another must wait for it.
+    /// Returns the schedules that have a cancelled job whose program is still in its grace period. If a new run of such a schedule replaces
+    /// the cancelled run, the new run's jobs must wait until that program has stopped.
     pub(super) fn stopping_schedules<'a>(&self, now: Instant, store: &'a JobStore) -> BTreeSet<&'a str> {
         let attempts = self.workers.values().flat_map(|worker| &worker.heartbeat.attempts);
         let jobs = attempts.filter_map(|(id, _)| store.job(*id));
@@ -100,8 +102,8 @@ impl Leader {
                 "worker {number} stopped the job because its lease ended without contact to a leader (--worker-timeout)"
             ));
         }
-        // A worker with a full disk reports a CPU capacity of zero and starts no jobs, so its unstarted jobs are
-        // reclaimed. The exception is an `at_most_once` job, because it could still start on that worker later.
+        // A worker with a full disk reports a CPU capacity of zero and starts no jobs, so its unstarted jobs are reclaimed. An
+        // `at_most_once` job is not reclaimed, because the worker could still start it later.
         let will_start =
             job.state == JobState::Assigned && (resources.cpu_milli > 0 || job.spec.at_most_once);
         if will_start || attempts.contains(&(job.id, job.attempt)) {
@@ -119,7 +121,7 @@ impl Leader {
     }
 }
 
-/// Returns the name of a job's run, which is the full name of the schedule for a scheduled run.
+/// Returns the name of a job's run. If a schedule started the run, this is the schedule's full name (`FILE:SCHEDULE`).
 pub(super) fn schedule_of<'a>(job: &Job, store: &'a JobStore) -> Option<&'a str> {
     store.run(store.array_or_self(job).run()?).map(|run| run.name.as_str())
 }

@@ -2,9 +2,10 @@
 //! how idle they are. Two workers are drawn at random from the better half, and the one with the higher score gets the
 //! job.
 //!
-//! Reported load is stale during a burst of jobs, so all the jobs would go to the worker that looked idlest. Two
-//! measures prevent this. A job's declared resources are subtracted as soon as it is assigned, and the random draw
-//! keeps the same load figures from always producing the same choice (Mitzenmacher, "The Power of Two Choices", 2001).
+//! During a burst of jobs, the load that workers have reported is stale, so a naive choice would send every job to the worker that looked
+//! idlest. Two measures prevent this. First, a job's declared resources are subtracted from its worker's free resources as soon as the job
+//! is assigned. Second, the random draw keeps the same load figures from always producing the same choice (Mitzenmacher, "The Power of Two
+//! Choices", 2001).
 
 use crate::job::{Demand, JobSpec, Size};
 use crate::resources::Resources;
@@ -20,9 +21,9 @@ pub(crate) struct Candidate {
     pub(crate) worker: u16,
     /// The resources that the worker last reported.
     pub(crate) resources: Resources,
-    /// The CPU that its jobs declare, in thousandths of a CPU.
+    /// The total CPU that the worker's jobs declare, in thousandths of a CPU.
     pub(crate) assigned_cpu_milli: u64,
-    /// The memory that its jobs declare, in MiB.
+    /// The total memory that the worker's jobs declare, in MiB.
     pub(crate) assigned_memory_mb: u64,
 }
 
@@ -83,8 +84,8 @@ impl Candidate {
     }
 }
 
-/// Removes the leader from `workers` if another worker is at least as large. Such a leader would get no jobs and would
-/// never be full. If it stayed in the list, the check that all workers are full could never succeed.
+/// Removes the leader from `workers` if another worker is at least as large. In that case the leader gets no jobs, so it is never full. If
+/// it stayed in the list, the caller's check for whether all workers are full could never succeed.
 pub(crate) fn exclude_leader(workers: &mut Vec<Candidate>, leader: u16) {
     let Some(own) = workers.iter().find(|each| each.worker == leader).map(|own| own.resources.size()) else {
         return;

@@ -1,16 +1,16 @@
 //! Reserves workers for large jobs. Otherwise smaller jobs would take resources as soon as they become free, and a
 //! large job would starve because enough resources would never be free at the same time.
 //!
-//! A later job may still run on a reserved worker if its time limit ends before the large job could start, because the
-//! later job then causes no delay (backfilling; Lifka, "The ANL/IBM SP Scheduling System", 1995).
+//! A job that is behind the large job in the queue may still run on the reserved worker, if its time limit ends before the large job could
+//! start. Such a job does not delay the large job (backfilling; Lifka, "The ANL/IBM SP Scheduling System", 1995).
 
 use super::Candidate;
 use crate::job::{JobSpec, Size};
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-/// How long smaller jobs may overtake the waiting jobs of a given size before a worker is reserved for that size.
-/// Workers are not reserved immediately, because a reservation leaves CPUs idle.
+/// A worker is reserved for a waiting job once smaller jobs have been overtaking jobs of its size for this long. Workers are not reserved
+/// immediately, because a reservation leaves CPUs idle.
 pub(super) const RESERVE_AFTER: Duration = Duration::from_secs(5);
 
 /// A job that is assigned to a worker or running on it.
@@ -27,7 +27,7 @@ pub(super) struct HeldJob {
 pub(super) struct Reservations(BTreeMap<u16, Duration>);
 
 impl Reservations {
-    /// Reserves the unreserved worker that will be the first to have room for a job of this size.
+    /// Among the workers that are not reserved yet, reserves the one that will first have room for a job of this size.
     pub(super) fn reserve(&mut self, size: Size, workers: &[Candidate], mut held: Vec<HeldJob>) {
         held.sort_unstable();
         let others = workers.iter().filter(|each| !self.0.contains_key(&each.worker));

@@ -8,7 +8,7 @@ use serde::Deserialize;
 /// The maximum number of members. Every member sends its heartbeats to all others.
 const MEMBERS_MAX: usize = 64;
 
-/// The default distance from a node's HTTP port to its link port.
+/// By default, a node's link port, on which it accepts connections from other nodes, is its HTTP port plus this offset.
 pub const LINK_OFFSET: u16 = 10_000;
 
 /// An HTTP status and a sentence for the operator.
@@ -23,9 +23,10 @@ pub(crate) struct NewNode {
     id: Option<u16>,
     #[serde(default)]
     log: bool,
-    /// Present if the request comes from the node itself: see [`key_check`](super::key_check).
+    /// Present if the request comes from the new node itself, and not from an operator. See [`key_check`](super::key_check).
     pub(crate) key_check: Option<String>,
-    /// The address at which a node on another machine has reached the cluster.
+    /// If the new node is on another machine, the address at which it reached the cluster. The host of this address replaces any wildcard
+    /// address (such as `0.0.0.0`) in the member list.
     via: Option<NodeAddress>,
 }
 
@@ -55,7 +56,7 @@ impl MemberList {
         listed.map(|node| node.id).or(removed).ok_or_else(unknown)
     }
 
-    /// Adds a node, and returns its ID. If a member has the node's address, returns that member's ID instead.
+    /// Adds a node, and returns its ID. If the node is already a member, with the same address, returns its existing ID.
     pub(crate) fn add(&mut self, new: &NewNode) -> Result<u16, Refusal> {
         let link = new.link()?;
         if let Some(via) = new.via.as_ref().filter(|via| via.is_dialable()) {

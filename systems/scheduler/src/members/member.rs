@@ -35,7 +35,8 @@ pub struct Member {
     pub http: Address,
 }
 
-/// Returns the port of an address. A node's Unix socket is named after the node's port; any other socket yields 0.
+/// Returns the port of an address. For a Unix socket, the file name is parsed as the port, because a node names its socket after its port.
+/// Returns 0 if the name is not a port number.
 pub(crate) fn port(address: &Address) -> u16 {
     match address {
         Address::Ip(at) => at.port(),

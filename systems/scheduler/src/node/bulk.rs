@@ -1,8 +1,8 @@
 //! Flow control for bulk data, which shares each link with heartbeats and Raft's messages.
 //!
-//! A link delivers messages in order, so a heartbeat waits for all data that was sent before it. The sender therefore
-//! follows each part with a mark, which the receiver echoes, and limits the bytes after the last echoed mark. Marks are
-//! cumulative, so repeating the last mark recovers from any lost message.
+//! A link delivers messages in order, so a heartbeat waits for all data that was sent before it. The sender therefore limits the bulk data
+//! in flight. After each part it sends a *mark*, which is the total number of bytes sent so far, and the receiver echoes the mark. The
+//! bytes sent after the last echoed mark count as in flight. If a mark or its echo is lost, the sender only has to repeat its latest mark.
 
 use super::{CORE, Node};
 use crate::message::{Cx, Message};
@@ -11,10 +11,10 @@ use machine::{Blob, NodeId, Peer};
 /// The maximum size of one part of bulk data, in bytes.
 pub(crate) const BULK_PART_MAX: usize = 256 << 10;
 
-/// The maximum number of bytes in flight to one node. They delay a heartbeat by 42 ms at 100 Mbit/s.
+/// The maximum number of bytes in flight to one node. At 100 Mbit/s, a full window delays a heartbeat by 42 ms.
 const WINDOW: u64 = 2 * BULK_PART_MAX as u64;
 
-/// The total bytes of bulk data for one peer.
+/// How many bytes of bulk data have been sent to one peer in total, and how many of them the peer has acknowledged.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Window {
     sent: u64,

@@ -1,7 +1,7 @@
 //! The cluster's time, which is the median of the nodes' wall clocks.
 //!
-//! Schedules and the timestamps of log entries use this time. A wrong clock on a minority of the nodes therefore cannot
-//! start a run or expire a result, even if it is the leader's clock.
+//! Schedules and the timestamps of log entries use this time. Wrong clocks on a minority of the nodes therefore cannot start a run or
+//! expire a result too early, even if the leader's clock is among them.
 
 use super::Node;
 use core::time::Duration;
@@ -10,12 +10,12 @@ use machine::Now;
 /// Once a peer's clock reading is this old, it is used only to break ties. Peers send a reading with each heartbeat.
 const READING_TTL: Duration = Duration::from_secs(3);
 
-/// A node uses its own clock if it is within this distance of the median, because message delays make the median
-/// imprecise.
+/// If a node's own clock differs from the median by at most this many milliseconds, the node uses its own clock, because message delays
+/// make the median imprecise.
 const TOLERANCE_MS: u64 = 500;
 
 impl Node {
-    /// Returns the cluster's time in Unix milliseconds, or `None` unless the clocks of a majority of voters are known.
+    /// Returns the cluster's time in Unix milliseconds, or `None` if this node lacks recent clock readings from a majority of the voters.
     pub(super) fn agreed_time_ms(&self, now: Now) -> Option<u64> {
         let own_ms = now.wall.millis();
         let members = self.config.members.iter().map(|member| member.node);

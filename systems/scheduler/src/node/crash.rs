@@ -1,4 +1,4 @@
-//! Crashes: real ones at a [`CrashPoint`], and the one that `/stop` simulates.
+//! Deliberate crashes. A node really exits at its configured [`CrashPoint`], and only simulates a crash when it receives `/stop`.
 
 use super::Node;
 use crate::crash_point::CrashPoint;

@@ -1,8 +1,8 @@
-//! Keeps this node's peers and links equal to the newest member list that it knows.
+//! Keeps this node's peers, and its links (connections) to them, in step with the newest member list that it knows.
 //!
-//! The log alone cannot deliver the list. A node that was down may know none of the current members, and a removed node
-//! receives no more entries. Every node therefore also announces its list and its own address. Only committed lists are
-//! announced, so a receiver can adopt any newer list of its cluster.
+//! The Raft log alone cannot deliver the list to every node. A node that was down may know none of the current members, and a removed node
+//! receives no more entries. Every node therefore also announces its list and its own address. Only committed lists are announced, so a
+//! receiver can adopt any newer list of its cluster.
 
 use super::{CORE, Node};
 use crate::config::Settings;
@@ -14,7 +14,7 @@ use machine::{Instant, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The minimum interval between repeated announcements. They are sent with heartbeats, so they cause no wakeups.
+/// The minimum interval between repeated announcements. They are sent together with heartbeats, so they cause no additional wakeups.
 const ANNOUNCE_EVERY: Duration = Duration::from_secs(2);
 
 /// How long a link to a removed node is kept, so that the node can learn of its removal.
@@ -36,7 +36,7 @@ pub(super) struct Discovery {
     announced: BTreeMap<u16, Location>,
     /// The removed nodes to which this node has a link, each with the time at which the link is dropped.
     removed: BTreeMap<u16, Instant>,
-    /// The nodes to which this node can send, including nodes that are not members.
+    /// The nodes to which this node's link is currently up, including nodes that are not members.
     links_up: BTreeSet<NodeId>,
     announce_at: Instant,
 }
@@ -72,8 +72,8 @@ impl Node {
         &self.discovery.list
     }
 
-    /// Returns the addresses of a member. This node's options take precedence over the member's announcement, and the
-    /// announcement takes precedence over the list.
+    /// Returns the addresses of a member. Addresses in this node's own configuration take precedence over the addresses that the member has
+    /// announced, which in turn take precedence over those in the member list.
     pub(super) fn location_of(&self, node: &ListedNode) -> Location {
         let configured = self.settings.config.member(NodeId(node.id));
         let configured = configured.map(|member| Location::configured(member, &self.settings.links));
@@ -108,7 +108,8 @@ impl Node {
             let location = self.location_of(node);
             self.config.members.push(node.to_member(&location));
             if node.id != self.me.node.0 {
-                // A link can be up before its node is listed, if the runtime was configured with it.
+                // If the runtime's configuration has a node's address, the link to that node may have come up before the node appeared in
+                // the member list. A new peer can therefore be reachable already.
                 self.peers.entry(node.id).or_default().is_reachable =
                     self.discovery.links_up.contains(&NodeId(node.id));
                 if let Some(link) = location.link {
@@ -181,8 +182,8 @@ impl Node {
         }
     }
 
-    /// Stops this node if it has founded a new cluster, although a working cluster still lists it. This happens if a
-    /// cluster has gained members, and all of its founders then restart with empty disks.
+    /// Stops this node if it has founded a second cluster by mistake, while the original cluster is still working and lists this node as a
+    /// member. This happens if a cluster gains new members, and all of its founders then restart with empty disks.
     fn refuse_second_cluster(&mut self, from: NodeId, theirs: &MemberList, cx: &mut impl Cx) {
         let ours = self.member_list();
         let is_expected =

@@ -1,4 +1,5 @@
-//! Connects the chunk store and the workspaces to the node's links, proposals and members.
+//! Drives the chunk store and the workspaces (the working directories of jobs with files). The node sends their messages, proposes their
+//! operations, and gives them its view of the members.
 
 use super::bulk::BULK_PART_MAX;
 use super::{CORE, Node};
@@ -7,14 +8,14 @@ use crate::message::{ChunkMessage, Cx, Message};
 use crate::state_machine::Operation;
 use machine::{Instant, NodeId};
 
-/// The chunks that must have been copied before the members may change. The goal stays fixed while a change waits, so
-/// that new uploads cannot delay it forever. Chunks that are uploaded later are stored on a majority of the current
+/// Specifies which chunks must be copied to other nodes before a membership change may proceed. The goal stays fixed while the change
+/// waits, so that new uploads cannot delay the change forever. Chunks that are uploaded later are stored on a majority of the current
 /// members, so they survive one membership change.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct CopyGoal {
     /// The version of the member list for which the goal was set.
     version: u64,
-    /// The last log entry whose chunk must be copied.
+    /// The chunks that were added to the catalog at or before this log index must be copied.
     index: u64,
 }
 
@@ -92,13 +93,14 @@ impl Node {
         }
     }
 
-    /// Whether a node must copy more files before the members may change. Only the leader knows this.
+    /// Whether a node must copy more files before the members may change. The answer is meaningful only on the leader, because nodes report
+    /// their copies only to the leader.
     pub(super) fn lacks_files(&self, node: NodeId) -> bool {
         let is_current = self.copy_goal.version == self.member_list().version;
         !self.chunks.has_copies(node.0, if is_current { self.copy_goal.index } else { u64::MAX }, &self.store)
     }
 
-    /// Whether a removal must wait, because no majority of the staying members has all files.
+    /// Whether the removal of a node must wait, because the remaining members that have all files are not yet a majority.
     pub(super) fn needs_more_copies(&self) -> bool {
         let lacking = self.staying_members().filter(|node| self.lacks_files(*node)).count();
         lacking > 0 && 2 * lacking >= self.staying_members().count()

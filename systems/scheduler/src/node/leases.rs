@@ -9,7 +9,8 @@ use core::time::Duration;
 use machine::{Instant, NodeId};
 
 impl Node {
-    /// Proposes this worker's profile until the job store has it.
+    /// Proposes this worker's profile (its labels, timeout and process ID), unless the job store already has the profile for the current
+    /// boot ID.
     pub(super) fn register_worker(&mut self, now: Instant) {
         let replaces = self.store.topics.workers.boot_id(self.me.node.0);
         let is_due = replaces != Some(self.boot_id) && self.raft.leader().is_some() && self.is_active();
@@ -36,7 +37,7 @@ impl Node {
             .is_some_and(|leader| self.store.counts().with_workers > 0 || !leader.proposed.is_empty())
     }
 
-    /// Asks the other nodes to confirm that they know no later term.
+    /// Asks the other nodes to confirm that they have seen no term newer than this leader's.
     pub(super) fn request_confirmation(&self, cx: &mut impl Cx) {
         if self.needs_confirmation() {
             let message = Message::ConfirmTerm { term: self.raft.term(), asked_ns: cx.now().nanos() };
@@ -67,8 +68,8 @@ impl Node {
         Some(now.since(self.leader.as_ref()?.confirmations.latest(voters)?))
     }
 
-    /// Reports to the leader role which workers on this machine have exited. A closed connection alone proves nothing,
-    /// because a firewall or a proxy can close it while the worker's jobs keep running.
+    /// If this node is the leader, checks whether the processes of disconnected workers on the same machine have exited, and records the
+    /// exits. A closed connection alone proves nothing, because a firewall or a proxy can close it while the worker's jobs keep running.
     pub(super) fn find_exited_workers(&mut self, now: Instant) {
         let Some(leader) = self.leader.as_mut().filter(|_| self.settings.pid_space.is_some()) else { return };
         for (worker, _) in self.peers.iter().filter(|(_, peer)| !peer.is_connected) {

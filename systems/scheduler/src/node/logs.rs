@@ -1,4 +1,4 @@
-//! Human-readable logs. Each node has its own lines, and a log node also collects those of all other nodes.
+//! Human-readable logs. Each node keeps its own log lines. A log node (`NodeKind::Log`) also collects the lines of all other nodes.
 
 use super::{CORE, Node};
 use crate::config::NodeKind;

@@ -55,7 +55,7 @@ impl Node {
         (self.config.hooks.fail)(&format!("{error}{advice}"));
     }
 
-    /// Returns why this node has no usable copy of the jobs, or `None` if it is a voter.
+    /// If this node is not a voter yet, and so has no usable copy of the jobs, returns a message that explains what it is waiting for.
     pub(super) fn joining_reason(&self, now: Instant) -> Option<String> {
         let name = &self.me.name;
         match self.raft.standing(self.me.node) {
@@ -90,7 +90,8 @@ impl Node {
     /// Logs each change in the standing of this node, and each peer that turns out to be foreign. A foreign peer has
     /// another cluster's data or a different member list.
     pub(super) fn log_standing(&mut self, now: Instant) {
-        // A leaving node loses its vote shortly before it exits, which does not mean that it lacks data.
+        // A leaving node loses its vote shortly before it exits. That is not logged, because the message would wrongly claim that the node
+        // lacks data.
         let is_leaving = self.is_leaving(self.me.node);
         let reason = self.joining_reason(now);
         // Do not log the brief period before a new cluster has formed.

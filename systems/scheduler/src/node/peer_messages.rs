@@ -68,7 +68,8 @@ impl Node {
                 }
                 self.check_identity();
             }
-            // Greet a foreign node again, to detect when it is no longer foreign.
+            // A foreign node has another cluster's data or a different member list. Ignore its message, but repeat the Raft group's
+            // greeting, which exchanges identities, to detect when the node stops being foreign.
             _ if self.raft.standing(from) == Standing::Foreign => self.raft.greet(from),
             ArchivedMessage::Heartbeat { heartbeat, wall_ms } => {
                 let heartbeat = rkyv::deserialize::<_, rkyv::rancor::Error>(heartbeat);
@@ -159,8 +160,9 @@ impl Node {
     }
 
     fn on_heartbeat(&mut self, from: NodeId, heartbeat: Heartbeat, cx: &mut impl Cx) {
-        // Greet the sender again, because this node may have missed the sender's greeting, which identifies the
-        // sender's current disk. A node ignores greetings while it is stopped or its disk is full.
+        // Nodes exchange Raft greetings, which identify the disk that each node currently has. This node may have missed the sender's
+        // greeting, because it ignores greetings while it is stopped or its disk is full. If the sender does not count as a voter, greet it
+        // again.
         if !self.is_voter(from) {
             self.raft.greet(from);
         }
@@ -194,8 +196,8 @@ impl Node {
         let is_up = matches!(link, LinkEvent::Up { .. });
         self.discovery.on_link(node, is_up);
         self.is_changed = true;
-        // Send a heartbeat immediately, so that a peer that lost one of its two connections learns that this node is
-        // alive.
+        // Send a heartbeat immediately, so that the peer learns that this node is still alive. Two nodes have one connection in each
+        // direction, and the peer may have lost only one of them.
         self.ticked_at = Instant::ZERO;
         if let Some(peer) = self.peers.get_mut(&node.0) {
             peer.is_connected = is_up;

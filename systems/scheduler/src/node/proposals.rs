@@ -41,7 +41,7 @@ pub(super) struct Proposals {
     boot_id: u64,
     last_number: u64,
     pub(super) pending: BTreeMap<u64, Pending>,
-    /// The proposals to send immediately. This list avoids scanning all pending ones each time.
+    /// The proposals to send immediately. With this list, `take_due` need not scan all pending proposals on every call.
     unsent: Vec<u64>,
     /// When all pending proposals were last scanned.
     checked_at: Instant,

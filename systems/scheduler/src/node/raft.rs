@@ -33,8 +33,8 @@ impl Node {
 
     /// Proposes a change from any node to the Raft group. If the group rejects the change, the originating node resends it later.
     pub(super) fn propose(&mut self, now: Now, origin: Origin, change: Change) {
-        // A stopping node announces its shutdown only once, and a restarted leader may have forgotten the announcement.
-        // Only a stopping node returns jobs, so the leader also marks a node as stopping when that node returns a job.
+        // A stopping node announces its shutdown only once, and a restarted leader may have forgotten the announcement. Only a stopping
+        // node hands unstarted jobs back (`Change::Returned`), so the leader also marks a node as stopping when that node returns a job.
         let is_stopping = matches!(change, Change::Stopping { .. } | Change::Returned { .. });
         if let Some(leader) = self.leader.as_mut().filter(|_| is_stopping) {
             leader.on_stopping(origin.node, origin.boot_id);
@@ -61,9 +61,9 @@ impl Node {
         }
     }
 
-    /// Whether a change is obsolete. An assignment is obsolete if its worker has since announced its shutdown. A report
-    /// is obsolete if the job store already shows it. Such reports come from a worker with a full disk, which cannot
-    /// update its own job store and therefore keeps repeating the report.
+    /// Whether a change is obsolete. An assignment is obsolete if its worker has since announced its shutdown. A worker's report (`Started`
+    /// or `Ended`) is obsolete if the job store already shows it. A worker with a full disk keeps repeating such reports, because it cannot
+    /// update its own job store and so never sees that they have been applied.
     fn is_too_late(&self, change: &Change) -> bool {
         if let Change::Started { id, .. } = change {
             return self.store.job(*id).is_none_or(|job| job.state != JobState::Assigned);

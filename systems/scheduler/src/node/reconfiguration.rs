@@ -1,8 +1,8 @@
-//! The leader's steps that carry out the plans in the member list.
+//! Carries out the additions, removals and replacements of nodes that the member list records as plans. Only the leader does this.
 //!
-//! At each tick, the leader compares the list with the Raft group and takes the step that is due. A new leader therefore
-//! continues where its predecessor stopped. A leaving node first finishes its jobs, then leaves the Raft group, and is
-//! then dropped from the list, which makes it exit.
+//! At each tick, the leader compares the list with the Raft group and takes the next step that is needed. The steps depend only on
+//! replicated state, so a new leader continues where its predecessor stopped. A leaving node first finishes its jobs, then leaves the Raft
+//! group, and is then dropped from the list, which makes it exit.
 
 use super::Node;
 use crate::members::{ListedNode, MemberList, Plan};
@@ -12,13 +12,14 @@ use core::time::Duration;
 use machine::{Instant, NodeId};
 use serde_json::Value;
 
-/// A step that has had no effect is repeated after this interval. The interval is longer than the time that a
-/// leadership transfer takes to fail, because the leader accepts no proposals during a transfer.
+/// A step that has had no effect is repeated after this interval. The leader accepts no proposals during a leadership transfer, so the
+/// interval is long enough for a failing transfer to time out first.
 const REPEAT_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(super) struct Reconfiguration {
-    /// The end of the log when the list last changed. Entries up to this index may assign jobs to a leaving node.
+    /// The index of the last log entry at the time when the member list last changed. Entries up to this index may assign jobs to a leaving
+    /// node, so the leader takes no step until it has applied them.
     changed_at: u64,
     next_step_at: Instant,
     busy_until: Instant,
@@ -49,8 +50,8 @@ impl Node {
     }
 
     pub(super) fn update_roster(&mut self) {
-        // Setting a roster (the Raft group's list of admitted nodes) declares that the cluster exists. With the initial
-        // list, the cluster may still have to be founded.
+        // Setting a roster (the Raft group's list of admitted nodes) tells the group that the cluster already exists. While the member list
+        // is still the configured one (version 0), the cluster may not have been founded yet, so no roster is set.
         if self.member_list().version == 0 {
             return;
         }
@@ -64,7 +65,8 @@ impl Node {
         self.raft.set_roster(roster);
     }
 
-    /// Returns the list on which a change is based. It has the next version and the members' current addresses.
+    /// Returns a copy of the member list for the caller to modify and propose. The copy has the next version number and the members'
+    /// current addresses.
     pub(crate) fn next_member_list(&self) -> MemberList {
         let mut list = self.member_list().clone();
         list.version += 1;
@@ -75,7 +77,8 @@ impl Node {
     }
 
     pub(super) fn reconfigure(&mut self, now: Instant) {
-        // Entries from an earlier term of this node may have been discarded, so the log can be shorter than it was.
+        // If this node lost the leadership after it recorded `changed_at`, its uncommitted entries may have been discarded. The log can
+        // therefore end before `changed_at`.
         let is_applied = self.raft.applied() >= self.reconfiguration.changed_at.min(self.raft.last_index());
         let is_due = is_applied && now >= self.reconfiguration.next_step_at;
         if !is_due || !self.is_leader() || !self.is_active() || self.member_list().version == 0 {
@@ -102,7 +105,7 @@ impl Node {
         }
     }
 
-    /// Transfers the leadership to the staying server with the longest log.
+    /// Transfers the leadership to the node with the longest log among the reachable voters that are neither leaving nor log nodes.
     fn hand_over(&mut self, now: Instant) {
         let is_eligible =
             |node: &ListedNode| !node.is_log && node.plan != Plan::Leave && self.is_up(node.id, now);
@@ -127,8 +130,8 @@ impl Node {
         if let Some(risk) = risk.filter(|_| was_voter) {
             return Some(format!("cannot leave yet, because {risk}"));
         }
-        // The remaining voters need a live majority. They include the other leaving nodes, so any of those that are
-        // dead may have to be removed first.
+        // A majority of the remaining voters must be alive. Other leaving nodes still count as voters here, so a dead leaving node may have
+        // to be removed before a live one can be.
         if 2 * voters.iter().filter(|voter| self.is_up(voter.0, now)).count() <= voters.len() {
             return Some("waits until a majority of the other voters is alive".into());
         }

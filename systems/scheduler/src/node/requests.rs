@@ -22,7 +22,7 @@ pub(crate) enum ReadKind {
     Job,
     Result,
     Files,
-    /// Reads the number of the last attempt, which a retry must include.
+    /// Reads the number of the job's last attempt, which the node needs in order to propose a retry of the job.
     Retry,
 }
 
@@ -36,9 +36,9 @@ pub(crate) enum RequestOutcome {
     Readable(JobId, ReadKind),
     /// This node's copy includes everything that was committed before the request.
     CaughtUp,
-    /// The request's operation was applied, or is too large.
+    /// The request's operation was applied, or was rejected because it is too large.
     Replied(Reply),
-    /// There is no majority, or it was too slow.
+    /// This node cannot reach a majority, or the request timed out while it waited for one.
     Unavailable(String),
 }
 
@@ -68,8 +68,8 @@ impl Node {
         self.request_proposal(now, request, Proposal::Operation(json));
     }
 
-    /// Proposes an operation of this node, unless an equal one is pending. The proposal can time out, so the caller
-    /// must repeat it until the store shows its effect.
+    /// Proposes an operation on this node's own behalf, with no client waiting for it. Does nothing if an equal operation is already
+    /// pending. The proposal can time out, so the caller must repeat it until the store shows its effect.
     pub(crate) fn propose_operation(&mut self, now: Instant, operation: &Operation) {
         self.proposals.add_report(now, Proposal::Operation(operation.to_json()));
     }
@@ -108,7 +108,7 @@ impl Node {
         }
     }
 
-    /// Generates a key for a job that was submitted without one.
+    /// Generates an idempotency key for a job that was submitted without one.
     pub(crate) fn new_key(&mut self) -> String {
         format!("{}-{:016x}{:016x}", self.me.name, self.rng.next_u64(), self.rng.next_u64())
     }

@@ -1,4 +1,5 @@
-//! The leader's timer for schedules. It proposes the steps that are due, one log entry at a time.
+//! The leader's timer for schedules. It proposes the steps that are due in batches, and waits for one batch to be applied before it
+//! proposes the next.
 //!
 //! A *step* advances one schedule to the present, and starts the runs that are due. See `schedule/position.rs`.
 
@@ -14,12 +15,14 @@ const REPEAT_AFTER: Duration = Duration::from_secs(5);
 /// The minimum interval between two searches for queued occurrences that can start.
 const QUEUES_EVERY: Duration = Duration::from_millis(100);
 
-/// The longest wait of the timer. If the wall clock jumps, the node's regular ticks detect that much sooner.
+/// The timer is never set further ahead than this. A jump of the wall clock is noticed well before then, because the node's regular ticks
+/// recompute the timer.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(super) struct ScheduleTimer {
-    /// The first schedule of the last proposal, its version, and the time of the proposal.
+    /// The ID and version of the first schedule in the last proposed batch, and the time of the proposal. Once that schedule's version has
+    /// changed, the next batch may be proposed.
     proposed: Option<(Arc<str>, u64, Instant)>,
     /// The store's applied index at the last search of the queues, and the time of that search.
     queues_searched: Option<(u64, Instant)>,

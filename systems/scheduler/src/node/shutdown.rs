@@ -1,12 +1,11 @@
-//! Graceful shutdown. Running programs may finish, jobs that have not started are returned, and the node remains a
-//! voter until its results are committed.
+//! Graceful shutdown. Running programs may finish, jobs that have not started are returned to the leader for reassignment, and the node
+//! remains a voter until its results are committed.
 //!
-//! When a whole cluster shuts down, the number of voters shrinks with each node that leaves, but committing the last
-//! result still needs a majority. A shutdown is therefore announced in the replicated log ([`Change::Stopping`]), so
-//! all nodes agree on the order of the announcements. From one node's point of view, the nodes that stay are those that
-//! announced a shutdown later or not at all. The node may leave immediately if the nodes that stay form a majority that
-//! includes the leader. This is safe however many nodes leave at once. A node that does not meet this condition waits
-//! until no worker has a job.
+//! When a whole cluster shuts down, the number of voters shrinks with each node that leaves, but committing the last result still needs a
+//! majority. A shutdown is therefore announced in the replicated log ([`Change::Stopping`]), so all nodes agree on the order of the
+//! announcements. From one node's point of view, the nodes that stay are those that announced a shutdown later or not at all. The node may
+//! leave immediately if the nodes that stay form a majority that includes the leader. This rule is safe no matter how many nodes leave at
+//! once. A node that does not meet this condition waits until no worker has a job.
 
 use super::{Node, Peer};
 use crate::config::NodeKind;
@@ -38,7 +37,8 @@ impl Node {
         let left = by.since(cx.now());
         let stop_programs_at = cx.now() + left.saturating_sub(RETURN_WITHIN.min(left / 4));
         if let Some(worker) = &mut self.worker {
-            // Most of the time is left for programs to finish undisturbed.
+            // Limit the grace period after SIGTERM to a third of the available time, so that programs have most of the time to finish
+            // undisturbed.
             worker.stop_by(stop_programs_at, stop_programs_at.since(cx.now()) / 3);
         }
         self.shutdown =
@@ -132,9 +132,9 @@ impl Node {
             return self.waiting_requests().is_empty();
         }
         if 1 + alive.len() < majority {
-            // Nothing can be committed without a majority, so there is no reason to stay. But a node that has just
-            // started has not received heartbeats from all peers yet. Those peers may be alive and depend on this
-            // node's vote, because they do not know that it is shutting down.
+            // Nothing can be committed without a majority, so there is normally no reason to stay. However, if this node has just started,
+            // some peers may only seem dead because their first heartbeat has not arrived. Those peers do not know that this node is
+            // shutting down, and may depend on its vote, so the node waits for a while.
             let is_new = self.peers.values().any(|peer| peer.heartbeat.is_none());
             return !is_new || self.leaderless_since.is_some_and(|since| now.since(since) >= LEASE);
         }

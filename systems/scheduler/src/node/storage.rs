@@ -15,7 +15,7 @@ const JOBS: u8 = b'L';
 /// How long to wait when the snapshot's write buffer is full.
 const SNAPSHOT_PAUSE: Duration = Duration::from_millis(5);
 
-/// The bytes of a snapshot for another node that are serialized in one step.
+/// A snapshot for another node (an *offer*) is serialized in steps of about this many bytes, with other events handled in between.
 const OFFER_STEP_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Default)]
@@ -42,7 +42,8 @@ pub(super) struct Storage {
     snapshot: SnapshotStage,
     /// Whether a node is so far behind that it needs a snapshot from this node.
     pub(super) is_offer_wanted: bool,
-    /// That snapshot while it is being serialized: its position, the remaining parts, and the bytes so far.
+    /// The snapshot that is being serialized for such a node. The fields are its log position, the parts that remain to be serialized, and
+    /// the bytes produced so far.
     offer: Option<(SnapshotPosition, SnapshotParts, Vec<u8>)>,
     /// The disk is full, so this node cannot commit anything until there is space.
     pub(super) is_full: bool,
@@ -118,8 +119,8 @@ impl Node {
         cx.set_timer(ADVANCE, SNAPSHOT_PAUSE);
     }
 
-    /// Serializes some more of the snapshot that another node needs. Serializing the results of a large array at once
-    /// would delay the leader's heartbeats for long enough to cause an election.
+    /// Serializes some more of the snapshot that another node needs. The work is split up because the results of a job array can be large.
+    /// Serializing them all at once would delay the leader's heartbeats for long enough to cause an election.
     pub(super) fn continue_offer(&mut self, cx: &mut impl Context) {
         let storage = &mut self.storage;
         if core::mem::take(&mut storage.is_offer_wanted) && storage.offer.is_none() {
@@ -158,8 +159,8 @@ impl Node {
         }
     }
 
-    /// Handles a failed disk. The node stops sending heartbeats, so the leader will reassign its jobs. The node
-    /// therefore kills the programs of those jobs.
+    /// Handles a failed disk. The node stops sending heartbeats, so the leader will reassign its jobs. To keep those jobs from running
+    /// twice at the same time, the node kills their programs.
     pub(super) fn on_disk_failed(&mut self, cx: &mut impl Context) {
         self.halt(cx);
         self.log("The disk failed: this node stops");

@@ -9,7 +9,7 @@ use core::cell::OnceCell;
 use machine::Instant;
 use std::collections::BTreeMap;
 
-/// The maximum queue position that is counted. An exact figure beyond it would not help the user.
+/// A job that is further back in the queue is reported as having this many jobs ahead of it. An exact figure would not help the user.
 const AHEAD_MAX: usize = 1000;
 
 /// Computes the waiting reasons for one response. State that all jobs share is computed once, and only if needed.
@@ -74,7 +74,7 @@ impl Node {
         WaitingReasons { node: self, now, shared: OnceCell::new() }
     }
 
-    /// Whether some worker suits some waiting job.
+    /// Whether there is a waiting job for which at least one worker is large enough and has the required labels.
     pub(super) fn has_placeable_job(&self) -> bool {
         let servers = self.config.members.iter().filter(|member| member.kind == NodeKind::Server);
         let rooms = servers.filter_map(|member| match self.peers.get(&member.node.0) {

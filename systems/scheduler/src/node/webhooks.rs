@@ -1,5 +1,5 @@
-//! The leader sends the pending notifications (the *outbox*) to their webhooks. Each webhook has at most one request in
-//! flight and its own backoff, so it receives its notifications in order, and a dead webhook delays no other.
+//! The leader sends the pending notifications (the *outbox*) to their webhooks. Each webhook has at most one request in flight and its own
+//! backoff, so each receives its notifications in order, and a dead webhook does not delay the other webhooks.
 
 use super::Node;
 use crate::job::secrets::Webhook;
@@ -14,7 +14,8 @@ use web::client::{ClientConfig, ClientError, ClientErrorKind, ClientRequest, Cli
 /// The time limit of one request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The maximum number of requests in flight. Webhooks that have been failing may use only half of them.
+/// The maximum number of requests in flight. A retry after a failure starts only while fewer than half as many are in flight, which leaves
+/// room for healthy webhooks.
 const SENDING_MAX: usize = 256;
 
 /// The maximum size of a response's body in bytes.
@@ -27,11 +28,11 @@ const BACKOFF_MAX: Duration = Duration::from_secs(300);
 /// Once a notification is this old, it is dropped after the next failed delivery.
 const AGE_MAX_MS: u64 = 24 * 3600 * 1000;
 
-/// The interval at which waiting webhooks are checked while the outbox does not change.
+/// While the outbox does not change, the leader checks this often for deliveries that are due, such as retries.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// The statuses with which a receiver refuses a notification's content. Repeating such a notification would only block
-/// the later ones.
+/// The statuses with which a receiver refuses a notification's content. Such a notification is dropped, because retrying it would only
+/// block the later notifications.
 const REFUSALS: [u16; 3] = [400, 413, 422];
 
 #[derive(Clone, Copy)]

@@ -1,4 +1,5 @@
-//! The log at `/logging`, served as a page to browsers, as an event stream to the page's script, and otherwise as text.
+//! Serves the log at `/logging`. Depending on the `Accept` header, the response is an HTML page (for browsers), an event stream (for that
+//! page's script), or plain text.
 
 use super::{HTML, escape, fill};
 use crate::event_log::EventLog;
@@ -6,8 +7,8 @@ use core::time::Duration;
 use machine::{ConnId, Context, Instant};
 use web::{HttpServer, Request, RequestId, Response};
 
-/// How long the text log streams without `?follow`. It is long enough to show that the log is live, and short enough
-/// for clients that wait for the end of the response.
+/// Unless the request has `?follow`, a plain-text response streams new lines for this long and then ends. The time is long enough to show
+/// that the log is live, and short enough for clients that wait for the end of the response.
 const FOLLOW_FOR: Duration = Duration::from_secs(3);
 
 /// The maximum number of lines per write to a follower.

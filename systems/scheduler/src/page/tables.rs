@@ -6,7 +6,7 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use web::client::percent_encode;
 
-/// The maximum bytes of a program or result shown in a row. The job's own page has the full text.
+/// A table row shows at most this many bytes of a program or a result. The job's own page has the full text.
 const TEXT_MAX: usize = 600;
 
 /// The results of the last crash test with real processes, written by `scripts/clients/scheduler_kills.py`.

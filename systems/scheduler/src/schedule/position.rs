@@ -1,16 +1,16 @@
 //! A schedule's *position* is the time up to which its occurrences have been processed. A *step* moves the position to
 //! the present, and returns the occurrences that are due.
 //!
-//! A position that only moved forward would prevent repeated runs, but a clock that was a year ahead for a moment would
-//! then silence the schedule for a year. A position is therefore rewound when the clock jumps far back. To prevent
-//! repeated runs, it remembers the periods whose occurrences it has handed out, and never returns an occurrence in
+//! If a position could only move forward, no occurrence would ever run twice. However, a clock that was a year ahead for a moment would
+//! then stop the schedule for a year. A position is therefore rewound when the clock jumps far back. So that a rewind does not repeat runs,
+//! the position remembers the periods whose occurrences it has already returned (its *handled* periods), and never returns an occurrence in
 //! those periods again.
 
 use super::spec::{MissedPolicy, ScheduleSpec};
 use super::timetable::{DAY_MS, Timetable};
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of occurrences that one step starts. Older occurrences are reported as missed.
+/// The maximum number of occurrences that one step starts. If more are due, the older ones are reported as missed.
 pub(crate) const CATCH_UP_MAX: usize = 100;
 
 /// A position is rewound if the clock is more than this far behind it. After a smaller jump, the position waits for the
@@ -20,10 +20,10 @@ pub(crate) const REWIND_AFTER_MS: u64 = 5 * 60 * 1000;
 /// The maximum number of handled periods, and of rewinds, that a position remembers.
 const PERIODS_MAX: usize = 8;
 
-/// The interval between attempts if the leader's time-zone database lacks the schedule's zone.
+/// If the leader's time-zone database lacks the schedule's zone, the leader tries again after this many milliseconds.
 const RETRY_MS: u64 = 60 * 1000;
 
-/// The times after the first value, up to and including the second, in Unix milliseconds.
+/// A time span `(start, end)` in Unix milliseconds. It excludes `start` and includes `end`.
 type Period = (u64, u64);
 
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -51,12 +51,12 @@ impl Occurrences {
 pub(crate) struct Position {
     /// All occurrences up to this time are accounted for.
     pub(crate) at_ms: u64,
-    /// When the leader must take the next step. No occurrence is earlier.
+    /// When the leader must take the next step. The next occurrence is not before this time.
     pub(crate) due_ms: u64,
-    /// The sorted, disjoint periods whose occurrences have been handed out.
+    /// The sorted, disjoint periods whose occurrences earlier steps have already returned.
     handled: Vec<Period>,
-    /// The times from which the position was rewound. If the clock later jumps forward to such a time, its backward
-    /// jump was an error. The occurrences that the forward jump skips are then not reported as missed.
+    /// The times from which the position was rewound. If the clock later jumps forward to such a time again, the earlier backward jump must
+    /// have been a clock error. The occurrences that the forward jump skips were then not really missed, and are not reported as missed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     rewound_from: Vec<u64>,
 }
@@ -73,7 +73,7 @@ pub(crate) struct Step {
 }
 
 impl Step {
-    /// Estimates the number of calendar searches that computing this step took.
+    /// Estimates how many calendar searches were needed to compute this step.
     pub(crate) fn cost(&self) -> usize {
         let days = |missed: &Occurrences| missed.count.min((missed.last_ms - missed.first_ms) / DAY_MS);
         1 + self.due.len() + self.missed.iter().map(|missed| 20 + days(missed) as usize).sum::<usize>()
@@ -81,13 +81,15 @@ impl Step {
 }
 
 impl Position {
-    /// Passes over all occurrences up to `now_ms` without reporting them. The leader then computes the next one.
+    /// Skips all occurrences up to `now_ms` without reporting them. It also makes a step due at once, so that the leader computes the time
+    /// of the next occurrence.
     pub(crate) fn start_at(&mut self, now_ms: u64) {
         self.at_ms = self.at_ms.max(now_ms);
         self.due_ms = self.at_ms + 1;
     }
 
-    /// Continues with another timetable. An occurrence that is due under both timetables still starts exactly once.
+    /// Adjusts the position after the schedule's cron expression or time zone has changed. An occurrence that is due under both the old and
+    /// the new timetable still starts exactly once.
     pub(crate) fn change_timetable(&mut self, now_ms: u64) {
         self.start_at(now_ms.min(self.due_ms.saturating_sub(1)));
         self.handled.retain_mut(|(after_ms, until_ms)| {
@@ -96,7 +98,7 @@ impl Position {
         });
     }
 
-    /// Returns the occurrences after `after_ms` that have not been handed out.
+    /// Returns the occurrences after `after_ms` that are outside the handled periods.
     pub(crate) fn upcoming(&self, timetable: &Timetable, after_ms: u64) -> impl Iterator<Item = u64> {
         self.unhandled((after_ms, u64::MAX)).into_iter().flat_map(|period| occurrences(timetable, period))
     }
@@ -134,7 +136,8 @@ impl Position {
         periods
     }
 
-    /// Records a handled period. At the limit, the two closest periods are joined, which cannot cause a repeated run.
+    /// Records a handled period. If there are then more than `PERIODS_MAX` periods, the two closest are merged. The gap between them then
+    /// counts as handled, so merging can skip an occurrence but never repeat one.
     fn add_handled(&mut self, period: Period) {
         let handled = &mut self.handled;
         handled.push(period);
@@ -150,7 +153,7 @@ impl Position {
     }
 }
 
-/// Moves the step's position forward to `now_ms`, and divides the occurrences on the way into missed and due ones.
+/// Moves the step's position forward to `now_ms`, and classifies each occurrence that it passes as either missed or due.
 fn advance(step: &mut Step, spec: &ScheduleSpec, timetable: &Timetable, now_ms: u64) {
     let position = &mut step.position;
     let from_ms =
@@ -217,8 +220,8 @@ mod tests {
         position
     }
 
-    /// Creates an hourly schedule at hour 1000. Each row has the clock in hours, the hours that must start, and the
-    /// number of missed occurrences.
+    /// Creates an hourly schedule at hour 1000. Each row is one step, and has the current time in hours, the hours of the occurrences that
+    /// must start, and the expected number of missed occurrences.
     #[track_caller]
     fn check(missed: MissedPolicy, rows: &[(f64, &[u64], u64)]) {
         let spec = ScheduleSpec { cron: "@hourly".into(), missed, ..ScheduleSpec::default() };

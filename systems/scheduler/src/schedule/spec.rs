@@ -3,7 +3,7 @@
 use super::timetable::{Timetable, check_schedule};
 use serde::{Deserialize, Serialize};
 
-/// The default for `missed_after_s`. Elections and restarts take less time, so they cause no missed occurrence.
+/// The default for `missed_after_s`. An election or a restart takes less time than this, so it does not cause an occurrence to be missed.
 const MISSED_AFTER_S: u64 = 60;
 const MISSED_AFTER_MAX_S: u64 = 7 * 24 * 3600;
 
@@ -41,7 +41,7 @@ pub(crate) struct ScheduleSpec {
     pub(crate) missed: MissedPolicy,
     /// The `missed` policy applies to an occurrence that is at least this many seconds late.
     pub(crate) missed_after_s: u64,
-    /// The webhook for missed runs, and for the jobs that have none of their own.
+    /// The webhook that is notified of missed runs. It is also the webhook of each job in the schedule that does not set its own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) notify: Option<String>,
 }

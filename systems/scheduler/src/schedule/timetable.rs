@@ -3,9 +3,10 @@
 //! `croner` finds the matching local times, and `jiff` supplies the zone's offsets. This file adds the two rules of
 //! Vixie cron that depend on whether a field starts with `*`:
 //!
-//! - If either day field starts with `*`, a day must match both fields. Otherwise it must match one of them.
-//! - If the minute or the hour starts with `*`, the expression follows the local clock through daylight-saving changes.
-//!   Otherwise it names fixed times: a repeated time occurs once, and a skipped time occurs at the change.
+//! - If either day field starts with `*`, a day must match both fields. Otherwise a match of either field is enough.
+//! - If the minute or the hour starts with `*`, the expression occurs whenever the local clock matches it, even in an hour that a
+//!   daylight-saving change repeats. Otherwise it specifies fixed times of day. A fixed time that the change repeats occurs only once, and
+//!   a fixed time that the change skips occurs at the moment of the change.
 
 use croner::Cron;
 use croner::parser::CronParser;
@@ -13,7 +14,7 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
-/// The maximum length of an expression, in bytes. A list of all values of all fields fits.
+/// The maximum length of an expression, in bytes. It is enough for an expression that lists every value of every field.
 const EXPRESSION_MAX: usize = 1000;
 
 pub(super) const DAY_MS: u64 = 24 * 3600 * 1000;
@@ -86,7 +87,8 @@ impl Timetable {
         }
     }
 
-    /// Searches each period of a constant UTC offset in turn, starting at `from`.
+    /// Returns the first instant, at or after `from`, at which the local clock matches the expression. The search handles one period with a
+    /// constant UTC offset at a time.
     fn next_clock_match(&self, mut from: Timestamp) -> Option<Timestamp> {
         loop {
             let offset = self.zone.to_offset(from);
@@ -103,8 +105,8 @@ impl Timetable {
         self.zone.following(after).next().map(|transition| transition.timestamp())
     }
 
-    /// Counts the occurrences after `after_ms`, up to and including `until_ms`. It needs one search for each day, even
-    /// if the expression matches every second.
+    /// Counts the occurrences after `after_ms`, up to and including `until_ms`. It needs only one search for each day, even if the
+    /// expression matches every second.
     pub(super) fn count(&self, mut after_ms: u64, until_ms: u64) -> u64 {
         let pattern = &self.cron.pattern;
         let fields = [&pattern.hours, &pattern.minutes, &pattern.seconds].map(|field| field.values());
@@ -154,7 +156,7 @@ fn split_fields(expression: &str) -> Result<[&str; 6], String> {
     })
 }
 
-/// Names the first field that is invalid on its own. The parser's errors do not name the field.
+/// Returns an error message for the first field that is invalid on its own. The parser's own errors do not mention which field is wrong.
 fn invalid_field(parser: CronParser, fields: [&str; 6]) -> Option<String> {
     let index = (0..fields.len()).find(|index| {
         let mut alone = ["*"; 6];
@@ -199,7 +201,7 @@ mod tests {
         millis(text.parse().expect("the time should be valid"))
     }
 
-    /// Checks the first occurrences after `from`. Each expected time is a prefix of the text after the year.
+    /// Checks the first occurrences after `from`. Each expected string is compared with the start of the formatted time, without its year.
     #[track_caller]
     fn check(expression: &str, zone: &str, from: &str, expected: &[&str]) {
         let timetable = Timetable::parse(expression, zone).expect("the schedule should be valid");

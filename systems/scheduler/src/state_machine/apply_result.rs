@@ -12,7 +12,7 @@ pub enum ApplyResult {
     AlreadyDone(JobId),
     /// The entry carried the result of an abandoned attempt, which is stored but has no effect.
     LateResult(JobId),
-    /// No job changed, because the entry is out of date or concerns a node.
+    /// No job changed, because the entry is out of date, or is about a node and not about a job.
     Stale,
     /// The change is not allowed.
     Rejected(Rejection),

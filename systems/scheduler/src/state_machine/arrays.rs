@@ -1,9 +1,9 @@
 //! Job arrays. An array runs one program for each of many indexes.
 //!
-//! Creating 100,000 jobs at once would stall every node, fill the queue, and copy the program 100,000 times. An array
-//! is therefore one job that never gets a worker, with a cursor over its indexes. The job for an index, an *element*,
-//! is created when there is room for it in the queue. Until then it is only *planned*. New elements join the back of
-//! the queue, so arrays take turns with each other and with other jobs.
+//! Creating 100,000 jobs at once would stall every node, fill the queue, and copy the program 100,000 times. An array is therefore one job
+//! that never gets a worker, with a cursor over its indexes. The job for an index, an *element*, is created when there is room for it in
+//! the queue. Until then it is only *planned*. New elements join the back of the queue, so an array takes turns with other arrays and with
+//! ordinary jobs.
 
 use super::{AppliedEntry, ApplyResult, JobStore, Rejection};
 use crate::job::{Indexes, Job, JobId, JobResult, JobSpec, JobState, SKIPPED};
@@ -12,8 +12,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The maximum number of an array's elements that are queued and ready. A job that is submitted later therefore waits
-/// behind at most this many of them.
+/// An array adds no more elements to the queue while this many of its elements are queued and ready to run. A job that is submitted later
+/// therefore waits behind at most this many elements of the array.
 const READY_MAX: usize = 8;
 
 /// The maximum number of an array's elements that are queued, running, or waiting for a retry.
@@ -26,7 +26,8 @@ pub(crate) struct Array {
     idle_spec: JobSpec,
     /// The next index to run, or `None` if all have had their turn or the array has ended.
     cursor: Option<u32>,
-    /// The log index of the last retry of the whole array. The cursor retries the elements that failed before it.
+    /// The log index of the last retry of the whole array. When the cursor reaches an element that ended without success before this log
+    /// index, that element is retried.
     retried_index: u64,
     /// The elements that were retried individually, and wait for their turn outside the queue.
     held: BTreeSet<JobId>,
@@ -54,7 +55,7 @@ impl Array {
         self.tally.unfinished.len() - self.held.len() >= limit as usize
     }
 
-    /// Returns the state of the planned elements. `job` is the array's own job.
+    /// Returns the state that is shown for the elements that have not been created yet. `job` is the array's own job.
     pub(crate) fn planned_state(&self, job: &Job) -> &'static str {
         match self.cursor {
             Some(_) => JobState::Accepted.name(),
@@ -168,12 +169,14 @@ impl JobStore {
         nearby.filter(move |job| job.element().is_some_and(|(own, _)| own == array))
     }
 
-    /// Returns the job that has the program and the relations of `job`.
+    /// If `job` is an element, returns its array's job, which holds the program, the prerequisites and the run. Otherwise returns `job`
+    /// itself.
     pub(crate) fn array_or_self<'a>(&'a self, job: &'a Job) -> &'a Job {
         job.element().and_then(|(array, _)| self.job(array)).unwrap_or(job)
     }
 
-    /// Returns a stored job, or a planned element as it would be stored.
+    /// Returns a stored job. If the ID belongs to an element that has not been created yet, returns a temporary job that represents the
+    /// element.
     pub(crate) fn job_or_planned(&self, id: JobId) -> Option<Cow<'_, Job>> {
         self.job(id).map(Cow::Borrowed).or_else(|| self.planned(id).map(Cow::Owned))
     }
@@ -232,7 +235,7 @@ impl JobStore {
         result
     }
 
-    /// Gives an element the program while a worker holds it, and drops that copy afterwards.
+    /// Copies the array's program into an element when the element gets a worker, and drops that copy once the element has no worker.
     pub(super) fn update_element_spec(&self, job: &mut Job) {
         if let Some((id, index)) = job.element()
             && let (Some(parent), Some(array)) = (self.job(id), self.array(id))
@@ -307,7 +310,7 @@ impl JobStore {
         }
     }
 
-    /// Rewinds an array whose own job was retried.
+    /// Moves the cursor back to the first index, after the array's own job was retried.
     pub(super) fn reopen_array(&mut self, at: AppliedEntry, id: JobId) {
         let Some(array) = self.topics.arrays.get_mut(id) else { return };
         array.cursor = array.indexes.next_from(0);

@@ -1,7 +1,7 @@
 //! Stored definitions of jobs and schedules, grouped by the file that they came from.
 //!
-//! A file may be larger than a log entry. Its parts are then staged, and the entry with the last part replaces the old
-//! file. A run therefore never sees a mixture of two versions, and an interrupted upload changes nothing.
+//! A file may be too large for one log entry, so it is uploaded in parts. The parts are staged as they arrive, and the entry with the last
+//! part replaces the old file. A run therefore never sees a mixture of two versions, and an interrupted upload changes nothing.
 
 mod file;
 mod history;
@@ -32,7 +32,7 @@ const UPLOADS_MAX: usize = 8;
 /// An upload that has been inactive for this long is abandoned.
 const UPLOAD_TIMEOUT_MS: u64 = 10 * 60 * 1000;
 
-/// The number of schedules whose states share a part of a snapshot.
+/// Each part of a snapshot holds the states of at most this many schedules.
 const STATES_PER_PART: usize = 64;
 
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq)]
@@ -102,7 +102,7 @@ pub(crate) struct Definitions {
     pub(crate) files: BTreeMap<String, StoredFile>,
     /// There is exactly one state for each schedule in `files`.
     pub(crate) schedules: Schedules,
-    /// The counts of all schedules, including deleted ones.
+    /// The numbers of started, skipped and missed occurrences, summed over all schedules, including deleted ones.
     pub(crate) totals: OccurrenceCounts,
     uploads: BTreeMap<String, Upload>,
     bytes: usize,

@@ -1,18 +1,18 @@
-//! Dependencies between jobs. A job stays out of the queue until its prerequisites have ended, is skipped if one of
-//! them does not succeed, and is revived when that prerequisite is retried.
+//! Dependencies between jobs. A job stays out of the queue until its prerequisites have ended. It is skipped if a prerequisite that had to
+//! succeed did not, and is revived when that prerequisite is retried.
 //!
-//! Each job counts its unmet prerequisites, so an ending job costs one step per dependent. Consequences go through a
-//! work list instead of recursion, because a chain can have thousands of jobs. There can be no cycle, because a job can
-//! only depend on jobs that were accepted before it.
+//! Each job has a count of its unmet prerequisites, so the end of a job takes only one update for each job that depends on it. Skipping or
+//! reviving a job can affect its dependents in turn. These effects are propagated through a work list instead of by recursion, because a
+//! chain can have thousands of jobs. There can be no cycle, because a job can only depend on jobs that were accepted before it.
 
 use super::{AppliedEntry, ApplyResult, JobStore, Rejection, Reply};
 use crate::job::{Job, JobId, JobSpec, JobState, Prerequisite, SKIPPED};
 use std::collections::BTreeMap;
 
-/// The prerequisites of all jobs that have not succeeded. The graph is derived from the jobs.
+/// For each job that has not succeeded yet, the edges to its prerequisites. The graph is derived from the stored jobs.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Graph {
-    /// Maps a prerequisite and its dependent to [`Prerequisite::is_any`].
+    /// Maps each pair `(prerequisite, dependent)` to [`Prerequisite::is_any`].
     edges: BTreeMap<(JobId, JobId), bool>,
     unmet: BTreeMap<JobId, Unmet>,
 }
@@ -137,7 +137,8 @@ impl JobStore {
         }
     }
 
-    /// Skips, revives and advances the jobs on the work list, and the jobs that this affects in turn.
+    /// Processes the work list until it is empty. It skips a job that has a failed prerequisite, revives a skipped job whose prerequisite
+    /// was retried, and queues further elements of an array. Each such change can add more jobs to the list.
     pub(super) fn settle(&mut self, at: AppliedEntry) {
         while let Some(id) = self.unsettled.pop_front() {
             let Some(job) = self.job(id) else { continue };
@@ -153,7 +154,7 @@ impl JobStore {
         }
     }
 
-    /// Describes the failure that keeps a job from running, which may be several steps up its chain.
+    /// Describes the failure that keeps a job from running. The job that failed may be an indirect prerequisite.
     pub(crate) fn failed_prerequisite(&self, job: &Job) -> Option<String> {
         let required = self.array_or_self(job).prerequisites().filter(|each| !each.is_any);
         let failed = required

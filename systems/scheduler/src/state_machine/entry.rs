@@ -34,7 +34,7 @@ pub enum Change {
         key: String,
         spec: JobSpec,
     },
-    /// The leader assigned the job to a worker with this boot ID.
+    /// The leader assigned the job to `worker`. `boot_id` identifies the worker's current process.
     Assigned {
         id: JobId,
         attempt: u32,
@@ -42,7 +42,7 @@ pub enum Change {
         boot_id: u64,
         why: String,
     },
-    /// The worker started its program.
+    /// The worker started the job's program.
     Started {
         id: JobId,
         attempt: u32,
@@ -73,7 +73,7 @@ pub enum Change {
     Purged {
         before_ms: u64,
     },
-    /// A worker that is shutting down returns an attempt that it has not started and never will.
+    /// A worker that is shutting down hands an attempt back to the leader. The worker has not started the attempt and never will.
     Returned {
         id: JobId,
         attempt: u32,

@@ -1,10 +1,10 @@
 //! The catalog of stored files. It lists the chunks of each file set, and never contains their bytes.
 //!
-//! A chunk enters the catalog after a majority of the nodes have stored it. Until then, it looks like garbage to those
-//! nodes, and they might delete it. *Epochs* resolve this race without clocks. A node deletes chunks only after it has
-//! applied its own `Sweep`, which begins a new epoch. Before a node proposes an `Append`, it checks that a majority of
-//! the nodes have the chunk. The `Append` carries the epoch of that check. If that epoch is over, the `Append` is
-//! ignored, and the node repeats the check.
+//! A chunk enters the catalog after a majority of the nodes have stored it. Until then, it looks like garbage to those nodes, and they
+//! might delete it. *Epochs* resolve this race without clocks. A node deletes chunks only after it has proposed and applied a `Sweep`
+//! entry, and every `Sweep` begins a new epoch. Before a node proposes the `Append` that adds a chunk to the catalog, it checks that a
+//! majority of the nodes have the chunk. The `Append` carries the epoch of that check. If a sweep has begun a new epoch since then, copies
+//! may have been deleted, so the `Append` is ignored and the node repeats the check.
 
 use super::{AppliedEntry, JobStore, Reply};
 use crate::file_set::{Digest, Manifest, SET_CHUNKS_MAX};
@@ -40,7 +40,7 @@ pub(crate) struct Outputs {
     pub(crate) set: Digest,
     pub(crate) count: u64,
     pub(crate) bytes: u64,
-    /// The declared paths that exist.
+    /// Those of the job's declared output paths that the program has actually produced.
     pub(crate) paths: Vec<String>,
 }
 
@@ -50,7 +50,8 @@ pub(crate) enum FileOperation {
         chunk: UploadedChunk,
         epoch: u64,
     },
-    /// Turns a client's upload into a set. If the set already exists, this only renews its protection from sweeps.
+    /// Turns a client's upload into a set. If the set already exists, this only restarts the period (`keep_ms`) for which sweeps keep an
+    /// unused set.
     Seal {
         upload: u64,
         set: Digest,
@@ -63,7 +64,8 @@ pub(crate) enum FileOperation {
     Abandon {
         upload: u64,
     },
-    /// Drops idle uploads, and the unused sets that no client has sealed within `keep_ms`.
+    /// Begins a new epoch, and drops idle uploads. It also drops each set that no job uses, unless a client has sealed that set within the
+    /// last `keep_ms` milliseconds.
     Sweep {
         node: u16,
         token: u64,
@@ -104,7 +106,8 @@ struct ChunkUse {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Catalog {
     pub(crate) epoch: u64,
-    /// The token of each node's last sweep. Snapshots omit it, so a node may repeat a sweep, which is harmless.
+    /// The token of each node's last sweep, by which the node recognizes that its sweep has been applied. Snapshots omit this map, so a
+    /// node may repeat a sweep, which is harmless.
     pub(crate) sweeps: BTreeMap<u16, u64>,
     chunks: BTreeMap<Digest, ChunkUse>,
     by_index: BTreeMap<u64, Digest>,
@@ -155,7 +158,7 @@ impl Catalog {
         self.outputs.remove(&job);
     }
 
-    /// Fails if a job names inputs that are not stored.
+    /// Fails if a job refers to a set of input files that is not stored.
     pub(crate) fn check_inputs(&self, spec: &JobSpec) -> Result<(), Reply> {
         match spec.options().inputs.filter(|set| !self.sets.contains_key(set)) {
             Some(set) => {
@@ -237,7 +240,8 @@ impl Catalog {
         parts
     }
 
-    /// Restores the parts in their order. `Chunks` comes first, and has the log index of every chunk.
+    /// Restores one part of a snapshot. The parts must arrive in the order in which they were written, because the `Chunks` parts supply
+    /// the log index of every chunk to which the later parts refer.
     pub(super) fn restore(&mut self, part: FilePart) {
         match part {
             FilePart::Epoch(epoch) => self.epoch = epoch,
@@ -308,7 +312,7 @@ impl JobStore {
             catalog.uploads.iter().filter(|(_, upload)| now_ms.abs_diff(upload.changed_ms) >= UPLOAD_IDLE_MS);
         let old = catalog.sets.iter().filter(|(_, set)| now_ms.abs_diff(set.sealed_ms) >= keep_ms);
         let mut unused: BTreeSet<Digest> = old.map(|(id, _)| *id).collect();
-        // The elements of an array have the array's inputs.
+        // Array elements are skipped, because they have the same inputs as their array's job.
         let jobs = self.all_jobs().filter(|job| job.element().is_none()).map(|job| &job.spec);
         let inputs = self.definitions().job_specs().chain(jobs).filter_map(|spec| spec.options().inputs);
         let mut used = catalog.outputs.values().map(|outputs| outputs.set).chain(inputs);

@@ -28,7 +28,7 @@ impl ClientPage {
         }
     }
 
-    /// Sends a request with the credentials of the download's client.
+    /// Requests a manifest or a chunk from the nodes, with the credentials of the client that started the download.
     fn request_piece(&mut self, conn: ConnId, piece: Piece, target: String, cx: &mut impl Context) {
         let mut request = OutgoingRequest::new("GET", Purpose::Download(conn, piece), target);
         request

@@ -1,5 +1,5 @@
-//! The nodes to which the client page sends requests. Once the cluster's members have changed, the page learns them from
-//! the nodes, so that it keeps working when all configured nodes have been replaced.
+//! The nodes to which the client page sends requests. When the cluster's membership changes, the page learns the new members from the
+//! nodes. It therefore keeps working even if all of its configured nodes are replaced.
 
 use super::{ClientPage, Purpose};
 use crate::client::failover::OutgoingRequest;
@@ -8,7 +8,7 @@ use core::time::Duration;
 use machine::{Address, Context, Instant};
 use serde_json::Value;
 
-/// The interval between requests for the members. Nodes can join and leave without any request to this page.
+/// How often the page requests the member list. It must poll, because nodes can join and leave without this page being involved.
 pub(super) const REFRESH_EVERY: Duration = Duration::from_secs(5);
 
 type NamedNode = (Box<str>, Address);
@@ -39,9 +39,8 @@ impl KnownNodes {
         is_due
     }
 
-    /// Reads a response to `GET /api/v1/nodes`. If the members have changed, returns the nodes to use. The configured
-    /// nodes are always included, because they may be alternative addresses of members. Those that the response does
-    /// not list come last.
+    /// Reads a response to `GET /api/v1/nodes`. If the members have changed, returns the nodes to use. The configured nodes are always
+    /// included, because they may be alternative addresses of members. Configured nodes that the response does not list come last.
     fn update(&mut self, body: &[u8]) -> Option<Vec<NamedNode>> {
         let listing: Value = serde_json::from_slice(body).ok()?;
         self.version = listing["version"].as_u64().filter(|version| *version > self.version)?;
@@ -63,7 +62,8 @@ impl KnownNodes {
 }
 
 impl ClientPage {
-    /// Keeps the page from dialling nodes that join later. Use this if the page lacks the certificates for them.
+    /// Keeps the page from dialling nodes that join later. Use this if the page lacks the TLS certificates that it would need for those
+    /// nodes.
     pub fn use_only_configured_nodes(&mut self) {
         self.known_nodes.is_fixed = true;
     }

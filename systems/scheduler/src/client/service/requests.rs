@@ -13,7 +13,7 @@ use web::{BodyRule, HttpServer, Method, Query, Request, RequestId, Response, Rou
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Endpoint {
     Page,
-    /// The page's form. The request body names the button that was pressed.
+    /// The page's form. The request body identifies the button that was pressed.
     Form,
     CreatePayload,
     SendPayload,
@@ -160,7 +160,7 @@ impl ClientPage {
         self.is_quiet &= method == "GET";
         let has_key = outgoing.fields.iter().any(|(name, _)| name == "idempotency-key");
         if method == "POST" && !has_key {
-            // Add a key, so that resending the request to any node cannot create a duplicate job.
+            // Add an idempotency key, so that resending the request to any node cannot create a duplicate job.
             let key = format!("client-{:016x}{:016x}", self.rng.next_u64(), self.rng.next_u64());
             outgoing.fields.push(("idempotency-key".to_owned(), key.into_bytes()));
         }

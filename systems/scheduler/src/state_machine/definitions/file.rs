@@ -1,4 +1,5 @@
-//! The jobs and schedules that one `apply` stores, and the differences between two versions of them.
+//! A definition file, which holds the jobs and schedules that one `scheduler apply` stores. This module also compares two versions of a
+//! file.
 
 use crate::job::JobSpec;
 use crate::schedule::ScheduleSpec;
@@ -76,8 +77,8 @@ impl DefinitionFile {
         parts
     }
 
-    /// Returns the named jobs, or all jobs if `names` is `None`. With `with_dependents`, the jobs that depend on them
-    /// are added. Finally, the prerequisites of all selected jobs are added.
+    /// Returns the jobs in `names`, or all jobs if `names` is `None`. With `with_dependents`, the jobs that depend on them are added.
+    /// Finally, the prerequisites of all selected jobs are added.
     pub(super) fn select(&self, names: Option<&[String]>, with_dependents: bool) -> Vec<(&String, &JobSpec)> {
         let Some(names) = names else {
             return self.jobs.iter().map(|(name, job)| (name, &job.spec)).collect();

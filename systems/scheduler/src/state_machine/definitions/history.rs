@@ -5,7 +5,8 @@ use crate::schedule::Occurrences;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
-/// A history keeps this many started runs, and as many other events. Runs therefore never displace a missed occurrence.
+/// A history keeps up to this many events for started runs, and separately up to this many other events. Frequent runs therefore never push
+/// the record of a missed occurrence out of the history.
 const EVENTS_MAX: usize = 20;
 
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]

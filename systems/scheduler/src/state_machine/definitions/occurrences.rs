@@ -1,8 +1,8 @@
 //! Turns the occurrences of schedules, and the requests of users, into runs.
 //!
-//! One log entry both moves a schedule's position and starts its runs. The entry names the version of the schedule from
-//! which the leader computed it, and has no effect on any other version. Two leaders may therefore propose the same
-//! occurrence, and it still starts exactly one run.
+//! One log entry both moves a schedule's position and starts its runs. The entry includes the version of the schedule from which the leader
+//! computed it, and has no effect if the schedule has another version by the time the entry is applied. Even if two leaders propose the
+//! same occurrence, it therefore starts exactly one run.
 
 use super::history::{Event, EventKind};
 use super::schedules::Schedule;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::sync::Arc;
 
-/// The maximum number of queued occurrences, and of unfinished runs, of one schedule. Further occurrences are skipped.
+/// A schedule may have at most this many queued occurrences, and at most this many unfinished runs. Further occurrences are skipped.
 const BACKLOG_MAX: usize = CATCH_UP_MAX;
 
 /// The leader stops adding steps to a log entry once their cost reaches this limit. The cost is the number of calendar
@@ -148,7 +148,7 @@ impl JobStore {
         let jobs = jobs.map(|(name, spec)| (name.clone(), with_defaults(spec, variables, notify))).collect();
         let count_before = self.count();
         let run = self.start_run(at, key, &schedule.id, jobs)?;
-        // A request that repeats its key adds no jobs.
+        // If the request repeats an earlier idempotency key, the run already exists and no jobs were added. Do not record the run twice.
         if self.count() != count_before {
             schedule.runs = self.active_runs(schedule).take(BACKLOG_MAX).chain([run]).collect();
             self.record(
