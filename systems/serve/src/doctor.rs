@@ -36,8 +36,8 @@ impl Start {
     }
 }
 
-/// Converts a number of connections by calling [`Start::on_all_cores`]. Programs written for the first release rely on this
-/// conversion.
+/// Converts a number of connections into a `Start` by calling [`Start::on_all_cores`]. Programs written for the first release rely on
+/// this conversion.
 impl From<usize> for Start {
     fn from(connections: usize) -> Self {
         Self::on_all_cores(connections)

@@ -1,6 +1,7 @@
 //! Finds free ports for nodes that must get the same ports again after a restart.
 //!
-//! The kernel may give an ephemeral port to any outgoing connection while the node is down, so these ports lie below the ephemeral range.
+//! The ports are chosen below the ephemeral range, because the kernel could give an ephemeral port to any outgoing connection while the
+//! node is down.
 
 use crate::options;
 use std::net::{IpAddr, TcpListener};

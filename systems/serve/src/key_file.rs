@@ -17,7 +17,8 @@ pub(crate) fn read(path: &Path) -> Result<Key, ExitError> {
     Key::new(&bytes).ok_or_else(|| wrong("it is too short for a key: put 32 random bytes there".into()))
 }
 
-/// Creates a file with a random key, which only its owner can read. Returns `false` if the file exists.
+/// Creates a file with a random key. Only the file's owner can read it. Returns `false`, and changes nothing, if the file already
+/// exists.
 ///
 /// The file appears atomically, so several nodes that start at the same time all get the same key.
 pub(crate) fn create_if_missing(path: &Path) -> io::Result<bool> {
@@ -25,7 +26,7 @@ pub(crate) fn create_if_missing(path: &Path) -> io::Result<bool> {
         return Ok(false);
     }
     let directory = path.parent().unwrap_or(path);
-    // The error of `tempfile` names the temporary file, which would only confuse the operator.
+    // Replace the error message of `tempfile`. It contains the name of the temporary file, which would only confuse the operator.
     let mut file = NamedTempFile::new_in(directory).map_err(|error| match error.kind() {
         ErrorKind::NotFound => io::Error::other("its directory does not exist"),
         kind => kind.into(),

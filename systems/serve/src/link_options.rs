@@ -26,7 +26,7 @@ pub(crate) struct LinkOptions {
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Mode {
-    /// Use TLS with nodes that offer it, and refuse plain links once all members have used it
+    /// Use TLS with nodes that offer it, and refuse plain links once all members have used TLS
     Auto,
     /// Always refuse plain links
     Required,

@@ -14,8 +14,8 @@ pub struct LoginOptions {
     /// --auth-file. Health checks stay open
     #[arg(long, env = "RINGWISE_READ_TOKEN_FILE", value_name = "FILE")]
     pub read_token_file: Option<PathBuf>,
-    /// Wrong tokens per minute from one address, counted per core. At the limit, that address gets HTTP status 429 for the
-    /// rest of the minute; 0 for no limit
+    /// Maximum number of wrong tokens that one address may send per minute, counted separately on each core. At the limit, that address
+    /// gets HTTP status 429 for the rest of the minute; 0 for no limit
     #[arg(long, env = "RINGWISE_MAX_FAILED_LOGINS", default_value_t = 200, value_name = "COUNT")]
     pub max_failed_logins: u32,
 }
@@ -34,7 +34,8 @@ impl LoginOptions {
         self.page_tokens(full)
     }
 
-    /// Like [`tokens`](Self::tokens), for a port that cannot change anything, so `full` may be empty.
+    /// Like [`tokens`](Self::tokens), but for a port that serves only read-only pages. Such a port needs no tokens with full access, so
+    /// `full` may be empty.
     pub(crate) fn page_tokens(&self, full: &[Box<str>]) -> Result<Tokens, ExitError> {
         let readers = auth::read_only_tokens(self.read_token_file.as_deref())?;
         if readers.iter().any(|token| full.contains(token)) {

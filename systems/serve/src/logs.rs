@@ -81,8 +81,8 @@ pub fn announce(message: &str) {
     }
 }
 
-/// Like [`announce`], but also writes the message to the log. The exception is a log in text format when standard output and
-/// standard error are the same file, such as a terminal. The message is then not logged, because it would appear twice.
+/// Like [`announce`], but also writes the message to the log. If the log is in text format, and standard output and standard error are
+/// the same file (such as a terminal), the message is not logged, because it would appear twice.
 pub fn ready(message: &str) {
     announce(message);
     if settings().1 == Format::Json || !is_same_file(io::stdout().as_fd(), io::stderr().as_fd()) {

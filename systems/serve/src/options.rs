@@ -52,8 +52,8 @@ pub struct Common {
     /// container's CPU quota covers]
     #[arg(long, env = "RINGWISE_CORES", value_parser = values::cores)]
     pub cores: Option<Cores>,
-    /// Directory for persistent data. Without this option, dht stores nothing on disk, while faas and `scheduler up` use a
-    /// directory under ~/.local/state/ringwise. The balancer uses it as its --state-directory, and waves stores no data
+    /// Directory for persistent data. Without this option, dht stores nothing on disk, while faas and `scheduler up` use a directory
+    /// under ~/.local/state/ringwise. The balancer uses this directory as its --state-directory, and waves stores no data
     #[arg(long, env = "RINGWISE_DATA", value_name = "DIR")]
     pub data: Option<PathBuf>,
     /// Configuration file. It can set any option; the key is the option's name without the leading dashes, as in port = 6379
@@ -119,7 +119,8 @@ pub fn usual_data(name: &str) -> Option<PathBuf> {
 /// placeholder.
 const VALUE_NAMES: &[&str] = &["FORMAT", "KIB", "LEVEL", "MIB", "NETWORK", "PORT", "STATUS"];
 
-/// Shortens an option's value placeholder. By default, clap repeats the option's whole name.
+/// Shortens the placeholder for an option's value in the help text. By default, clap uses the option's whole name as the placeholder,
+/// as in `--log-level <LOG_LEVEL>`.
 fn with_short_value_name(arg: Arg) -> Arg {
     let whole = arg.get_id().as_str().to_uppercase();
     let is_whole = arg.get_value_names().is_some_and(|names| names == [whole.as_str()]);
@@ -177,7 +178,7 @@ pub(crate) fn run_edited<T: Parser>(
     }
 }
 
-/// Parses the command line, with defaults from the file that `--config` or `RINGWISE_CONFIG` names. For `--help`,
+/// Parses the command line, with defaults from the configuration file given by `--config` or `RINGWISE_CONFIG`. For `--help`,
 /// `--version` and usage errors, clap prints its message and exits the process (with status 2 for an error).
 pub fn parse<T: CommandFactory + FromArgMatches>() -> Result<T, ExitError> {
     let args: Vec<OsString> = std::env::args_os().collect();
@@ -205,7 +206,8 @@ pub fn parse_words<T: CommandFactory + FromArgMatches>(args: &[OsString]) -> Res
     read::<T>(args)?.map_err(|error| ExitError::misuse(config_file::one_line(&error)))
 }
 
-/// Returns the options that a configuration file sets for the first subcommand that accepts the file.
+/// Returns the options that a configuration file sets. The file is tried with each subcommand that has a `--config` option, and the
+/// first subcommand for which the file is valid is used.
 pub(crate) fn values_in_file<T: CommandFactory>(file: &Path) -> Result<ArgMatches, ExitError> {
     let command = command::<T>();
     let read = |sub: &Command| {
@@ -247,7 +249,8 @@ fn with_line<T: CommandFactory>(error: ExitError) -> ExitError {
         let options = command.find_subcommand(name)?;
         let is_from_file =
             |arg: &&Arg| matches.value_source(arg.get_id().as_str()) <= Some(ValueSource::DefaultValue);
-        // The runtime's errors about cores do not name the option, so supply it here.
+        // The line is found by searching the message for an option. The runtime's errors about cores do not mention `--cores`, so
+        // search that text instead.
         let message = if error.sentence.starts_with("core ") { "--cores" } else { &error.sentence };
         let line = config_file::line_of_error(file, message, |option| {
             let arg = options.get_arguments().find(|arg| config_file::has_name(arg, option));
@@ -308,8 +311,8 @@ fn with_alias_variables(command: Command, name: &str) -> Command {
     let Some(sub) = command.find_subcommand(name) else { return command };
     let mut found = Vec::new();
     for arg in sub.get_arguments() {
-        // Skip the aliases of the `--tls-client-*` options. Their variables, such as `RINGWISE_TLS_CERT`, refer to the server's
-        // certificate.
+        // Skip the aliases of the `--tls-client-*` options. The variables that match those aliases, such as `RINGWISE_TLS_CERT`,
+        // configure the server's certificate and not the client's.
         for alias in arg
             .get_all_aliases()
             .filter(|_| !arg.get_id().as_str().starts_with("tls_client_"))

@@ -1,6 +1,6 @@
-//! Binds listening ports and enforces authentication on them. Every program binds its ports here, so one rule applies
-//! to all: an address that other machines can reach requires authentication or `--insecure-open`. The TLS options and the limit
-//! per client address likewise apply to every port for clients.
+//! Binds listening ports and enforces authentication on them. Every program binds its ports here, so one rule applies to all: an
+//! address that other machines can reach requires authentication or `--insecure-open`. The TLS options and the limit on connections per
+//! client address likewise apply to every port for clients.
 
 use crate::logs::{self, Level};
 use crate::options::Common;
@@ -99,7 +99,8 @@ impl Ports {
         Ok(port.or(options.tls_port))
     }
 
-    /// Lets the ports that are bound afterwards listen on any address, because the caller has checked those that need a guard.
+    /// Allows all ports that are bound after this call to listen on any address, even without authentication. The caller must already
+    /// have checked the addresses of the ports that need authentication.
     #[cfg(feature = "balancer")]
     pub(crate) fn allow_public(&mut self) {
         self.is_open = true;
@@ -144,8 +145,8 @@ impl Ports {
         Ok(at)
     }
 
-    /// Like [`bind_tls`](Self::bind_tls), but `main` accepts TLS too. Other nodes know only that port, and redirect TLS
-    /// clients to it.
+    /// Like [`bind_tls`](Self::bind_tls), but `main` accepts TLS too. This is needed because other nodes know only the port `main`, and
+    /// redirect TLS clients to it.
     #[cfg(feature = "scheduler")]
     pub(crate) fn bind_tls_of_node(
         &self,
@@ -163,7 +164,7 @@ impl Ports {
     /// `option` is the option that set the address, for the error message.
     ///
     /// # Errors
-    /// Fails with exit status 2, with a message that names the options to add.
+    /// Fails with exit status 2, with a message that lists the options to add.
     pub fn check(&self, option: &str, ip: IpAddr, guard: Guard) -> Result<(), ExitError> {
         if is_loopback(ip) || self.is_open || guard.is_enabled() {
             return Ok(());

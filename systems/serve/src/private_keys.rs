@@ -1,8 +1,8 @@
 //! Chooses the paths that a sandbox must hide, so that jobs and functions cannot read TLS keys.
 //!
-//! A sandbox hides a file by mounting over it. A certificate renewal renames a new file into place or changes a symbolic
-//! link, and the mount does not cover the new file. The key's whole directory is therefore hidden too, unless it has
-//! other files that programs may need.
+//! A sandbox hides a file by mounting over it. When a certificate is renewed, a new key file is renamed into place or a symbolic link
+//! is changed, and the mount does not cover the new file. The key's whole directory is therefore hidden too, unless the directory has
+//! other files that the sandboxed programs may need.
 
 use crate::logs::{self, Level};
 use reactor::supervisor::Isolation;
@@ -11,14 +11,14 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use tls::TlsConfig;
 
-/// The extensions of the files that a directory of certificates may have.
+/// A file with one of these extensions counts as a certificate or a key, and does not prevent its directory from being hidden.
 const EXTENSIONS: &[&str] = &["cer", "cert", "crt", "csr", "key", "pem", "srl"];
 
 /// The permission bits for other users.
 const OTHERS_MODE_BITS: u32 = 0o007;
 
-/// Returns the absolute paths to hide, and logs a warning for each key that a renewal would expose. Files without a key
-/// are not listed, because sandboxed programs may need the same CA certificates.
+/// Returns the absolute paths to hide, and logs a warning for each key that a renewal would expose. Files that contain no private key
+/// are not returned, because sandboxed programs may need the same CA certificates.
 pub(crate) fn paths_to_hide(config: &TlsConfig) -> Vec<PathBuf> {
     let has_users = Isolation::new(&[]).is_ok_and(|isolation| isolation.has_users());
     let named: Vec<PathBuf> = config.paths().into_iter().flat_map(std::path::absolute).collect();
@@ -28,8 +28,8 @@ pub(crate) fn paths_to_hide(config: &TlsConfig) -> Vec<PathBuf> {
             continue;
         }
         hidden.push(key.clone());
-        // If sandboxed programs run as other users, file permissions already protect this key. Its directory is then not
-        // hidden, because that would need a mount, which a container may forbid.
+        // If sandboxed programs run as other users, and the key's permissions give other users no access, the key is already protected.
+        // Its directory is then left visible, because hiding it would need a mount, and a container may forbid mounts.
         if has_users && key.metadata().is_ok_and(|file| file.mode() & OTHERS_MODE_BITS == 0) {
             continue;
         }

@@ -1,8 +1,8 @@
 //! The `scheduler` program and its subcommands.
 //!
-//! `up` runs a whole cluster on one machine, with the client page in this process and each node in a child process.
-//! `node`, `log` and `client` run one role each, for clusters that span machines. The other subcommands are clients of
-//! a cluster.
+//! `up` runs a whole cluster on one machine. This process then serves the client page, which is the cluster's web page, and each node
+//! runs in a child process. `node`, `log` and `client` run one role each, for clusters that span machines. The other subcommands are
+//! clients of a cluster.
 
 mod cluster;
 mod commands;

@@ -12,8 +12,8 @@ use std::time::Duration;
 /// The largest values of `--max-key` and `--max-value`.
 const KEY_MAX: u64 = 1 << 20;
 const VALUE_MAX: u64 = 512 << 20;
-/// The upper bound, in bytes, for the size limits on requests and replies, which grow with `--max-value`. It equals Redis's limit
-/// on the size of a request.
+/// The size limits on requests and replies grow with `--max-value`, but never beyond this many bytes. The value equals Redis's limit on
+/// the size of a request.
 const MESSAGE_MAX: usize = 1 << 30;
 
 /// Options for limits, durability and authentication.
@@ -46,8 +46,8 @@ pub struct LimitOptions {
     /// Maximum key size. A longer key gets an error
     #[arg(long, env = "RINGWISE_MAX_KEY", default_value = "64kb", value_name = "BYTES", value_parser = |text: &str| between(text, KEY_MAX))]
     pub max_key: usize,
-    /// Maximum value size, up to 512mb. A longer value gets an error, and a RESP connection is also closed. It also limits
-    /// the offsets in a bitmap
+    /// Maximum value size, up to 512mb. A longer value gets an error, and a RESP connection is also closed. This option also limits the
+    /// offsets in a bitmap
     #[arg(long, env = "RINGWISE_MAX_VALUE", default_value = "16mb", value_name = "BYTES", value_parser = |text: &str| between(text, VALUE_MAX))]
     pub max_value: usize,
     /// Disconnect clients that are idle for this long; 0 for never

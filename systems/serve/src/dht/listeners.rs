@@ -17,11 +17,12 @@ use tls::TlsConfig;
 const PORT: u16 = 6379;
 /// The default port for framed text.
 pub(crate) const FRAME_PORT: u16 = 5050;
-/// The default for the first core's own port, and for the cluster client port of a replicated node.
+/// Each core can have its own port for Redis cluster clients, and this is the default port of the first core. A replicated node has a
+/// single port for cluster clients instead, with the same default.
 const CORE_PORT: u16 = 7000;
 /// The default port for the status page and metrics.
 const METRICS_PORT: u16 = 9121;
-/// The default distance from a replicated node's RESP port to its link port.
+/// By default, a replicated node accepts links from other nodes on its RESP port plus this offset.
 const LINK_OFFSET: u16 = 10_000;
 /// The lowest port that needs no privileges.
 const UNPRIVILEGED_MIN: u16 = 1024;
@@ -41,8 +42,8 @@ pub(super) struct PortOptions {
     /// with --port 0]
     #[arg(long, env = "RINGWISE_CORE_PORT", value_name = "PORT")]
     pub(super) core_port: Option<u16>,
-    /// With --key-file, the port that CLUSTER SLOTS names, and that redirects clients with MOVED [default: 7000, shifted with
-    /// --port, or a free port if that one is taken]
+    /// Port for Redis cluster clients of a node with --key-file. CLUSTER SLOTS reports this port, and clients that connect to it are
+    /// redirected with MOVED [default: 7000, shifted with --port, or a free port if that one is taken]
     #[arg(long, env = "RINGWISE_CLUSTER_CLIENT_PORT", value_name = "PORT")]
     pub(super) cluster_client_port: Option<u16>,
     /// Port for the status page, /metrics and /healthz [default: 9121, or a free port with --port 0; with --key-file, it
@@ -156,7 +157,8 @@ impl PortOptions {
     ) -> Result<Listeners, ExitError> {
         ports.check("--listen", listen, guard)?;
         let bind_at = |name, port, guard| ports.bind("--listen", name, SocketAddr::new(listen, port), guard);
-        // `--join` derives a node's link port from its RESP port, so a RESP port is picked only if the derived port is free too.
+        // Other nodes compute this node's link port from the RESP port in their `--join` option. A free RESP port is therefore picked
+        // only if the corresponding link port is free too.
         let with_link_port = |port| {
             if let (None, Some(link_port)) = (link_port, link_port_of(port)) {
                 bind_at("link", link_port, Guard::Key(true))?;
@@ -247,7 +249,7 @@ fn shifted(default: u16, resp: u16) -> u16 {
 }
 
 impl Listeners {
-    /// Creates the Unix socket, if the options name one. It serves clients in the same way as the RESP port.
+    /// Creates the Unix socket, if `--unixsocket` is set. It serves clients in the same way as the RESP port.
     pub(super) fn add_unix_socket(
         &mut self,
         options: &RedisOptions,

@@ -1,8 +1,8 @@
 //! Answers Redis clients and logs the progress while `dht serve` loads its data directory.
 //!
-//! As in Redis, the commands that libraries send when they connect succeed, `INFO` reports `loading:1`, and all other commands
-//! fail with `LOADING`. A connection's user, protocol version, database and transaction are not handed over to the server. A
-//! connection that has set any of these is therefore closed when loading ends, and its client reconnects.
+//! As in Redis, the commands that libraries send when they connect succeed, `INFO` reports `loading:1`, and all other commands fail
+//! with `LOADING`. When loading ends, the open connections are handed over to the real server, but without their user, protocol
+//! version, database and transaction. A connection that has set any of these is therefore closed instead, and its client reconnects.
 
 use crate::logs::{self, Level};
 use dht::{AccessControl, FullConfig};
@@ -14,10 +14,10 @@ use wire::resp::{Limits, Reader, Version, Writer, integer};
 /// The interval between progress messages in the log.
 const LOG_EVERY: Duration = Duration::from_secs(3);
 
-/// The longest request that is parsed, in bytes. A longer one gets `LOADING`, and its connection is closed.
+/// A request of more than this many bytes is not parsed. It gets the `LOADING` error, and its connection is closed.
 const REQUEST_MAX: usize = 512 * 1024;
 
-/// The version that the server reports once it is ready.
+/// The Redis version that is reported during loading. It is the same version that the server reports once it is ready.
 const REDIS_VERSION: &str = "7.4.0";
 
 /// The error reply during loading. It has Redis's exact wording, because some libraries compare the whole text.
@@ -31,7 +31,8 @@ const IGNORED: [&[u8]; 4] = [b"SETINFO", b"MAINT_NOTIFICATIONS", b"NO-EVICT", b"
 pub(super) struct Loading {
     users: AccessControl,
     databases: i64,
-    /// Whether the node reports itself as a replica. A replicated node does, because it is never the leader while it loads its data.
+    /// Whether the node reports itself as a replica. This is true for every replicated node, because a node is never the leader while
+    /// it loads its data.
     is_replica: bool,
     loaded_bytes: u64,
     /// When the next progress message is due, measured from the start of loading.
@@ -81,7 +82,8 @@ impl Loading {
             }
             (b"CLIENT", [action, _, ..]) if IGNORED.iter().any(|name| action.eq_ignore_ascii_case(name)) => {}
             (b"CLIENT", [action, _]) if action.eq_ignore_ascii_case(b"SETNAME") => session.has_state = true,
-            // The commands that follow MULTI or WATCH must not run outside their transaction, even if loading ends meanwhile.
+            // The commands that follow MULTI or WATCH must not run outside their transaction, even if loading ends meanwhile. Setting
+            // `has_state` prevents that, because the connection is then closed when loading ends.
             (b"MULTI" | b"WATCH", _) => {
                 session.has_state = true;
                 return Err(LOADING);
@@ -164,7 +166,7 @@ fn write_hello(writer: &mut Writer<'_>, role: &str) {
             writer.bulk(text.as_bytes());
         }
     };
-    // Some libraries read the fields by their position.
+    // The fields must be in the same order as in Redis, because some libraries read them by their position.
     writer.map(texts.len() + numbers.len() + 1);
     write_texts(writer, &texts[..2]);
     for (name, number) in numbers {
@@ -204,7 +206,8 @@ impl StandIn for Loading {
                 }
             };
             let Some(name) = request.get(0).map(<[u8]>::to_ascii_uppercase) else { continue };
-            // The body of an HTTP request, which any web page can send, must never reach the server as commands.
+            // Close the connection if the input looks like HTTP. Any web page can make a browser send an HTTP request to this port, and
+            // the body of that request must never be executed as commands.
             if name == b"POST" || name == b"HOST:" {
                 return false;
             }

@@ -1,9 +1,10 @@
 //! Reads the file that lists the static nodes. All nodes and clients use the same file:
 //! `{"0": {"ip": "127.0.0.1", "port": 5050}, "1": {"ip": "127.0.0.1", "port": 5051}}`.
 //!
-//! `"port"` is the port for framed text. A node may also have `"resp"`, its RESP port, to which other nodes redirect
-//! clients, and `"cores"`, its number of cores (default 1). With `ring` placement, other nodes rely on both fields. With
-//! `md5-mod`, they use neither. Validation is strict, because a slightly wrong list would misplace keys without any error.
+//! `"port"` is the port for framed text. The optional field `"resp"` is the node's RESP port, to which other nodes redirect clients.
+//! The optional field `"cores"` is its number of cores (default 1). With `ring` placement, other nodes rely on both of these fields.
+//! With `md5-mod` placement, they use neither. Validation is strict, because a slightly wrong list would misplace keys without any
+//! error.
 //!
 //! `"tls"` is a node's RESP port for TLS clients, and `"hostname"` is the name in its certificate.
 
@@ -59,7 +60,7 @@ pub fn own_id(nodes: &[Node], at: SocketAddr) -> Result<u16, ExitError> {
     })
 }
 
-/// Appended to syntax errors.
+/// This example is appended to the messages for syntax errors.
 const EXAMPLE: &str = r#"a list of nodes looks like {"0": {"ip": "127.0.0.1", "port": 5050}, "1": …}"#;
 
 fn parse(text: &str) -> Result<(Vec<Node>, Vec<TlsAddress>), String> {

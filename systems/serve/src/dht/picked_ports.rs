@@ -1,7 +1,7 @@
 //! Remembers the free ports that a replicated node has picked, in a file of its data directory.
 //!
-//! Other nodes and clients know a node by its address, and a node sometimes restarts by itself. With `--port 0`, it therefore uses the same
-//! ports again if they are still free.
+//! Other nodes and clients know a node by its address, and a node sometimes restarts by itself. A node with `--port 0` therefore reuses
+//! the ports of its previous run if they are still free.
 
 use crate::free_ports;
 use crate::logs::{self, Level};
@@ -32,7 +32,7 @@ impl PickedPorts {
         Self { file, ports, has_changed: false }
     }
 
-    /// Calls `bind` with the port of the previous run, and then with free ports of `range`, until it succeeds.
+    /// Calls `bind` with the port of the previous run, and then with free ports of `range`, until a call succeeds.
     pub(super) fn bind(
         &mut self,
         name: &str,

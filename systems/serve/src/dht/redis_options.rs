@@ -43,13 +43,14 @@ pub(super) struct RedisOptions {
     /// Memory limit for each Lua interpreter, at least 1mb. Every core has one for scripts and one for functions
     #[arg(long, env = "RINGWISE_SCRIPT_MEMORY_LIMIT", default_value = "1gb", value_name = "BYTES", value_parser = script_memory)]
     script_memory_limit: usize,
-    /// Keyspace notifications to publish, as the letters of Redis, such as KEA [default: none]
+    /// Keyspace notifications to publish, selected with the same letters as in Redis, such as KEA [default: none]
     #[arg(long, env = "RINGWISE_NOTIFY_KEYSPACE_EVENTS", value_name = "LETTERS")]
     notify_keyspace_events: Option<KeyspaceEvents>,
-    /// Keys to track for client-side caches; further keys are invalidated. 0 for no limit
+    /// Maximum number of keys that are tracked for client-side caches. Above the limit, the server invalidates keys and stops tracking
+    /// them. 0 for no limit
     #[arg(long, env = "RINGWISE_TRACKING_TABLE_MAX_KEYS", default_value_t = 1_000_000, value_name = "KEYS")]
     tracking_table_max_keys: usize,
-    /// The settings of a redis.conf that locate the files of Redis: lines of `NAME VALUE`
+    /// The settings of a redis.conf that determine where Redis keeps its data files, as lines of `NAME VALUE`
     #[arg(long, hide = true, value_name = "LINES")]
     pub(super) redis_files: Option<String>,
 }

@@ -7,8 +7,8 @@ use reactor::ExitError;
 
 #[derive(Args)]
 pub(super) struct ReplicaOfOptions {
-    /// Follow this Redis or Valkey server as a read-only replica until REPLICAOF NO ONE. Its data replace the data of this
-    /// node. HOST:PORT is accepted too
+    /// Follow this Redis or Valkey server as a read-only replica until REPLICAOF NO ONE. The data of this node is replaced by that
+    /// server's data. HOST:PORT is accepted too
     #[arg(long, env = "RINGWISE_REPLICAOF", num_args = 1..=2, action = ArgAction::Set, value_names = ["HOST", "PORT"])]
     replicaof: Vec<String>,
     /// User for logging in to the server that this node follows [default: the default user]

@@ -32,12 +32,12 @@ pub(super) struct ReplicationOptions {
     /// Requires --data, and implies --durability sync
     #[arg(long, env = "RINGWISE_DHT_KEY_FILE", value_name = "FILE")]
     key_file: Option<PathBuf>,
-    /// Join the cluster of the node with this address. PORT is its --port; add @LINKPORT if it has a --link-port. Without
-    /// this option, a new node creates a cluster. Repeatable
+    /// Join the cluster of the node with this address. PORT is that node's --port; add @LINKPORT if that node has a --link-port.
+    /// Without this option, a new node creates a cluster. Repeatable
     #[arg(long, env = "RINGWISE_JOIN", value_delimiter = ',', value_name = "HOST:PORT[@LINKPORT]", value_parser = link_address)]
     join: Vec<Address>,
-    /// Name of this node's shard. With --join, the node joins that shard, or creates it without slots [default: the shard of
-    /// the node in --join, or main for a new cluster]
+    /// Name of this node's shard. With --join, the node joins the shard of this name. If there is no such shard, the node creates it,
+    /// without any slots [default: the shard of the node in --join, or main for a new cluster]
     #[arg(long, env = "RINGWISE_SHARD", value_name = "NAME", value_parser = shard_name)]
     pub(super) shard: Option<Box<str>>,
     /// Port for links from the other nodes of a replicated cluster [default: --port plus 10000]
@@ -47,11 +47,12 @@ pub(super) struct ReplicationOptions {
     /// wildcard such as 0.0.0.0, the local address of the first link]
     #[arg(long, env = "RINGWISE_ADVERTISE", value_name = "HOST", value_parser = advertised_host)]
     advertise: Option<Box<str>>,
-    /// A follower starts an election after one to two of these timeouts without a message from the leader. It must be the
-    /// same on all nodes, and well above the round-trip time
+    /// A follower starts an election if it receives no message from the leader for between one and two times this duration. The value
+    /// must be the same on all nodes, and well above the round-trip time
     #[arg(long, env = "RINGWISE_ELECTION_TIMEOUT", default_value = "250ms", value_parser = election_timeout)]
     election_timeout: Duration,
-    /// Amount of recent writes that stays in memory for other nodes. A node that has missed more gets a copy of all data
+    /// Total size of the recent writes that are kept in memory, so that other nodes can catch up. A node that has missed more writes
+    /// than this gets a copy of all data
     #[arg(long, env = "RINGWISE_REPLICATION_BACKLOG", default_value = "64mb", value_name = "BYTES", value_parser = backlog)]
     replication_backlog: usize,
     /// Interval at which the nodes compare checksums of their data in the background; 0 for never
@@ -60,8 +61,9 @@ pub(super) struct ReplicationOptions {
     /// Name under which Sentinel clients find the cluster. It must be the same on all nodes
     #[arg(long, env = "RINGWISE_SENTINEL_NAME", default_value = "mymaster", value_name = "NAME", value_parser = sentinel_name)]
     sentinel_name: Box<str>,
-    /// Glob patterns of the lists that are job queues, such as 'celery*,queue:*'. A new leader pushes back the jobs that BLPOP
-    /// and BRPOP may not have delivered, so a few jobs can run twice. It must be the same on all nodes. Repeatable
+    /// Glob patterns of the lists that are job queues, such as 'celery*,queue:*'. After a failover, the new leader returns jobs to
+    /// their queues if BLPOP or BRPOP may not have delivered them, so a few jobs can run twice. The patterns must be the same on all
+    /// nodes. Repeatable
     #[arg(long, env = "RINGWISE_JOB_QUEUES", value_delimiter = ',', value_name = "PATTERN")]
     job_queues: Vec<String>,
     #[command(flatten)]
@@ -77,7 +79,8 @@ impl ReplicationOptions {
         !self.join.is_empty()
     }
 
-    /// Refuses ports on which the followers could not reach this node.
+    /// Fails if the links between nodes are plain but the RESP port accepts only TLS. Followers could then not forward requests to this
+    /// node.
     pub(super) fn check_ports(&self, ports: &Ports) -> Result<(), ExitError> {
         if self.is_enabled() && self.links.mode() == LinkTls::Off && ports.requires_tls() {
             return Err(ExitError::misuse(
@@ -126,8 +129,8 @@ impl ReplicationOptions {
         Ok(Some(key))
     }
 
-    /// Creates the key file if it is missing. This is an error if the node joins a node on another machine, because that node could not
-    /// have the new key. Nodes on one machine share the file, and may start in any order.
+    /// Creates the key file if it is missing. However, if `--join` lists a node on another machine, a missing file is an error, because
+    /// that node would not have the new key. Nodes on one machine share the file, so whichever node starts first may create it.
     fn provide_key_file(&self, path: &Path) -> Result<(), String> {
         if !self.join.iter().all(is_on_this_machine) && path.try_exists().is_ok_and(|exists| !exists) {
             return Err("the file does not exist: copy it from the node that --join names".to_owned());
@@ -160,7 +163,8 @@ impl ReplicationOptions {
     }
 }
 
-/// Sets exit status 2 if the node cannot be a member with its current data directory, so that systemd does not keep restarting it.
+/// Changes the exit status to 2 if the error means that the node cannot be a cluster member with its current data directory. A restart
+/// would not help, and status 2 stops systemd from restarting the node.
 pub(super) fn exit_error(error: ExitError) -> ExitError {
     if error.sentence.ends_with(dht::TO_JOIN_AGAIN) { ExitError::misuse(error.sentence) } else { error }
 }
@@ -203,7 +207,7 @@ fn advertised_host(text: &str) -> Result<Box<str>, String> {
     }
 }
 
-/// Sentinel's events separate their fields with spaces, so a name must not contain any.
+/// Parses `--sentinel-name`. The name must not contain spaces, because spaces separate the fields of Sentinel's events.
 fn sentinel_name(text: &str) -> Result<Box<str>, String> {
     let is_valid = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
     is_valid

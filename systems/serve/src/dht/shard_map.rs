@@ -21,7 +21,7 @@ pub(super) struct ShardMap {
 pub(super) struct Shard {
     pub(super) name: String,
     pub(super) slots: u64,
-    /// The first and the last slot of each range, in ascending order.
+    /// The ranges of slots that the shard owns, in ascending order. Each pair has the first and the last slot of a range.
     ranges: Vec<(u16, u16)>,
     pub(super) drained: bool,
     pub(super) leader: Option<u16>,
@@ -42,7 +42,7 @@ pub(super) struct Member {
 #[derive(Deserialize, Serialize)]
 pub(super) struct Operation {
     pub(super) id: u64,
-    /// The shard that is being drained.
+    /// The shard that is being drained, or `None` for a rebalance.
     shard: Option<String>,
     pub(super) cancelled: bool,
     pub(super) slots: u64,

@@ -17,9 +17,8 @@ use std::path::PathBuf;
 /// Options for running as one of several static nodes.
 #[derive(Args, Clone, Debug)]
 pub struct Options {
-    /// Run as one of the nodes in this file: {"0": {"ip": "127.0.0.1", "port": 5050}, ...}. A node may also have
-    /// "resp", its RESP port, "cores", its number of cores (default 1), "tls", its --tls-port, and "hostname", the name in
-    /// its certificate
+    /// Run as one of the nodes in this file: {"0": {"ip": "127.0.0.1", "port": 5050}, ...}. A node may also have the fields "resp" (its
+    /// RESP port), "cores" (its number of cores, default 1), "tls" (its --tls-port) and "hostname" (the name in its certificate)
     #[arg(long, env = "RINGWISE_NODES", value_name = "FILE.json")]
     pub(super) nodes: Option<PathBuf>,
     /// This node's ID in --nodes. By default, the server uses the entry whose address matches --listen and --frame-port

@@ -1,5 +1,5 @@
-//! The TLS options that are specific to `dht serve`: the addresses that TLS clients get, and the server's own connections to static nodes
-//! and from its prompt.
+//! The TLS options that are specific to `dht serve`. They set the addresses that are advertised to TLS clients, and configure the
+//! outgoing connections that the server opens to static nodes or for `--prompt`.
 
 use super::listeners::Listeners;
 use super::static_nodes::This;
@@ -15,12 +15,12 @@ use tls::{Credentials, DialConfig, TlsConfig, TlsVersions};
 
 #[derive(Args)]
 pub(super) struct TlsSetupOptions {
-    /// Host name that cluster and Sentinel clients get for this node if they use TLS. The certificate must contain it [default:
-    /// for cluster clients of a single node, the name that they requested; otherwise the host that plain clients get]
+    /// Host name that this node advertises to cluster and Sentinel clients that use TLS. The certificate must contain this name
+    /// [default: for cluster clients of a single node, the name that they requested; otherwise the host that plain clients get]
     #[arg(long, env = "RINGWISE_CLUSTER_ANNOUNCE_HOSTNAME", value_name = "NAME", value_parser = values::host_name)]
     cluster_announce_hostname: Option<Box<str>>,
-    /// Port that cluster and Sentinel clients get instead of this node's TLS port, for use behind a port mapping; 0 for the real
-    /// port. Cluster clients also need --cluster-announce node
+    /// Port that is advertised to cluster and Sentinel clients instead of this node's TLS port, for use behind a port mapping; 0 for
+    /// the real port. For cluster clients, also set --cluster-announce node
     #[arg(long, env = "RINGWISE_CLUSTER_ANNOUNCE_TLS_PORT", default_value_t = 0, value_name = "PORT")]
     cluster_announce_tls_port: u16,
     #[command(flatten)]
@@ -47,14 +47,15 @@ impl TlsSetupOptions {
             return Ok(None);
         }
         let mut dial = self.dial_config(accept)?;
-        // Without a list of nodes, the prompt connects only to its own process. The certificate does not have to contain that address.
+        // Without a list of nodes, the prompt connects only to its own process. Verification is then skipped, so that the certificate
+        // does not have to contain the local address.
         dial.skips_verification = setup.nodes.is_empty();
         let mut config = TlsConfig::default();
         config.dial = Some(dial);
         tls_options::load(config).map(Some)
     }
 
-    /// Describes the bound ports to the service. `nodes` has the addresses from `--nodes`.
+    /// Builds the service's TLS settings from the ports that were bound. `nodes` has the TLS addresses from the `--nodes` file.
     ///
     /// # Errors
     /// Status 2 if the other static nodes would redirect TLS clients to the wrong port.
@@ -113,8 +114,8 @@ impl TlsSetupOptions {
     }
 }
 
-/// Compares this node's TLS port with the field `"tls"` of its entry. If that field is missing, nodes with `--placement ring` redirect TLS
-/// clients to `"resp"`.
+/// Compares this node's TLS port with the field `"tls"` of its entry in the `--nodes` file. If that field is missing, nodes with
+/// `--placement ring` redirect TLS clients to the port in `"resp"`, so the TLS port must then equal that port.
 fn check_listed_port(this: &This, listed: Option<u16>, own: Option<u16>) -> Result<(), ExitError> {
     let id = this.id.0;
     let redirected_to = this.node().resp.filter(|_| this.placement == Rule::Ring);

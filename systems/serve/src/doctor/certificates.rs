@@ -26,7 +26,7 @@ pub struct Certificates {
     /// Check this file of certificate authorities. Repeatable
     #[arg(long, visible_aliases = ["tls-ca", "tls-cluster-ca"], env = "RINGWISE_TLS_CLIENT_CA", value_name = "FILE")]
     tls_client_ca: Vec<PathBuf>,
-    /// Check the certificates that this configuration file names
+    /// Check the certificates that are listed in this configuration file
     #[arg(long = "config", value_name = "FILE")]
     server_config: Option<PathBuf>,
 }
@@ -60,7 +60,7 @@ impl Certificates {
     }
 }
 
-/// Loads the one certificate or authority that `add` puts into the settings.
+/// Checks one certificate or certificate authority by loading it. `add` must put that file into an empty TLS configuration.
 fn check(add: impl FnOnce(&mut TlsConfig)) -> Finding {
     let mut config = TlsConfig::default();
     config.dial = None;

@@ -29,7 +29,7 @@ use tls::TlsConfig;
 /// The options of `faas serve`.
 #[derive(Args)]
 pub struct Serve {
-    /// Port for clients; 0 picks a free port, shown in the READY line; none leaves only --tls-port
+    /// Port for clients; 0 picks a free port, shown in the READY line. With `none`, clients can connect only through --tls-port
     #[arg(long, env = "RINGWISE_PORT", default_value = "8000")]
     port: MainPort,
     /// Serve only the REST API, and leave the tasks to the `faas dispatcher` processes on the same shared store
@@ -54,8 +54,8 @@ pub struct Dispatcher {
 struct ServiceOptions {
     #[command(flatten)]
     common: Common,
-    /// Where tasks run. In local mode, the service starts workers on this machine. In pull and push mode, it starts none, and
-    /// tasks wait until a `faas worker` connects. That worker requests tasks in pull mode, and is sent tasks in push mode
+    /// Where tasks run. In local mode, the service starts workers on this machine. In pull and push mode, it starts none, and tasks
+    /// wait until a `faas worker` connects. In pull mode, workers request tasks. In push mode, the service sends tasks to them
     #[arg(short, long, env = "RINGWISE_MODE", default_value = "local", value_parser = one_of(MODES))]
     mode: Mode,
     /// Number of tasks that run at once in local mode, which is the total number of slots of all local workers [default: the
@@ -94,8 +94,8 @@ struct ServiceOptions {
     /// directories, repeat the option or separate them with colons
     #[arg(long, env = "RINGWISE_MOUNT", value_delimiter = ':', value_name = "DIR")]
     mount: Vec<PathBuf>,
-    /// Label of the local workers, which lets them run the functions that ask for this queue. For several, repeat the option or
-    /// separate them with commas
+    /// Let the local workers also run the functions whose queue has this name. For several, repeat the option or separate them with
+    /// commas
     #[arg(long, env = "RINGWISE_LABEL", value_delimiter = ',', value_name = "NAME", value_parser = super::worker::label)]
     label: Vec<String>,
     /// Let functions of local workers use the network
@@ -165,7 +165,7 @@ struct LimitOptions {
     /// Maximum number of tasks in one batch
     #[arg(long, env = "RINGWISE_BATCH_MAX", default_value_t = 10_000, value_name = "COUNT")]
     batch_max: usize,
-    /// How long a result is kept after its task has ended. With the log, a restart of the service starts this period again
+    /// How long a result is kept after its task has ended. With --store log, this period begins anew when the service restarts
     #[arg(long, env = "RINGWISE_RESULT_TTL", default_value = "24h", value_parser = values::span)]
     result_ttl: Duration,
     /// Maximum number of stored results. At the limit, the oldest are evicted, starting with results that were already fetched
@@ -268,7 +268,8 @@ impl ServiceOptions {
         }))
     }
 
-    /// Warns about an option that the mode ignores. It is not an error, because existing configurations may set it.
+    /// Warns if an option is set that has no effect in the chosen mode. This is not an error, because existing configurations may set
+    /// such an option.
     fn warn_about_ignored_option(&self) {
         let is_local = self.mode == Mode::Local;
         let warning = if is_local && self.dispatch_port.is_some() {
@@ -340,7 +341,8 @@ pub fn dispatch(cli: &Dispatcher) -> Result<(), ExitError> {
     run(&cli.options, role, cli.metrics_port)
 }
 
-/// The addresses of a process. The service ignores an address that its role does not use.
+/// The addresses on which this process listens. If the process's role does not need one of them, that field holds a placeholder, which
+/// the service ignores.
 struct Listeners {
     ports: Ports,
     http: SocketAddr,

@@ -42,8 +42,8 @@ pub struct Worker {
     /// Number of concurrent tasks, each in its own process
     #[arg(default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=SLOTS_MAX))]
     slots: u16,
-    /// Address of the service: tcp://HOST:PORT, tls://HOST:PORT or unix:PATH. Any --tls option turns tcp:// into tls://.
-    /// With several addresses, as separate arguments or with commas, the worker fails over from each to the next
+    /// Address of the service: tcp://HOST:PORT, tls://HOST:PORT or unix:PATH. Any --tls option turns tcp:// into tls://. You can give
+    /// several addresses, as separate arguments or separated by commas. If one fails, the worker tries the next
     #[arg(default_value = "tcp://127.0.0.1:5555", value_delimiter = ',', value_parser = service)]
     service: Vec<ServiceAddress>,
     /// Also run the functions whose queue has this name. For several, repeat the option or separate them with commas
@@ -155,7 +155,7 @@ fn service(text: &str) -> Result<ServiceAddress, String> {
     }
 }
 
-/// Parses a label, by the rules for a function's queue.
+/// Parses a label. A label is the name of a queue, so the rules for queue names apply.
 pub(super) fn label(text: &str) -> Result<String, String> {
     let text = text.trim();
     if (1..=LABEL_MAX).contains(&text.len()) && !text.contains(|c: char| c.is_whitespace() || c.is_control())

@@ -1,4 +1,4 @@
-//! The configuration file that `--config` names: its values become the defaults of a subcommand's options.
+//! Reads the configuration file given by `--config`. Its values become the defaults of a subcommand's options.
 
 use super::config_text::{self, Lines};
 use super::redis_conf;
@@ -86,7 +86,9 @@ pub(super) fn with_file(
     Ok((command, ignored_warning))
 }
 
-/// Returns the values of a setting in `table`. If the setting is an array, `items` holds its items.
+/// Returns the values that the setting `key` gives to the option `arg`, one for each occurrence of the option. `value` is the setting
+/// as a single string. If the setting is an array, `items` also holds its separate items. `table` is the TOML table with the setting,
+/// or `None` for a redis.conf.
 pub(super) fn values_of(
     arg: &Arg,
     key: &str,
@@ -120,7 +122,7 @@ pub(super) fn read_text(file: &Path) -> Result<String, String> {
 /// Runs the option's own parser on a value. Clap would find an invalid value later anyway, but its error message would not name
 /// the file.
 fn check_value(arg: &Arg, value: &str) -> Result<(), String> {
-    // Clap wants a static name. Like the defaults, these few bytes are leaked.
+    // Clap needs a `'static` name. The name is only a few bytes, so it is leaked.
     let long: &'static str = arg.get_long().unwrap_or_default().to_owned().leak();
     let alone = Arg::new(arg.get_id())
         .long(long)
@@ -193,7 +195,7 @@ pub(crate) fn suggestion(command: &Command, args: &[&str]) -> String {
     }
 }
 
-/// ` (line 3)`, or nothing if the line is not known.
+/// Returns a suffix such as ` (line 3)`, or an empty string if the line is not known.
 fn at_line(line: Option<usize>) -> String {
     line.map_or_else(String::new, |line| format!(" (line {line})"))
 }

@@ -1,4 +1,4 @@
-//! The text of a configuration file: its encoding, and the line of each setting.
+//! Decodes the text of a configuration file, and finds the line number of each setting for error messages.
 
 use super::redis_conf::plain_name;
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
 //! Converts Redis's settings, from a redis.conf or a TOML file, into options of `dht`.
 //!
-//! A setting that affects access or persistence is never ignored: it either takes effect or causes an error. Other settings
-//! without a matching option are ignored and logged, because every release of Redis and Valkey adds new ones. An unknown name is
-//! an error only in a TOML file.
+//! A setting that affects access or persistence is never ignored: it either takes effect or causes an error. Other settings without a
+//! matching option are ignored and logged, because every release of Redis and Valkey adds new ones. A name that neither `dht` nor this
+//! module's list of Redis settings knows is an error in a TOML file, but is ignored in a redis.conf.
 
 mod file;
 mod tls;
@@ -14,7 +14,7 @@ use std::net::IpAddr;
 /// The only program that accepts Redis's settings.
 const PROGRAM: &str = "dht";
 
-/// Redis's names for options, each followed by the option's own name.
+/// Each pair has the name of a Redis setting and the name of the corresponding option of `dht`.
 const ALIASES: &[(&str, &str)] = &[
     ("bind", "listen"),
     ("dir", "data"),
@@ -35,7 +35,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("tls-key-file", "tls-key"),
 ];
 
-/// Settings of Redis that a TOML file may contain although they have no effect. In the names of these settings, versions before 7
+/// Settings of Redis that a TOML file may contain although they have no effect. In the names of these settings, Redis versions before 7
 /// use `slave` instead of `replica`, and `ziplist` instead of `listpack`.
 const WITHOUT_OPTION: &str = "
     active-defrag-cycle-max active-defrag-cycle-min active-defrag-ignore-bytes
@@ -73,7 +73,8 @@ const WITHOUT_OPTION: &str = "
     tls-session-cache-timeout tls-session-caching
     zset-max-listpack-entries zset-max-listpack-value";
 
-/// A misspelling of these settings is an error, because ignoring it would leave the server unprotected or lose data.
+/// In a redis.conf, a name that looks like a misspelling of one of these settings is an error, because ignoring it would leave the
+/// server unprotected or lose data.
 const CRITICAL: &[&str] = &[
     "aclfile",
     "appendfsync",
@@ -86,8 +87,8 @@ const CRITICAL: &[&str] = &[
     "unixsocketperm",
 ];
 
-/// The hidden option that locates the files of Redis. [`read`] always sets this option, so its presence also shows that the configuration
-/// came from a redis.conf.
+/// The hidden option that holds the settings for finding Redis's data files. [`read`] always sets this option, so its presence also
+/// shows that the configuration came from a redis.conf.
 const REDIS_FILES: &str = "redis-files";
 
 /// Settings for which Redis allows larger values than `dht` does, each with the maximum of `dht`. A larger value is reduced to that
@@ -124,7 +125,7 @@ pub(super) fn with_aliases(command: Command) -> Command {
 /// Converts settings into options. Also returns the settings that are ignored.
 ///
 /// # Errors
-/// A message about a setting that affects access or persistence and is not supported.
+/// Returns a message if a setting affects access or persistence but is not supported.
 pub(super) fn options(
     mut settings: Vec<Setting>,
     is_option: impl Fn(&str) -> bool,
@@ -158,7 +159,7 @@ pub(super) fn options(
                 if value.is_empty() => {}
             "appendonly" | "appendfsync" | "save" => {}
             "shutdown-on-sigterm" | "shutdown-on-sigint" if forces_save(&word) => {}
-            // Valkey has a setting of this name, with other values.
+            // Valkey also has a `log-format` setting. These two of its values do not exist in dht, so they are ignored.
             "log-format" if matches!(&*word, "legacy" | "logfmt") => ignored.push(name),
             _ if is_option(&name) => match exceeded_maximum(&name, &value) {
                 Some(maximum) => {
@@ -174,7 +175,7 @@ pub(super) fn options(
                 Some(known) => return Err(format!("there is no setting {name}; did you mean {known}?")),
                 None => ignored.push(name),
             },
-            // The caller reports it as an unknown option.
+            // Pass the unknown setting on, so that the caller reports it as an unknown option.
             _ => option(&name, &value),
         }
     }
@@ -186,7 +187,7 @@ pub(super) fn options(
 enum Persistence {
     /// `appendonly yes`, with the corresponding `--durability`.
     Log(&'static str),
-    /// `save` with intervals. The default durability, `batch`, loses less data than periodic snapshots would.
+    /// `save` with intervals. dht then keeps its default durability, `batch`, which loses less data than Redis's periodic snapshots.
     Snapshots,
     /// `save ""` with `shutdown-on-sigterm save`.
     AtShutdown,
@@ -295,9 +296,9 @@ fn is_yes(name: &str, word: &str) -> Result<bool, String> {
     }
 }
 
-/// Parses the value of `bind`. Returns the address to listen on, and whether any other required address is ignored. An address is
-/// required unless it starts with `-`, and optional addresses are skipped. Several required addresses are accepted only if all
-/// are loopback addresses.
+/// Parses the value of `bind`. An address that starts with `-` is optional in Redis, and is skipped here. If several addresses remain,
+/// they must all be loopback addresses, and only the first is used. Returns the address to listen on, and whether further non-optional
+/// addresses were ignored.
 fn address(value: &str) -> Result<(&str, bool), String> {
     let required = value.split([' ', ',']).filter(|one| !one.is_empty() && !one.starts_with('-'));
     let is_loopback =

@@ -1,5 +1,5 @@
-//! The `[app.NAME]` sections of a configuration file. A section is parsed like a command line that has only the options
-//! that the section sets, so that the caller can apply them on top of the top-level values.
+//! The `[app.NAME]` sections of a configuration file. Each section is parsed like a command line, but without defaults. The result has
+//! only the options that the section sets, so the caller can use them to override the top-level values.
 
 use super::config_file::{
     SECTIONS, arrays, has_name, located, one_line, read_text, settings, suggestion, values_of,
@@ -27,7 +27,8 @@ impl Place {
         ExitError::misuse(located(&self.file, Some(*line), &format!("[{SECTIONS}.{}]: {message}", self.name)))
     }
 
-    /// Places an error at the first `--option` in its message that the section sets.
+    /// Adds the file name and a line number to an error. The message is searched for the first `--option` that this section sets, and
+    /// the line of that setting is used. If there is no such option, the line of the section's header is used.
     pub(crate) fn locate(&self, error: ExitError) -> ExitError {
         let words = error.sentence.split(|each: char| !each.is_ascii_alphanumeric() && each != '-');
         let key =
@@ -36,8 +37,8 @@ impl Place {
     }
 }
 
-/// Parses the sections of a file, in the order of the file. `options` has all options, and `is_allowed` selects those
-/// that a section may set.
+/// Parses the sections of a file, in the order of the file. `options` defines all options of the subcommand, and `is_allowed` returns
+/// whether a section may set a given option.
 pub(crate) fn read(
     file: &Path,
     options: Command,

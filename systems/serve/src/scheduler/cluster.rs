@@ -1,5 +1,5 @@
-//! Parses the nodes of `--cluster`, such as `1=10.0.0.1:3002` or `5=10.0.0.2:3003/log`. Nodes connect to each other on their
-//! link ports. A node's link port is its HTTP port plus 10,000, unless the entry names the link port after a slash, as in
+//! Parses the nodes of `--cluster`, such as `1=10.0.0.1:3002` or `5=10.0.0.2:3003/log`. Nodes connect to each other on their link
+//! ports. A node's link port is its HTTP port plus 10,000, unless the entry gives the link port after a slash, as in
 //! `1=10.0.0.1:3002/13002`.
 
 use crate::values;
@@ -15,10 +15,10 @@ pub(super) struct ClusterNode {
     pub(super) id: u16,
     pub(super) kind: NodeKind,
     pub(super) http: SocketAddr,
-    /// The host name in the entry, unless the entry has an IP address.
+    /// The host name in the entry, or `None` if the entry has an IP address.
     pub(super) host: Option<Box<str>>,
     pub(super) link: SocketAddr,
-    /// The error if the host name could not be resolved. The IP addresses are then unspecified.
+    /// The error if the host name could not be resolved. The IP address in `http` and `link` is then 0.0.0.0.
     pub(super) unresolved: Option<String>,
 }
 
@@ -35,7 +35,7 @@ fn not_a_node(text: &str) -> String {
     format!("{text:?} is not a node such as 1=127.0.0.1:3002, 1=127.0.0.1:3002/13002 or 5=127.0.0.1:3003/log")
 }
 
-/// Reads a node whose ID is optional.
+/// Parses an entry such as `1=10.0.0.1:3002`. The ID and its `=` may be omitted.
 pub(super) fn parse_entry(text: &str) -> Result<Entry, String> {
     let wrong = || not_a_node(text);
     let (id, rest) = text.split_once('=').map_or((None, text), |(id, rest)| (Some(id), rest));
@@ -53,7 +53,8 @@ pub(super) fn parse_entry(text: &str) -> Result<Entry, String> {
     Ok(entry)
 }
 
-/// Reads one node of `--cluster`. Its host name need not resolve, because the node may have been removed long ago.
+/// Reads one node of `--cluster`. A host name that cannot be resolved is not an error here, because the option may still list a node
+/// that was removed long ago.
 pub(super) fn parse_node(text: &str) -> Result<ClusterNode, String> {
     let wrong = || not_a_node(text);
     let Entry { id, kind, address, link_port } = parse_entry(text)?;
@@ -93,7 +94,7 @@ impl ClusterNode {
         self.host.clone().map_or(self.link.into(), |host| Address::Name(host, self.link.port()))
     }
 
-    /// Returns the member, which is announced to clients under `host` if one is given.
+    /// Converts this node into a `Member`. If `host` is given, clients get that host name instead of the node's IP address.
     pub(super) fn member(&self, host: Option<&str>) -> Member {
         Member {
             node: machine::NodeId(self.id),

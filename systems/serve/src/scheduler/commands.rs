@@ -48,7 +48,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// The interval at which a job is polled while waiting for it.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The number of consecutive polls that must find a job waiting for a worker before the client prints why the job is waiting.
+/// Once this many consecutive polls have found a job waiting for a worker, the client prints why the job is waiting.
 const SILENT_POLLS: u32 = 20;
 
 /// Options for connecting to a cluster.
@@ -105,7 +105,8 @@ impl Server {
         Self { server, auth_file, dial, credentials: OnceLock::new() }
     }
 
-    /// Returns the same options for a node that the cluster has announced.
+    /// Returns a copy of these options that connects to another node. `announced` is that node's address, as the cluster has reported
+    /// it.
     fn of_node(&self, announced: &str) -> Self {
         Self { server: self.node_address(announced), ..self.clone() }
     }
@@ -118,8 +119,9 @@ impl Server {
         Ok(self.credentials.get().map(Arc::as_ref))
     }
 
-    /// Returns the address to dial for a node that the cluster has announced. If the node is on the host of `--server`, the
-    /// address keeps that host's name, because the certificate may not list the IP address.
+    /// Returns the address to dial for a node whose address the cluster has reported as `announced`. If TLS is used and the node is on
+    /// the same host as `--server`, the node's IP address is replaced by the host name from `--server`, because the certificate may not
+    /// list the IP address.
     fn node_address(&self, announced: &str) -> String {
         let (server, _) = split_url(&self.server);
         let is_same_host = |at: &SocketAddr| {
@@ -205,7 +207,7 @@ fn job_path(id: &str) -> Result<String, ExitError> {
     Ok(format!("/api/v1/jobs/{}", percent_encode(id)))
 }
 
-/// Returns the API path of an item of `definitions`, `runs` or `schedules`.
+/// Returns the API path of the item `name` in `collection`, which is `definitions`, `runs` or `schedules`.
 fn item_path(collection: &str, name: Option<&str>) -> Result<String, ExitError> {
     let missing =
         || ExitError::misuse(format!("name one of the {collection} that `scheduler {collection}` lists"));
@@ -213,7 +215,7 @@ fn item_path(collection: &str, name: Option<&str>) -> Result<String, ExitError> 
     Ok(format!("/api/v1/{collection}/{}", percent_encode(name)))
 }
 
-/// Returns the request for a page of a collection, with those filters that have a value.
+/// Returns a request that lists up to `limit` items of a collection. Each filter that has a value becomes a query parameter.
 fn list_request(collection: &str, limit: u32, filters: &[(&str, &Option<String>)]) -> ClientRequest {
     let request = ClientRequest::get(format!("/api/v1/{collection}")).query("limit", limit);
     let given = filters.iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
@@ -410,7 +412,7 @@ pub(super) fn logs(args: &Logs) -> Result<(), ExitError> {
     let timeout = (!args.follow).then_some(Duration::from_millis(500));
     answer.stream().socket().set_read_timeout(timeout).map_err(wrong)?;
     match std::io::copy(&mut answer, &mut std::io::stdout()) {
-        // The log is endless, so the response is incomplete whenever its node stops.
+        // The log stream has no regular end. When the node stops, the response therefore looks incomplete, which is not an error.
         Err(error) if error.get_ref().is_some_and(|cause| cause.is::<ClientError>()) => Ok(()),
         // A broken pipe only means that the reader has exited.
         Err(error) if args.follow && error.kind() != ErrorKind::BrokenPipe => Err(wrong(error)),

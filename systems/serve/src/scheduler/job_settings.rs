@@ -1,4 +1,5 @@
-//! The options of a node that concern its jobs: labels, the worker timeout, and the authorities for webhooks.
+//! The options of a node that concern its jobs: labels, the worker timeout, and the certificate authorities that are trusted for
+//! webhooks.
 
 use clap::Args;
 use scheduler::Settings;
@@ -15,8 +16,8 @@ pub(super) struct JobSettings {
     /// Label by which jobs can select this node. Repeatable. Every node also has the labels `host` and `node`
     #[arg(long, env = "RINGWISE_LABEL", value_delimiter = ',', value_name = "NAME=VALUE", value_parser = label)]
     label: Vec<(String, String)>,
-    /// How long a worker's jobs keep running without contact to a leader, from 1s to 1d. The worker then stops them and
-    /// counts as lost, and the jobs start again
+    /// How long a worker's jobs keep running without contact to a leader, from 1s to 1d. After this time, the worker stops its jobs and
+    /// is considered lost, and the cluster starts those jobs again
     #[arg(long, env = "RINGWISE_WORKER_TIMEOUT", default_value = "1s", value_name = "TIME", value_parser = worker_timeout)]
     worker_timeout: Duration,
     /// PEM file or directory with the authorities to trust for https webhooks [default: those of the operating system]
@@ -62,8 +63,8 @@ impl JobSettings {
     }
 }
 
-/// Returns a text that is equal for two nodes only if they see the same process IDs. It identifies the running kernel,
-/// the PID namespace and the user. The user matters because `/proc` may hide the processes of other users.
+/// Returns an identifier that two nodes share only if they see the same process IDs. It consists of the IDs of the running kernel, the
+/// PID namespace and the user. The user matters because `/proc` may hide the processes of other users.
 fn pid_space() -> Option<String> {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let namespace = fs::read_link("/proc/self/ns/pid").ok()?;

@@ -8,8 +8,8 @@ use reactor::supervisor::MemoryGroups;
 use std::io::Write as _;
 use std::time::Duration;
 
-/// The sampling interval. It can be long, because the leader accounts for each job when it assigns the job, without waiting for
-/// a sample. A long interval means that idle nodes rarely wake up.
+/// The sampling interval. It can be long, because the leader adds a job's resources to a node's load as soon as it assigns the job,
+/// without waiting for the next sample. A long interval means that idle nodes rarely wake up.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Prints samples until standard output is closed.

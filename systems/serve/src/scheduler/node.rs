@@ -37,7 +37,8 @@ pub(super) struct NodeOptions {
     /// ID of this node in --cluster. With --join, the cluster chooses the ID by default
     #[arg(long, env = "RINGWISE_ID", value_name = "N")]
     pub(super) id: Option<u16>,
-    /// The nodes that found the cluster, as `ID=ADDR:PORT[/LINK-PORT][/log],…`. The addresses may change later, but the IDs may not
+    /// The initial nodes of the cluster, as `ID=ADDR:PORT[/LINK-PORT][/log],…`. The addresses may change later, but the IDs must stay
+    /// the same
     #[arg(long, env = "RINGWISE_CLUSTER", value_delimiter = ',', value_name = "NODES", value_parser = cluster::parse_node)]
     pub(super) cluster: Vec<ClusterNode>,
     #[command(flatten)]
@@ -62,8 +63,9 @@ pub(super) struct NodeOptions {
 }
 
 impl NodeOptions {
-    /// Returns the host name for a node in redirects and links. With TLS, clients need the name in the node's certificate.
-    /// The nodes of `scheduler up` share the first `--host-name`.
+    /// Returns the host name by which redirects and hyperlinks refer to `node`, or `None` if they use its IP address. With TLS, a name
+    /// is preferred, because clients check it against the node's certificate. Under `scheduler up`, all nodes use the first
+    /// `--host-name`.
     fn announced_host<'a>(&'a self, node: &'a ClusterNode) -> Option<&'a str> {
         let shared = self.page_socket.as_ref().and(self.common.host_names.first());
         let needs_name = self.work.tls.has_tls() || self.cluster.is_empty() || node.unresolved.is_some();
@@ -117,7 +119,7 @@ impl NodeOptions {
 
 static CRASH_TOKEN: OnceLock<PathBuf> = OnceLock::new();
 
-/// Aborts the process, unless another node of this cluster has already crashed at the point that `--crash` names.
+/// Aborts the process, unless another node of this cluster has already crashed at the point given by `--crash`.
 fn crash_once(point: CrashPoint) {
     let is_first = CRASH_TOKEN.get().is_none_or(|token| std::fs::File::create_new(token).is_ok());
     if is_first {
@@ -166,7 +168,7 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     let job_users = isolation.prepared_users();
     let supervisor = ProcessSupervisor::fork_with_isolation(1, isolation)?;
     let http = ports.bind(option, "http", SocketAddr::new(ip, me.http.port()), guard)?;
-    // The TLS port of `scheduler up` belongs to its client page.
+    // Under `scheduler up`, the client page binds `--tls-port`, so the nodes must not bind it.
     let tls = if args.page_socket.is_some() { None } else { ports.bind_tls_of_node(http, guard)? };
     let link = ports.bind(option, "link", SocketAddr::new(ip, me.link.port()), link_guard)?;
     if let Some(token) = &args.crash_token {
@@ -199,7 +201,7 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     plan.cluster = Some(Neighbours {
         at: link,
         version: VERSION,
-        // The node adds a link for each current member.
+        // This list starts empty, because the running node adds a link for each current member.
         nodes: Vec::new(),
         key,
     });

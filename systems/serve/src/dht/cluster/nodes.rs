@@ -1,4 +1,4 @@
-//! Finds the leader of a cluster, starting from the nodes that the operator has named, and sends requests to it.
+//! Finds the leader of a cluster and sends requests to that leader. The search starts at the addresses that the operator has given.
 
 use super::status::Status;
 use super::{LEADER_TIMEOUT, failed, retry};
@@ -9,7 +9,7 @@ use reactor::{ExitError, fatal};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 
-/// The time allowed for connecting to a node, and for each of its replies. A node that hangs delays a status by this much.
+/// The time allowed for connecting to a node, and for each of its replies. A node that hangs delays `dht cluster status` by this much.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The time allowed for a reply of the coordinator, which may wait for an election and for the other shards.
@@ -21,7 +21,8 @@ pub(super) struct Nodes<'a> {
     access: Access<'a>,
     /// The address of the node whose status was returned last.
     current: String,
-    /// The shard to which the nodes must belong. A node of another shard may have taken over the address of a lost member.
+    /// If this is set, a status is accepted only from nodes of this shard. The check is needed because a node of another shard may have
+    /// taken over the address of a lost member.
     shard: Option<String>,
 }
 
@@ -38,7 +39,8 @@ impl<'a> Nodes<'a> {
         }
     }
 
-    /// Returns the shard map of the first node that answers. There is none if that node is still joining, or if its release has no shards.
+    /// Returns the shard map of the first node that answers. Returns `None` if that node is still joining, or if it runs a release that
+    /// does not support sharding.
     pub(super) fn shard_map(&mut self) -> Result<Option<ShardMap>, ExitError> {
         self.first_answer(|nodes, address| match nodes.call(address, &["SHARDING", "STATUS"], TIMEOUT)? {
             Ok(map) => Ok(Some(map)),
@@ -82,7 +84,7 @@ impl<'a> Nodes<'a> {
         reply.and_then(|reply| reply.map_err(classify)).inspect_err(|_| self.prefer_next())
     }
 
-    /// Returns the Redis server that the first node's shard follows, if that node reports one.
+    /// Asks the first node from which Redis primary its shard replicates. Returns the primary's address, if the node reports one.
     pub(super) fn followed_primary(&self) -> Option<String> {
         let mut node = Connection::connect(&self.addresses[0], &self.access, TIMEOUT).ok()?;
         let primary = node.call(&[b"INFO", b"replication"], |reply| {
@@ -121,8 +123,8 @@ impl<'a> Nodes<'a> {
         Ok(first)
     }
 
-    /// Adds the addresses of all members to those that are tried. The node that the operator has named may be the one that is being
-    /// removed, and it then stops answering.
+    /// Adds the addresses of all members to the list of addresses to try. The operator may have given only the address of the node that
+    /// is being removed, and that node will stop answering.
     pub(super) fn add_members(&mut self, status: &Status) {
         status.members.iter().for_each(|member| self.add(member.address_for(self.access.is_tls())));
     }

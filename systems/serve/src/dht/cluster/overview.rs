@@ -28,7 +28,7 @@ impl Overview {
         self.map.shards.iter().zip(self.statuses.iter().map(|status| status.as_ref().ok()))
     }
 
-    /// Returns the names of the shards that lack a property.
+    /// Returns the names of the shards whose status is unknown or does not satisfy `property`.
     fn lacking(&self, property: impl Fn(&Status) -> bool) -> Vec<&str> {
         let lacking = self.shards().filter(|(_, status)| !status.is_some_and(&property));
         lacking.map(|(shard, _)| &*shard.name).collect()
@@ -58,7 +58,7 @@ impl Overview {
         self.map.operation.as_ref().map(|operation| format!("the {} is still running", operation.name()))
     }
 
-    /// Returns how many more voters may fail in any shard, or `None` if a shard cannot accept writes now.
+    /// Returns how many more voter failures the weakest shard can survive, or `None` if some shard cannot accept writes now.
     fn tolerated_failures(&self) -> Option<usize> {
         self.shards().map(|(_, status)| status?.tolerated_failures()).min().flatten()
     }

@@ -6,14 +6,14 @@ use std::io::{IsTerminal as _, Write as _, stdout};
 use std::time::{Duration, Instant};
 
 const PIPE_INTERVAL: Duration = Duration::from_secs(2);
-/// The remaining time is estimated only after this long.
+/// The remaining time is estimated only once the operation has been watched for this long.
 const ESTIMATE_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(super) struct Progress {
     /// The time of the first report, and the number of slots that had moved by then.
     first: Option<(Instant, u64)>,
-    /// The time and the text of the last line in a pipe, without the estimate.
+    /// When the last line was printed to a pipe, and the text of that line without the estimate of the remaining time.
     last_line: Option<(Instant, String)>,
     obstacle: Option<String>,
     /// The length of the line on the terminal.
@@ -37,7 +37,7 @@ impl Progress {
         }
     }
 
-    /// Prints an obstacle when it first appears.
+    /// Records the reason why the operation is waiting, if there is one. The reason is printed if it differs from the previous reason.
     pub(super) fn set_obstacle(&mut self, obstacle: Option<String>) {
         if let Some(new) = obstacle.as_ref().filter(|_| obstacle != self.obstacle) {
             self.redraw("");

@@ -1,5 +1,5 @@
-//! `dht cluster rebalance`, `drain` and `cancel`, and the removal of a shard. The cluster carries out an operation by itself, so these
-//! subcommands only start it and watch it.
+//! `dht cluster rebalance`, `drain` and `cancel`, and the removal of a shard. A rebalance or a drain is called an operation. The
+//! cluster carries out operations by itself, so these subcommands only start them and watch their progress.
 
 use super::nodes::{Nodes, is_temporary};
 use super::progress::Progress;
@@ -101,7 +101,7 @@ pub(super) fn move_slots(
     words.extend((plan.needs_confirmation || options.yes).then_some("CONFIRM"));
     let Some(id) = request::<Plan>(nodes, &words)?.id else { return Ok(()) };
     if options.detach {
-        // A `status` that follows must already show the operation.
+        // Wait before exiting, so that a `dht cluster status` that runs right afterwards shows the operation.
         await_map(nodes, |map| map.operation.iter().chain(&map.last_operation).any(|known| known.id >= id))?;
         print(
             "The operation has begun. `dht cluster status` shows its progress, and `dht cluster cancel` stops it.",
@@ -136,7 +136,8 @@ pub(super) fn remove_shard(nodes: &mut Nodes<'_>, name: &str) -> Result<(), Exit
     let map = nodes.discover_shards()?;
     super::find_shard(&map, name)?;
     match request::<IgnoredAny>(nodes, &["REMOVE", name]) {
-        // An earlier attempt has succeeded, but its reply was lost, for example because it came through a node of the removed shard.
+        // The shard existed a moment ago, so an earlier attempt has removed it and the reply was lost. That can happen if the request
+        // was sent to a node of the removed shard.
         Err(error) if error.sentence.contains("has no shard named") => {}
         result => _ = result?,
     }
@@ -171,7 +172,8 @@ fn request<T: DeserializeOwned>(nodes: &mut Nodes<'_>, words: &[&str]) -> Result
     retry(CHANGE_TIMEOUT, attempt, |_| true)
 }
 
-/// Gives the answering node time to learn of a change that the coordinator has committed.
+/// Polls the shard map until `has_change` returns true. The polled node may need some time to learn of a change that the coordinator
+/// has committed.
 fn await_map(nodes: &mut Nodes<'_>, has_change: impl Fn(&ShardMap) -> bool) -> Result<(), ExitError> {
     retry(CHANGE_TIMEOUT, || nodes.sharding(&["STATUS"]), has_change).map(drop)
 }
@@ -195,8 +197,8 @@ fn watch(nodes: &mut Nodes<'_>, id: u64) -> Result<Operation, ExitError> {
                     .iter()
                     .filter(|running| running.id == id)
                     .for_each(|running| progress.show(running));
-                // If this node knows no leader of the coordinating shard, poll another node. This one may be cut off, and would
-                // then never report the end of the operation.
+                // A node that knows no leader of the coordinating shard may be cut off from the cluster, and would then never report
+                // the end of the operation. Poll another node instead.
                 if map.named(&map.coordinator).is_none_or(|shard| shard.leader.is_none()) {
                     nodes.prefer_next();
                 }

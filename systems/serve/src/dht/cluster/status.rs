@@ -1,4 +1,4 @@
-//! The reply to `REPLICATION STATUS`, and the conclusions that the operator needs from it.
+//! Parses the reply to `REPLICATION STATUS`, derives the health of the cluster from it, and formats the result for the operator.
 
 use super::failed;
 use reactor::ExitError;
@@ -13,7 +13,7 @@ pub(super) const COLUMNS: [&str; 5] = ["NODE", "ADDRESS", "ROLE", "STATE", "LAG"
 #[derive(Deserialize, Serialize)]
 pub(super) struct Status {
     pub(super) cluster: String,
-    /// The node whose view this is, or 0 if that node has no cluster yet.
+    /// The number of the node that reported this status, or 0 if that node has not joined a cluster yet.
     pub(super) node: u16,
     pub(super) leader: Option<u16>,
     term: u64,
@@ -77,9 +77,10 @@ impl Status {
         self.members.iter().find(|member| member.node == node)
     }
 
-    /// Returns the number of the member with this number or address.
+    /// Looks up a member by `name`, which is a node number or an address, and returns the member's node number.
     pub(super) fn find(&self, name: &str) -> Result<u16, ExitError> {
-        // A member that is leaving may have the same address as its replacement, which comes later in the list.
+        // A member that is leaving may have the same address as its replacement. The replacement comes later in the list, so search
+        // from the end.
         let found = self.members.iter().rfind(|member| {
             member.address == name
                 || member.tls_address.as_deref() == Some(name)
@@ -100,14 +101,14 @@ impl Status {
         self.committed.saturating_sub(member.index)
     }
 
-    /// Returns how many more voters may fail, or `None` if the cluster cannot accept writes now.
+    /// Returns how many more voter failures the cluster can survive, or `None` if the cluster cannot accept writes now.
     pub(super) fn tolerated_failures(&self) -> Option<usize> {
         let voters = || self.members.iter().filter(|member| member.is_voter());
         let majority = voters().count() / 2 + 1;
         self.leader.and(voters().filter(|member| member.can_store()).count().checked_sub(majority))
     }
 
-    /// Whether the cluster survives a failure, and all members are up to date.
+    /// Whether the cluster could survive the failure of a node, and all members are up to date.
     pub(super) fn is_healthy(&self) -> bool {
         let is_settled = |member: &Member| {
             member.can_store()
@@ -188,7 +189,8 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    /// Each word is a role. The suffix `!` marks an unreachable member, and `~` a member that lags far behind.
+    /// Builds a status with one member for each word of `roles`. The word is the member's role. The suffix `!` marks an unreachable
+    /// member, and `~` a member that lags far behind.
     fn status(roles: &str) -> Status {
         let member = |(node, word): (u16, &str)| {
             json!({

@@ -101,8 +101,9 @@ impl Connection {
         Ok(self.call(&[b"SHARDING", b"STATUS"], json::<ShardMap>)?.ok().filter(|map| map.shards.len() > 1))
     }
 
-    /// Returns whether the server is in cluster mode, in which the connection reaches only some of the keys. Fails for the
-    /// cluster client port of a sharded dht, because the same node's ordinary port reaches all shards.
+    /// Returns whether the server is in cluster mode, in which the connection reaches only some of the keys. Fails if the connection
+    /// goes to the port that a sharded dht provides for cluster clients. The user should connect to that node's ordinary port instead,
+    /// which reaches all shards.
     pub(super) fn check_cluster_mode(&mut self) -> Result<bool, ExitError> {
         let mode = self.call(&[b"INFO", b"server"], |reply| match reply {
             Reply::Bulk(text) => Some(String::from_utf8_lossy(text).contains("_mode:cluster")),
@@ -110,7 +111,8 @@ impl Connection {
         })?;
         let is_cluster = match mode {
             Some(is_cluster) => is_cluster,
-            // INFO was refused, so try HELLO, which needs no permission. It is only the fallback, because old servers lack it.
+            // INFO was refused, so try HELLO, which needs no permission. HELLO is not tried first, because old servers do not support
+            // it.
             None => self.call(&[b"HELLO", b"2"], |reply| match reply {
                 Reply::Array(fields) => fields.iter().any(|field| matches!(field, Reply::Bulk(b"cluster"))),
                 _ => false,
@@ -220,7 +222,8 @@ fn dial(address: &str, tls: Option<&Credentials>, timeout: Duration) -> io::Resu
     Ok(Box::new(stream))
 }
 
-/// Returns the host and port of a URL, and any other address unchanged. An error does not repeat the URL, which may contain a password.
+/// If `address` is a URL, returns its host and port. Any other address is returned unchanged. Error messages do not include the URL,
+/// because it may contain a password.
 fn without_scheme(address: &str) -> Result<&str, &'static str> {
     match address.split_once("://") {
         None => Ok(address),

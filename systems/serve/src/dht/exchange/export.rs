@@ -130,8 +130,8 @@ fn recover(path: &Path, id: u16) -> Result<Restored, ExitError> {
     Ok(restored)
 }
 
-/// Writes the keys that have not expired. The expiry of a collection is known only from the last of the requests that recreate
-/// it, so all requests for a key are buffered before any is written.
+/// Writes the keys that have not expired. A collection is recreated by several requests, and only the last request shows whether the
+/// collection has expired. All requests for a key are therefore buffered before any of them is written.
 fn write_restored(restored: &Restored, output: &mut Output<impl Write>) -> Result<(), ExitError> {
     restored.libraries().try_for_each(|code| output.library(code))?;
     let now_ms = now().millis() as i64;

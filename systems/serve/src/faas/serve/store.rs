@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tls::DialConfig;
 
-/// The password has no option, because every user of the machine can read a command line.
+/// The environment variable with the password of the shared store. There is no command-line option for the password, because every user
+/// of the machine can read a command line.
 const PASSWORD_VARIABLE: &str = "RINGWISE_STORE_PASSWORD";
 
 const LEASES: RangeInclusive<Duration> = Duration::from_millis(500)..=Duration::from_secs(3600);
@@ -40,7 +41,8 @@ pub(super) struct StoreOptions {
 enum Store {
     Memory,
     Log(Option<PathBuf>),
-    /// An invalid URL is reported later, because clap's error would repeat its password.
+    /// The URL of a shared store, or the reason why the URL is invalid. The error is not returned to clap but reported later, because
+    /// clap's message would include the URL and its password.
     Shared(Result<RedisUrl, &'static str>),
 }
 

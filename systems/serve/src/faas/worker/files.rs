@@ -1,9 +1,9 @@
 //! File operations in a worker's directory, which holds the large arguments that slots read and the large results that they
 //! write.
 //!
-//! A function can put anything at its result's path, such as a link to a file that only the worker may read, or a pipe
-//! that blocks. The worker therefore checks the real path of each file that it has opened, and accepts only regular
-//! files.
+//! A user's function can put anything at the path where the worker expects its result, such as a symbolic link to a file that only the
+//! worker may read, or a pipe that blocks. The worker therefore checks the real path of each file that it has opened, and accepts only
+//! regular files.
 
 use faas::worker::Files;
 use std::fs::{File, OpenOptions, Permissions};
@@ -48,7 +48,8 @@ fn take(path: &Path) -> io::Result<Vec<u8>> {
     let no_file = || io::Error::other("it is not a regular file in the slot's directory");
     let (folder, name) = path.parent().zip(path.file_name()).ok_or_else(no_file)?;
     let (slot, folder_name) = folder.parent().zip(folder.file_name()).ok_or_else(no_file)?;
-    // A slot can replace entries in its directory, but not the directory itself.
+    // A slot can replace entries in its directory, but not the directory itself. Symbolic links can therefore be trusted in the path of
+    // that directory, but not below it.
     let real_folder = slot.canonicalize()?.join(folder_name);
     let folder = open_exactly(folder, &real_folder)?;
     let path = fd_path(&folder).join(name);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use wire::Outcome;
 use wire::resp::{Limits, Reader};
 
-/// How deeply includes may be nested. The limit also ends a cycle.
+/// How deeply includes may be nested. Files that include each other in a cycle also reach this limit, and cause an error.
 const INCLUDE_DEPTH_MAX: usize = 8;
 
 /// Settings whose repeated lines are concatenated. For all other settings, the last line wins.
@@ -15,7 +15,7 @@ const REPEATED: &[&str] = &["client-output-buffer-limit", "save"];
 /// path.
 const SINGLE_ARGUMENT: &[&str] = &["aclfile", "dir", "include", "masterauth", "requirepass", "unixsocket"];
 
-/// Returns whether a text consists of `name value` lines, judging by the first one.
+/// Returns whether a text consists of `name value` lines, judging by the first line that is neither empty nor a comment.
 pub(in crate::options) fn is_redis_syntax(text: &str) -> bool {
     let first = lines(text).next().and_then(|(_, line)| line.split_once(char::is_whitespace));
     first.is_some_and(|(name, value)| is_name(name) && !value.trim_start().starts_with('='))
@@ -154,7 +154,7 @@ fn split(line: &str) -> Result<(String, Vec<String>), String> {
     Ok((plain_name(&name), words.collect()))
 }
 
-/// Returns the files that `include` names, in alphabetical order. The file name may contain one `*`.
+/// Returns the files that match the argument of an `include`, in alphabetical order. The file name may contain one `*`.
 fn matching_files(pattern: &Path) -> Result<Vec<PathBuf>, String> {
     let name = pattern.file_name().unwrap_or_default().to_string_lossy();
     match (pattern.to_string_lossy().matches(['*', '?', '[']).count(), name.split_once('*')) {

@@ -13,10 +13,11 @@ pub(super) const PATHS: [&str; 6] = [
     "tls-key-file",
 ];
 
-/// Redis's other settings that `dht` has options for.
+/// The TLS settings of Redis that are not paths and that have a matching option in `dht`.
 const OTHERS: [&str; 3] = ["tls-auth-clients", "tls-port", "tls-protocols"];
 
-/// Turns the certificates into options for outgoing connections, for a node that uses TLS only towards its primary.
+/// Renames the certificate settings to the options for outgoing connections. This is for a node that accepts no TLS clients, but
+/// connects to its primary with TLS.
 fn keep_for_dialling(settings: &mut [Setting]) {
     let has_client_certificate = value_of(settings, "tls-client-cert-file").is_some();
     for (name, _) in settings {
@@ -30,8 +31,8 @@ fn keep_for_dialling(settings: &mut [Setting]) {
     }
 }
 
-/// Removes the TLS settings that would have no effect in Redis, and returns their names. Redis's rules are not applied to a file
-/// that uses dht's own option `tls-cert`. Its settings mean the same as on the command line.
+/// Removes the TLS settings that would have no effect in Redis, and returns their names. If the file uses dht's own option `tls-cert`,
+/// Redis's rules are not applied, and the file's settings mean the same as the options on dht's command line.
 ///
 /// # Errors
 /// Returns a message if TLS is on, and a setting is missing or unsupported.

@@ -17,7 +17,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use web::client::ClientRequest;
 
-/// How long `apply` waits for the cluster. It exceeds the time that the client page gives a node for the largest file.
+/// How long `apply` waits for the cluster. The client page forwards the request to a node with a timeout of its own. This value exceeds
+/// that timeout, even for the largest file.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(180);
 
 #[derive(Args)]
@@ -26,8 +27,8 @@ pub(in crate::scheduler) struct Apply {
     server: Server,
     /// TOML file with tables such as `[job.NAME]`; - for standard input
     file: PathBuf,
-    /// Name under which the file is stored. It replaces the file that was last applied under this name [default: the
-    /// key `name`, or else the file's name without its extension]
+    /// Name under which the file is stored. The file replaces any file that was applied under this name before [default: the key
+    /// `name`, or else the file's name without its extension]
     #[arg(long)]
     name: Option<String>,
     /// Show the changes without making them
@@ -74,7 +75,8 @@ pub(in crate::scheduler) fn apply(args: &Apply) -> Result<(), ExitError> {
     if let Some(name) = document.top.get("name") {
         check_name(name.text()).map_err(|why| invalid(name.origin.error(why)))?;
     }
-    // A failed command that was redirected into the file leaves it empty. That must not delete every schedule.
+    // Refuse an empty file, because applying it would delete all schedules that are stored under its name. A file easily ends up empty
+    // if the output of a failed command is redirected into it.
     if document.jobs.is_empty() && document.top.settings.is_empty() {
         let advice = "to delete an applied file, use `scheduler definitions delete NAME`";
         return Err(ExitError::misuse(format!("{file} has no table [job.NAME]; {advice}")));
@@ -109,8 +111,8 @@ fn stored_name(args: &Apply, document: &Document) -> Result<String, String> {
     check_name(name).map(|()| name.to_owned())
 }
 
-/// Uploads each distinct list of inputs, and adds its ID to the jobs. A dry run only computes the IDs. An error comes
-/// with its exit status.
+/// Uploads the input files of the jobs, and writes the ID of each job's set of files into `body`. If several jobs list the same inputs,
+/// those are uploaded once. A dry run only computes the IDs. On failure, returns the exit status and the error.
 fn add_inputs(
     args: &Apply,
     document: &Document,
@@ -134,7 +136,7 @@ fn add_inputs(
     Ok(())
 }
 
-/// Finds the table to which an error of the cluster refers.
+/// Finds the table of the file that the cluster's error message `why` refers to, and returns an error located at that table.
 fn locate(document: &Document, why: &str) -> Option<FileError> {
     if let Some((_, last)) = why.rsplit_once(" after ") {
         let in_cycle = document.jobs.get(last)?;

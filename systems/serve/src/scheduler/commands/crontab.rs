@@ -1,5 +1,5 @@
-//! `scheduler import-crontab` prints a crontab as a file for `scheduler apply`. It needs no cluster. This file collects
-//! the settings that cron takes from its machine.
+//! `scheduler import-crontab` prints a crontab as a file for `scheduler apply`. The command needs no cluster. This module collects the
+//! settings that cron takes from the machine instead of from the crontab, such as the time zone and the user.
 
 mod convert;
 mod names;
@@ -73,7 +73,8 @@ pub(in crate::scheduler) fn import_crontab(args: &ImportCrontab) -> Result<(), E
 }
 
 fn source(args: &ImportCrontab, text: &str) -> Result<Source, String> {
-    // A failed `crontab -l` prints nothing. Applying the result would remove the jobs of an earlier import.
+    // Refuse empty input, which may come from a failed `crontab -l`. It would be converted into a file without jobs, and applying that
+    // file would remove the jobs of an earlier import.
     if text.trim().is_empty() {
         return Err(format!("{}: the crontab is empty", args.file.display()));
     }
@@ -127,7 +128,8 @@ fn search_path() -> String {
     path.unwrap_or(PATH).to_owned()
 }
 
-/// Returns a name that differs between users and machines, so that their crontabs do not replace each other.
+/// Returns the name under which the converted file will be applied. It consists of the crontab's file name or owner, and the host name,
+/// so that the crontabs of different users and machines do not replace each other.
 fn stored_name(file: &Path, owner: &str, host: &str) -> String {
     let name = file.file_name().filter(|_| file.is_file()).unwrap_or_default().to_string_lossy();
     let name = slug(name.trim_end_matches(".txt").trim_end_matches(".cron"));
@@ -135,7 +137,8 @@ fn stored_name(file: &Path, owner: &str, host: &str) -> String {
     format!("{name}-{}", slug(host))
 }
 
-/// Recognizes a system crontab by its path or by its lines.
+/// Returns whether the crontab seems to be a system crontab, in which each entry has a user before its command. The guess is based on
+/// the file's path and on its entries.
 fn detect_user_column(file: &Path, text: &str, accounts: &[Account<'_>]) -> bool {
     let file = std::path::absolute(file).unwrap_or_default();
     if file.ends_with("etc/crontab") || file.parent().is_some_and(|parent| parent.ends_with("cron.d")) {

@@ -141,7 +141,7 @@ pub(super) fn upload(server: &Server, base: &Path, paths: &[PathBuf]) -> Result<
     exchange(server, &ClientRequest::post(format!("{upload}/seal/{id}"))).map(|_| id)
 }
 
-/// Sends all chunks, and returns the ID of their set.
+/// Uploads all chunks of a set of files, and returns the ID of that set.
 fn send_chunks(server: &Server, upload: &str, packer: Packer) -> Result<String, ExitError> {
     // A thread that fails replaces the packer with its error. The other threads then get no more chunks, and stop.
     let shared = Mutex::new(Ok(packer));
@@ -239,7 +239,7 @@ impl Sink for Printer<'_> {
     fn write(&mut self, bytes: &[u8], _: bool) -> io::Result<()> {
         let mut out = io::stdout();
         match out.write_all(bytes).and_then(|()| out.flush()) {
-            // The reader, such as `head`, needs no more.
+            // The program that reads the pipe, such as `head`, has exited because it needs no more data.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
             written => written,
         }

@@ -5,7 +5,7 @@ use reactor::ExitError;
 use serde_json::Value;
 use std::io::Write as _;
 
-/// The number of consecutive failed requests that are retried. Some requests fail while the leader changes.
+/// Failed requests are retried, because some fail while the leader changes. The command gives up after this many retries in a row.
 const FAILURES_MAX: u32 = 100;
 
 /// The attempt that is being followed, and how many bytes of each stream have been printed.
@@ -84,7 +84,8 @@ pub(super) fn follow(server: &Server, id: &str) -> Result<(), ExitError> {
                 }
                 new_reason(&job, &mut reported).into_iter().for_each(note);
             }
-            // The certificate of the job's worker was refused, or the worker refused ours.
+            // This client refused the certificate of the job's worker, or the worker refused the client's certificate. A retry would
+            // not help.
             Err(why) if why.status == 2 => return Err(unreachable_error(id, why)),
             // A node that is shutting down stops responding while its jobs finish, so the request for output fails. Such a
             // request does not count towards `FAILURES_MAX` as long as the other nodes report the job as assigned or running.

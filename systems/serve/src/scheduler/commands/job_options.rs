@@ -21,7 +21,8 @@ pub(super) struct RunOptions {
     /// Secret that the job receives as an environment variable. Repeatable
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     secret: Vec<String>,
-    /// Webhook to notify if the job fails: a URL, the name of a secret that contains one, or none [default: the cluster's webhook]
+    /// Webhook to notify if the job fails: a URL, the name of a secret that contains a URL, or the word none [default: the cluster's
+    /// webhook]
     #[arg(long, value_name = "WEBHOOK")]
     notify: Option<String>,
 }

@@ -1,8 +1,8 @@
-//! Keeps newer options of `submit` from taking words that belong to the job.
+//! Prevents options that are added to `submit` from capturing arguments that are meant for the job's program.
 //!
-//! The job's arguments begin at the first word after the file that is not an option of `submit`. A new option would
-//! therefore change the meaning of existing commands, such as `submit report.py --output x`. To prevent that, only a
-//! fixed list of options is recognized after the file.
+//! In `submit FILE WORDS...`, the program's arguments begin at the first word that is not an option of `submit`. Adding an option to
+//! `submit` could therefore change the meaning of existing commands. For example, `submit report.py --output x` would stop passing
+//! `--output x` to report.py. To prevent that, only a fixed list of options is recognized after the file.
 
 use clap::{Arg, Command};
 use std::ffi::OsString;
@@ -30,8 +30,8 @@ const AFTER_FILE: [&str; 19] = [
     "wait",
 ];
 
-/// Inserts `--` before the first option of `submit` that follows the file and is not in `AFTER_FILE`, so that the
-/// option goes to the job. The command lines of other subcommands are left unchanged.
+/// Looks at the words after the file for an option of `submit` that is not in `AFTER_FILE`. Inserts `--` before the first such option,
+/// so that this option and all later words are passed to the job's program. The command lines of other subcommands are left unchanged.
 pub(in crate::scheduler) fn protect_job_arguments(program: &Command, words: &mut Vec<OsString>) {
     let is_submit = words.get(1).is_some_and(|word| word == "submit");
     let Some(submit) = program.find_subcommand("submit").filter(|_| is_submit) else { return };

@@ -156,7 +156,8 @@ fn cell(value: &Value) -> String {
     }
 }
 
-/// Formats a job's row, followed by an array's progress, and by the reason if the job is waiting or was skipped.
+/// Formats a job's row and the remarks below it. The remarks show the progress if the job is an array, and the reason if the job is
+/// waiting or was skipped.
 fn job_lines(job: &mut Value, now_ms: u64) -> String {
     if let Some(at) = job["accepted_at"].as_u64() {
         job["accepted"] = wire::http::timestamp(at)[5..16].replace('T', " ").into();
@@ -170,7 +171,7 @@ fn job_lines(job: &mut Value, now_ms: u64) -> String {
     let index = job["index"].as_u64().map(|index| format!("[{index}]")).unwrap_or_default();
     job["label"] = shortened(&format!("{}{index}", job["name"].as_str().or(key).unwrap_or("-"))).into();
     let progress = array_progress(job);
-    // The elements of an array would all repeat the same reason.
+    // Omit the reason for the elements of an array, because they would all repeat the same text.
     let reason = job["waits"].as_str().or(job["why"].as_str()).filter(|_| index.is_empty());
     let remarks: String = progress.as_deref().into_iter().chain(reason).map(wrapped).collect();
     line(JOB_COLUMNS, |_, field| cell(&job[field])) + &remarks

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use web::client::{ClientRequest, percent_encode};
 
-/// How long requests are repeated while the cluster has no leader, or another change is being made.
+/// Requests are retried for this long while the cluster has no leader, or while another membership change is in progress.
 const RETRY_FOR: Duration = Duration::from_secs(15);
 
 const PATH: &str = "/api/v1/nodes";
@@ -33,7 +33,7 @@ pub(in crate::scheduler) struct Nodes {
 enum Change {
     /// Add a node, and print the command that starts it. For a node that is leaving, cancel the removal
     Add(NewNode),
-    /// Remove a node when its jobs have ended and other nodes have its files
+    /// Remove a node, after its jobs have ended and its files have been copied to other nodes
     Remove {
         /// Name, number or address of the node
         node: String,
@@ -157,9 +157,9 @@ fn wait_for_removal(server: &Server, reply: &Value) -> Result<(), ExitError> {
     Ok(())
 }
 
-/// Reports the progress of a node until `is_done` holds for it or it is no longer listed. Returns whether it is still
-/// listed. `reply` is the response to the change. If `server` stops responding, for example because it is the removed node,
-/// the other members are polled instead.
+/// Polls the list of nodes and reports the progress of the node `name`. Returns true once `is_done` holds for that node, or false if
+/// the node disappears from the list. `reply` is the response to the request that started the membership change. If `server` stops
+/// responding, for example because it is the removed node, the other members are polled instead.
 fn watch(
     server: &Server,
     reply: &Value,

@@ -8,15 +8,15 @@ use serde_json::Value;
 
 #[derive(Args)]
 pub(super) struct PipelineOptions {
-    /// Run after this job has succeeded, and skip the job otherwise. JOB is an ID, or the name of the newest job with that
-    /// name. Repeatable
+    /// Run the new job after JOB has succeeded, and skip the new job if JOB does not succeed. JOB is an ID or a name; a name selects
+    /// the newest job with that name. Repeatable
     #[arg(long, value_name = "JOB", value_delimiter = ',')]
     after: Vec<String>,
-    /// Run after this job has ended, whatever its outcome. Repeatable
+    /// Run the new job after JOB has ended, whatever JOB's outcome. Repeatable
     #[arg(long, value_name = "JOB", value_delimiter = ',')]
     after_any: Vec<String>,
-    /// Run the program once for each index, which it finds in ARRAY_INDEX: 1-100, 0-90:10 (a step), 1,4,7-9, or 1-100%4 (four
-    /// at a time)
+    /// Run the program once for each index. The program gets its index in the environment variable ARRAY_INDEX. Examples: 1-100,
+    /// 0-90:10 (in steps of 10), 1,4,7-9, or 1-100%4 (four at a time)
     #[arg(long, value_name = "INDEXES")]
     array: Option<String>,
 }
@@ -41,7 +41,7 @@ pub(super) fn array_progress(job: &Value) -> Option<String> {
     Some(format!("array {}: {}", job["array"]["indexes"].as_str()?, states.collect::<Vec<_>>().join(", ")))
 }
 
-/// Prints the output of an ended array's elements by index, and returns the array's exit status.
+/// For an array that has ended, prints the output of each element in the order of the indexes. Returns the array's exit status.
 pub(super) fn print_array_result(server: &Server, array: &Value) -> Result<(), ExitError> {
     let id = array["id"].as_str().unwrap_or_default();
     let mut next = (array["state"] != "skipped").then(String::new);

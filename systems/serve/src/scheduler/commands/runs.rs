@@ -1,4 +1,5 @@
-//! `scheduler run` starts a run of applied jobs. `scheduler runs` lists, shows, cancels and retries runs.
+//! `scheduler run` starts a run, which is one execution of a group of jobs that were stored with `scheduler apply`. `scheduler runs`
+//! lists, shows, cancels and retries runs.
 
 use super::follow::note;
 use super::lists::duration;
@@ -15,7 +16,7 @@ use web::client::{ClientRequest, percent_encode};
 /// The interval between polls grows to this limit, because a run may take days and have thousands of jobs.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// The number of consecutive failed polls that are retried. Some polls fail while the leader changes.
+/// Failed polls are retried, because some fail while the leader changes. The command gives up after this many retries in a row.
 const FAILURES_MAX: u32 = 30;
 
 /// Options that select what a command prints.
@@ -173,7 +174,7 @@ fn wait(server: &Server, id: &str) -> Result<Value, ExitError> {
     }
 }
 
-/// Returns the first waiting job, unless another job of the run has a worker.
+/// If no job of the run is assigned or running, returns the first job that is waiting.
 fn blocked_job(run: &Value) -> Option<&Value> {
     let jobs = items(&run["jobs"]);
     let is_idle = !jobs.iter().any(|job| job["state"] == "running" || job["state"] == "assigned");

@@ -49,7 +49,7 @@ enum Action {
     Show,
     /// Start no more runs until the schedule is resumed
     Pause,
-    /// Continue with the schedule's next time
+    /// Resume a paused schedule, beginning with its next scheduled time
     Resume,
     /// Start a run now
     Run,

@@ -20,7 +20,7 @@ pub(in crate::scheduler) enum Secrets {
     Set {
         /// Name of the secret, which is also the name of its environment variable
         name: String,
-        /// Catches a value on the command line, so that the error does not repeat it
+        /// Receives a value that is wrongly given on the command line. Without this argument, the usage error would print that value
         #[arg(hide = true)]
         value: Vec<String>,
         #[command(flatten)]
@@ -34,7 +34,7 @@ pub(in crate::scheduler) enum Secrets {
         #[arg(long)]
         json: bool,
     },
-    /// Remove a secret. Jobs that name it can no longer start
+    /// Remove a secret. Jobs that use this secret can no longer start
     Remove {
         /// Name of the secret
         name: String,
@@ -47,7 +47,7 @@ pub(in crate::scheduler) enum Secrets {
 pub(in crate::scheduler) enum Webhook {
     /// Set the URL that is notified of failed jobs and missed runs
     Set {
-        /// The URL [default: read from standard input or --file, which keeps it out of the process list]
+        /// The URL [default: read from standard input or --file, which keeps the URL out of the process list]
         #[arg(conflicts_with = "file")]
         url: Option<String>,
         #[command(flatten)]

@@ -34,8 +34,8 @@ pub(in crate::scheduler) struct Submit {
     server: Server,
     /// File with the program's source; - for standard input
     file: PathBuf,
-    /// Arguments for the submitted program. Put the options of this command before the file, because most words after it
-    /// go to the program
+    /// Arguments for the submitted program. Put the options of this command before the file, because most words after the file are
+    /// passed to the program
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     args: Vec<String>,
     /// Name of the job in lists [default: the file name]
@@ -105,12 +105,12 @@ fn read_bytes(path: &Path) -> Result<Vec<u8>, ExitError> {
     read.map(|_| bytes).map_err(|error| unreadable(path, &error))
 }
 
-/// Reads a job file or a crontab, with the encodings and line endings of configuration files.
+/// Reads a job file or a crontab. It accepts the same encodings and line endings as for configuration files.
 pub(super) fn read_text(path: &Path) -> Result<String, ExitError> {
     crate::options::config_text::decode(&read_bytes(path)?).map_err(|why| unreadable(path, &why))
 }
 
-/// Reads a program or its standard input.
+/// Reads the file with a job's program, or the file with the job's standard input.
 pub(super) fn read(path: &Path) -> Result<String, ExitError> {
     decode(read_bytes(path)?).ok_or_else(|| {
         unreadable(path, &"is not text in UTF-8 or UTF-16: save it as UTF-8, or send it with --input")

@@ -2,7 +2,8 @@
 
 use dht::export::write_request;
 
-/// Each page that is read, and each command that is written, has about `PAGE_BYTES` bytes and at most `PAGE_MAX` elements.
+/// A collection is read in parts, which are called pages. A page has about `PAGE_BYTES` bytes and at most `PAGE_MAX` elements. The same
+/// limits apply to each command that is written.
 const PAGE_BYTES: usize = 256 * 1024;
 const PAGE_MAX: usize = 2048;
 /// The number of elements in a collection's first page.

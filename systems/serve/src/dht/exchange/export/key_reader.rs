@@ -1,9 +1,9 @@
 //! Reads one key of a running server, in steps that can be pipelined with the steps for other keys.
 //!
-//! The key can change between any two commands. Each step therefore reads the expiry both before and after it reads the values,
-//! and the step is repeated if the two expiries differ. The pages of a list shift when an element is pushed or popped, so a list
-//! of several pages is read under `WATCH`. The other types do not need `WATCH`: a scan of a hash, a set or a sorted set returns
-//! every element that exists for the whole scan, and the entries of a stream never move.
+//! The key can change between any two commands. Each step therefore reads the expiry both before and after it reads the values, and the
+//! step is repeated if the two expiries differ. A large collection is read in pages, one page per step. The indexes of a list shift
+//! when an element is pushed or popped, so a list of several pages is read under `WATCH`. The other types do not need `WATCH`: a scan
+//! of a hash, a set or a sorted set returns every element that exists for the whole scan, and the entries of a stream never move.
 
 use super::key_commands::{KeyCommands, write_with};
 use super::source::{GONE, Replied, Source, array, integer, scan_page, string, strings};
@@ -12,13 +12,14 @@ use dht::export::{Reply, write_request, write_set};
 use machine::WallTime;
 use reactor::ExitError;
 
-/// The limit on the total size of the field names in one request for hash values. No more names are added once it is reached.
+/// A request for the values of hash fields takes no more field names once its names add up to this many bytes.
 const NAMES_BYTES_MAX: usize = 16 * 1024;
 
 /// If a list changes while its pages are read, it is read again with a single LRANGE, provided that it has at most this many bytes.
 const WHOLE_LIST_MAX: usize = 32 * 1024 * 1024;
 
-/// The maximum number of attempts at one step, and at reading a key from its beginning. After that, the key is left out.
+/// A key is left out of the export if one step has been tried this many times, or if the read of the whole key has been started this
+/// many times.
 const TRIES_MAX: usize = 100;
 const LARGE_LIST_TRIES_MAX: usize = 3;
 
@@ -26,7 +27,8 @@ const HAS_OUTLINE: &str = "the pages of a stream follow its outline";
 
 pub(super) enum Progress {
     Unfinished,
-    /// The key is unfinished and has more than one page. Its remaining steps must not be mixed with the steps for other keys.
+    /// The key is unfinished and has more than one page. The caller must run its remaining steps alone, without pipelining them with
+    /// the steps for other keys.
     Large,
     /// The commands that create the key.
     Done(Vec<u8>),
@@ -43,7 +45,7 @@ enum Step {
     ScanHash,
     ScanSet,
     ScanSortedSet,
-    /// Reads the values and expiries of the fields that HSCAN named.
+    /// Reads the values and expiries of the fields that HSCAN returned.
     Fields,
     ListStart,
     Watch,
@@ -148,7 +150,7 @@ impl KeyReader {
         self.commands.page_size().unbounded_shr(self.repeats as u32).max(1)
     }
 
-    /// Returns how many of `names` the next step reads.
+    /// Returns how many of the fields in `names` the next step reads.
     fn next_fields(&self) -> usize {
         let mut bytes = 0;
         let fits = |name: &&Vec<u8>| {
@@ -200,7 +202,7 @@ impl KeyReader {
         if ["WRONGTYPE", "NOGROUP", "ERR no such key"].iter().any(|start| error.starts_with(start)) {
             self.restart(TRIES_MAX)
         } else if error.starts_with("ERR") && is_paged && self.page_size() > 1 {
-            // dht refuses a request whose reply would be too long.
+            // dht refuses a request whose reply would be too long. Repeating the step halves the page size.
             self.repeat()
         } else {
             Progress::Failed(error)
@@ -361,8 +363,8 @@ impl KeyReader {
     }
 
     fn finish(&mut self) -> Progress {
-        // The key exists but no element was read, so all its elements must have been replaced during the read. Only a stream
-        // can be empty.
+        // A stream is the only collection that can be empty. If a key of another type exists but no element was read, all its elements
+        // must have been replaced during the read, so the read starts again.
         if self.commands.count == 0 && self.step != Step::StreamPage {
             return self.restart(TRIES_MAX);
         }

@@ -10,7 +10,7 @@ pub(super) struct Output<W> {
     writer: W,
     has_begun: bool,
     keys: u64,
-    /// The database that is selected at the current end of the output.
+    /// The database that the last `SELECT` in the output has selected, or 0 if no `SELECT` has been written.
     database: u64,
     checksum: u64,
 }

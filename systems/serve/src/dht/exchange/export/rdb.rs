@@ -7,7 +7,7 @@ use dht::rdb::crc64;
 use reactor::ExitError;
 use std::io::Write;
 
-/// The longest line that may precede the file, in bytes.
+/// The server sends one line before the file. Reading stops if that line has not ended after this many bytes.
 const LINE_MAX: usize = 4096;
 const HEADER_BYTES: usize = 9;
 const CHECKSUM_BYTES: usize = 8;
@@ -45,7 +45,7 @@ pub(super) fn copy(server: &mut Connection, output: &mut impl Write) -> Result<u
         }
         server.receive_bytes(&mut received)?;
     }
-    // A server with `rdbchecksum no` sends zero.
+    // A server with `rdbchecksum no` sends zero as the checksum.
     let is_correct = |sent: &&[u8; CHECKSUM_BYTES]| [0, checksum].contains(&u64::from_le_bytes(**sent));
     let Some(sent) = received.first_chunk().filter(is_correct) else {
         return Err(ExitError::unreadable(
@@ -56,7 +56,7 @@ pub(super) fn copy(server: &mut Connection, output: &mut impl Write) -> Result<u
     Ok(written + CHECKSUM_BYTES as u64)
 }
 
-/// Returns the header of the server's file, such as `REDIS0010`, and abandons the rest.
+/// Returns the header of the server's file, such as `REDIS0010`, and closes the connection without reading the rest of the file.
 pub(super) fn header(mut server: Connection) -> Result<Vec<u8>, ExitError> {
     request_file(&mut server)?;
     let mut received = Vec::new();

@@ -12,7 +12,7 @@ use std::io::Write;
 
 /// The number of keys to request with each SCAN.
 const KEYS: &[u8] = b"512";
-/// The number of request bytes that are sent before the replies are read.
+/// Once a pipeline of requests has this many bytes, it is sent, and its replies are read before more requests follow.
 const AHEAD_BYTES: usize = 64 * 1024;
 
 /// Counts the keys that the export does not contain.
@@ -114,7 +114,8 @@ impl<W: Write> Export<'_, W> {
     }
 }
 
-/// Increments `count` for a key that is left out of the export. Only the first key of each count is reported on standard error.
+/// Increments `count` for a key that is left out of the export. The key is reported on standard error only if it is the first key that
+/// `count` counts.
 fn leave_out(count: &mut u64, reader: &KeyReader, reason: &str) {
     *count += 1;
     if *count == 1 {
@@ -124,9 +125,10 @@ fn leave_out(count: &mut u64, reader: &KeyReader, reason: &str) {
 
 /// Returns the databases that may have keys.
 fn databases_to_read(server: &mut Connection) -> Result<Vec<u64>, ExitError> {
-    // INFO lists the databases, but a replicated node's INFO covers only its own copy of one shard, which may be incomplete.
-    // Such a node passes reads to its leader, so all its databases are tried instead. Only a replicated node knows
-    // `REPLICATION STATUS`, so both a success and NOPERM identify it.
+    // For most servers, INFO lists the databases that have keys. On a replicated dht node, however, INFO covers only the node's own
+    // copy of one shard, which may be incomplete. Reads are complete there, because the node forwards them to its leader, so the export
+    // tries every database of such a node. Only a replicated node has the command `REPLICATION STATUS`. If the command succeeds or
+    // fails with NOPERM, the server is therefore a replicated node.
     if server
         .call(&[b"REPLICATION", b"STATUS"], error_text)?
         .is_some_and(|error| !error.starts_with("NOPERM"))
@@ -138,7 +140,8 @@ fn databases_to_read(server: &mut Connection) -> Result<Vec<u64>, ExitError> {
         match server.call(&[b"SELECT", database.to_string().as_bytes()], error_text)? {
             None => found.push(database),
             Some(error) if error.starts_with("ERR") => break,
-            // If one of the remaining databases is known to have keys, the export must try it, and fail if it cannot read them.
+            // The user may not select this database. If INFO shows keys in this database or a later one, include that database anyway,
+            // so that the export fails if it cannot read those keys.
             Some(error) if error.starts_with("NOPERM") => {
                 let known = server.call(&[b"INFO", b"keyspace"], databases)??;
                 found.extend(known.into_iter().filter(|known| *known >= database));

@@ -1,4 +1,4 @@
-//! Exports a cluster of several shards as one RDB file, which joins a snapshot of each shard.
+//! Exports a cluster of several shards as one RDB file, by merging the snapshots of all shards.
 //!
 //! The snapshots are taken one after another, so a moving slot could be in two of them or in none. The export therefore fails if any shard
 //! knows of a rebalance or a drain at any time during the export.
@@ -16,10 +16,10 @@ use std::io::{self, Write};
 const END: u8 = 0xff;
 const TRAILER_BYTES: usize = 9;
 
-/// Writes the file, and returns its length. After an error, the file has no end, so that no server loads it.
+/// Writes the file, and returns its length. After an error, the file lacks its end opcode and checksum, so that no server loads it.
 pub(super) fn copy(map: &ShardMap, access: &Access<'_>, output: impl Write) -> Result<u64, ExitError> {
     let owners = || map.shards.iter().filter(|shard| shard.slots > 0);
-    // The version in a shard's header depends on its data, and the joined file needs the highest one.
+    // The RDB version in a shard's header depends on the shard's data. The merged file needs the highest of these versions.
     let mut header = Vec::new();
     for shard in owners() {
         header = header.max(rdb::header(connect(shard, map, access)?)?);
@@ -50,7 +50,8 @@ fn connect(shard: &Shard, map: &ShardMap, access: &Access<'_>) -> Result<Connect
                 && current.named(&shard.name).is_some_and(|own| own.leader == Some(member.node))
         };
         let Some(current) = server.shard_map()?.filter(is_from_leader) else { continue };
-        // Compare the IDs of operations, because this leader may still list an operation as running that `map` shows as ended.
+        // This leader may lag behind `map`, and still report an operation as running although it has ended. The leader's operation
+        // therefore counts only if its ID is higher than that of the last operation in `map`.
         let newest = current.operation.as_ref().or(current.last_operation.as_ref());
         if map.operation.is_some()
             || newest.map(|known| known.id) > map.last_operation.as_ref().map(|last| last.id)
@@ -75,9 +76,10 @@ struct Joiner<W> {
     checksum: u64,
     length: u64,
     is_first: bool,
-    /// The reader of the current file, until its keys begin.
+    /// Parses the preamble of the current file, which is the part before the keys. It is `None` once the keys have begun.
     preamble: Option<RdbReader>,
-    /// The bytes of an incomplete record of the preamble, or the bytes that may be the trailer.
+    /// Received bytes that have not been written yet. In the preamble, they are an incomplete record. After the preamble, they are the
+    /// last bytes received, which are held back because they may be the trailer of the shard's file.
     pending: Vec<u8>,
 }
 

@@ -8,7 +8,8 @@ use reactor::ExitError;
 const NEVER: i64 = -1;
 pub(super) const GONE: i64 = -2;
 
-/// The tolerance for an expiry that is computed from TIME and PTTL, because time passes between the two commands.
+/// An expiry that is computed from TIME and PTTL is inexact, because time passes between the two commands. Two such expiries count as
+/// equal if they differ by at most this many milliseconds.
 const APART_MS_MAX: u64 = 50;
 
 /// The content of a reply, or the text of an error reply.
@@ -42,7 +43,7 @@ impl Source {
         }
     }
 
-    /// Returns the expiry in milliseconds since 1970, or a negative number.
+    /// Returns the expiry in milliseconds since 1970, or `NEVER` or `GONE`.
     pub(super) fn receive_expiry(&mut self) -> Result<Replied<i64>, ExitError> {
         let now = if self.has_expiretime { 0 } else { self.server.receive(time)? };
         self.server.receive(|reply| match reply {

@@ -1,4 +1,5 @@
-//! Reads a stream of a running server in pages: its counters and groups, then the pending entries, and then the entries.
+//! Reads a stream of a running server in pages. The stream's counters and consumer groups (its outline) are read first, then the
+//! pending entries of each group, and then the entries of the stream itself.
 //!
 //! The first step records the stream's last ID. Entries that are added after that step are not exported.
 
@@ -7,7 +8,7 @@ use crate::dht::exchange::connection::Connection;
 use dht::export::{Reply, StreamRequests, write_request};
 use reactor::ExitError;
 
-/// The time and the sequence number of an entry.
+/// The ID of an entry, which consists of a time in milliseconds and a sequence number.
 type Id = (u64, u64);
 
 /// The part of a stream that is not yet read.
@@ -85,15 +86,15 @@ impl StreamReader {
                 items(reply)?.map(parse_entry).collect::<Replied<_>>().map(StreamPage::Entries)
             });
         }
-        // XPENDING has the idle time of each entry instead of the time of its delivery.
+        // XPENDING reports the idle time of each entry. Subtracting that from the server's clock gives the time of the delivery.
         let now_ms = server.receive(time)? as u64;
         server.receive(|reply| {
             parse_pending(reply, |idle_ms| now_ms.saturating_sub(idle_ms)).map(StreamPage::Pending)
         })
     }
 
-    /// Adds a page for which `count` items were requested, and appends the commands for its entries. Returns the number of entries, and
-    /// whether the stream has more pages.
+    /// Handles a page, and appends the commands that recreate its entries to `commands`. `count` is the number of items that were
+    /// requested for the page. Returns the number of entries, and whether the stream has more pages.
     pub(super) fn on_page(
         &mut self,
         page: StreamPage,

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 /// The files in which Redis keeps its data.
 pub(in crate::dht) struct RedisFiles<'a> {
-    /// The settings of the redis.conf, as lines of `NAME VALUE`, if there is such a file.
+    /// The settings of the redis.conf, as lines of `NAME VALUE`. It is `None` if the server has no redis.conf.
     settings: Option<&'a str>,
     /// The data directory of dht.
     data: Option<&'a Path>,
@@ -30,8 +30,8 @@ impl<'a> RedisFiles<'a> {
     /// Loads Redis's files if the server is starting for the first time, and otherwise warns that they are not loaded.
     ///
     /// A server without a data directory loads the files at every start-up, as Redis does. In that case, this function returns a
-    /// temporary directory with the converted data, from which the server must recover. A node that `joins` a cluster gets its data
-    /// from that cluster instead.
+    /// temporary directory with the converted data, from which the server must recover. If `joins` is true, nothing is loaded, because
+    /// the node gets its data from the cluster that it joins.
     pub(in crate::dht) fn load(
         &self,
         node: NodeId,

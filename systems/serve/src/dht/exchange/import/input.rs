@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write as _};
 use std::path::{Path, PathBuf};
 
-/// The size of the longest manifest, in bytes. A longer one is refused.
+/// A manifest with more than this many bytes is refused.
 const MANIFEST_MAX: u64 = 1024 * 1024;
 
 /// The size of the buffer for copying from a pipe, in bytes.
@@ -47,7 +47,8 @@ pub(super) fn open(argument: &str) -> Result<Vec<InputFile>, ExitError> {
     Ok(vec![file])
 }
 
-/// Returns the parts of a multi-part append-only file, if `path` is its directory, its manifest or one of the parts.
+/// Returns the parts of a multi-part append-only file, if `path` is its directory, its manifest or one of the parts. Returns `None` for
+/// any other file.
 fn find_parts(path: &Path) -> Result<Option<Vec<PathBuf>>, ExitError> {
     if path.is_dir() {
         return match &*manifests_in(path).map_err(|error| unreadable(path, &error))? {
@@ -62,7 +63,8 @@ fn find_parts(path: &Path) -> Result<Option<Vec<PathBuf>>, ExitError> {
     if is_manifest(path) {
         return read_manifest(path).map(Some);
     }
-    // Importing only one part would give outdated values, or counters that start from 0.
+    // If a manifest in the same directory lists this file, read all parts. Importing only one part would give outdated values, or
+    // counters that start from 0.
     let directory = path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
     for manifest in manifests_in(directory).unwrap_or_default() {
         if let Ok(parts) = read_manifest(&manifest)

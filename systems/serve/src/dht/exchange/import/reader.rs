@@ -51,7 +51,7 @@ pub(super) struct Stop {
 
 enum State {
     Snapshot(RdbReader),
-    /// Directly after a snapshot.
+    /// Directly after a snapshot, where the end delimiter of a `redis-cli --rdb -` transfer may follow.
     Delimiter,
     Commands,
     /// After a `MULTI` at this position.
@@ -290,12 +290,12 @@ mod tests {
 
     #[test]
     fn a_changed_byte_is_detected_at_every_offset() {
-        // Skip the header of a snapshot, because a changed header can name an early RDB version that has no checksum.
+        // Skip the header of a snapshot, because a changed header can specify an early RDB version that has no checksum.
         for (file, start) in [(SNAPSHOTS[1], 9), (SNAPSHOTS[2], 9), (&*export(), 0)] {
             for offset in start..file.len() {
                 let mut changed = file.to_vec();
                 changed[offset] ^= 1 << (offset % 5);
-                // The count of keys that were left out is only informative.
+                // The checksum does not cover the number of keys that were left out, which is only informative.
                 let is_count = file[..offset].ends_with(b"left-out=");
                 assert!(is_count || verify(&changed).is_err(), "byte {offset}");
             }

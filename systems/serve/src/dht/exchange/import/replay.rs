@@ -1,6 +1,7 @@
 //! Replays an append-only file on an empty keyspace, as Redis does when it starts.
 //!
-//! The engine of dht executes the commands. An unknown command could have changed any key, so it fails the whole import.
+//! The engine of dht executes the commands. If dht does not know a command, the whole import fails, because that command could have
+//! changed any key.
 
 use super::reader::{Record, Role};
 use super::report::{Report, shorten};
@@ -64,7 +65,7 @@ impl Replay {
         if is(0, "FUNCTION") {
             match words {
                 [_, _, .., code] if is(1, "LOAD") => load_library(&mut self.loader, code, report),
-                // Errors are ignored. Deleting a library fails if the import has left it out, and that has already been
+                // Errors are ignored. The deletion fails if the import has left the library out, and such a library has already been
                 // reported.
                 [_, _, _] if is(1, "DELETE") => _ = self.loader.execute(words),
                 _ => self.loader.execute(words)?,
@@ -75,8 +76,8 @@ impl Replay {
             report.leave_out(words[0], "commands of modules");
         }
         if let Some(key) = words.get(1) {
-            // Redis can log a deletion right after a command that has already emptied the same key. Such a deletion needs no
-            // note.
+            // The user gets a note if the input deletes only keys that it does not contain. One case needs no note: Redis can log a
+            // deletion right after a command that has already emptied the same key.
             let is_deletion =
                 role == Role::Logged && (is(0, "DEL") || is(0, "UNLINK")) && *key != self.previous_key;
             if is_deletion && !words[1..].iter().any(|key| self.loader.contains(key)) {
@@ -98,7 +99,7 @@ pub(super) fn load_library(loader: &mut Loader, code: &[u8], report: &mut Report
     }
 }
 
-/// Returns the error for a command that ends the import. `place` names the command and its position.
+/// Returns the error for a command that ends the import. `place` contains the command's name and its position in the input.
 pub(super) fn unsupported(place: &str, failure: &Failure) -> ExitError {
     let (Failure::Rejected(reason) | Failure::Unsupported(reason)) = failure;
     ExitError::unreadable(format!("cannot replay {place}: {reason} (a snapshot of Redis needs no replay)"))

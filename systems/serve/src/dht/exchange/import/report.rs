@@ -5,7 +5,7 @@ use dht::import::{Loaded, LoadedKey};
 use reactor::ExitError;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The maximum number of keys or commands that are named on standard error for each kind of problem. The rest are only counted.
+/// The maximum number of keys or commands that are listed on standard error for each kind of problem. The rest are only counted.
 const SHOWN_MAX: u64 = 5;
 
 /// The maximum number of bytes of a key that a message shows.
@@ -24,7 +24,7 @@ pub(super) struct Report {
     /// The number of items that were left out, keyed by a description such as "arrays".
     left_out: BTreeMap<String, u64>,
     notes: BTreeSet<String>,
-    /// Messages go to the server's log instead of standard error.
+    /// Whether messages go to the server's log instead of standard error.
     is_logged: bool,
 }
 
@@ -52,7 +52,8 @@ impl Report {
         None
     }
 
-    /// Counts something that is not imported. `description` is in the plural.
+    /// Counts an item, such as a key or a library, that is not imported. `description` is a plural noun for this kind of item, for
+    /// example "commands of modules".
     pub(super) fn leave_out(&mut self, name: &[u8], description: &str) {
         let count = self.left_out.entry(description.to_owned()).or_default();
         count_and_show(self.is_logged, count, || {

@@ -17,8 +17,8 @@ pub(super) enum Source {
 }
 
 impl Source {
-    /// Reads all files. `truncation_hint` decides what happens if the last file is truncated. With `None`, the complete part of
-    /// that file is used. With a hint, truncation is an error, and the hint is added to the error message.
+    /// Reads all files and checks that they are valid. `truncation_hint` decides what happens if the last file is truncated. With
+    /// `None`, the complete part of that file is used. With a hint, truncation is an error, and the hint is added to the error message.
     pub(super) fn verify(
         mut files: Vec<InputFile>,
         truncation_hint: Option<&str>,
@@ -27,8 +27,8 @@ impl Source {
         let mut contents = Contents::default();
         let count = files.len();
         for (index, file) in files.iter_mut().enumerate() {
-            // Only the last file can be torn by a crash. Truncating an earlier file would leave a gap, and the commands after the gap would
-            // give wrong results.
+            // Only the last file can be torn by a crash. Using only the complete part of an earlier file would leave a gap, and the
+            // commands after the gap would give wrong results.
             match (contents.scan(file, report), truncation_hint) {
                 (Ok(()), _) => {}
                 (Err(Stop { error, complete_length: Some(length) }), None) if index + 1 == count => {
@@ -90,7 +90,8 @@ impl Contents {
             match record {
                 Record::Command { words, position, role: Role::Logged } => {
                     self.has_logged_commands = true;
-                    // An append-only file begins with SELECT, so this is probably an export of an earlier release.
+                    // An append-only file begins with SELECT. A file that begins with SET is probably an export from an earlier release
+                    // of dht, which wrote no markers.
                     if position == 0 && words[0] == b"SET" {
                         report.note(format!(
                             "{} has no markers, so commands missing at its end cannot be detected",
@@ -108,13 +109,13 @@ impl Contents {
     }
 }
 
-/// Passes each key of snapshots and exports to `visit` as soon as it is complete.
+/// Reads files that are snapshots or exports, and passes each key to `visit` as soon as the whole key has been read.
 fn stream(
     files: &[InputFile],
     mut visit: impl FnMut(Loaded<'_>) -> Result<(), ExitError>,
 ) -> Result<(), ExitError> {
     let mut loader = Loader::new(now());
-    // The name of the key that is being loaded. The name may be empty or stale, because `Loader::take` ignores a missing key.
+    // The name of the key that is being loaded. An empty or stale name is harmless, because `Loader::take` ignores a missing key.
     let mut current = Vec::new();
     for file in files {
         let read = reader::read(file, |record| {

@@ -12,7 +12,7 @@ use dht::export::{Reply, write_request};
 use dht::import::{Loaded, LoadedKey, LoadedLibrary};
 use reactor::ExitError;
 
-/// The replies are read when this many are outstanding.
+/// When this many replies are outstanding, the import reads them before it sends more keys.
 const PIPELINE_MAX: usize = 1024;
 
 /// No more requests are added to a transaction once it has this many bytes.
@@ -33,7 +33,8 @@ pub(super) struct Target {
     selected: u64,
     /// Set if the server refused to select the database `selected`. The text describes that database's keys in the report.
     unavailable: Option<String>,
-    /// The keys (shortened) whose replies have not been read, each with its number of replies. `pending_replies` is the total.
+    /// The keys whose replies have not been read yet. Each entry has the key's name, shortened for messages, and the number of replies
+    /// to expect. `pending_replies` is the sum of these numbers.
     pending: Vec<(Vec<u8>, usize)>,
     pending_replies: usize,
 }
@@ -56,7 +57,8 @@ impl Target {
         })
     }
 
-    /// Adds or replaces a function library. This must precede the first key, because it does not wait for outstanding replies.
+    /// Adds or replaces a function library. Call this method before the first key is added. Otherwise it could mistake an outstanding
+    /// reply for a key as the reply to its own request.
     pub(super) fn add_library(&mut self, library: &LoadedLibrary) -> Result<(), ExitError> {
         if library.code().len() as u64 > self.length_max {
             self.report.leave_out(library.name(), "function libraries that are too long");
@@ -172,8 +174,9 @@ impl Target {
         self.push(&[b"EXEC"]);
         let replies = self.send_batch()?;
         let Outcome { mut error, was_missing } = self.receive_outcome(replies)?;
-        // A missing key does not always mean eviction. A hash also disappears if all fields sent so far have expired, and then nothing is
-        // lost.
+        // If the key was missing before a later part, the server may have evicted the earlier parts. However, a hash also disappears if
+        // all fields sent so far have expired, and then nothing is lost. So report an error only if the server has evicted keys during
+        // the import.
         if index > 0 && was_missing && evicted_keys(&mut self.server)? > self.evicted_before {
             error.get_or_insert_with(|| "it was evicted before all its parts were sent".to_owned());
         }
@@ -246,7 +249,7 @@ impl Target {
 struct Outcome {
     /// The first error among the replies, or within the reply to `EXEC`.
     error: Option<String>,
-    /// The key did not exist before the transaction.
+    /// Whether the key did not exist before the transaction.
     was_missing: bool,
 }
 

@@ -15,7 +15,7 @@ pub(super) struct Window<'f> {
     /// The length of the file. Bytes that are appended beyond this length are ignored.
     length: u64,
     buffer: Vec<u8>,
-    /// The index of the first unread byte in the buffer, and its position in the file.
+    /// `start` is the index of the first unread byte in the buffer, and `position` is the offset of that byte in the file.
     start: usize,
     position: u64,
 }
@@ -29,12 +29,12 @@ impl<'f> Window<'f> {
         self.position
     }
 
-    /// The number of bytes up to the end of the file.
+    /// Returns the number of bytes between the current position and the end of the file.
     pub(super) fn remaining(&self) -> u64 {
         self.length - self.position
     }
 
-    /// The next bytes of the file, as far as they are buffered.
+    /// Returns the bytes that have been buffered but not consumed yet.
     pub(super) fn unread(&self) -> &[u8] {
         &self.buffer[self.start..]
     }

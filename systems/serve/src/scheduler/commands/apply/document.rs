@@ -1,4 +1,4 @@
-//! Parses a job file into sections whose settings remember their positions, so that every error can name its line.
+//! Parses a job file into sections whose settings remember their positions, so that every error can include a line number.
 
 use super::keys::{Key, Place};
 use crate::options::config_text::line_at;
@@ -83,7 +83,7 @@ impl Section {
         self.settings.iter().find(|setting| setting.key.name == name)
     }
 
-    /// Returns the setting that has one of these mutually exclusive keys.
+    /// Returns the section's setting for one of the keys in `names`, if it has any. Fails if the section sets several of these keys.
     pub(super) fn one_of(&self, names: &[&str]) -> Result<Option<&Setting>, FileError> {
         let mut found = names.iter().filter_map(|name| self.get(name));
         match (found.next(), found.next()) {
@@ -112,7 +112,7 @@ impl Document {
         Ok(Self { top: Section::parse(table, Place::Top, Origin::default())?, jobs, schedules })
     }
 
-    /// Returns a section's own setting, or else the file's default.
+    /// Returns the section's setting for the key `name`. If the section has none, returns the default from the top level of the file.
     pub(super) fn setting<'a>(&'a self, section: &'a Section, name: &str) -> Option<&'a Setting> {
         section.get(name).or_else(|| self.top.get(name))
     }

@@ -1,5 +1,6 @@
-//! Turns a parsed job file into the JSON that the cluster stores. This step applies the defaults, reads the programs
-//! and expands the `schedule` shorthand. It also runs the cluster's own checks, so that their errors get a line.
+//! Turns a parsed job file into the JSON that the cluster stores. This step applies the defaults, reads the programs and expands the
+//! `schedule` shorthand. It also runs the same checks that the cluster will run, so that their errors can be reported with a line
+//! number.
 
 use super::super::submit::{interpreter, read};
 use super::document::{Document, FileError, Section, Setting};
@@ -10,12 +11,13 @@ use std::path::Path;
 /// The default interpreter of a `command`.
 const SHELL: &str = "/bin/sh";
 
-/// The keys of a job whose values are not sent as they are written.
+/// The keys of a job that are not simply copied into its JSON. For example, `file` is replaced by the contents of that file.
 const INDIRECT_KEYS: [&str; 8] =
     ["command", "file", "program", "shell", "interpreter", "stdin", "stdin-text", "inputs"];
 
 impl Document {
-    /// Returns the definitions of the file `name`, without the jobs' inputs. Paths are relative to `base`.
+    /// Returns the jobs and schedules as JSON, without the jobs' `inputs`, which the caller adds. `name` is the name under which the
+    /// file will be stored. Relative paths in the file are resolved against `base`.
     pub(super) fn expand(&self, name: &str, base: &Path) -> Result<Value, FileError> {
         let mut schedules = Map::new();
         for (name, section) in &self.schedules {
@@ -49,7 +51,7 @@ impl Document {
         Ok(Value::from_iter([("jobs", jobs), ("schedules", schedules)]))
     }
 
-    /// Returns the defaults, followed by a section's own settings.
+    /// Returns the settings at the top level of the file, which are the defaults, followed by the section's own settings.
     fn settings<'a>(&'a self, section: &'a Section) -> impl DoubleEndedIterator<Item = &'a Setting> {
         self.top.settings.iter().chain(&section.settings)
     }
@@ -99,7 +101,7 @@ impl Document {
                 (field, value) => *field = value,
             }
         }
-        // The default delay applies only to the jobs that have retries.
+        // A `retry-delay` from the top level of the file applies only to jobs that have retries.
         if section.get("retry-delay").is_none() && job["retries"].as_f64().unwrap_or(0.0) == 0.0 {
             job = without(job, "retry_delay_s");
         }
@@ -107,7 +109,7 @@ impl Document {
         Ok(job)
     }
 
-    /// Returns a job that has only its program and its interpreter.
+    /// Returns the JSON of a job with only the fields for its program and its interpreter.
     fn program(&self, section: &Section, base: &Path) -> Result<Value, FileError> {
         let missing =
             || section.origin.error("a job needs one of the keys \"command\", \"file\" and \"program\"");
@@ -124,7 +126,8 @@ impl Document {
         Ok(fields.chain(chosen.map(|chosen| ("interpreter", chosen))).collect())
     }
 
-    /// Finds the setting that made a job invalid, which is the one whose removal changes the error.
+    /// Finds the setting that caused the validation error `why`. The job is checked again without each of its settings in turn. If
+    /// removing a setting changes the error or makes the job valid, that setting is the cause.
     fn locate(&self, section: &Section, job: &Value, why: &str) -> FileError {
         let is_cause = |setting: &&Setting| {
             let rest = without(job.clone(), &setting.key.field());
@@ -137,7 +140,7 @@ impl Document {
     }
 }
 
-/// Returns a setting's text, or the contents of the file that the setting names.
+/// For the keys `file` and `stdin`, whose values are paths, returns the contents of that file. For other keys, returns the value.
 fn content(setting: &Setting, base: &Path) -> Result<String, FileError> {
     match setting.key.name {
         "file" | "stdin" => {

@@ -13,7 +13,8 @@ pub(super) enum Place {
     Schedule,
 }
 
-/// The definitions to which a key applies.
+/// What a key configures. This determines the tables in which the key may appear, and whether the top level of the file may set a
+/// default for it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
     File,
@@ -22,9 +23,9 @@ pub(super) enum Scope {
     Jobs,
     /// A key of a schedule that cannot have a default.
     OneSchedule,
-    /// A key of a schedule. A job with the `schedule` shorthand may have it too.
+    /// A key of a schedule. A job may also have this key, if the job defines its own schedule with the `schedule` shorthand.
     Schedules,
-    /// The `schedule` shorthand, for a job or for the whole file.
+    /// The key `schedule`, which is a shorthand for a `[schedule.NAME]` table. It schedules one job or the whole file.
     Shorthand,
     All,
 }
@@ -106,7 +107,8 @@ impl Scope {
 }
 
 impl Key {
-    /// Finds a key by its name, by its JSON field, or by the singular that `submit` uses for repeatable options.
+    /// Finds a key by its name (`timeout`) or by its JSON field (`timeout_s`). The singular of a list's name is also accepted (`secret`
+    /// for `secrets`), because the options of `submit` use the singular.
     pub(super) fn find(written: &str, place: Place) -> Result<&'static Self, String> {
         let name = written.replace('_', "-");
         let matches = |key: &&Self| match key.kind {
@@ -142,7 +144,7 @@ impl Key {
     }
 }
 
-/// Returns the message for an unknown key, with the most similar key or else with all keys.
+/// Returns the message for an unknown key. The message suggests a similar key if there is one, and otherwise lists all keys.
 fn unknown(name: &str, place: Place) -> String {
     let known: Vec<&str> = KEYS.iter().filter(|key| key.scope.allows(place)).map(|key| key.name).collect();
     let options = clap::Command::new("").args(known.iter().map(|name| clap::Arg::new(name).long(name)));

@@ -18,7 +18,7 @@ soft-limits = true
 timeout = "7d"
 "#;
 
-/// The facts about a crontab that are not in its text.
+/// The information that the conversion needs in addition to the crontab's text.
 pub(super) struct Source {
     /// The name under which the file is applied.
     pub(super) name: String,
@@ -39,7 +39,7 @@ pub(super) type Remark = (usize, String);
 #[derive(Default)]
 pub(super) struct Converted {
     pub(super) file: String,
-    /// Differences from cron. They are also comments in the file.
+    /// Warnings about behaviour that may surprise a user of cron. Each warning also appears as a comment in `file`.
     pub(super) warnings: Vec<Remark>,
     pub(super) errors: Vec<Remark>,
 }
@@ -50,11 +50,12 @@ struct Job<'a> {
     comments: String,
     times: String,
     is_scheduled: bool,
-    /// The command as the crontab has it, from which the job's name is derived.
+    /// The command as it is written in the crontab. The job's name is derived from this text.
     written: &'a str,
     command: String,
     input: String,
-    /// The variables that were set after the crontab's first entry.
+    /// The variables that the crontab sets between its first entry and this job. Variables that are set before the first entry are
+    /// shared by all jobs, and are not repeated here.
     variables: Variables<'a>,
 }
 
@@ -182,7 +183,8 @@ impl<'a> Converter<'a> {
         Ok(())
     }
 
-    /// Validates a cron expression, and returns whether it can be a schedule.
+    /// Validates a cron expression. For `@reboot`, or an expression that never matches, it adds a warning and returns false. The job is
+    /// then imported without a schedule.
     fn check_times(&mut self, times: &str) -> Result<bool, String> {
         let why = match scheduler::check_schedule(times, "UTC") {
             Ok(()) => return Ok(true),

@@ -3,14 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The maximum length of a name without its suffix, in bytes.
+/// A job's name is cut to this many bytes before any suffix is added to make the name unique.
 const STEM_MAX: usize = 40;
 
 /// Commands that only prepare or guard the command that follows them.
 const PREAMBLES: [&str; 12] =
     ["cd", "test", "[", "[[", ".", "source", "export", "sleep", "umask", "set", "if", "command"];
 
-/// Programs that run one of their arguments, without their version numbers.
+/// Programs that run another program or a script, which is given as an argument. Version numbers are ignored when a command is compared
+/// with this list, so `python` also matches `python3.11`.
 const WRAPPERS: [&str; 22] = [
     "bash",
     "bundle",
@@ -38,8 +39,8 @@ const WRAPPERS: [&str; 22] = [
 
 const EXTENSIONS: [&str; 8] = [".bash", ".jar", ".js", ".php", ".pl", ".py", ".rb", ".sh"];
 
-/// Returns a distinct name for each pair of a cron expression and a command. Commands that run the same program are
-/// distinguished by a hash of their pairs.
+/// Returns a distinct name for each entry. An entry consists of a cron expression and a command, and is named after the program that it
+/// runs. If several entries run the same program, each name gets a hash of its entry as a suffix.
 pub(super) fn job_names(entries: &[(&str, &str)]) -> Vec<String> {
     let stems: Vec<String> = entries.iter().map(|(_, command)| stem(command)).collect();
     let mut uses = BTreeMap::<&str, usize>::new();

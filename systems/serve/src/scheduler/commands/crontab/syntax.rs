@@ -94,8 +94,8 @@ pub(super) fn split_input(text: &str) -> (String, String) {
     (command, input)
 }
 
-/// Whether a command line has an `&` that starts a background process. The common `&>/dev/null` counts as such in shells
-/// that do not know the redirection `&>`, such as Debian's `/bin/sh`.
+/// Whether a command line has an `&` that starts a background process. Some shells, such as Debian's `/bin/sh`, do not support the
+/// redirection `&>`. In those shells, the common `&>/dev/null` also starts a background process.
 pub(super) fn starts_background(command: &str, shell: &str) -> bool {
     let redirects_both = shell.ends_with("bash") || shell.ends_with("zsh");
     let mut letters = command.chars().peekable();
