@@ -1,5 +1,5 @@
-//! Measures how many wave messages per second one thread handles. It runs Echo over 10,000 units and 30,000 links, and
-//! archives and reads every message as the runtime does between cores.
+//! Measures how many wave messages per second one thread handles. It runs the Echo algorithm on a network of 10,000 units and
+//! 30,000 links. Messages between cores are serialized and read back in the same way as in the runtime.
 //!
 //! Run it with `cargo run --release -p waves --example echo_throughput -- [waves] [cores]`. If `cores` is more than
 //! one, the cores take turns on a single thread. The result then shows the cost of messages between cores, not the gain
@@ -31,7 +31,7 @@ struct Channels {
     queue: VecDeque<(usize, Batch)>,
     /// Empty batches, kept to reuse their memory.
     spare: Vec<Batch>,
-    /// The number of units that the last decision covers.
+    /// The number of units that the most recent wave had reached when its initiator decided, which ends the wave.
     decided_on: u32,
 }
 

@@ -1,9 +1,11 @@
-//! The HTTP interfaces of the units and of the balancer. The balancer's interface is served on the main port. It controls the whole
-//! network, and includes the endpoints for the web page.
+//! The two HTTP interfaces of `waves`. A unit's interface serves one unit of the network. The balancer's interface is served on
+//! the main port, controls the whole network, and includes the endpoints for the web page. It is unrelated to the `balancer`
+//! program.
 //!
 //! All listeners share the same [routes]. The paths `/echo` and `/ws` exist in both interfaces, so their meaning depends on which listener
-//! accepted the connection. A unit without its own port is reached through the balancer, under `/units/{port}`. A request for a unit is
-//! sent to the unit's core, and the reply carries the request's id.
+//! accepted the connection. A unit without its own port is reached through the balancer, under `/units/{port}`. The core that
+//! receives a request for a unit forwards it to the unit's core. The reply carries the request's ID, so that the forwarding core
+//! can send the HTTP response.
 
 mod echo_requests;
 pub(crate) mod live_events;
@@ -36,7 +38,7 @@ const LIVE_EVENTS: u16 = 1;
 /// The interface that a listener serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Interface {
-    /// The balancer's interface, which includes the page.
+    /// The balancer's interface, which includes the web page.
     Balancer,
     /// A unit's interface. The unit is `None` if no unit has the listener's port any more.
     Unit(Option<UnitId>),
@@ -58,14 +60,14 @@ pub(crate) struct Api {
     /// For each listener, the port of the unit that it serves, or `None` if it serves the balancer.
     listeners: BTreeMap<ListenerId, Option<u16>>,
     connections: BTreeMap<ConnId, Accepted>,
-    /// WebSockets of the balancer's interface: they receive the results of waves.
+    /// The WebSockets that are connected to the balancer's interface. They receive the results of waves.
     sockets: BTreeSet<ConnId>,
     queries: BTreeMap<u64, LoadQuery>,
     last_query: u64,
     echo_requests: BTreeMap<u64, EchoRequest>,
     last_echo_request: u64,
     pub(crate) deliveries: Deliveries,
-    /// Other hosts to which results may be delivered.
+    /// The hosts, apart from this machine, to which a request may ask for the result of its wave to be sent.
     receiver_hosts: Vec<Box<str>>,
     /// The host names of this machine.
     host_names: Vec<Box<str>>,
@@ -73,7 +75,7 @@ pub(crate) struct Api {
     balancer_ports: Vec<u16>,
     /// The listen addresses of all cores.
     addresses: Vec<SocketAddr>,
-    /// Picks a unit for tasks that do not specify one.
+    /// Picks a random unit when a request adds tasks without specifying a unit.
     rng: Rng,
     /// Whether each unit runs as a separate process. If so, the other processes send their messages to this server's
     /// WebSockets.
@@ -111,8 +113,8 @@ impl Api {
         self.balancer_ports.extend(security.tls_port);
     }
 
-    /// Opens this core's listeners. Every core listens on the balancer's addresses, but only a unit's own core listens on
-    /// that unit's address.
+    /// Opens this core's listeners. Only a unit's own core listens on that unit's address. Every core listens on the balancer's
+    /// addresses, unless each unit is a separate process, in which case only the coordinator does.
     pub(crate) fn listen(&mut self, config: &Config, network: &NetworkState, cx: &mut impl Cx) {
         let is_unit_process = self.is_multiprocess && cx.core() != COORDINATOR;
         if !is_unit_process {

@@ -58,7 +58,7 @@ pub(crate) struct Move {
 pub(crate) struct Round {
     /// The moves. No unit gives away more tasks than it has.
     pub(crate) moves: Vec<Move>,
-    /// How many messages units exchange for this plan.
+    /// The number of messages that the units need to exchange to arrive at this plan.
     pub(crate) messages: u64,
 }
 
@@ -92,7 +92,7 @@ impl Balancer {
         }
     }
 
-    /// Plans one round. `loads` is indexed by unit, and `links` refers to those indices.
+    /// Plans one round. The unit IDs in `links` and in the planned moves are indices into `loads`.
     pub(crate) fn round(self, loads: &[Load], links: &[(UnitId, UnitId)], rng: &mut Rng) -> Round {
         match self {
             Self::Greedy { max_cpu } => {

@@ -26,15 +26,15 @@ pub struct Config {
     pub units: Vec<SocketAddr>,
     /// The origins of other web sites whose pages may start waves and read responses.
     pub origins: Vec<Box<str>>,
-    /// Host names or addresses to which results may be delivered. Local clients may also have results delivered to this
-    /// machine.
+    /// A client may ask for the result of an echo to be sent to a WebSocket on one of these hosts, which are given as names or IP
+    /// addresses. A client on this machine may also have results sent to this machine.
     pub receiver_hosts: Vec<Box<str>>,
     /// Every request needs one of these tokens. If the list is empty, access is unrestricted. Unit processes use the
     /// first token to connect to each other.
     pub tokens: Vec<Box<str>>,
-    /// Host names under which pages are served, in addition to this machine's addresses.
+    /// The host names that requests may use in their `Host` header, in addition to this machine's addresses.
     pub host_names: Vec<Box<str>>,
-    /// Each unit is a process, and messages between units are sent over sockets.
+    /// Whether each unit runs as a separate process. If so, messages between units are sent over sockets.
     pub is_multiprocess: bool,
     /// A readable description of how the network was created, such as `family=grid&units=64&seed=1`.
     pub label: String,
@@ -44,7 +44,7 @@ pub struct Config {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Security {
-    /// The tokens that requests need. They must include those of [`Config::tokens`].
+    /// The tokens that requests need. This set must include every token in [`Config::tokens`].
     pub tokens: Tokens,
     /// The port at which the runtime serves the balancer's interface with TLS.
     pub tls_port: Option<u16>,
@@ -56,7 +56,7 @@ pub struct Security {
 }
 
 impl Security {
-    /// Returns the path of the Unix socket of the process with this number.
+    /// Returns the path of the Unix socket of process number `member`, or `None` if `socket_directory` is not set.
     #[must_use]
     pub fn socket_of(&self, member: u16) -> Option<Box<str>> {
         self.socket_directory.as_ref().map(|directory| format!("{directory}/{member}").into())

@@ -1,8 +1,8 @@
-//! A network of units with task queues, balanced by wave algorithms and shown live on a page.
+//! A network of units that each have a queue of tasks. Wave algorithms help to balance the load, and a web page shows the network live.
 //!
-//! A unit is a process in the sense of distributed algorithms: it knows only its own links. Units are distributed over
-//! cores by consistent hashing. All messages between units use the inter-core channels, even if both units are on the
-//! same core. A wave (Echo or Finn) visits all units and collects their loads, and a balancer then moves tasks.
+//! A unit is what the literature on distributed algorithms calls a process: a vertex of a graph that knows only its own links.
+//! Units are distributed over cores by consistent hashing. All messages between units use the inter-core channels, even if both
+//! units are on the same core. A wave (Echo or Finn) visits all units and collects their loads, and a balancer then moves tasks.
 //!
 //! | to find | look in |
 //! |---|---|
@@ -14,8 +14,8 @@
 //!
 //! Invariants:
 //!
-//! - Without failures, a wave stays within its algorithm's message bound, and every unit takes part before the wave's result is decided.
-//!   [`wave::monitor`] checks this for each wave.
+//! - Without failures, a wave sends no more messages than its algorithm's bound allows, and every unit takes part before the
+//!   wave's result is decided. [`wave::monitor`] checks this for each wave.
 //! - With failures, a wave still terminates, and its result lists the missing units.
 //! - Any number of waves may run at once.
 //! - Each task either finishes exactly once, or is lost when its unit dies.

@@ -1,7 +1,7 @@
 //! Messages between cores, or between processes if each unit is a process.
 //!
-//! A request carries a [`ReplyTo`], and the reply carries it back, so the replying core keeps no state. Long texts are
-//! sent as a blob alongside the message.
+//! A request carries a [`ReplyTo`], and the reply carries it back, so the replying core keeps no state. Long text, such as a JSON
+//! result, is sent as a blob (reference-counted bytes) alongside the message.
 
 #![allow(missing_docs, reason = "rkyv derives archived types without documentation")]
 
@@ -29,9 +29,11 @@ pub enum Message {
     WaveStarted { reply_to: ReplyTo, wave: Option<u64> },
     /// The result of an echo. The blob holds its spanning tree.
     SpanningTree(ReplyTo),
-    /// These units on the sending core have decided in a wave that was started on the receiving core.
+    /// These units on the sending core have decided, which means that they know the wave's result. The receiving core is the core
+    /// on which the wave was started.
     UnitsDecided { wave: u64, units: Vec<u32> },
-    /// Requests the receiver's counts for a wave. If `is_over`, the receiver also forgets the wave.
+    /// Requests the receiver's counters for a wave, such as the numbers of messages sent and received. If `is_over` is set, the
+    /// receiver also removes its state for the wave.
     CountWave { wave: u64, is_over: bool },
     /// The answer to `CountWave`.
     WaveCounted { wave: u64, counts: WaveCounts },
@@ -47,21 +49,21 @@ pub enum Message {
     Done { reply_to: ReplyTo, is_done: bool },
     /// Makes the receiver's units give tasks to other units.
     MoveTasks { moves: Vec<TaskMove>, reply_to: ReplyTo },
-    /// Tasks for units of the receiver.
+    /// Offers tasks that are being moved to the receiver's units. The receiver accepts or refuses each task.
     OfferTasks(Vec<TaskOffer>),
-    /// The answer to `OfferTasks`: whether each task was accepted, by its id.
+    /// The answer to `OfferTasks`: the ID of each offer, and whether its task was accepted.
     AnswerOffers(Vec<(u64, bool)>),
-    /// Whether the sender subscribes to the receiver's live events.
+    /// Subscribes the sender to the receiver's live events (`true`), or unsubscribes it (`false`).
     Subscribe(bool),
     /// The blob holds the sender's live events.
     LiveEvents,
     /// Requests the task count of each of the receiver's units, and the recorded steps of `wave` if it is given.
     GetLoads { reply_to: ReplyTo, wave: Option<u64> },
     /// The reply to `GetLoads`. `loads` holds pairs of unit and task count, and `reports` holds the sender's wave
-    /// reports as JSON. If the request named a wave, `reports` holds only that wave's report, `steps` holds its
+    /// reports as JSON. If the request specified a wave, `reports` holds only that wave's report, `steps` holds its
     /// recorded steps, and `steps_more` is the number of steps that were not recorded.
     Loads { reply_to: ReplyTo, loads: Vec<(u32, u32)>, reports: String, steps: Vec<Step>, steps_more: u64 },
-    /// Whether units of the sender have tasks.
+    /// Reports to the first core whether any of the sender's units has tasks. Periodic rebalancing runs only while there are tasks.
     HasTasks(bool),
     /// A wave that the sender started has finished. The blob holds its report.
     WaveReport { is_violated: bool },
@@ -84,11 +86,12 @@ impl ReplyTo {
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recipient {
     Nobody,
-    /// An HTTP request, by [`RequestId::to_bits`](web::RequestId::to_bits).
+    /// An HTTP request. The value is its ID, as returned by [`RequestId::to_bits`](web::RequestId::to_bits).
     Request((u64, u64)),
     /// An HTTP request that waits for the result of a wave, and not only for its start.
     ResultRequest((u64, u64)),
-    /// The number of a pending echo request whose tree goes to WebSockets or to a receiver address.
+    /// A pending echo request, identified by its sequence number. The resulting spanning tree is sent over WebSockets instead of
+    /// in an HTTP response.
     Asker(u64),
     /// A query for the loads of all units, by its number.
     LoadQuery(u64),
@@ -114,7 +117,7 @@ pub struct TaskOffer {
 /// The core that orders network changes, starts the rebalancing waves and stores reports.
 pub(crate) const COORDINATOR: CoreId = CoreId(0);
 
-/// Sends a message to the core of a unit that exists.
+/// Sends a message to the core of `unit`. If the unit does not exist, the message goes to the coordinator.
 pub(crate) fn send_to_unit(unit: UnitId, message: Message, network: &NetworkState, cx: &mut impl Cx) {
     cx.send_to_core(network.core_of(unit).unwrap_or(COORDINATOR), message);
 }

@@ -1,10 +1,12 @@
 //! Runs each unit as a separate process.
 //!
-//! The first process is the balancer, which serves the page and starts a process for each unit. Every process runs the
-//! [`Waves`] service as if it were one core, and messages to other cores go to other processes instead. Wave messages
-//! arrive at the unit's `/ws` as JSON (`wave/json.rs`). All other messages use a binary format (`packet.rs`).
+//! The first process, called the balancer, serves the web page and starts a process for each unit. The code refers to each of
+//! these processes, including the balancer, as a *member*. Every process runs the [`Waves`] service as if it were one core, and
+//! messages to other cores go to other processes instead. Wave messages arrive at the unit's `/ws` as JSON (`wave/json.rs`). All
+//! other messages use a binary format (`packet.rs`).
 //!
-//! Unlike a core, a process can die. The requests that it had not answered yet are then answered on its behalf (`pending_replies.rs`).
+//! Unlike a core, a process can die. Each process that was waiting for a reply from the dead process then generates a substitute
+//! reply for itself (`pending_replies.rs`).
 
 mod config;
 mod connections;
@@ -37,7 +39,7 @@ use processes::Processes;
 /// per unit, and the JSON parser accepts at most 128 levels.
 pub const PROCESSES_MAX: usize = 60;
 
-/// The timer for reconnecting to other processes. The service uses the lower ids.
+/// The timer for reconnecting to other processes. The `Waves` service uses the timer IDs below this one.
 const REDIAL: TimerId = TimerId(7);
 
 /// One process of a network of units.
@@ -51,7 +53,7 @@ pub struct MemberProcess {
     processes: Processes,
     redial_at: Option<Instant>,
     is_shutting_down: bool,
-    /// The service has nothing left to do.
+    /// Whether the `Waves` service has completed its shutdown. The process may still be waiting for its child processes to exit.
     is_complete: bool,
 }
 
@@ -229,14 +231,15 @@ impl MemberProcess {
         event(&mut self.waves, &mut MemberContext { cx, shard, deliveries, is_complete });
     }
 
-    /// Completes the shutdown once all child processes have exited.
+    /// Completes the shutdown if the service has finished and all child processes have exited.
     fn finish_shutdown(&mut self, cx: &mut impl Cx) {
         if self.is_complete && self.processes.units.is_empty() {
             cx.shutdown_complete();
         }
     }
 
-    /// Sets up a pipe of a new unit process, which reads its configuration from standard input.
+    /// Handles a newly opened pipe to a unit's process. Writes the unit's configuration to its standard input, and registers its
+    /// standard error so that the lines are logged.
     fn on_pipe(&mut self, conn: ConnId, child: ChildId, kind: PipeKind, cx: &mut impl Cx) {
         let Some(&(unit, is_late)) = self.processes.units.get(&child) else { return };
         match kind {
@@ -250,8 +253,8 @@ impl MemberProcess {
                 cx.write(conn, self.config.write(unit, &changes, is_late).as_bytes());
                 cx.close_write(conn);
                 if self.waves.has_listeners(COORDINATOR) {
-                    // The new process is not listening yet, so this message is queued until a connection to it can be
-                    // opened.
+                    // A client is watching live events, so subscribe to the events of the new process. That process is not
+                    // listening yet, so the message is queued until a connection to it can be opened.
                     let packet = Packet::new(&Message::Subscribe(true), None);
                     self.deliver(Deliveries::from([Delivery::To(unit.0 as u16 + 1, packet)]), cx);
                 }

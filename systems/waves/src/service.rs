@@ -151,7 +151,7 @@ impl Waves {
         self.api.secure(security);
     }
 
-    /// Sends the messages that an event has produced, and updates the timers.
+    /// Runs after an event has been handled. Sends the messages that the event has produced, and updates the timers.
     fn after_event(&mut self, cx: &mut impl Cx) {
         self.on_wave_events(cx);
         self.waves.answer_undecided(cx);

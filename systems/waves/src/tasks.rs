@@ -151,8 +151,8 @@ impl TaskQueues {
         changed
     }
 
-    /// Takes a task from a unit to offer it to another. It prefers a waiting task, and otherwise takes the running task
-    /// with the most work left. Returns `None` if the unit is dead or has no tasks.
+    /// Removes a task from a unit, so that the task can be offered to another unit. If no task is waiting, this takes the running
+    /// task with the most work left. Returns `None` if the unit is dead or has no tasks.
     pub(crate) fn take(&mut self, local: LocalId, now: Instant) -> Option<(TransferId, Task)> {
         let before = self.next_end(local);
         let queue = self.queues.get_mut(local.index()).filter(|queue| queue.is_alive)?;
@@ -202,8 +202,8 @@ impl TaskQueues {
         self.update_due(local, before);
     }
 
-    /// Removes all units and counts their tasks as lost. A task in transit still reaches its target if a unit with the same
-    /// id exists in the new network.
+    /// Removes all units when the network is replaced, and counts their tasks as lost. A task in transit still reaches its target
+    /// if a unit with the same id exists in the new network.
     pub(crate) fn remove_all(&mut self) {
         for local in 0..self.queues.len() as u32 {
             self.kill(LocalId(local));

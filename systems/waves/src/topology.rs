@@ -1,8 +1,8 @@
 //! The graph: units, and the links between them, in the order in which they were added.
 //!
-//! Units and links are never removed. A unit keeps its number when it is killed, and a link stays in the graph when it is cut, so a wave
-//! that runs during a change cannot confuse two units. A link (a, b) makes b a child of a. All algorithms except `Directed` use links in
-//! both directions.
+//! Units and links are never removed from a graph. A unit keeps its number when it is killed, and a link stays in the graph when
+//! it is cut, so a wave that runs during a change cannot confuse two units. A link (a, b) makes b a child of a. All algorithms
+//! except `Directed` use links in both directions.
 
 pub mod change;
 pub mod file;
@@ -15,7 +15,7 @@ pub(crate) use state::NetworkState;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The maximum number of units. A unit number fits in two bytes, and a set of units takes 8 KiB.
+/// The maximum number of units. At this limit, a unit's number still fits in two bytes, and a bitmap of all units takes 8 KiB.
 pub const UNITS_MAX: usize = 65_536;
 
 /// The maximum number of links.
@@ -57,11 +57,11 @@ pub enum NetworkError {
     Empty,
     /// More than [`UNITS_MAX`] units or [`LINKS_MAX`] links.
     TooLarge,
-    /// A link names a unit that does not exist, or links a unit to itself.
+    /// A link refers to a unit that does not exist, or links a unit to itself.
     BadLink(u32, u32),
     /// Two units have this port.
     DuplicatePort(u16),
-    /// This unit has no processor, or more than [`CPU_MAX`].
+    /// The unit with this name has no CPUs, or more than [`CPU_MAX`].
     BadCpu(String),
     /// This name is empty or longer than [`NAME_MAX`] bytes.
     BadName(String),
@@ -175,7 +175,7 @@ impl Network {
         self.units.get(unit.index())
     }
 
-    /// Returns the units that are reachable from `from`, including itself, over links for which `is_open` is true.
+    /// Returns the units that can be reached from the unit `from` over links for which `is_open` is true. The result includes `from`.
     pub(crate) fn reachable(
         &self,
         from: UnitId,

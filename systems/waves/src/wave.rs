@@ -1,13 +1,13 @@
 //! Wave algorithms: messages spread from one unit over all links of the network until every unit has taken part.
 //!
-//! `echo` and `finn` implement the algorithms. One instance holds the state of one wave for the units of one core. A
+//! `echo` and `finn` implement the algorithms. An instance of an algorithm holds the state of one wave for the units of one core. A
 //! unit knows only its own links. A unit *decides* when it has learned the wave's result.
 //!
 //! The published algorithms assume that nothing fails. This implementation tolerates failures. While a unit is waiting for messages, it
 //! sends heartbeats to the neighbours that are in turn waiting for it. A unit *gives up* on a neighbour that stays silent for too long, and
 //! the result lists the missing units, so every wave terminates. A wave that ends within one heartbeat interval sends no heartbeats.
 //!
-//! [`running`] tracks the waves that pass over a core, and `started` tracks the waves that the core's own units initiated.
+//! [`running`] tracks every wave in which a core's units take part, and `started` tracks the waves that the core's own units initiated.
 
 pub mod algorithm;
 pub mod counts;

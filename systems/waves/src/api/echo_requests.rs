@@ -1,5 +1,6 @@
-//! Echo requests other than `GET /echo`. The resulting spanning tree is sent to the requesting WebSocket, and to the
-//! receiver address if the request contains one.
+//! Handles requests for an echo wave whose result, a spanning tree, is delivered over a WebSocket. (`GET /echo` returns the tree
+//! in its HTTP response instead.) If the request arrived on a WebSocket, the tree is sent back on that socket. A request may also
+//! contain a *receiver address*, which is a `ws://` or `wss://` URL to which the tree is sent as well.
 
 use super::receivers::Receiver;
 use super::{Accepted, Api, Interface, routes};
@@ -14,7 +15,7 @@ use web::RequestId;
 /// probably died.
 const ECHO_REQUESTS_MAX: usize = 4096;
 
-/// The HTTP request or WebSocket that receives the outcome of starting the wave.
+/// The HTTP request or WebSocket that asked for the wave. It receives an error if the wave cannot be started.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Requester {
     Request(RequestId),
@@ -48,8 +49,9 @@ impl Api {
     pub(super) fn destination(&self, text: &str, conn: ConnId) -> Destination {
         let Some(receiver) = Receiver::parse(text) else { return Destination::Nowhere };
         let is_listed = receiver.is_on(&self.receiver_hosts);
-        // This machine may have host names that the service does not know. If an address has one of the balancer's ports, it is therefore
-        // assumed to refer to this machine, unless its host is listed in `receiver_hosts`.
+        // The host name alone does not show whether an address refers to this service, because this machine may have names that
+        // the service does not know. So an address with one of the balancer's ports is assumed to refer to this service, unless
+        // its host is listed in `receiver_hosts` and is not known to be this machine.
         let is_here = !is_listed || receiver.is_local(&self.addresses) || receiver.is_on(&self.host_names);
         if is_here && self.balancer_ports.contains(&receiver.port()) {
             return Destination::Viewers;
@@ -60,8 +62,8 @@ impl Api {
         if self.addresses.iter().any(|own| own.port() == receiver.port()) {
             return Destination::Nowhere;
         }
-        // Only a local client may name a local receiver. Otherwise a remote client could use this service to reach
-        // programs that accept only local connections.
+        // Only a client on this machine may have the tree sent to a receiver on this machine. Otherwise a remote client could use
+        // this service to reach programs that accept only local connections.
         let is_local = self.connections.get(&conn).is_some_and(|client| client.is_local);
         if is_local && receiver.is_local(&self.addresses) {
             return Destination::Program(receiver);
@@ -109,7 +111,7 @@ impl Api {
                 broadcast(text, cx);
             }
             Requester::Socket(conn) => drop(self.server.send_text(conn, &text, cx)),
-            // The result of a wave that was started over HTTP goes to all viewers.
+            // If the wave was started over HTTP, its result goes to all WebSockets of the balancer's interface.
             Requester::Request(_) => broadcast(format!("{{\"route\":\"echo_back\",\"payload\":{tree}}}"), cx),
         }
     }

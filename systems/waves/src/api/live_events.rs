@@ -1,4 +1,4 @@
-//! A core's live events for the page: loads, wave messages, task moves, reports and topology changes.
+//! Collects the events on one core that the web page shows live: loads, wave messages, task moves, reports and topology changes.
 //!
 //! Events are collected only while a client has an event stream open on some core, and are sent in bounded batches
 //! several times per second. If there are too many wave messages, a batch holds only a sample of them, together with a count of the omitted
@@ -15,11 +15,12 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How often events are sent.
 pub(crate) const INTERVAL: Duration = Duration::from_millis(100);
 
-/// The maximum number of wave messages, and of task moves, in a batch. If there are more messages, the batch keeps only every second
-/// message, or every fourth, and so on, so that the sample still covers the whole wave. Moves beyond the limit are counted but not listed.
+/// A batch lists at most this many wave messages, and at most this many task moves. If there are more messages, the batch keeps
+/// only every second message, or every fourth, and so on, so that the sample still covers the whole wave. Moves beyond the limit
+/// are counted but not listed.
 const LINES_MAX: usize = 1500;
 
-/// The maximum number of reports and changes in a batch. The newest are kept.
+/// A batch holds at most this many notes, such as wave reports and topology changes. At the limit, a new note replaces the oldest.
 const NOTES_MAX: usize = 64;
 
 #[derive(Debug, Default)]
@@ -107,7 +108,8 @@ impl LiveEvents {
         });
     }
 
-    /// Adds any other event, as a JSON object with a `what` field. `json` is called only if there are listeners.
+    /// Adds a note, which is any event other than a load, a wave message or a task move. `json` must return a JSON object whose
+    /// `what` field gives the kind of event. `json` is called only if a client has an event stream open.
     pub(crate) fn note(&mut self, json: impl FnOnce() -> String) {
         if !self.is_watched() {
             return;
@@ -118,7 +120,7 @@ impl LiveEvents {
         self.pending.notes.push(json());
     }
 
-    /// Takes all events as JSON.
+    /// Removes all pending events and returns them as one JSON object.
     pub(crate) fn take(&mut self, now: Instant) -> String {
         let pending = core::mem::take(&mut self.pending);
         let sent_more = pending.sent_count - pending.sent.len() as u64;
@@ -134,7 +136,7 @@ impl LiveEvents {
     }
 }
 
-/// Writes a list, unless it is empty.
+/// Appends the field `name` with a JSON array of the items in `all`. Appends nothing if there are no items.
 fn list<T>(text: &mut String, name: &str, all: impl Iterator<Item = T>, each: impl Fn(T) -> String) {
     let parts: Vec<String> = all.map(each).collect();
     if !parts.is_empty() {

@@ -15,7 +15,7 @@ pub(super) enum QueryKind {
     Specs(UnitId),
     /// The average number of tasks per CPU.
     Imbalance,
-    /// The initial state for a page.
+    /// The state of the whole network, which the web page requests when it opens.
     State,
     /// The state together with the steps of a finished wave.
     Wave(WaveId),
@@ -27,7 +27,7 @@ pub(super) struct LoadQuery {
     kind: QueryKind,
     /// The number of tasks of each live unit.
     loads: BTreeMap<UnitId, u32>,
-    /// Reports on waves, as a list of JSON objects without brackets.
+    /// Reports on finished waves, as comma-separated JSON objects without the enclosing `[` and `]`.
     reports: String,
     steps: Vec<Step>,
     steps_more: u64,

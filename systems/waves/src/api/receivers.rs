@@ -1,8 +1,9 @@
-//! Delivers the tree of an echo to an external program. The service connects to the program's WebSocket address, sends
-//! the tree and closes the connection.
+//! Delivers the result of an echo wave, a spanning tree, to an external program called the *receiver*. The service connects to
+//! the program's WebSocket address, sends the tree and closes the connection.
 //!
-//! Any client that may start a wave can supply the address. The service therefore connects only to hosts that the
-//! operator has listed. It also connects to its own machine, but only on behalf of a client on that machine.
+//! Any client that may start a wave can supply the address, and could misuse it to make the service connect to an arbitrary host.
+//! The service therefore connects only to hosts that the operator has listed. As an exception, a client on the service's own
+//! machine may also have the tree delivered to that machine.
 
 use core::time::Duration;
 use machine::{Address, ConnId, Context, Dial, Input, Instant, Rng, Tls};
@@ -36,7 +37,7 @@ pub(super) struct Receiver {
 }
 
 impl Receiver {
-    /// Parses an address. Returns `None` if the text does not have this form.
+    /// Parses an address. Returns `None` unless the text is a `ws://` or `wss://` URL with a host and a port.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (scheme, rest) = text.split_once("://").filter(|(scheme, _)| ["ws", "wss"].contains(scheme))?;
         let (host, path) = rest.find('/').map_or((rest, "/"), |slash| rest.split_at(slash));

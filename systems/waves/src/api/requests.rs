@@ -57,8 +57,8 @@ impl Api {
             (Endpoint::Events, _) => {
                 self.server.begin_events(id, LIVE_EVENTS, cx);
                 cx.send_to_all_cores(Message::Subscribe(true));
-                // The page waits for this event before it requests the state. The subscription already exists by then,
-                // so the page misses no update.
+                // The web page waits for the `hello` event below before it requests `/state`. This core has subscribed to all
+                // cores by then, so the page misses no update that happens after the state was read.
                 let text = format!("{{\"at_us\":{},\"hello\":true}}", cx.now().nanos() / 1000);
                 self.server.publish(LIVE_EVENTS, "", &text, cx);
             }
@@ -88,8 +88,9 @@ impl Api {
         }
     }
 
-    /// Starts an echo and sends its tree to all WebSockets of the balancer's interface, and to the `receiver` address
-    /// if that is permitted. If `receiver` is the address of a unit, that unit starts the echo.
+    /// Starts an echo and sends its tree to all WebSockets of the balancer's interface, and also to the address in the query
+    /// parameter `receiver` if delivery to that address is permitted. If `receiver` is the address of a unit, that unit starts
+    /// the echo.
     fn broadcast_echo(&mut self, request: &Request<'_>, network: &NetworkState, cx: &mut impl Cx) {
         let address = request.query().get("receiver").unwrap_or_default();
         let destination = self.destination(&address, request.id.conn());
@@ -136,7 +137,7 @@ impl Api {
     }
 
     /// Moves one task. An invalid request gets the same `{"status":"error"}` response as a valid move that fails, for
-    /// example because no task is left. External balancers expect no other error response.
+    /// example because no task is left. External load-balancing programs that call this endpoint expect every error to have that form.
     fn move_task(
         &mut self,
         request: &Request<'_>,
@@ -184,8 +185,8 @@ fn unit_of(request: &Request<'_>, interface: Interface, network: &NetworkState) 
     Some(unit).filter(|unit| network.is_alive(*unit))
 }
 
-/// Returns the unit that a query parameter names. The parameter holds either the unit's port, or an address with that port, such as
-/// `ws://localhost:8003/ws`.
+/// Returns the unit that the query parameter `parameter` identifies. The parameter holds either the unit's port, or an address
+/// with that port, such as `ws://localhost:8003/ws`.
 ///
 /// If the parameter is missing, or is an address that contains no unit's port, returns the first live unit. Returns
 /// `None` if the named unit is dead or does not exist.
@@ -231,8 +232,8 @@ fn change(request: &Request<'_>, network: &NetworkState) -> Option<NetworkChange
     }
 }
 
-/// Parses a request to add a unit. `links` lists its neighbours' ports, separated by commas. By default it is linked to
-/// the first live unit.
+/// Parses a request to add a unit. The query parameter `links` lists the ports of the new unit's neighbours, separated by commas.
+/// Without that parameter, the new unit is linked to the first live unit.
 fn new_unit(request: &Request<'_>, network: &NetworkState) -> Option<NetworkChange> {
     let (query, graph) = (request.query(), &network.graph);
     let port = match query.get("port") {

@@ -22,7 +22,7 @@ pub(crate) enum Endpoint {
     AddTask,
     /// Moves one task to another unit.
     MoveTask,
-    /// The initial state for a page.
+    /// The state of the whole network, which the web page requests when it opens.
     State,
     /// A finished wave, with the data to replay it step by step.
     Wave,

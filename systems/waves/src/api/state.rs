@@ -30,7 +30,7 @@ pub(super) fn imbalance(loads: &BTreeMap<UnitId, u32>, network: &Network) -> Str
     format!("{{\"load\":{}}}", mean_load(loads))
 }
 
-/// Formats the initial state for a page.
+/// Formats the state of the whole network, which the web page requests when it opens.
 pub(super) fn all(
     loads: &BTreeMap<UnitId, u32>,
     reports: &str,
@@ -75,7 +75,8 @@ pub(super) fn all(
     text
 }
 
-/// Adds the recorded steps of a wave to the state. `report` is the wave's report.
+/// Adds the recorded steps of a wave to `state`, the JSON object that `all` returns. `report` is the wave's JSON report, from
+/// which the name of the algorithm is taken.
 pub(super) fn with_steps(
     mut state: String,
     wave: WaveId,

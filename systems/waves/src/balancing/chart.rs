@@ -1,6 +1,6 @@
-//! Draws a comparison of balancers as an SVG chart of discrepancy over rounds, with one line per balancer. It follows
-//! the viewer's light or dark theme. Both axes are logarithmic, because the discrepancy falls quickly at first and
-//! slowly later.
+//! Draws an SVG chart that compares balancers. Each balancer has one line, which shows the discrepancy (the highest load minus
+//! the lowest load) after each round. The colours follow the viewer's light or dark theme. Both axes are logarithmic, because the
+//! discrepancy falls quickly at first and slowly later.
 
 use super::compare::BalancerRun;
 use core::fmt::Write as _;
@@ -23,7 +23,7 @@ const STYLE: &str = "text{font:12px system-ui,sans-serif;fill:#333}.t{font-size:
 @media(prefers-color-scheme:dark){text{fill:#ddd}.g{stroke:#3a3f45}.p{fill:#15181c}.a{stroke:#6cb2ff}\
 .b{stroke:#ff9a63}.c{stroke:#5fd39b}}";
 
-/// Renders the chart as SVG. It escapes the title.
+/// Renders the chart as SVG. Characters in `title` that are special in XML are escaped.
 #[must_use]
 pub fn svg(title: &str, runs: &[BalancerRun]) -> String {
     let rounds = runs.iter().map(|run| run.discrepancies.len()).max().unwrap_or(2).max(2) - 1;
@@ -99,7 +99,7 @@ fn line(
         let character = if round == 0 { 'M' } else { 'L' };
         let _ = write!(text, "{character}{:.1} {:.1}", axes.x(round as f64), axes.y(*value));
     }
-    // Names that would overlap are moved apart.
+    // The balancer's name is drawn at the end of its line. Move the name up while it would overlap another name.
     let mut y = axes.y(run.discrepancies.last().copied().unwrap_or(LEAST)) + 4.0;
     while taken.iter().any(|other| (other - y).abs() < 14.0) {
         y -= 14.0;

@@ -1,4 +1,5 @@
-//! Compares balancers on the same network with the same tasks: imbalance after each round, messages, and moved tasks.
+//! Compares balancers by running them on the same network with the same tasks. Each run counts messages and moved tasks, and
+//! records the discrepancy (the highest load minus the lowest load, in tasks per CPU) after each round.
 
 use super::{Balancer, Load, discrepancy};
 use crate::settings::Settings;
@@ -7,7 +8,7 @@ use crate::topology::{Network, plain_units};
 use machine::Seed;
 
 /// The number of CPUs of every unit. The greedy balancer equalizes the number of idle CPUs, whereas the other balancers
-/// equalize tasks per CPU. Their results are therefore comparable only if all units are the same size.
+/// equalize tasks per CPU. Their results are therefore comparable only if all units have the same number of CPUs.
 const CPU: u32 = 4;
 
 /// The network and workload of a comparison.

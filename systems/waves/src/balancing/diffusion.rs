@@ -7,7 +7,7 @@ use super::{Load, Move, Round};
 use crate::topology::UnitId;
 use machine::Rng;
 
-/// Moves `1 / (1 + d)` of the load difference over each link, where `d` is the higher degree of its two ends.
+/// Moves `1 / (1 + d)` of the load difference over each link, where `d` is the larger of the degrees of the two linked units.
 pub(super) fn plan(loads: &[Load], links: &[(UnitId, UnitId)], rng: &mut Rng) -> Round {
     let mut degrees = vec![0u32; loads.len()];
     for (a, b) in links {
@@ -19,7 +19,8 @@ pub(super) fn plan(loads: &[Load], links: &[(UnitId, UnitId)], rng: &mut Rng) ->
     for (a, b) in links {
         let (one, other) = (loads[a.index()], loads[b.index()]);
         let share = 1.0 / f64::from(1 + degrees[a.index()].max(degrees[b.index()]));
-        // Units of different sizes are balanced by tasks per CPU, not by their number of tasks.
+        // Loads are compared in tasks per CPU. `size`, the harmonic mean of the two CPU counts, converts the difference back into
+        // a number of tasks.
         let size = 2.0 * f64::from(one.cpu) * f64::from(other.cpu) / f64::from(one.cpu + other.cpu);
         let flow = share * size * (one.per_cpu() - other.per_cpu());
         let (from, to) = if flow > 0.0 { (*a, *b) } else { (*b, *a) };

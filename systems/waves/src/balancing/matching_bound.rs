@@ -1,9 +1,9 @@
 //! Compares random matchings with the bound of Berenbrink et al. (2025, arXiv 2510.15473).
 //!
-//! The bound applies to any connected graph. With high probability, the discrepancy between units falls to at most 3
-//! tasks, even though tasks are indivisible. If tasks could be divided arbitrarily, some number of rounds would bring the discrepancy down
-//! to 1. Indivisible tasks reach the bound of 3 in a number of rounds of the same order. This module simulates both cases with the same
-//! matchings.
+//! The bound applies to any connected graph. The *discrepancy* is the difference in tasks between the most and the least loaded
+//! unit. Suppose that tasks could be divided arbitrarily, and that R rounds then brought the discrepancy down to 1. The bound
+//! states that indivisible tasks reach a discrepancy of at most 3 within O(R) rounds, with high probability. This module
+//! simulates divisible and indivisible tasks with the same matchings.
 
 use super::Load;
 use super::compare::{Scenario, initial_state};
@@ -24,7 +24,7 @@ pub struct BoundCheck {
     pub whole: Option<usize>,
     /// Rounds until the discrepancy of divisible tasks was at most 1.
     pub fractional: Option<usize>,
-    /// The difference in whole tasks after the last round.
+    /// The discrepancy of whole tasks after the last round.
     pub last: u32,
 }
 
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
     use crate::topology::generator::Family;
 
-    /// The highest accepted ratio between the rounds needed with whole tasks and the rounds needed with divisible tasks.
+    /// A run counts as fast enough if whole tasks need at most this many times as many rounds as divisible tasks.
     const TIMES_MAX: usize = 3;
 
     #[test]

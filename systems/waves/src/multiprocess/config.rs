@@ -14,13 +14,13 @@ use serde_json::{Value, json};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-/// Proves that a message comes from a process of the same network.
+/// A shared secret. Every binary message includes it, to prove that the sender is a process of the same network.
 pub type Key = [u8; 16];
 
 /// The configuration of one process.
 #[derive(Clone, Debug)]
 pub struct MemberConfig {
-    /// The configuration of the network. Only the balancer's process listens at `http`.
+    /// The configuration of the network. Only the balancer's process listens on the addresses in `config.http`.
     pub config: Config,
     /// The number of the process. Process 0 is the balancer, which starts the others, and process `n + 1` is unit `n`.
     pub member: u16,
@@ -34,7 +34,8 @@ pub struct MemberConfig {
     pub program: Box<str>,
     /// The network changes that happened before this process started.
     pub changes: Vec<NetworkChange>,
-    /// The unit was revived or added later, so it takes no part in older waves.
+    /// Whether the unit was revived or added after the network had started. Such a unit takes no part in waves that began before
+    /// its process started.
     pub is_late: bool,
     /// Logs a line.
     pub warn: fn(&str),

@@ -1,7 +1,8 @@
-//! WebSocket connections to the other processes. Each is opened on demand, and reopened if there is more to send.
+//! WebSocket connections to the other processes. A connection is opened when the first message is sent. If it closes, it is
+//! reopened only when there is another message to send.
 //!
 //! Messages wait in a bounded queue until the connection is open. Messages in transit are lost if a connection ends,
-//! but that does not happen between live processes on one machine.
+//! but all processes run on one machine, where a connection does not end while both of its processes are alive.
 
 use crate::config::Security;
 use crate::message::Cx;
@@ -13,7 +14,7 @@ use wire::Outcome;
 use wire::http::{Asked, Limits, ResponseReader};
 use wire::websocket::{Incoming, Socket, request};
 
-/// The maximum size of a received message in bytes. It is far larger than a spanning tree of all units.
+/// The maximum size of a received message in bytes. The limit is far above the size of a message with a spanning tree of all units.
 const MESSAGE_MAX: usize = 4 << 20;
 
 /// The maximum number of queued bytes per connection. Beyond it, the oldest messages are dropped.
@@ -21,7 +22,7 @@ const WAITING_MAX: usize = 8 << 20;
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The delay before reconnecting to a process that refused the connection. It may still be starting.
+/// The delay before reconnecting to a process that refused the connection. The process may still be starting.
 const REDIAL_AFTER: Duration = Duration::from_millis(50);
 
 /// A WebSocket message.
@@ -45,7 +46,7 @@ impl Frame {
 #[derive(Debug)]
 enum State {
     Closed,
-    /// The handshake is in progress. The response must have this `Sec-WebSocket-Accept`.
+    /// The handshake is in progress. The string is the value that the response's `Sec-WebSocket-Accept` header must have.
     Handshake(ConnId, ResponseReader, String),
     Open(ConnId, Box<Socket>),
 }
@@ -88,7 +89,7 @@ impl Connections {
         self.by_member.values().filter_map(|connection| connection.redial_at).min()
     }
 
-    /// Sends a message to the process at that address.
+    /// Sends a message to process `member`, which listens at `to`. If no connection is open, queues the message until one is.
     pub(super) fn send(&mut self, member: u16, to: SocketAddr, frame: Frame, cx: &mut impl Context) {
         let connection = self.by_member.entry(member).or_insert_with(|| Connection {
             to,
@@ -127,7 +128,7 @@ impl Connections {
         self.members.insert(conn, member);
     }
 
-    /// Drops the connection to a dead process and its queued messages.
+    /// Aborts the connection to a dead process, and discards the messages that are queued for that process.
     pub(super) fn remove(&mut self, member: u16, cx: &mut impl Context) {
         let Some(connection) = self.by_member.remove(&member) else { return };
         if let State::Handshake(conn, ..) | State::Open(conn, _) = connection.state {

@@ -9,7 +9,7 @@ use machine::{
 };
 use std::net::SocketAddr;
 
-/// The context of one process, as if it were one core of many.
+/// Wraps the runtime's context, so that the service sees its process as one core among many.
 pub(super) struct MemberContext<'a, C> {
     pub(super) cx: &'a mut C,
     pub(super) shard: ShardInfo,
@@ -42,7 +42,8 @@ impl<C: Cx> Context for MemberContext<'_, C> {
         self.deliveries.push_back(Delivery::To(member, Packet::new(message, blob)));
     }
 
-    /// Reports unlimited space, because messages are queued in the connections to other processes instead.
+    /// Reports unlimited space, because there are no queues between cores in this mode. Messages wait in the connections to other
+    /// processes instead.
     fn core_queue_free(&self, _core: CoreId) -> usize {
         usize::MAX
     }

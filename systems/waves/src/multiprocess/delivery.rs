@@ -1,4 +1,5 @@
-//! Delivers messages between processes or within one, including any messages that they trigger.
+//! Delivers the service's messages, either to another process or to this process itself. Handling a message may produce further
+//! messages, which are delivered in turn.
 
 use super::connections::Frame;
 use super::packet::Packet;
@@ -57,8 +58,8 @@ impl MemberProcess {
         }
     }
 
-    /// Kills the process of a unit that has been marked as dead. Answers, on that process's behalf, the requests that it had not answered
-    /// yet.
+    /// Kills the process of a unit that has been marked as dead. If this process is still waiting for replies from that process,
+    /// generates substitute replies.
     fn remove_unit(&mut self, unit: UnitId, deliveries: &mut Deliveries, cx: &mut impl Cx) {
         let member = unit.0 as u16 + 1;
         self.processes.kill(unit, cx);
@@ -100,8 +101,9 @@ impl MemberProcess {
         self.connections.send(member, to, Frame::Binary(bytes), cx);
     }
 
-    /// If the change adds or revives the unit `own`, starts that unit's process. If the change kills the unit, kills its process. Returns
-    /// true in these cases, which means that the change need not be sent to that process.
+    /// Called in the balancer's process before it sends `change` to the process of the unit `own`. If the change adds or revives
+    /// that unit, this function starts the unit's process. If the change kills that unit, it kills the process. In these cases it
+    /// returns true, and the change need not be sent.
     fn apply_to_process(
         &mut self,
         own: UnitId,

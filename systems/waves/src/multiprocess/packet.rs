@@ -1,5 +1,5 @@
-//! The wire format of binary messages between processes: a header with the network's secret key, the archived message,
-//! and an optional blob.
+//! The wire format of binary messages between processes: a header with the network's secret key, the message as serialized by
+//! rkyv (the *archive*), and an optional blob.
 //!
 //! | bytes | content |
 //! |---|---|

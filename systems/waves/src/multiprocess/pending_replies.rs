@@ -1,14 +1,14 @@
 //! Tracks unanswered requests to other processes.
 //!
-//! A core always replies to a request, but a process may die before it has replied. Requests to that process are then answered on its
-//! behalf, so that no requester waits forever.
+//! A core always replies to a request, but a process may die before it has replied. The requesting process then generates a
+//! substitute for each missing reply, so that it does not wait forever.
 
 use crate::message::{ArchivedMessage, Message, Recipient, ReplyTo};
 use crate::wave::counts::WaveCounts;
 use crate::wave::message::to_native;
 use std::collections::BTreeMap;
 
-/// A reply that is expected.
+/// Identifies a reply that this process expects from another process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reply {
     Loads(ReplyTo),
@@ -56,9 +56,9 @@ impl Reply {
         }
     }
 
-    /// Builds the reply on behalf of a dead process. `was_sent` matters only for a task offer. If the offer was sent,
-    /// the process may have accepted the task, so the task is treated as lost with the process. If the offer was never
-    /// sent, the task returns to its unit.
+    /// Builds the reply on behalf of a dead process. `was_sent` is true if the request had been sent before the process was known
+    /// to be dead. It matters only for a task offer. If the offer was sent, the process may have accepted the task, so the task
+    /// is treated as lost with the process. If the offer was never sent, the task returns to its unit.
     pub(super) fn for_dead_process(self, was_sent: bool) -> Message {
         match self {
             Self::Loads(reply_to) => {
@@ -85,7 +85,7 @@ impl PendingReplies {
         self.by_member.entry(member).or_default().extend(Reply::expected(message));
     }
 
-    /// Removes the expected replies that a message from `member` contains.
+    /// Handles a message from `member`. Any replies in the message are removed from the list of outstanding replies.
     pub(super) fn remove(&mut self, member: u16, message: &ArchivedMessage) {
         let Some(pending) = self.by_member.get_mut(&member) else { return };
         for given in Reply::given(message) {

@@ -13,7 +13,7 @@ pub(super) struct Processes {
     pub(super) units: BTreeMap<ChildId, (UnitId, bool)>,
     /// The incomplete last line of each process's standard error.
     pub(super) logs: BTreeMap<ConnId, (UnitId, Vec<u8>)>,
-    /// The arguments that follow `unit`.
+    /// The command-line arguments that each process gets after the subcommand `unit`.
     pub(super) arguments: Vec<Box<str>>,
 }
 

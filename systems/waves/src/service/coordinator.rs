@@ -1,5 +1,5 @@
-//! State that only the first core keeps: which cores have tasks to balance, and recent wave reports for newly opened
-//! pages.
+//! State that only the first core, the *coordinator*, keeps. It records which cores have tasks to balance. It also stores the
+//! reports of recent waves, so that a newly opened web page can show them.
 
 use crate::wave::WaveId;
 use machine::{CoreId, Metrics};
@@ -42,7 +42,8 @@ impl Coordinator {
         }
     }
 
-    /// Returns the reports as a JSON list without brackets. If `of` is given, only that wave's report is included.
+    /// Returns the reports as comma-separated JSON objects, without the enclosing `[` and `]`. If `of` is given, only that wave's
+    /// report is included.
     pub(super) fn reports(&self, of: Option<WaveId>) -> String {
         let begin = of.map_or(String::new(), |wave| format!("{{\"wave\":\"{wave}\","));
         let reports = self.reports.iter().map(|report| &**report).filter(|report| report.starts_with(&begin));

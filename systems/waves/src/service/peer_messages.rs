@@ -30,8 +30,8 @@ impl Waves {
                 let reply_to: ReplyTo = to_native(reply_to);
                 let core = units.core_state(now, network, events);
                 let wave = waves.start(kind, unit, reply_to, network, core);
-                // A request that waits for the wave's result is not notified that the wave has started. It gets this
-                // reply only if the wave could not be started.
+                // `Request` and `Asker` recipients always get `WaveStarted`. A `ResultRequest` waits for the wave's result
+                // instead, so it gets `WaveStarted` only if the wave could not be started.
                 if wave.is_none() || matches!(reply_to.recipient, Recipient::Request(_) | Recipient::Asker(_))
                 {
                     let wave = wave.map(WaveId::to_bits);
@@ -129,7 +129,8 @@ impl Waves {
             for core in cx.shard().other_cores() {
                 cx.send_to_core(core, &message);
             }
-            // Apply it here immediately, because the next request may depend on it.
+            // Apply the change on this core directly instead of through a message, because the next request must be validated
+            // against the changed network.
             self.apply(change, cx.now());
             self.events.note(|| change.json());
         }

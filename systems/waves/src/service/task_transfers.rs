@@ -1,4 +1,4 @@
-//! Moves tasks between units, for a balancer's plan or an HTTP request.
+//! Moves tasks between units, either to carry out a balancer's plan or to serve an HTTP request.
 //!
 //! The source unit's core removes the tasks and offers them to the target unit's core, which accepts or refuses each
 //! one.

@@ -1,4 +1,4 @@
-//! The timers of one core. None is set while there is nothing to do.
+//! The timers of one core. While the core has nothing to do, no timer is set.
 
 use core::time::Duration;
 use machine::{Context, Instant, TimerId};
@@ -11,7 +11,7 @@ pub(super) const TASKS: TimerId = TimerId(2);
 pub(super) const REBALANCE: TimerId = TimerId(3);
 /// Sends the pending live events.
 pub(super) const LIVE_EVENTS: TimerId = TimerId(4);
-/// Checks the waves that were started on this core.
+/// Checks whether the waves that were started on this core have ended or timed out.
 pub(super) const STARTED_WAVES: TimerId = TimerId(5);
 /// Aborts timed-out deliveries to external programs.
 pub(super) const DELIVERIES: TimerId = TimerId(6);

@@ -10,7 +10,7 @@ use core::time::Duration;
 use machine::{Instant, Metrics};
 use std::sync::Arc;
 
-/// The maximum number of units that finish tasks in one event. The rest follow in the next event.
+/// One timer event finishes the due tasks of at most this many units. If more units have due tasks, the timer fires again.
 const UNITS_MAX: usize = 1024;
 
 #[derive(Debug)]
@@ -57,7 +57,7 @@ impl LocalUnits {
         all.filter(|(_, state)| state.is_alive).map(|(unit, state)| (*unit, state.load))
     }
 
-    /// Updates the units after a network change, which `network` must already include.
+    /// Updates the units after a network change. The caller must apply the change to `network` first.
     pub(super) fn apply(
         &mut self,
         change: &NetworkChange,
@@ -131,7 +131,8 @@ impl LocalUnits {
         events.load_changed(self.partition.unit(local), load);
     }
 
-    /// Returns whether any local unit has tasks, or `None` if that has not changed since the last call.
+    /// Checks whether any local unit has tasks, including tasks in transit. Returns the answer if it differs from the answer at
+    /// the previous call, and `None` otherwise.
     pub(super) fn has_tasks_changed(&mut self) -> Option<bool> {
         let has_tasks = self.tasks.present() + self.tasks.moving() > 0;
         (core::mem::replace(&mut self.had_tasks, has_tasks) != has_tasks).then_some(has_tasks)

@@ -55,7 +55,7 @@ impl LocalWaves {
         }
     }
 
-    /// Handles the decision of an echo's initiator, which is a local unit.
+    /// Handles the result of an echo that a local unit has started. The result is known when that unit decides.
     pub(super) fn echo_decided(
         &mut self,
         wave: WaveId,
@@ -63,7 +63,7 @@ impl LocalWaves {
         events: &mut LiveEvents,
         cx: &mut impl Cx,
     ) {
-        // Use the network in which the wave started, because it may have been replaced since.
+        // Use the network as it was when the wave started, because the current network may be a replacement with different units.
         let Some((network, missing)) = self.started.missing(wave, decision) else { return };
         if self.running.info(wave).is_some_and(|info| info.purpose == Purpose::Status) {
             let tree = spanning_tree::json(network, wave.initiator, &decision.readings);
@@ -73,7 +73,8 @@ impl LocalWaves {
         proceed(wave, next, events, cx);
     }
 
-    /// Sends the spanning tree to its requester, or else to all WebSockets of the balancer's interface.
+    /// Sends the spanning tree to the requester that is waiting for it. If no requester is waiting, sends the tree to all
+    /// WebSockets of the balancer's interface.
     fn send_tree(&self, wave: WaveId, tree: String, cx: &mut impl Cx) {
         let reply_to = self.started.reply_to(wave).unwrap_or(ReplyTo::NOBODY);
         if let Recipient::ResultRequest(_) | Recipient::Asker(_) = reply_to.recipient {

@@ -19,8 +19,8 @@ pub enum NetworkChange {
     Heal(u32, u32),
     /// Adds a unit with links to the units in `linked_to`.
     Add { name: String, port: u16, cpu: u32, linked_to: Vec<u32> },
-    /// Replaces the network with an intact new one. `topology` is the text of its file, and `label` describes its
-    /// origin.
+    /// Replaces the whole network. In the new network, all units are alive and no link is cut. `topology` is the content of a
+    /// topology file, and `label` describes where that file came from.
     Replace { topology: String, label: String },
 }
 

@@ -3,8 +3,8 @@
 //! A tree is nested: `{"name","port","cpu","children":[…]}`. A graph is flat:
 //! `{"nodes":[{"name","port","cpu"},…],"links":[[a,b],…]}`.
 //!
-//! Each end of a link is a node's index, name or port. Numbers are normally read as indices. However, all numbers in the links are read as
-//! ports if at least one number is not a valid index and at least one number is a node's port.
+//! Each end of a link is a node's index, name or port. The numbers in one file are either all indices or all ports. They are read
+//! as indices if every number is a valid index, or if no number is a node's port. Otherwise they are read as ports.
 //!
 //! By default, a node has the name `unit-INDEX`, the port 8000 + INDEX, and one CPU. Errors include a line number.
 
@@ -28,7 +28,7 @@ pub enum FileError {
     InvalidValue(String),
     /// The units and links do not make a network.
     Network(NetworkError),
-    /// Another error, with its line number.
+    /// Wraps one of the other errors, and adds the number of the line on which it occurred.
     At(usize, Box<Self>),
 }
 
@@ -188,8 +188,8 @@ fn graph(nodes: &Value, links: Option<&Value>) -> Result<Network, LocatedError> 
     let ports: BTreeSet<u64> = units.iter().map(|unit| unit.port.into()).collect();
     let are_indexes = numbers.iter().all(|number| *number < units.len() as u64)
         || numbers.iter().all(|number| !ports.contains(number));
-    // Maps each name and number that a link may use, as JSON text, to its node. The value is `None` if several nodes
-    // match.
+    // A link refers to a node by name or by number. This map leads from the JSON text of each such reference to the node's index.
+    // The value is `None` if several nodes match.
     let mut ends: BTreeMap<String, Option<u32>> = BTreeMap::new();
     for (unit, index) in units.iter().zip(0..) {
         let number = if are_indexes { index } else { u32::from(unit.port) };

@@ -1,7 +1,7 @@
 //! Generates graphs of ten families from a seed, for `waves generate` and for the comparison of balancers.
 //!
 //! Every generated graph is connected, because a wave reaches one component only. Some of the published models can produce several
-//! components. In that case, each additional component is linked to a random unit with a lower number.
+//! components. In that case, the lowest-numbered unit of each additional component is linked to a random unit with a lower number.
 
 use super::partition::{leader, leaders};
 use machine::{Rng, Seed};
@@ -35,12 +35,12 @@ pub enum Family {
     /// Barabási–Albert: a new unit links to others with a probability in proportion to their degree (Barabási and
     /// Albert 1999).
     BarabasiAlbert {
-        /// Links of each new unit.
+        /// The number of existing units to which each new unit is linked.
         links: u32,
     },
     /// Watts–Strogatz: a ring lattice of which some links are rewired (Watts and Strogatz 1998).
     WattsStrogatz {
-        /// Neighbours on each side.
+        /// The number of neighbours that a unit has on each side in the ring, before any link is rewired.
         near: u32,
         /// The probability that a link is rewired.
         rewired: f64,
@@ -107,7 +107,7 @@ fn erdos_renyi(count: u32, links: f64, rng: &mut Rng) -> Vec<(u32, u32)> {
     let n = u64::from(count);
     let most = n * n.saturating_sub(1) / 2;
     let wanted = ((f64::from(count) * links.max(0.0)).round() as u64).min(most);
-    // For more than half of all possible links, it is faster to remove random links from the complete graph.
+    // If more than half of all possible links are wanted, it is faster to start with the complete graph and remove random links.
     if wanted > most / 2 {
         let mut all = complete(count);
         while all.len() as u64 > wanted {

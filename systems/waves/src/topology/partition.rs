@@ -1,7 +1,8 @@
 //! Assigns units to cores. A partition holds the units of one core, together with their neighbours.
 //!
-//! A partition is immutable. A network change creates a new one, and running waves keep the old one. The neighbours of
-//! all units are stored in one array, so that a wave over a hundred thousand links reads memory sequentially.
+//! A partition is immutable. Adding a unit or replacing the network creates a new partition, and running waves keep the old
+//! partition. An *edge* is one unit's end of a link. The edges of all units of the partition are stored in one array, so that a
+//! wave over a hundred thousand links reads memory sequentially.
 
 use super::{Network, UnitId};
 use machine::{CoreId, NodeId, ShardInfo};
@@ -156,7 +157,7 @@ impl Partition {
         self.roles[edge]
     }
 
-    /// The edge from a unit to that neighbour.
+    /// Returns the edge from the unit `local` to `neighbour`, or `None` if the two are not linked.
     pub(crate) fn edge_to(&self, local: LocalId, neighbour: UnitId) -> Option<usize> {
         let edges = self.edges_of(local);
         let neighbours = &self.neighbours[edges.clone()];
@@ -211,7 +212,7 @@ fn edges(
     (offsets, found.iter().map(|found| found.1).collect(), found.iter().map(|found| found.2).collect())
 }
 
-/// Returns each unit's component and each component's size. A component is identified by its first unit.
+/// Returns each unit's component and each component's size. A component is identified by its lowest-numbered unit.
 fn components(network: &Network) -> (Vec<u32>, Vec<ComponentSize>) {
     let mut leaders = leaders(network.units().len() as u32, network.links().iter().map(|(a, b)| (a.0, b.0)));
     let mut sizes = vec![ComponentSize::default(); leaders.len()];
@@ -235,7 +236,7 @@ pub(super) fn leaders(count: u32, links: impl Iterator<Item = (u32, u32)>) -> Ve
     leaders
 }
 
-/// Returns the first unit of `unit`'s component, and compresses the path for later calls.
+/// Returns the lowest-numbered unit of `unit`'s component, and compresses the path for later calls.
 pub(super) fn leader(leaders: &mut [u32], unit: u32) -> u32 {
     let mut at = unit;
     while leaders[at as usize] != at {

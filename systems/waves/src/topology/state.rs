@@ -56,13 +56,13 @@ impl NetworkState {
         self.graph.reachable(from, |a, b| self.is_alive(a) && self.is_alive(b) && !self.is_cut(a, b))
     }
 
-    /// The changes that lead from the intact graph to this state.
+    /// Returns a `Kill` for each dead unit and a `Cut` for each cut link. Applying them to the intact graph reproduces this state.
     pub(crate) fn damage(&self) -> impl Iterator<Item = NetworkChange> + '_ {
         let dead = self.dead.iter().map(|unit| NetworkChange::Kill(unit.0));
         dead.chain(self.cut.iter().map(|(a, b)| NetworkChange::Cut(a.0, b.0)))
     }
 
-    /// Returns the number of changes so far, or `None` while a unit is dead or a link is cut. If the number is the same
+    /// Returns the number of changes so far, or `None` while a unit is dead or a link is cut. If this returns the same number
     /// before and after a wave, nothing failed during the wave.
     pub(crate) fn intact_version(&self) -> Option<u64> {
         (self.dead.is_empty() && self.cut.is_empty()).then_some(self.changes)
@@ -114,7 +114,8 @@ impl NetworkState {
             }
             NetworkChange::Replace { topology, .. } => {
                 let Ok(graph) = file::read(topology) else { return };
-                // Keep the change count, so that a wave that spans the replacement does not appear to have run undisturbed.
+                // Keep the change count. If it restarted at zero, `intact_version` could return the same number before and after
+                // the replacement, and a wave that was running at the time would appear to have been undisturbed.
                 let changes = self.changes;
                 *self = Self { changes, ..Self::new(Arc::new(graph), self.shard, self.placement.clone()) };
             }

@@ -15,7 +15,7 @@ pub struct UnitState {
     pub load: u32,
     /// The number of CPUs.
     pub cpu: u32,
-    /// When the unit started. It takes no part in older waves.
+    /// When the unit was created or last revived. The unit takes no part in waves that started before this time.
     pub born_at: Instant,
     /// Whether the unit is alive. Dead units receive nothing.
     pub is_alive: bool,
@@ -28,19 +28,19 @@ pub enum WaveEvent {
     Decided(WaveId, UnitId, Box<Decision>),
     /// A unit has given up on a neighbour.
     GaveUp(WaveId, Missing),
-    /// A unit has sent a message. This is only reported while a page is watching.
+    /// A unit has sent a message. This event is produced only while a client, such as the web page, is watching live events.
     Sent(WaveId, UnitId, UnitId, MessageKind),
 }
 
 /// A wave's state for one edge, which is one unit's end of a link.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct EdgeState {
-    /// The number of algorithm messages sent over this edge. It saturates at `u16::MAX`.
+    /// The number of messages sent over this edge, not counting heartbeats. It saturates at `u16::MAX`.
     pub(super) sent: u16,
-    /// The number of algorithm messages received over this edge. Only Finn's algorithm counts them, because it depends
+    /// The number of messages received over this edge, not counting heartbeats. Only Finn's algorithm counts them, because it depends
     /// on the order of messages.
     pub(super) received: u16,
-    /// The awaited message has arrived, or the unit has given up on it.
+    /// Whether the first message has arrived over this edge, or the unit has given up on the neighbour at the other end.
     pub(super) is_done: bool,
     /// The number of heartbeat intervals since the last message.
     pub(super) silent_intervals: u8,
@@ -50,7 +50,7 @@ pub(super) struct EdgeState {
 pub(super) struct AlgorithmContext<'a> {
     pub(super) wave: WaveId,
     pub(super) info: WaveInfo,
-    /// This core's units and edges at the time when the wave arrived.
+    /// This core's units and edges, as they were when the wave reached this core.
     pub(super) partition: &'a Partition,
     /// Indexed by local id.
     pub(super) units: &'a [UnitState],
@@ -119,8 +119,8 @@ pub(super) trait WaveAlgorithm: core::fmt::Debug + Send {
     /// Starts the wave at a unit. Does nothing if the unit is already taking part.
     fn start(&mut self, local: LocalId, cx: &mut AlgorithmContext<'_>);
 
-    /// Handles a message that a live unit has received over `edge`. The words hold the message's variable-length
-    /// lists.
+    /// Handles a message that a live unit has received over `edge`. `words` holds the message's variable-length lists, encoded as
+    /// 32-bit integers.
     fn receive(
         &mut self,
         local: LocalId,
@@ -130,7 +130,7 @@ pub(super) trait WaveAlgorithm: core::fmt::Debug + Send {
         cx: &mut AlgorithmContext<'_>,
     );
 
-    /// Whether a unit waits for a message over that edge.
+    /// Whether the unit `local` is waiting for a message over `edge`.
     fn awaits(&self, local: LocalId, edge: usize, cx: &AlgorithmContext<'_>) -> bool;
 
     /// Makes a unit stop waiting for messages over `edge`.

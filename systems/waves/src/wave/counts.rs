@@ -8,21 +8,21 @@ use rkyv::{Archive, Deserialize, Serialize};
 pub struct WaveCounts {
     /// Units that took part.
     pub joined: u32,
-    /// Messages of the algorithm that were sent.
+    /// Messages that were sent, not counting heartbeats.
     pub sent: u64,
-    /// Messages of the algorithm that arrived.
+    /// Messages that arrived, not counting heartbeats.
     pub received: u64,
     /// Received messages that no unit was waiting for: duplicates, or messages that arrived after a timeout.
     pub unexpected: u64,
     pub heartbeats: u64,
-    /// Edges on which a unit gave up.
+    /// The number of times that a unit gave up waiting for another unit.
     pub gave_up: u32,
     /// The highest number of messages sent on any one channel, which is one direction of a link.
     pub channel_max: u32,
     pub decided: u32,
-    /// The smallest number of units that any decision covers. The monitor uses it to check that every unit took part
-    /// before each decision. Timestamps cannot show that, because a core's clock does not advance within one turn of
-    /// its event loop.
+    /// Each decision is based on information from some number of units, and this is the smallest such number. The monitor uses it
+    /// to check that every unit took part before each decision. Timestamps cannot show the order of these events, because a
+    /// core's clock does not advance within one turn of its event loop.
     pub basis_min: Option<u32>,
     /// Units that take part and have not finished.
     pub unfinished: u32,

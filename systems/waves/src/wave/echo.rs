@@ -18,7 +18,7 @@ enum Parent {
     Unknown,
     /// The unit is the initiator and has no parent.
     Initiator,
-    /// The neighbour at that edge.
+    /// The parent is the neighbour at the other end of this edge.
     Edge(u32),
 }
 
@@ -28,7 +28,7 @@ struct Unit {
     /// The number of edges over which no message has arrived yet.
     waiting: u32,
     is_done: bool,
-    /// The numbers of units, tasks and CPUs in its subtree so far.
+    /// The numbers of units, tasks and CPUs in this unit's subtree, as far as its children have reported them.
     sums: [u32; 3],
 }
 
@@ -84,7 +84,7 @@ impl Echo {
         &mut self.lists[local.index()]
     }
 
-    /// Marks an edge as done, and completes the unit after its last edge.
+    /// Marks an edge as done. If the unit is not waiting on any other edge, calls `complete`.
     fn finish_edge(&mut self, local: LocalId, edge: usize, cx: &mut AlgorithmContext<'_>) {
         cx.edges[edge].is_done = true;
         let unit = &mut self.units[local.index()];
@@ -179,8 +179,8 @@ impl WaveAlgorithm for Echo {
         self.finish_edge(local, edge, cx);
     }
 
-    /// Sends a heartbeat to the unit's parent. No other neighbour can be waiting for this unit, because the unit sent
-    /// each of them its message when it joined.
+    /// Sends a heartbeat to the unit's parent. No other neighbour can be waiting for this unit, because this unit sent its only
+    /// message to each other neighbour when it joined the wave.
     fn send_heartbeats(&mut self, local: LocalId, cx: &mut AlgorithmContext<'_>) {
         if let Parent::Edge(edge) = self.units[local.index()].parent {
             cx.send_heartbeat(local, edge as usize);
@@ -199,7 +199,7 @@ impl WaveAlgorithm for Echo {
     }
 
     fn kill(&mut self, local: LocalId) {
-        // The unit counts as done without answering, so it sends no heartbeats and ignores messages.
+        // Mark the unit as done without answering its parent. A unit that is done sends no heartbeats and does not time out.
         self.units[local.index()].is_done = true;
     }
 }

@@ -2,17 +2,18 @@
 //! each of their neighbours.
 //!
 //! Finn 1979; Tel, *Introduction to Distributed Algorithms*, algorithm 6.9. A unit keeps two sets. Inc holds the units
-//! known to take part. NInc holds the units known to be *complete*, meaning that they have received a message from
-//! every in-neighbour. Whenever a set grows, the unit sends an update to every out-neighbour. It decides when the two
-//! sets are equal. Each set grows at most N times, where N is the number of units. A channel, which is one direction of a link, therefore
-//! carries at most 2·N messages.
+//! known to take part. NInc holds the units known to be *complete*, meaning that they have received a message from every
+//! in-neighbour. Whenever a set grows, the unit sends an update to every out-neighbour. Normally each neighbour is both an
+//! in-neighbour and an out-neighbour; with `Algorithm::Directed`, messages go only from parents to children. The unit decides
+//! when its two sets are equal. Each set grows at most N times, where N is the number of units. A channel, which is one direction
+//! of a link, therefore carries at most 2·N messages.
 //!
 //! The published algorithm sends whole sets, but here a message holds only the new members. Messages must therefore
 //! arrive in order. They are numbered per channel, and a unit gives up on a sender if a number is skipped.
 //!
-//! A third set holds the units that some unit has given up on. It propagates like the other two sets, and no unit waits
-//! for its members. A decision then covers the units in NInc, and lists the remaining units of the third set as
-//! missing. With failures, a channel carries at most 3·N messages.
+//! To tolerate failures, each unit keeps a third set, `given_up`. It holds the units that any participant has stopped waiting
+//! for. This set propagates like the other two, and no unit waits for its members. A decision then covers the units in NInc, and
+//! lists the remaining units of the third set as missing. With failures, a channel carries at most 3·N messages.
 
 use super::algorithm::{AlgorithmContext, WaveAlgorithm};
 use super::info::Algorithm;
@@ -22,7 +23,8 @@ use super::unit_set::UnitSet;
 use crate::topology::UnitId;
 use crate::topology::partition::{LinkRole, LocalId, Partition};
 
-/// The maximum network size for this algorithm. Each unit keeps three sets with one bit per unit.
+/// A Finn wave is not started in a connected component with more units than this. Each unit keeps three sets with one bit per
+/// unit, so memory use grows with the square of the number of units.
 pub(crate) const FINN_UNITS_MAX: usize = 1024;
 
 #[derive(Debug)]
@@ -84,12 +86,12 @@ pub(super) struct Finn {
     units: Vec<Option<Box<Unit>>>,
 }
 
-/// Whether a unit receives messages over that edge.
+/// Whether the local unit receives messages over `edge`.
 fn is_in(cx: &AlgorithmContext<'_>, edge: usize) -> bool {
     cx.info.algorithm != Algorithm::Directed || cx.partition.role(edge) == LinkRole::Child
 }
 
-/// Whether a unit sends messages over that edge.
+/// Whether the local unit sends messages over `edge`.
 fn is_out(cx: &AlgorithmContext<'_>, edge: usize) -> bool {
     cx.info.algorithm != Algorithm::Directed || cx.partition.role(edge) == LinkRole::Parent
 }
@@ -124,8 +126,8 @@ impl Finn {
         }
     }
 
-    /// Sends the new set members to all out-neighbours. The unit then makes its decision, provided that every unit in
-    /// Inc is either complete or given up on.
+    /// Sends the new set members to all out-neighbours. Then, if every member of Inc is also in NInc or in `given_up`, the unit
+    /// decides.
     fn send_news(&mut self, local: LocalId, news: &News, cx: &mut AlgorithmContext<'_>) {
         let [inc, ninc, given_up] = news;
         if !(inc.is_empty() && ninc.is_empty() && given_up.is_empty()) {
@@ -245,7 +247,8 @@ impl WaveAlgorithm for Finn {
         self.send_news(local, &news, cx);
     }
 
-    /// Sends a heartbeat to every out-neighbour, because any of them may be waiting for a unit that has not decided.
+    /// Sends a heartbeat to every out-neighbour, because any of them may be waiting for further messages from this unit until
+    /// this unit has decided.
     fn send_heartbeats(&mut self, local: LocalId, cx: &mut AlgorithmContext<'_>) {
         for edge in cx.partition.edges_of(local) {
             if is_out(cx, edge) {

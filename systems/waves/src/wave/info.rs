@@ -9,7 +9,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 /// Identifies a wave. A process never uses an id twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WaveId {
-    /// The unit that started the wave. If there are several initiators, this is the first.
+    /// The unit that started the wave. If several units start the same wave, this is the first of them.
     pub initiator: UnitId,
     /// A sequence number, from 1, that distinguishes waves with the same initiator.
     pub number: u32,
@@ -40,13 +40,13 @@ impl core::fmt::Display for WaveId {
 
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Algorithm {
-    /// Chang 1982; Tel, algorithm 6.5.
+    /// The Echo algorithm (Chang 1982; Tel, *Introduction to Distributed Algorithms*, algorithm 6.5).
     Echo,
-    /// Finn 1979; Tel, algorithm 6.9. Uses both directions of each link.
+    /// Finn's algorithm (Finn 1979; Tel, algorithm 6.9), with messages in both directions of each link.
     Finn,
-    /// Finn's algorithm with messages sent only from parents to children. That directed graph is not strongly
-    /// connected, so units decide too early and the result is not a true wave. This variant exists for compatibility
-    /// with programs that run Finn's algorithm this way.
+    /// Finn's algorithm with messages sent only from parents to children. A unit then learns nothing about the units below it,
+    /// and decides before all units have taken part. This is therefore not a true wave algorithm. This variant exists for
+    /// compatibility with programs that run Finn's algorithm this way.
     Directed,
 }
 
@@ -91,6 +91,6 @@ impl Purpose {
 pub struct WaveInfo {
     pub algorithm: Algorithm,
     pub purpose: Purpose,
-    /// When the wave started. Units that started later take no part.
+    /// When the wave started. Units that were created or revived after this time take no part.
     pub started_at: Instant,
 }

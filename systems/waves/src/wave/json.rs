@@ -5,9 +5,10 @@
 //! and a bare port is also accepted. This implementation adds further fields: the unit's port, the wave id, sums and
 //! sequence numbers.
 //!
-//! Other implementations omit the additional fields, so their units can take part in only one wave at a time. A reply from such a unit is
-//! attributed to the wave of the last message that we sent to that unit. Any other message from it starts a new wave. Such a unit's sums
-//! are computed from its tree, and its Finn messages are numbered in order of arrival.
+//! A neighbour may be another program that implements only the basic messages. Its messages have no wave id, so it can take part
+//! in only one wave at a time. A reply from such a neighbour is attributed to the wave of the last message that was sent to the
+//! neighbour. Any other message from the neighbour starts a new wave. The sums (the total numbers of units, tasks and CPUs) are
+//! computed from the tree in the neighbour's `payload`, and the neighbour's Finn messages are numbered in order of arrival.
 
 use super::info::{Algorithm, Purpose, WaveId, WaveInfo};
 use super::message::{MessageKind, WaveMessage, Word};
@@ -25,7 +26,8 @@ const UNNAMED_FROM: u32 = 1 << 31;
 /// The maximum depth of a received tree.
 const DEPTH_MAX: usize = 128;
 
-/// Converts the instants of this process to microseconds since 1970, which all processes of a machine have in common.
+/// Each process measures its instants from its own origin, so they cannot be compared between processes. This type converts them
+/// to and from microseconds since 1970, which mean the same in all processes of a machine.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SharedClock {
     /// Microseconds since 1970 at this process's instant zero.
@@ -44,12 +46,13 @@ impl SharedClock {
     }
 }
 
-/// A neighbour's latest wave, to which its messages without a wave id are attributed.
+/// The latest wave in which a neighbour took part. If the neighbour sends a message without a wave id, the message is attributed
+/// to this wave.
 #[derive(Clone, Copy, Debug)]
 struct LastWave {
     wave: WaveId,
     info: WaveInfo,
-    /// We sent the neighbour a message of this wave, and it has not replied.
+    /// Whether the neighbour was sent a message of this wave, and a reply is still expected.
     is_awaited: bool,
     /// How many messages of Finn's algorithm the neighbour has sent.
     messages: u32,
@@ -251,7 +254,8 @@ fn named_wave(value: &Value, is_echo: bool, clock: SharedClock) -> Option<(WaveI
     Some((wave, WaveInfo { algorithm, purpose: purpose(value)?, started_at }))
 }
 
-/// Returns the tree below `from`. If the wave collects no readings, the tree has only a root with the sums.
+/// Returns the subtree whose root is the unit `from`. If the wave does not collect the load of each unit, the result is a single
+/// node that holds the subtree's total tasks and CPUs.
 fn payload(from: UnitId, sums: [u32; 3], readings: &[Word], network: &Network) -> Value {
     let readings: Vec<Reading> = Reading::from_words(readings).collect();
     let tree = spanning_tree::json(network, from, &readings);
@@ -281,7 +285,8 @@ fn read_tree(
     Some(())
 }
 
-/// Returns the numbers of units, tasks and CPUs from the message, or computes them from its readings.
+/// Returns the total numbers of units, tasks and CPUs from the message's `sums` field. If that field is missing or invalid,
+/// computes the totals from `readings`.
 fn sums(value: &Value, readings: &[Reading]) -> [u32; 3] {
     let sums: Option<[u32; 3]> = value.get("sums").and_then(|sums| serde_json::from_value(sums.clone()).ok());
     sums.unwrap_or_else(|| {

@@ -5,10 +5,10 @@ use core::time::Duration;
 /// Timeouts and limits of waves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WaveLimits {
-    /// A unit gives up on a neighbour that is silent for this long. Detection may take up to a third longer. A larger
-    /// value tolerates slower units, but prolongs waves that meet a dead unit.
+    /// A unit gives up on a neighbour that is silent for this long. Silence is checked only periodically, so the unit may wait up
+    /// to a third longer than this. A larger value tolerates slower units, but prolongs waves that meet a dead unit.
     pub edge_timeout: Duration,
-    /// The maximum duration of a wave. After it, every unit finishes with a partial result.
+    /// When a wave has run for this long, every unit that is still waiting finishes with a partial result.
     pub wave_max: Duration,
     /// A core's units cannot start a wave while this many waves are running on the core. The core still joins waves that were started
     /// elsewhere, up to a total of `4 * waves_max` running waves.

@@ -1,8 +1,9 @@
 //! The messages that units send to each other in a wave.
 //!
-//! All messages that one event produces for a core are sent in one batch, which is archived as two flat arrays and read
-//! in place. Messages have a fixed size. Their variable-length lists (readings, missing units and set updates) are
-//! stored as words in the second array, so a message needs no allocation of its own.
+//! All messages that one event produces for a core are sent in one batch, which is serialized as two flat arrays and read in
+//! place. The first array holds the messages, which have a fixed size. Each message has up to three variable-length lists, for
+//! the loads of units, missing units or set updates. The lists are stored in the second array as 32-bit integers, called *words*,
+//! so a message needs no allocation of its own.
 
 #![allow(missing_docs, reason = "rkyv derives archived types without documentation")]
 
@@ -18,9 +19,9 @@ pub enum MessageKind {
     /// In an echo, spreads the wave to a neighbour.
     Explore,
     /// In an echo, returns the result of a subtree to its parent. The result consists of the subtree's numbers of
-    /// units, tasks and CPUs, its readings, and its missing units.
+    /// units, tasks and CPUs, the load of each of its units, and its missing units.
     Echo,
-    /// The reply of a unit that started after the wave and takes no part in it.
+    /// The reply of a unit that takes no part in the wave, because the unit was created or revived after the wave had started.
     Late,
     /// In Finn's algorithm, carries the new members of Inc, NInc and the given-up set. `finn.rs` explains these sets.
     Sets,
@@ -50,7 +51,7 @@ pub struct WaveMessage {
     pub to: u32,
     /// The offset of this message's words in the batch.
     pub words_from: u32,
-    /// How many words each of its lists has.
+    /// The length of each of the message's three lists, in words.
     pub lists: [u32; 3],
     /// For [`Echo`](MessageKind::Echo), the numbers of units, tasks and CPUs. For [`Sets`](MessageKind::Sets), the
     /// first element is the message's sequence number on its channel, from 1.
@@ -156,7 +157,7 @@ pub struct OutgoingMessages {
     batches: Vec<MessageBatch>,
 }
 
-/// The maximum capacity that is preallocated for the next batch after one is taken.
+/// When a batch is taken, its replacement is preallocated with the same capacity, but for no more than this many messages.
 const CAPACITY_MAX: usize = 256;
 
 impl OutgoingMessages {

@@ -1,15 +1,16 @@
 //! Determines which units are missing from the result of a wave.
 //!
-//! Listing the neighbours that units gave up on would be wrong in two ways. The wave may have reached such a neighbour by another path. And
-//! if the wave did not reach the neighbour, the units behind it would not be listed at all. The result is therefore compared with the whole
+//! During a wave, a unit gives up on a neighbour that does not answer. A list of these neighbours is not the list of missing
+//! units, for two reasons. First, the wave may have reached such a neighbour by another path. Second, the list lacks the units
+//! that can be reached only through such a neighbour. This module therefore compares the set of reached units with the whole
 //! network.
 
 use super::result::{Missing, MissingReason};
 use crate::topology::{Network, UnitId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Returns all units that are not in `reached`, in order. Each entry names the unit through which the wave should have
-/// reached the missing unit. `given_up` lists the known cases in which a unit gave up on a neighbour.
+/// Returns all units that are not in `reached`, in order. In each entry, `by` is the unit from which the wave should have
+/// continued towards the missing unit. `given_up` lists the known cases in which a unit gave up on a neighbour.
 pub(super) fn find(
     network: &Network,
     initiator: UnitId,

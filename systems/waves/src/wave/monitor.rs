@@ -1,9 +1,9 @@
 //! Monitors check the properties of every wave algorithm: termination, decision, dependence, and the number of
 //! messages.
 //!
-//! Tel, chapter 6, defines the first three. *Termination* means that the wave ends. *Decision* means that at least one
-//! unit decides. *Dependence* means that every unit takes part before each decision. The fourth property is that the
-//! wave stays within the algorithm's message bound.
+//! Chapter 6 of Tel's *Introduction to Distributed Algorithms* defines the first three. *Termination* means that the wave ends.
+//! *Decision* means that at least one unit decides, that is, learns the wave's result. *Dependence* means that every unit takes
+//! part before each decision. The fourth property is that the wave stays within the algorithm's message bound.
 //!
 //! Each core [counts](WaveCounts) the actions of its units, and the sum is checked when the wave ends. This costs a few
 //! additions per message, so monitors are always on. If something failed during the wave, the properties are not
@@ -13,7 +13,7 @@ use super::counts::WaveCounts;
 use super::info::Algorithm;
 use crate::topology::partition::ComponentSize;
 
-/// Whether a wave had a property.
+/// The outcome of checking one property of a finished wave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// The property held.

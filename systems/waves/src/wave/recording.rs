@@ -1,7 +1,7 @@
 //! Records the steps of a wave, so that the page can replay it message by message.
 //!
-//! Each core records the steps of its own units in order. A message always arrives after it was sent, so a reader can
-//! merge the steps of all cores without a common clock.
+//! Each core records the steps of its own units in order. The steps of all cores can be merged without a common clock, because
+//! the arrival of a message always belongs after the step that sent the message.
 
 #![allow(missing_docs, reason = "rkyv derives archived types without documentation")]
 
@@ -12,17 +12,18 @@ use machine::Instant;
 use rkyv::{Archive, Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// Waves are always recorded in networks of up to this many units. In larger ones, they are recorded while a page is
-/// watching.
+/// Waves are always recorded in networks of up to this many units. In larger networks, they are recorded only while a client is
+/// watching live events.
 pub(super) const ALWAYS_UNITS_MAX: usize = 256;
 
-/// The maximum number of steps of one wave per core, enough for an echo over thirty thousand links.
+/// A core records at most this many steps of one wave, and only counts further steps. The limit is enough for an echo over thirty
+/// thousand links.
 const STEPS_MAX: usize = 1 << 16;
 
-/// The maximum number of steps of all finished waves per core (8 MiB). The oldest waves are evicted first.
+/// A core keeps at most this many steps (6 MiB) of all finished waves together. Beyond the limit, it evicts the oldest waves.
 const ALL_STEPS_MAX: usize = 1 << 18;
 
-/// The maximum number of recorded waves per core. It equals the number of stored reports.
+/// A core keeps the recordings of at most this many waves. The coordinator keeps the same number of wave reports.
 const WAVES_MAX: usize = 64;
 
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]

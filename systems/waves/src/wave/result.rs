@@ -21,7 +21,7 @@ pub struct Reading {
 pub enum MissingReason {
     /// The unit was silent for too long.
     Silent,
-    /// The unit started after the wave.
+    /// The unit was created or revived after the wave had started.
     Late,
     /// No path leads to the unit.
     Apart,
@@ -38,7 +38,9 @@ impl MissingReason {
     }
 }
 
-/// Records that the unit `by` gave up on its neighbour `unit`. The result of the wave lacks whatever that neighbour would have reported.
+/// Records that the unit `by` gave up on its neighbour `unit`. The result of the wave lacks whatever that neighbour would have
+/// reported. The final report of a wave also has entries for units that lie further behind such a neighbour, so `unit` need not
+/// be a neighbour of `by` there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Missing {
     /// The unit that gave up.

@@ -1,6 +1,6 @@
 //! The waves that are running on one core's units.
 //!
-//! Waves can run concurrently, because each message names its wave and affects only that one. A late message must not
+//! Waves can run concurrently, because each message carries the ID of its wave and affects only that wave. A late message must not
 //! restart a finished wave. A wave's state is therefore kept until its initiator's core
 //! [finishes](RunningWaves::finish) the wave on all cores. After that, the wave's id is remembered for
 //! `WaveLimits::message_age_max`, so that its messages are dropped. A message that arrives even later is dropped
@@ -21,8 +21,9 @@ use machine::{CoreId, Instant};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A unit gives up on a neighbour after this many silent heartbeat intervals. The timeout is three intervals long. The limit is one
-/// interval more than that, because the silence may have begun just before the end of the first interval.
+/// A unit gives up on a neighbour after this many heartbeat ticks without a message from that neighbour.
+/// `WaveLimits::edge_timeout` is three heartbeat intervals long. The first tick may come right after the last message, so it
+/// takes four ticks to be sure that three whole intervals have passed.
 const SILENT_INTERVALS_MAX: u8 = 4;
 
 /// The maximum number of finished waves that are remembered, enough for a minute at a thousand waves per second.
@@ -39,7 +40,7 @@ pub struct CoreState<'a> {
     pub cut: &'a BTreeSet<(UnitId, UnitId)>,
     /// The units of this core, by local id.
     pub units: &'a [UnitState],
-    /// Whether a page is watching the messages of waves.
+    /// Whether a client, such as the web page, is watching live events. If so, each sent message produces an event.
     pub is_watched: bool,
 }
 
@@ -208,8 +209,8 @@ impl RunningWaves {
             }
         }
         let age_max = self.limits.message_age_max();
-        // The initiator's core normally finishes a wave. If the wave is still here at this age, that core is gone, so
-        // drop the wave.
+        // The initiator's core normally finishes a wave. If a wave is still here after `age_max`, the initiator's core must be
+        // gone, so drop the wave.
         self.waves.retain(|_, running| running.info.started_at + age_max > core.now);
         self.finished.retain(|_, until| *until > core.now);
     }

@@ -1,14 +1,15 @@
 //! Tracks the waves that this core's units have initiated. This module records each wave's requester and result, and detects when the wave
 //! has ended.
 //!
-//! An echo ends when its initiator has decided, and a Finn wave ends when all units have decided. The counts of all cores are then
-//! collected, and the monitors check the sum. Messages may still be in transit, so the collection is repeated until two
-//! consecutive sums are equal and every sent message was received (Mattern 1987, the four-counter method).
+//! An echo ends when its initiator has decided, and a Finn wave ends when all units have decided. This core then collects each
+//! core's counters for the wave (`WaveCounts`), and the monitors check their sum. In a Finn wave, messages may still be in
+//! transit at that point, so the collection is repeated until two consecutive sums are equal and every sent message was received
+//! (Mattern 1987, the four-counter method).
 //!
-//! After a failure, some units may never be reached and some messages may never arrive. If a Finn wave lasts longer
-//! than the edge timeout, the counts are therefore collected periodically. The wave is declared over when three
-//! conditions hold: a failure has occurred, no participant is still waiting, and the counts have not changed since the
-//! previous collection.
+//! After a failure, some units may never be reached and some messages may never arrive. The rule above would then never end a
+//! Finn wave. So once a Finn wave has lasted longer than `WaveLimits::edge_timeout`, the counts are collected periodically. The
+//! wave is declared over when three conditions hold: a failure has occurred, no participant is still waiting, and the counts have
+//! not changed since the previous collection.
 
 use super::counts::WaveCounts;
 use super::info::{Algorithm, WaveId, WaveInfo};
@@ -24,7 +25,7 @@ use machine::Instant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A report lists at most this many missing units, along with their total number.
+/// A report lists at most this many missing units. Its `missing_count` field still counts all of them.
 const MISSING_MAX: usize = 64;
 
 /// The next action for a wave.
@@ -161,12 +162,12 @@ impl StartedWaves {
         Some((network, missing::find(network, wave.initiator, &reached, &decision.missing)))
     }
 
-    /// Records when the network was replaced, so that older waves have no effect on the new one.
+    /// Records when the network was replaced, so that waves that started earlier have no effect on the new network.
     pub(crate) fn replace_network(&mut self, at: Instant) {
         self.network_since = at;
     }
 
-    /// Whether a wave started in the current network.
+    /// Whether a wave started after the most recent replacement of the network.
     pub(crate) fn is_current(&self, info: WaveInfo) -> bool {
         info.started_at >= self.network_since
     }

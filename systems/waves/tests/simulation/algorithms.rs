@@ -47,7 +47,8 @@ fn is_exact(network: &mut TestNetwork, wave: WaveId) -> Result<(), String> {
     }
 }
 
-/// Checks that an echo has read every unit once, over a spanning tree of links, with the right sums.
+/// Checks that an echo has reported the load of every unit exactly once, that the links to parents form a spanning tree, and that
+/// the totals of units, tasks and CPUs are correct.
 fn echo_is_exact(network: &mut TestNetwork, wave: WaveId, observed: &ObservedWave) -> Result<(), String> {
     let [decision] = &observed.decisions.get(&wave.initiator).map_or(&[][..], Vec::as_slice) else {
         return Err(format!("decided {:?}", observed.decisions.keys()));
@@ -93,7 +94,8 @@ fn is_tree(network: &TestNetwork, root: UnitId, decision: &Decision) -> Result<(
     Ok(())
 }
 
-/// Checks that every unit has decided once, with all units covered and within the message bound.
+/// Checks that every unit has decided exactly once, that each decision covers all units, and that the number of messages is
+/// within the algorithm's bound.
 fn finn_is_exact(network: &TestNetwork, observed: &ObservedWave) -> Result<(), String> {
     let all = all_units(network);
     let decided: BTreeSet<UnitId> = observed.decisions.keys().copied().collect();
@@ -136,7 +138,7 @@ fn finn_decisions_cover_all_units_within_the_message_bound() {
     });
 }
 
-/// In directed mode every unit decides, and the root does so before it knows of any other unit.
+/// In directed mode every unit decides, and the root decides before it knows of any other unit.
 #[test]
 fn directed_finn_decides_early_without_a_violation() {
     for_seeds(SEEDS, |seed| {
@@ -163,7 +165,7 @@ fn directed_finn_decides_early_without_a_violation() {
 #[test]
 fn a_hundred_waves_at_once_do_not_interfere() {
     for_seeds(SEEDS, |seed| {
-        // One seed here takes as long as a hundred seeds of the other tests.
+        // Run only every hundredth seed, because one seed of this test takes as long as a hundred seeds of the other tests.
         if !seed.is_multiple_of(100) {
             return;
         }
@@ -185,8 +187,8 @@ fn a_hundred_waves_at_once_do_not_interfere() {
     });
 }
 
-/// Units die and revive, links are cut and messages lost while waves are running. Every wave whose initiator is alive
-/// ends, and its result lists all missing units.
+/// While waves are running, units die and revive, links are cut, and messages are lost. Every wave whose initiator survives must
+/// end, and its result must list all missing units.
 #[test]
 fn waves_terminate_under_faults_and_list_missing_units() {
     let (mut missed, mut runs) = ([0; 2], 0);
@@ -217,7 +219,7 @@ fn waves_terminate_under_faults_and_list_missing_units() {
             }
         }
     });
-    // A run with a single seed need not cover both cases.
+    // Both Echo and Finn must have missed units at least once, unless only a single seed was run.
     assert!(runs == 1 || missed.iter().all(|count| *count > 0), "nothing was ever missing: {missed:?}");
 }
 

@@ -1,4 +1,4 @@
-//! Seeded simulations of networks. They share one binary, because the simulation is slow to compile.
+//! Seeded simulations of networks. All tests are in one binary, so that the simulator, which is slow to compile, is compiled only once.
 
 mod algorithms;
 mod requests;

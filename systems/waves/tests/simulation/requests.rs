@@ -17,7 +17,7 @@ const RING: &[(u32, u32)] = &[(0, 1), (1, 2), (2, 3), (3, 4), (4, 5), (5, 0)];
 const THREE: &str = r#"{"nodes":["a","b","c"],"links":[[0,1],[1,2]]}"#;
 const TWO_PARTS: &[(u32, u32)] = &[(0, 1), (1, 2), (3, 4), (4, 5)];
 
-/// Six units over three cores, and a client of their balancer.
+/// Creates a simulation of six units on three cores, and connects a client to the main HTTP port.
 fn network(links: &[(u32, u32)]) -> (Simulation<Waves>, Client) {
     network_of_seed(7, links)
 }
@@ -126,7 +126,7 @@ fn partial_tree_lists_the_missing_units() {
     );
 }
 
-/// The reply must come immediately, although the wave itself ends only when it expires.
+/// When the initiator dies, the request must fail immediately, although the wave itself ends only at its time limit.
 #[test]
 fn echo_request_fails_when_its_initiator_dies() {
     let (mut sim, client) = network(LINE);
@@ -192,7 +192,8 @@ fn uploaded_topology_replaces_the_network() {
     assert!(tree.matches("\"name\"").count() == 3 && !tree.contains("missing"), "{tree}");
 }
 
-/// The loads are collected from all cores, so the topology can be replaced before the last core replies.
+/// A load query waits for replies from all cores. If the topology is replaced before the last reply arrives, the queried unit may
+/// be gone, but the request must still get a response.
 #[test]
 fn load_query_is_answered_when_its_unit_is_removed() {
     for seed in 0..20 {
@@ -212,7 +213,7 @@ fn load_query_is_answered_when_its_unit_is_removed() {
 fn old_waves_do_not_affect_a_replaced_network() {
     let (mut sim, client) = network(LINE);
     let waiting = sim.connect(NODE, 0);
-    // With a dead unit, waves take a second to time out.
+    // Kill a unit, so that the waves wait a second for it and are still running when the network is replaced.
     fetch(&mut sim, client, "POST", "/kill?unit=8004");
     fetch(&mut sim, client, "POST", "/waves?algorithm=finn&purpose=tasks");
     request(&mut sim, waiting, "GET", "/units/8005/echo");

@@ -200,7 +200,7 @@ fn idle_network_fires_no_timers_and_sends_no_messages() {
         request(&mut sim, client, "GET", "/finn_ws");
         assert!(answered(&mut sim, &[(client, 1)]));
         sim.finish(client);
-        // The tasks of that wave take ten seconds.
+        // The Finn wave gives each unit a task that takes ten seconds. Wait until these tasks have long finished.
         sim.run_for(Duration::from_secs(300));
         assert_eq!(number(&sim, "waves_tasks") + number(&sim, "waves_under_way"), 0);
         let before = (sim.counts().of("on_timer"), sim.counts().of("on_peer"));

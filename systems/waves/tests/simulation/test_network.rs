@@ -44,9 +44,9 @@ pub(crate) struct TestNetwork {
     pub(crate) waves: BTreeMap<WaveId, ObservedWave>,
     pub(crate) dead: BTreeSet<UnitId>,
     cut: BTreeSet<(UnitId, UnitId)>,
-    /// Messages that are lost, per thousand.
+    /// The probability that a message is lost, in thousandths.
     pub(crate) loss: u64,
-    /// Messages that are duplicated, per thousand.
+    /// The probability that a message is duplicated, in thousandths.
     pub(crate) duplication: u64,
     pub(crate) faults: u64,
     pub(crate) limits: WaveLimits,
@@ -229,7 +229,8 @@ impl TestNetwork {
         }
     }
 
-    /// Delivers all messages, and lets time pass when there are none, until every wave is over or has lasted too long.
+    /// Runs until every wave has ended or exceeded its time limit, and then records the monitors' verdicts. Time advances only
+    /// while no message is in flight.
     pub(crate) fn finish(&mut self) {
         let ticks_max = self.limits.wave_max.as_nanos() / self.limits.heartbeat_interval().as_nanos() + 20;
         for _ in 0..ticks_max {
@@ -256,8 +257,9 @@ impl TestNetwork {
         assert!(self.cores.iter().all(|core| core.waves.is_empty()), "a wave is still running");
     }
 
-    /// Whether a decision accounts for all missing units. Every uncounted unit must be listed as missing, or be
-    /// connected to a listed unit through other uncounted units.
+    /// Whether a decision accounts for all missing units. `counted` holds the units that the decision covers. Every other unit
+    /// that is connected to `from` must be listed as missing, or be reachable from a listed unit through units that are not in
+    /// `counted`.
     pub(crate) fn names_all_missing(
         &self,
         counted: &BTreeSet<UnitId>,

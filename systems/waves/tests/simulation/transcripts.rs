@@ -1,4 +1,5 @@
-//! The HTTP interface as a transcript, against a simulation. `systems/serve` runs the same file against a real process.
+//! Replays transcripts of HTTP and WebSocket sessions against a simulation. The tests in `systems/serve` replay the same files
+//! against a real process.
 
 use machine::NodeId;
 use sim::transcript::{Transcript, run_world};

@@ -2,12 +2,12 @@
 
 use serde_json::{Deserializer, Value};
 
-/// A step into a JSON value.
+/// One component of a path to a nested JSON value.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Part {
-    /// The value of that key of an object.
+    /// Selects the value that an object has under this key.
     Key(&'static str),
-    /// That element of a list.
+    /// Selects the element of an array at this index.
     Index(usize),
 }
 

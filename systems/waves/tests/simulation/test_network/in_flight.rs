@@ -1,5 +1,5 @@
-//! Messages in flight. They arrive in random order, except that Finn messages keep their order per channel, as they do
-//! between cores.
+//! Messages in flight. They arrive in random order, except that the messages of Finn's algorithm keep their order on each channel
+//! (one direction of a link), as they do between real cores.
 //!
 //! A Finn wave has thousands of messages in flight, so they are indexed by channel.
 
@@ -23,7 +23,7 @@ type Channel = (u64, u32, u32);
 #[derive(Default)]
 pub(crate) struct InFlight {
     messages: Vec<Sent>,
-    /// For each channel that keeps order, the indexes of its messages by their number.
+    /// For each channel that preserves order, maps the `number` of each of its messages to the message's index in `messages`.
     channels: BTreeMap<Channel, BTreeMap<u64, usize>>,
 }
 
