@@ -1,5 +1,5 @@
-//! Notifications for systemd units with `Type=notify`. They report that the program is ready, and which process is the
-//! main one after a hot upgrade.
+//! Notifications for systemd units with `Type=notify`. They report that the program is ready, and, after a hot upgrade, that the
+//! new process is the unit's main process.
 
 use std::ffi::OsStr;
 use std::io;

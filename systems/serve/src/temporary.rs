@@ -3,7 +3,8 @@
 //!
 //! Directories left behind by killed programs are removed, but those of running programs must stay. A process ID cannot show
 //! whether a directory's owner is still running, because containers may share the temporary directory without sharing a PID
-//! namespace. Each directory therefore has a lock file, which the kernel unlocks when the last process that holds it exits.
+//! namespace. Each directory therefore contains a file that its owner keeps locked. The kernel releases the lock when the last
+//! process that holds it exits, so an unlocked file means that the directory is abandoned.
 
 use reactor::ExitError;
 use std::fs::{File, Permissions};
@@ -12,11 +13,11 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 use tempfile::TempDir;
 
-/// The file that is locked while a directory is in use. Directories without it are never removed.
+/// The file that is locked while a directory is in use. The cleanup of abandoned directories skips any directory that lacks this file.
 const LOCK: &str = ".in-use";
 
-/// The maximum number of attempts to create a directory. Another process's cleanup can remove a new directory before it is
-/// locked.
+/// The maximum number of attempts to create a directory. An attempt fails if another process mistakes the new directory for an
+/// abandoned one, and removes it before this process has locked it.
 const ATTEMPTS_MAX: usize = 10;
 
 /// A temporary directory that is removed with its contents on drop.
@@ -59,7 +60,7 @@ impl TemporaryFolder {
             let lock = File::create(folder.path().join(LOCK))?;
             lock.lock()?;
             if folder.path().exists() {
-                // Set the mode explicitly, because the umask applies at creation.
+                // Set the mode in a separate call, because the umask could clear bits of a mode that is given at creation.
                 std::fs::set_permissions(folder.path(), Permissions::from_mode(mode))?;
                 return Ok(Self { folder, _lock: lock });
             }

@@ -78,7 +78,7 @@ impl AcceptOptions {
         !self.tls_cert.is_empty()
     }
 
-    /// Returns the settings for listeners. The caller may add those for dials and links.
+    /// Returns the TLS settings for listeners. The caller may add settings for outgoing connections and for links between nodes.
     ///
     /// # Errors
     /// Fails with exit status 2 if the options contradict each other.
@@ -111,7 +111,8 @@ impl AcceptOptions {
         let files: [(&str, &[PathBuf]); 3] =
             [("cert", &self.tls_cert), ("key", &self.tls_key), ("client-ca", self.tls_client_ca.as_slice())];
         for (name, paths) in files {
-            // Symbolic links are not resolved, because a renewal changes their targets.
+            // Do not resolve symbolic links. Renewing a certificate can point a link at a new file, and the child must then load
+            // that file.
             let paths = paths.iter().map(|path| std::path::absolute(path).unwrap_or_else(|_| path.clone()));
             words.extend(paths.map(|path| format!("--tls-{name}={}", path.display())));
         }
@@ -163,7 +164,7 @@ impl DialOptions {
         Ok(config)
     }
 
-    /// Loads the files for a program that only dials.
+    /// Loads the certificates and the key for a program that makes outgoing TLS connections but accepts none.
     ///
     /// # Errors
     /// Fails with exit status 2 if an option or a file is unusable.
@@ -174,14 +175,14 @@ impl DialOptions {
     }
 }
 
-/// Pairs each certificate with its key. A certificate without a key file must contain its key.
+/// Pairs each certificate with its key. If no key file is given for a certificate, the certificate's file must also contain the key.
 pub(crate) fn certificate_files(chains: &[PathBuf], keys: &[PathBuf]) -> Vec<CertificateFiles> {
     let pair = |(index, chain)| CertificateFiles::new(chain, keys.get(index).unwrap_or(chain));
     chains.iter().enumerate().map(pair).collect()
 }
 
-/// Lets the subcommands that only dial accept `--tls-cert` and `--tls-key` for their client certificate, and
-/// the `--cacert` of curl and redis-cli.
+/// Adds option aliases to the subcommands that are only clients. `--tls-cert` and `--tls-key` stand for `--tls-client-cert` and
+/// `--tls-client-key`. `--cacert`, as in curl and redis-cli, stands for `--tls-ca`.
 pub(crate) fn with_client_aliases(command: Command) -> Command {
     let is_server = command.get_arguments().any(|arg| arg.get_id() == "tls_cert");
     command.mut_subcommands(with_client_aliases).mut_args(|arg| match arg.get_id().as_str() {

@@ -1,7 +1,7 @@
-//! Finds the system setting that denies user namespaces. `faas` and `scheduler` need user namespaces for their sandbox,
-//! unless they run as root.
+//! Finds out which system setting prevents this process from using user namespaces. `faas` and `scheduler` need user namespaces
+//! for their sandbox, unless they run as root.
 //!
-//! This module reads the settings, because the error number of the failed system call does not identify the cause. Under
+//! This module reads the settings, because the `errno` of a failed attempt to set up a namespace does not identify the cause. Under
 //! Ubuntu's AppArmor policy, creating the namespace even succeeds, and only a later call fails.
 
 use std::path::Path;
@@ -13,7 +13,7 @@ fn denial() -> Option<String> {
     diagnose(read, &std::env::current_exe().ok()?)
 }
 
-/// Appends the [`denial`], if there is one, to a message about a sandbox that is unavailable.
+/// Takes a message that reports an unavailable sandbox. If a system setting is the cause, appends the explanation from [`denial`].
 pub(crate) fn explained(message: String) -> String {
     match denial() {
         Some(cause) => format!("{message}. {cause}"),
@@ -51,7 +51,8 @@ fn diagnose(read: impl Fn(&str) -> Option<String>, program: &Path) -> Option<Str
 /// `scripts/packages/apparmor`.
 fn load_profile_command(program: &Path) -> String {
     let path = program.to_string_lossy();
-    // Allow only safe characters in the command, because others may be special to the shell or in AppArmor's patterns.
+    // Suggest a command only if the path consists of safe characters. Other characters may have a special meaning to the shell or
+    // in AppArmor's patterns.
     if !path.chars().all(|character| character.is_alphanumeric() || "/._-+ ".contains(character)) {
         return "copy the program to /usr/local/bin, and run its doctor command there".to_owned();
     }

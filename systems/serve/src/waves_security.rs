@@ -1,4 +1,5 @@
-//! The options of `waves` for TLS and logins, and how the processes of units inherit them.
+//! The options of `waves` for TLS and logins. If each unit (a vertex of the network) runs as its own process, `waves up` passes
+//! these options on to those processes.
 
 use crate::login_options::LoginOptions;
 use crate::ports::{Ports, no_port};
@@ -46,7 +47,7 @@ impl SecurityOptions {
     ) -> Result<(u16, Security), ExitError> {
         let mut config = self.tls.config()?;
         config.protocols = vec!["http/1.1".into(), "http/1.0".into()];
-        // Outgoing TLS is set up only if a TLS option is given. It loads the operating system's certificate authorities,
+        // Outgoing TLS is set up only if a TLS option is given. The setup loads the operating system's certificate authorities,
         // which would slow down the start of each of up to 60 processes.
         if self.tls.has_tls() || self.dial.is_given() {
             config.dial = Some(self.dial.config()?);
@@ -56,8 +57,10 @@ impl SecurityOptions {
         Ok((ports.secure(&self.tls, config, port)?.ok_or_else(no_port)?, security))
     }
 
-    /// Sets the arguments of the units' processes. If the restrictions on client connections could lock those processes
-    /// out, this also creates a directory for their Unix sockets. The caller must keep that directory alive.
+    /// Sets the arguments of the units' processes. TLS, tokens or a connection limit could prevent those processes from
+    /// connecting to each other over TCP. If any of these is configured, the processes use Unix sockets instead, and this
+    /// function returns the directory of the sockets. Dropping the returned value removes the directory, so the caller must keep
+    /// it.
     ///
     /// # Errors
     /// Fails with exit status 3 if the directory cannot be created.
@@ -99,8 +102,8 @@ impl UnitOptions {
     /// # Errors
     /// Fails with exit status 2 if a file has become unusable.
     pub fn apply(&self, ports: &mut Ports, tokens: &[Box<str>]) -> Result<Security, ExitError> {
-        // A unit does not bind the main port. The policy of the unit's own port depends only on whether a plain main port
-        // exists.
+        // A unit does not bind the main port, so the port number does not matter and 0 is a placeholder. The argument only
+        // indicates whether a plain main port exists, which determines whether the unit's own port accepts plain connections.
         let (_, mut security) = self.security.apply(ports, (!self.requires_tls).then_some(0), tokens)?;
         security.tls_port = self.security.tls.tls_port;
         security.socket_directory = self.socket_directory.as_deref().map(Into::into);

@@ -96,7 +96,8 @@ fn idle_clients_get_keepalive_probes() {
     }
 }
 
-/// Creates a directory with dummy executables of these names, for use as `PATH` and for configuration files.
+/// Creates a directory with a dummy executable for each name in `programs`. Tests use the directory as `PATH`, and write their
+/// configuration files to it.
 fn folder_with(programs: &[&str]) -> TempDir {
     let folder = tempfile::tempdir().expect("a folder");
     for name in programs {

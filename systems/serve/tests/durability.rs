@@ -30,7 +30,8 @@ fn acknowledged_writes_survive_a_kill_and_a_change_of_cores() {
         drop(server);
         let acknowledged: Vec<usize> = result.iter().map(|result| result.acknowledged.len()).collect();
         assert!(acknowledged.iter().all(|acknowledged| *acknowledged >= REPLIES_MIN), "{acknowledged:?}");
-        // Restart twice: the first start replays the old logs, and the second reads the new snapshot.
+        // Restart twice. The first restart replays the logs of the killed server and then runs SAVE. The second restart reads the
+        // snapshot that SAVE wrote.
         for saves in [true, false] {
             let server = start(scratch.path(), &options(after));
             for (writer, result) in result.iter().enumerate() {
@@ -39,7 +40,8 @@ fn acknowledged_writes_survive_a_kill_and_a_change_of_cores() {
             }
             if saves {
                 save(&server);
-                // The old generation is removed in the background, after the reply to SAVE.
+                // If the number of cores has changed, the files from before the restart are in a subdirectory of their own. The
+                // server removes that subdirectory in the background, after it has replied to SAVE.
                 let began = Instant::now();
                 while fs::read_dir(scratch.path()).expect("the path exists").count() > 1 {
                     assert!(began.elapsed() < TIMEOUT, "the snapshot should have removed the old generation");

@@ -1,5 +1,5 @@
-//! `dht import` and `dht export` with real processes. `scripts/clients/redis_files.py` compares the replay of random
-//! commands with a real Redis.
+//! Tests `dht import` and `dht export` with real processes. A separate test, `scripts/clients/redis_files.py`, imports random
+//! commands and compares the result with the data of a real Redis.
 
 mod kept;
 
@@ -10,7 +10,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// The README in this directory describes its files.
+/// The directory of the input files for these tests. Its README describes them.
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/exchange");
 const SNAPSHOT: &[u8] = include_bytes!("exchange/redis-7.rdb");
 
@@ -73,8 +73,8 @@ fn keys_of(mut export: &[u8]) -> Vec<String> {
             (b"SADD", Some((_, members))) => {
                 members.extend(words[1..].iter().map(|word| (word.clone(), word.clone())))
             }
-            // dht assigns entries that were released with XNACK to a consumer with an empty name. The other servers have no such
-            // consumer, so it is skipped.
+            // When XNACK releases an entry, dht assigns the entry to a consumer with an empty name. Redis and Valkey have no such
+            // consumer, so the command that creates it is skipped.
             (b"XGROUP", _) if words.last().is_some_and(String::is_empty) => {}
             ([b'X', ..], Some((line, _))) => {
                 *line += &format!("; {} {}", value[0].escape_ascii(), words.join(" "))

@@ -1,8 +1,9 @@
 //! Checks that every program is secure by default: a public address requires authentication, and the authentication
 //! works.
 //!
-//! The test must also cover ports that are added later. Each program logs the ports that it binds, and the test compares them
-//! with the kernel's list of listening sockets. The test fails if a program has a port for which [`probe`] defines no request.
+//! A port that a future change adds must not escape these checks. Each program therefore logs the ports that it binds, and the
+//! test compares them with the kernel's list of listening sockets. The test fails if a program has a port for which [`probe`]
+//! defines no request.
 #![cfg(all(
     feature = "dht",
     feature = "balancer",
@@ -29,7 +30,7 @@ const SCHEDULER: &str = env!("CARGO_BIN_EXE_scheduler");
 
 const TOKEN: &str = "sesame-open-thyself";
 
-/// Each program with its arguments and the options that enable authentication. `{}` stands for a temporary directory,
+/// Each entry holds a program, its arguments, and the options that enable its authentication. `{}` stands for a temporary directory,
 /// and `P` and `Q` for free ports.
 const MODES: &[(&str, &str, &str)] = &[
     (DHT, "serve --port 0", "--auth-file {}/tokens"),
@@ -49,7 +50,7 @@ const MODES: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// Returns two values for the port with this name: an unauthenticated request, and the text that the response must contain.
+/// Returns an unauthenticated request for the port called `name`, and a text that the server's response to it must contain.
 fn probe(name: &str) -> (&'static [u8], &'static str) {
     const NO_TOKEN: &str = "HTTP/1.1 401 ";
     match name {
@@ -152,7 +153,7 @@ impl Running {
     }
 }
 
-/// Sends bytes and reads until the response contains `expected`, or until the end if `expected` is empty.
+/// Sends `text`, and reads until the response contains `expected`. If `expected` is empty, reads until the connection closes.
 fn ask(at: SocketAddr, text: &[u8], expected: &str) -> String {
     let mut stream = TcpStream::connect(at).expect("the server is listening");
     stream.set_read_timeout(Some(TIMEOUT)).expect("the timeout is valid");

@@ -17,7 +17,7 @@ const KEYS_MIN: usize = 200_000;
 const KEYS_MAX: usize = 32 * KEYS_MIN;
 const KEYS_PER_REQUEST: usize = 1000;
 
-/// A server that has logged its first progress message.
+/// A server that has begun to load its data and has logged its first progress message.
 struct Starting {
     server: Program,
     log: BufReader<ChildStderr>,
@@ -85,7 +85,8 @@ fn ask(stream: &mut BufReader<impl Read + Write>, requests: &[&str]) -> String {
     String::from_utf8_lossy(&received).split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// Calls `test` with more and more data, until it returns `Some` because loading took long enough.
+/// Calls `test` with a data directory. If the server loads the data too quickly for the checks, `test` returns `None`, and is
+/// called again with twice as much data.
 fn with_large_data(mut test: impl FnMut(&Path) -> Option<()>) {
     let data = scratch();
     let mut keys = 0;

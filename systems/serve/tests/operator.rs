@@ -64,7 +64,8 @@ fn idle_clients_are_probed_unless_keepalive_is_off() {
         client.write_all(b"PING\r\n").expect("the write succeeds");
         client.read_exact(&mut [0; 7]).expect("the server replies");
         let until = Instant::now() + TIMEOUT;
-        // Poll, because the kernel shows the retransmission timer instead until the client has acknowledged the reply.
+        // Until the client has acknowledged the reply, the kernel shows the retransmission timer. Poll until the expected timer
+        // appears.
         while timer_of(&client).map(|(kind, _)| kind) != Some(expected) {
             assert!(Instant::now() < until, "--tcp-keepalive {silence}: timer {:?}", timer_of(&client));
             std::thread::sleep(Duration::from_millis(5));

@@ -1,5 +1,6 @@
 //! Runs the multi-process programs as an unprivileged user with the usual limit of 8 MiB of locked memory. The kernel counts
-//! locked memory per user, so when the tests run as root, each test switches to a user ID of its own.
+//! locked memory per user, so concurrent tests of one user share that limit. To avoid this, each test switches to a user ID of
+//! its own if the tests run as root.
 #![cfg(all(feature = "faas", feature = "scheduler", feature = "waves"))]
 
 mod program;
@@ -28,7 +29,7 @@ impl User {
         let pid = std::process::id();
         let is_root = std::fs::metadata("/proc/self").is_ok_and(|metadata| metadata.uid() == 0);
         let id = is_root.then_some(2_000_000 + pid * 10 + number);
-        // Slots and jobs run as other users, who must be able to traverse this directory.
+        // The functions of `faas` and the jobs of `scheduler` may run as other users, who must be able to traverse this directory.
         let open = Permissions::from_mode(0o755);
         let folder = tempfile::Builder::new().permissions(open).tempdir().expect("a folder");
         let own = folder.path().join(Path::new(program).file_name().expect("a program has a name"));
@@ -155,8 +156,8 @@ fn request_as(user: Option<u32>, at: &str, request: &str) -> String {
     String::from_utf8(command.output().expect("bash is installed").stdout).expect("the text is UTF-8")
 }
 
-/// Requests to these ports can run code as the user who started the server, so requests from other users are refused. A second
-/// user is available only when the tests run as root.
+/// A request to `scheduler` or `faas` can run code as the user who started the server, so requests from other users are refused.
+/// The test can check the refusal only if it runs as root, because it must switch to a second user.
 #[test]
 fn other_local_users_are_refused() {
     let scheduler = User::new(7, env!("CARGO_BIN_EXE_scheduler"));

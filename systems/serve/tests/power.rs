@@ -13,10 +13,11 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-/// The default number of cuts per journal.
+/// The default number of power cuts that a test simulates.
 const CUTS: usize = 60;
 
-/// A journal of disk calls, and the writers' histories from the same run.
+/// The record of one run under load: the journal of the server's disk calls, and the requests that each writer sent. A moment of
+/// the run is identified by a byte offset in the journal.
 struct Recording {
     journal: Vec<u8>,
     era: String,
@@ -126,8 +127,9 @@ fn under_batch_a_power_cut_loses_at_most_the_last_groups() {
     let recording = record(scratch.path(), "batch");
     let groups = groups(&recording.journal);
     // The log is flushed in groups of writes. When a write is acknowledged, one group may be in the middle of its flush, and a
-    // second may be waiting for that flush. The sequencer may close a third group before it receives the write's changes from the
-    // core that executed the write. The write is therefore durable by the time that the fourth group has been flushed.
+    // second may be waiting for that flush. The sequencer, which collects the changes of all cores into groups, may close a third
+    // group before it receives the write's changes from the core that executed the write. The write is therefore durable by the
+    // time that the fourth group has been flushed.
     let is_old = |length: u64, moment: usize| {
         let next = groups.partition_point(|end| *end < length as usize);
         groups.get(next + 3).is_some_and(|end| *end <= moment)
@@ -138,12 +140,13 @@ fn under_batch_a_power_cut_loses_at_most_the_last_groups() {
     let cuts = times("RINGWISE_CUTS", CUTS);
     let counted = cut_all(&recording, &recording.journal, cuts, &safe).unwrap_or_else(|why| panic!("{why}"));
     assert!(counted > cuts, "nothing was old enough");
-    // Unlike `sync`, `batch` must lose some acknowledged write. This shows that the check can fail.
+    // Unlike `sync`, `batch` acknowledges writes before they are durable, so a check that requires every acknowledged write must
+    // fail. This shows that the check detects lost writes.
     let result = cut_all(&recording, &recording.journal, 60, &acknowledged);
     assert!(result.is_err(), "no lost write was detected");
 }
 
-/// Returns the positions in the journal at which a group of the log became durable. Only core 0 writes the log.
+/// Returns the positions in the journal at which a group of log writes became durable. Only core 0 writes the log.
 fn groups(journal: &[u8]) -> Vec<usize> {
     let mut ends = Vec::new();
     let mut at = 0;

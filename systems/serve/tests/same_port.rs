@@ -8,8 +8,8 @@ use program::{Program, free_port};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::process::{Child, Command, Stdio};
 
-/// A program and its arguments, ending with the option for the contested port. The arguments make the program choose free ports
-/// for its other listeners, or disable them.
+/// A program and its arguments. The last argument is `--port`, to which the test appends the number of the contested port. The
+/// arguments make the program choose free ports for its other listeners, or disable them.
 type Server = (&'static str, &'static str);
 
 const DHT: Server = (env!("CARGO_BIN_EXE_dht"), "serve --frame-port 0 --core-port 0 --metrics-port 0 --port");

@@ -28,7 +28,7 @@ fn matches_the_transcript_of_classic_messages() {
     server.check("classic.txt", include_str!("../../waves/transcripts/classic.txt"), &["http", "units"]);
 }
 
-/// The main port serves the page too, so the program starts even if the page's own port is taken.
+/// The main port also serves the web page, so the program starts even if the port given in `--page-port` is taken.
 #[test]
 fn starts_even_if_the_page_port_is_taken() {
     let taken = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");

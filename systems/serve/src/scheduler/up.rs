@@ -30,7 +30,7 @@ use web::Tokens;
 /// The name of the default data directory is this prefix followed by the number of workers.
 const DATA_PREFIX: &str = "scheduler-";
 
-/// The time that is added to the shutdown timeout of `up`, because the nodes that it started must exit first.
+/// `up` extends its own shutdown timeout by this much, because it must wait for its nodes to exit.
 const EXTRA_SHUTDOWN_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
@@ -196,8 +196,8 @@ impl DataDirectory {
         Ok(nodes)
     }
 
-    /// Records the cluster's members at the first start-up. Later start-ups fail if the members differ, because a majority of
-    /// the new members need not overlap with a majority of the old ones.
+    /// Records the cluster's members at the first start-up. A later start-up with different members fails. A majority of the new
+    /// members need not overlap with a majority of the old members, so the cluster could lose committed changes.
     fn check_members(&self, nodes: &[ClusterNode]) -> Result<(), ExitError> {
         let path = self.dir.join("members");
         let ids: Vec<String> = nodes.iter().map(ClusterNode::name).collect();
@@ -216,8 +216,9 @@ impl DataDirectory {
     }
 }
 
-/// Warns if the default data directory `own` is new, but one exists for another number of workers. A user who raises
-/// `--workers` to grow a cluster would otherwise not notice that its schedules no longer run.
+/// Each number of workers has its own default data directory. This function warns if the directory `own` does not exist yet, but
+/// the directory for another number of workers does. A user who raises `--workers` to grow a cluster gets a new, empty cluster
+/// instead, and might not notice that the old cluster's schedules have stopped running.
 fn warn_of_other_cluster(own: &Path) {
     if own.exists() {
         return;
@@ -248,8 +249,8 @@ fn nodes(args: &Up, ports: &mut Ports, directory: &DataDirectory) -> Result<Vec<
     let workers = (0..args.workers).map(|worker| first.map(|first| first.saturating_add(2 + worker)));
     let wanted = std::iter::once(first).chain(workers).chain([fixed(args.log_port, 3003)]);
     let kind = |id| if id == args.workers + 2 { NodeKind::Log } else { NodeKind::Server };
-    // A removed node must still be listed in `--cluster`. It gets free ports, because another node may have taken its old
-    // ones.
+    // A removed node is not started, but it must still be listed with two ports in `--cluster`. Any free ports are used for that
+    // entry, because another node may have taken the removed node's old ports.
     let mut assign =
         |id, port: Option<u16>| ports.fixed_or_free(port.filter(|_| !directory.is_removed(id, kind(id))));
     let http = (1..).zip(wanted).map(|(id, port)| assign(id, port)).collect::<Result<Vec<_>, _>>()?;
@@ -369,8 +370,8 @@ pub(super) fn up(args: &Up) -> Result<(), ExitError> {
         std::process::id()
     );
     let _ = READY.set(line);
-    // If nodes require TLS, the page keeps to the nodes that `up` has started, because it has no certificates with which to
-    // dial other members.
+    // If nodes require TLS, the page connects only to the nodes that `up` has started, which it reaches through Unix sockets. The
+    // page has no certificates for TLS connections to members that join later.
     let follows_members = !bound.requires_tls();
     serve(common, config, all_tokens, follows_members, bound.into_addresses(), Some(supervisor))
 }

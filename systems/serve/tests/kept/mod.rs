@@ -105,13 +105,13 @@ impl Connection {
     }
 }
 
-/// The requests that one writer sent and got replies to. A writer cycles through an INCR, a SET of a new key, an MSET
-/// of four new keys, and a RENAME of the key from the last SET.
+/// Records how many requests one writer has sent, and which of them were acknowledged. A writer cycles through an INCR, a SET of
+/// a new key, an MSET of four new keys, and a RENAME of the key from the last SET.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WriterHistory {
     pub(crate) sent: usize,
-    /// One entry for each acknowledged request. The entry is the length of the journal of disk calls, in bytes, at the time when
-    /// the reply arrived.
+    /// One entry for each acknowledged request. In the power-cut tests, the server records its disk calls in a journal file, and
+    /// the entry is that file's length in bytes when the reply arrived. Without a journal, it is 0.
     pub(crate) acknowledged: Vec<u64>,
 }
 

@@ -31,7 +31,7 @@ impl Program {
         Self { child, ready, out }
     }
 
-    /// The value of a key of the READY line.
+    /// Returns the value of the field `key=value` in the READY line.
     pub(crate) fn value(&self, key: &str) -> &str {
         let found = self.ready.split_whitespace().find_map(|word| word.strip_prefix(key)?.strip_prefix('='));
         found.unwrap_or_else(|| panic!("no {key}= in {:?}", self.ready))
@@ -49,8 +49,8 @@ impl Program {
         stream
     }
 
-    /// Checks the program against a transcript. `keys` lists the keys of the READY line that hold the addresses which the
-    /// transcript uses.
+    /// Checks the program against a transcript. The transcript connects to the addresses in the READY line's fields `keys`, such
+    /// as `resp` or `http`.
     pub(crate) fn check(&self, name: &str, text: &str, keys: &[&str]) {
         let transcript = Transcript::parse(name, text).unwrap_or_else(|wrong| panic!("{wrong}"));
         let listeners: Vec<SocketAddr> = keys.iter().map(|key| self.at(key)).collect();

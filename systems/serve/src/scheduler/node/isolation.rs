@@ -1,4 +1,4 @@
-//! Isolates jobs from their node's files: the tokens, the cluster key, TLS keys and the data of other jobs.
+//! Prevents jobs from reading their node's files: the tokens, the cluster key, TLS keys and the data of other jobs.
 
 use super::NodeOptions;
 use crate::logs::{self, Level};
@@ -19,7 +19,8 @@ pub(in crate::scheduler) fn of_node(
 ) -> Result<Isolation, ExitError> {
     let work = &args.work;
     let Some(tokens) = work.auth_file.as_ref().filter(|_| !work.allow_unrestricted) else {
-        // If `--hide` is set, `scheduler up` started this node and has already logged the warning once for all its nodes.
+        // `--hide` is an internal option that `scheduler up` passes to its nodes. `up` itself warns if jobs run as root, so its
+        // nodes do not repeat the warning.
         if args.hide.is_empty() {
             warn_of_root();
         }
@@ -51,8 +52,8 @@ fn is_root() -> bool {
     Isolation::new(&[]).is_ok_and(|isolation| isolation.has_users())
 }
 
-/// Returns the finding of `doctor` about isolation. This check always passes, because isolation is only needed with
-/// `--auth-file`.
+/// Returns the result that the `doctor` command prints for job isolation. The check passes even if isolation is unavailable,
+/// because isolation is only needed with `--auth-file`.
 pub(in crate::scheduler) fn finding() -> Finding {
     // If each job runs as its own user, file permissions suffice and nothing has to be hidden.
     let hidden = if is_root() { Vec::new() } else { vec![std::env::temp_dir()] };

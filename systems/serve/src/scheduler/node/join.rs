@@ -1,6 +1,6 @@
 //! `--join`: registers a node with a running cluster.
 //!
-//! At its first start, the node asks the cluster for an ID and the member list, and stores both in its data directory.
+//! At its first start, the node asks the cluster for an ID and the member list, and stores both in a file in its data directory.
 //! Later starts read that file, so they do not depend on the address in `--join`.
 
 use super::NodeOptions;
@@ -56,8 +56,8 @@ impl JoinOptions {
         !self.join.is_empty()
     }
 
-    /// Warns about the options that `--cluster` ignores. They are not errors, because they may come from environment
-    /// variables that are meant for another program.
+    /// Logs a warning if options are set that have no effect with `--cluster`. Setting them is not an error, because their values
+    /// may come from environment variables that are meant for another program.
     pub(super) fn warn_of_unused_options(&self) {
         if self.port.is_some() || self.link_port.is_some() || self.advertise.is_some() {
             logs::say(logs::Level::Warn, "--port, --link-port and --advertise are ignored with --cluster");
@@ -73,7 +73,7 @@ fn host(text: &str) -> Result<String, String> {
     text.parse::<IpAddr>().map(|ip| ip.to_string()).or_else(|_| values::host_name(text).map(Into::into))
 }
 
-/// The place of a node in the cluster that it has joined.
+/// The ID, kind and addresses with which a node has joined its cluster, and the member list that it received when it joined.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Registration {
     id: u16,
@@ -85,7 +85,7 @@ pub(super) struct Registration {
 }
 
 impl Registration {
-    /// Returns the node with the addresses at which others reach it.
+    /// Returns a description of this node, including the addresses at which other nodes reach it.
     pub(super) fn node(&self, listen: IpAddr) -> ClusterNode {
         let ip = self.host.parse::<IpAddr>().ok();
         ClusterNode {
@@ -98,8 +98,9 @@ impl Registration {
         }
     }
 
-    /// Refuses options that differ from those of the first start. If the address has changed, the data directory may
-    /// have been copied from a node that is still running, and two processes must never vote as the same member.
+    /// Fails if the node's kind, ID, host or ports differ from those of its first start. A different address can mean that the
+    /// data directory was copied from a node that is still running. Two processes would then vote as the same member, which must
+    /// never happen.
     fn check(&self, args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
         let options = &args.join;
         let is_same = self.is_log == (kind == NodeKind::Log)
@@ -158,7 +159,8 @@ pub(super) fn registration(
             "the --data directory is not empty: start this node with its original --id and --cluster, or join with an empty directory",
         )),
         Err(_) => {
-            // Check that the directory is writable before the cluster lists the node.
+            // Check that the directory is writable before registering. Otherwise the cluster could gain a member that cannot
+            // store its registration.
             reactor::create_private_folder(data)
                 .and_then(|()| tempfile::tempfile_in(data))
                 .map_err(unreadable)?;
@@ -225,8 +227,9 @@ fn ask(
         "key_check": key_check(key),
         "via": is_remote.then(|| at.to_string()),
     });
-    // Without TLS, address the seed by its IP address, which it accepts in the `Host` header even without --host-name.
-    // With TLS, keep the seed's name, which is needed to verify its certificate.
+    // The seed is the server given in `--join`. Without TLS, use its IP address, because the seed accepts an IP address in the
+    // `Host` header even if it was started without --host-name. With TLS, use its host name, which is needed to verify its
+    // certificate.
     let server = if is_https || args.join.dial.is_given() { seed.to_owned() } else { at.to_string() };
     let server = Server::new(server, args.work.auth_file.clone(), args.join.dial.clone());
     let reply = server.json(ClientRequest::post("/api/v1/nodes").body(body.to_string()))?;
@@ -241,14 +244,14 @@ fn given_host(args: &NodeOptions) -> Option<String> {
     args.join.advertise.clone().or_else(|| (!listen.is_unspecified()).then(|| listen.to_string()))
 }
 
-/// Returns this machine's address on the route to `to`. No packet is sent.
+/// Returns the source address that this machine would use for packets to `to`. No packet is sent.
 fn local_ip(to: SocketAddr) -> io::Result<IpAddr> {
     let socket = UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
     socket.connect(to)?;
     Ok(socket.local_addr()?.ip())
 }
 
-/// Returns the HTTP port and the link port, both of which are free at the moment.
+/// Returns the HTTP port and the port for traffic between nodes. Both are free at the time of the call, but they are not reserved.
 fn choose_ports(options: &JoinOptions, listen: IpAddr) -> Result<(u16, u16), ExitError> {
     let mut free = free_ports::find(listen, LASTING);
     let ports = match options.port.unwrap_or(if listen.is_loopback() { 0 } else { PORT }) {

@@ -1,4 +1,5 @@
-//! Marks the data directory of a removed node, so that the node stays stopped even if it cannot reach its former cluster.
+//! When a node is removed from its cluster, it writes a marker file to its data directory. The marker makes later starts fail,
+//! even if the node cannot reach its former cluster to learn of the removal again.
 
 use reactor::{ExitError, fatal};
 use scheduler::members::REMOVED;
@@ -13,15 +14,15 @@ pub(in crate::scheduler) fn is_removed(data: &Path) -> bool {
     data.join(FILE).exists()
 }
 
-/// Refuses the directory of a removed node, and otherwise remembers the directory for [`exit`].
+/// Fails if `data` is the directory of a removed node. Also records the path at which [`exit`] writes the marker file.
 pub(super) fn check(data: &Path) -> Result<(), ExitError> {
     let _ = MARKER.set(data.join(FILE));
     if is_removed(data) { Err(ExitError::misuse(REMOVED)) } else { Ok(()) }
 }
 
-/// Exits with status 2, after which the packaged systemd unit does not restart the node.
+/// Writes the marker file and exits with status 2. The packaged systemd unit does not restart a node that exits with this status.
 pub(super) fn exit(why: &str) {
-    // If the file cannot be written, the members report the removal again at the next start.
+    // If the file cannot be written, the cluster's members report the removal to this node again at its next start.
     let _ = MARKER.get().map(|path| std::fs::write(path, why));
     fatal::exit(ExitError::misuse(why));
 }

@@ -1,9 +1,9 @@
 //! Applies the TLS options of `scheduler up` to its nodes, and keeps the nodes reachable for the client page.
 //!
-//! A TCP connection from the page to a node could fail. The page might lack a client certificate that the node accepts, and
-//! the node's certificate might not be valid for a local address. Other local clients also share the page's IP address, so
-//! they could exhaust the per-address limits on connections and failed logins. The page therefore connects through Unix
-//! sockets in a private directory, which is hidden from jobs.
+//! If the nodes use TLS, tokens or a connection limit, a TCP connection from the page to a node could fail. The page might lack a
+//! client certificate that the node accepts, and the node's certificate might not be valid for a local address. Other local
+//! clients also share the page's IP address, so they could exhaust the per-address limits on connections and failed logins. The
+//! page therefore connects through Unix sockets in a private directory, which is hidden from jobs.
 
 use crate::scheduler::cluster::ClusterNode;
 use crate::temporary::TemporaryFolder;
@@ -30,8 +30,8 @@ impl NodeAccess {
         let sockets = TemporaryFolder::new("ringwise-nodes-", 0o700)?;
         let mut shared = options.arguments();
         shared.push(format!("--hide={}", sockets.path().display()));
-        // With --page-socket, --tls-port=0 opens no extra port. Its only effect is that the node's HTTP port accepts both
-        // plain and TLS clients.
+        // A node that is started with --page-socket opens no extra port for --tls-port=0. The option then only makes the node's
+        // HTTP port accept both plain and TLS clients.
         shared.extend((options.has_tls() && !requires_tls).then(|| "--tls-port=0".into()));
         Ok(Self { sockets: Some(sockets), shared })
     }
@@ -47,7 +47,8 @@ impl NodeAccess {
         self.shared.iter().cloned().chain(socket).map(Into::into)
     }
 
-    /// A socket is named after its node's port, which the page shows in its log.
+    /// Returns the path of a node's Unix socket, if sockets are used. The file name is the node's HTTP port, so that the node can
+    /// be recognized in the page's log.
     fn socket(&self, node: &ClusterNode) -> Option<String> {
         self.sockets.as_ref().map(|folder| format!("{}/{}", folder.path().display(), node.http.port()))
     }
