@@ -1,5 +1,5 @@
-//! The worker role. While it holds a lease, it runs the programs of its assigned jobs. It reports each result until its
-//! own copy of the jobs shows that result.
+//! The worker role. While a worker holds a lease, it runs the programs of the jobs that are assigned to it. It reports each
+//! result repeatedly, until the result appears in this node's job store.
 //!
 //! Each attempt must start at most once, but a `RunJob` message may be duplicated, late, or from a former leader. The
 //! message is therefore only a hint. An attempt starts only if three conditions hold: this node has applied the entry
@@ -24,8 +24,8 @@ use machine::{ChildEvent, ChildId, ConnId, Context, DisconnectReason, Input, Ins
 use std::collections::{BTreeMap, BTreeSet};
 use wire::cluster_auth::Key;
 
-/// The worker reports the start and the result of each attempt. If a report has had no effect after this interval, it
-/// is proposed again.
+/// The worker reports the start and the result of each attempt. If the job store does not show a report after this interval, the
+/// report is proposed again.
 const REPEAT_AFTER: Duration = Duration::from_millis(400);
 
 /// The maximum number of times that the result of an abandoned or cancelled attempt is proposed. Such a result does not
@@ -52,9 +52,9 @@ pub(crate) struct Worker {
     work_dir: Box<str>,
     cluster_key: Option<Key>,
     pub(crate) lease: OwnLease,
-    /// The end of the lease as the process supervisor knows it.
+    /// The lease expiry that was last sent to the process supervisor.
     supervised_until: Instant,
-    /// During a shutdown, the time at which programs are killed, and the longest grace period before that time.
+    /// Set during a shutdown. Holds the time at which programs get SIGKILL, and the maximum time by which SIGTERM may precede it.
     shutdown: Option<(Instant, Duration)>,
     attempts: BTreeMap<AttemptId, Attempt>,
     by_process: BTreeMap<ChildId, AttemptId>,
@@ -113,7 +113,7 @@ impl Worker {
         self.attempts.values().filter(|attempt| attempt.is_running()).count()
     }
 
-    /// Handles a leader's request to run the attempt that the entry at `index` assigned.
+    /// Handles a leader's request to run an attempt. `index` is the index of the log entry that assigned the attempt.
     pub(crate) fn on_run_job(&mut self, id: JobId, attempt: u32, index: u64, boot_id: u64) {
         if boot_id == self.boot_id && self.is_new((id, attempt)) {
             self.requested.insert((id, attempt), index);
@@ -200,7 +200,8 @@ impl Worker {
         if !self.lease.is_valid(cx.now()) {
             self.requested.clear();
         }
-        // The supervisor stops the programs when the lease expires, because this process may be frozen then.
+        // The programs must stop when the lease expires, even if this process is frozen at that moment. The supervisor therefore
+        // receives the expiry, and stops the programs itself.
         if self.supervised_until != self.lease.until
             && !(self.attempts.is_empty() && self.requested.is_empty())
         {
@@ -215,7 +216,7 @@ impl Worker {
         changes
     }
 
-    /// Arranges that all programs have ended at `kill_at`. Each gets SIGTERM at most `grace_max` earlier.
+    /// Makes all programs end by `kill_at`. Each program gets SIGTERM first, at most `grace_max` before `kill_at`.
     pub(crate) fn stop_by(&mut self, kill_at: Instant, grace_max: Duration) {
         self.shutdown = Some((kill_at, grace_max));
     }
@@ -261,7 +262,8 @@ impl Worker {
             run.stop(StopReason::TimedOut, now + run.grace, cx);
         }
         if !is_own {
-            // The job's state does not show the cancellation if the job has been retried since.
+            // Look for a cancellation in the history and not in the job's state, because a cancelled job may have been retried
+            // since.
             let mut history = store.job(id).into_iter().flat_map(|job| &job.history);
             match history.any(|event| event.attempt == attempt && event.what == JobState::Cancelled.name()) {
                 true => run.stop(StopReason::Cancelled, now + run.grace, cx),

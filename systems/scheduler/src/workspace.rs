@@ -1,9 +1,9 @@
 //! The directories of the attempts that have input or output files.
 //!
-//! The process supervisor creates and removes the directory of an ordinary job. A job with files needs a longer-lived
-//! directory, called a *workspace*. The workspace is created before the program starts, so that the inputs can be
-//! unpacked. It is kept after the program ends, so that the outputs can be stored. The worker starts the program once
-//! [`Workspaces::prepare`] returns true, and reports the result once [`Workspaces::finish`] does.
+//! The process supervisor creates and removes the directory of an ordinary job. A job with files needs a longer-lived directory,
+//! called a *workspace*. The workspace is created before the program starts, so that the inputs can be unpacked. It is kept after
+//! the program ends, so that the outputs can be stored. The worker starts the program once [`Workspaces::prepare`] returns true,
+//! and reports the result once [`Workspaces::finish`] returns true.
 
 mod directory;
 mod phases;
@@ -19,10 +19,10 @@ use machine::{Blob, BlockingWork, Command, Context, Parcel, Rng, Ticket};
 use phases::{Phase, Workspace};
 use std::collections::BTreeMap;
 
-/// The ticket of the blocking work of workspaces.
+/// Marks the results of the blocking work that workspaces run on the thread pool.
 pub(crate) const WORKSPACES: Ticket = Ticket(u64::from_be_bytes(*b"job dirs"));
 
-/// The maximum number of workspaces that unpack inputs at the same time, and of those that store outputs.
+/// At most this many workspaces unpack inputs at the same time, and at most this many store outputs. The others wait.
 const TRANSFERS_MAX: usize = 16;
 
 type AttemptId = (JobId, u32);
@@ -52,7 +52,7 @@ impl Workspaces {
         self.all.is_empty()
     }
 
-    /// Creates the workspace of a job's last attempt if it needs one. Returns whether the attempt may be launched.
+    /// Creates a workspace for a job's latest attempt, if the job needs a workspace. Returns whether the attempt may be launched.
     pub(crate) fn prepare(&mut self, job: &Job, store: &JobStore) -> bool {
         if let Some(workspace) = self.all.get(&(job.id, job.attempt)) {
             return matches!(workspace.phase, Phase::Running(_) | Phase::Ended(_));
@@ -78,8 +78,8 @@ impl Workspaces {
         command.dir = Some(path.as_str().into());
         command.env.push((PREPARED.into(), owner.map(|user| user.to_string()).unwrap_or_default().into()));
         command.env.push(("JOB_DIR".into(), path.as_str().into()));
-        // The `DIRECTORY` option resolves the path inside the sandbox, in case another job has replaced the directory
-        // by a link.
+        // Another job may have replaced the directory with a symbolic link. With the `DIRECTORY` option, the path is resolved
+        // inside the sandbox, so such a link cannot lead out of the sandbox.
         if child_options::get(command, DIRECTORY).is_none() {
             command.env.push((DIRECTORY.into(), path.as_str().into()));
         }
@@ -105,8 +105,8 @@ impl Workspaces {
         true
     }
 
-    /// Continues the transfers, and removes the workspaces for which `is_needed` returns false. Returns whether another
-    /// step is due at once.
+    /// Continues the transfers, and removes the workspaces for which `is_needed` returns false. Returns `true` if a workspace has
+    /// changed its phase, in which case `step` should be called again at once.
     pub(crate) fn step(
         &mut self,
         is_needed: impl Fn(AttemptId) -> bool,
@@ -157,7 +157,7 @@ impl Workspaces {
         }
     }
 
-    /// Handles the end of a read or write that the workspace with this upload ID has started.
+    /// Delivers the result of a chunk read or write to the workspace that started it. `upload` identifies the workspace.
     pub(crate) fn on_reply(&mut self, upload: u64, reply: Result<Blob, Failure>) {
         if let Some(workspace) = self.all.values_mut().find(|workspace| workspace.upload == upload) {
             workspace.on_reply(reply);

@@ -8,8 +8,9 @@ use crate::job::{Demand, Job, JobId, JobSpec, JobState};
 use crate::schedule::REWIND_AFTER_MS;
 use std::sync::Arc;
 
-/// The maximum bytes of output from earlier attempts. The output of the oldest jobs is dropped first. This limit is
-/// separate from the limits in `retention`, so that jobs that fail repeatedly do not displace results.
+/// The store keeps at most this many bytes of output from the earlier attempts of retried jobs. Beyond the limit, the oldest jobs
+/// lose that output first. This limit is separate from the limits in `retention`, so that jobs that fail repeatedly do not
+/// displace the results of other jobs.
 const EARLIER_OUTPUT_BYTES_MAX: usize = 64 << 20;
 
 /// The number of jobs in each stage.
@@ -27,7 +28,8 @@ impl JobStore {
         self.now_ms = now_ms;
         let mut unlinked = Vec::new();
         for job in jobs {
-            // Snapshots of earlier releases lack the time.
+            // A snapshot from an earlier release does not contain the store's clock. Use the time of the latest job event
+            // instead.
             if now_ms == 0 {
                 let latest = job.history.iter().map(|event| event.at_ms).max();
                 self.now_ms = self.now_ms.max(latest.unwrap_or_default());
@@ -66,12 +68,13 @@ impl JobStore {
         self.accepted.len()
     }
 
-    /// Returns the newest job with this name. If there is none, looks for this name followed by a file extension,
-    /// because `submit` names a job after its file.
+    /// Returns the newest job with this name. If there is none, looks for this name followed by a file extension, so that `train`
+    /// finds `train.py`. This helps because `scheduler submit` names a job after its file.
     pub(super) fn newest_named(&self, name: &str) -> Option<JobId> {
         let start = |suffix: char| (format!("{name}{suffix}"), 0, JobId(0));
         let exact = self.named.range(..start('\0')).next_back().filter(|(known, ..)| known == name);
-        // Visit only the newest job of each name that starts with `name.`. The character after `.` is `/`.
+        // The names that start with `name.` sort between `name.` and `name/`, because `/` follows `.` in ASCII. Visit only the
+        // newest job of each such name.
         let newest_before = |end| self.named.range(start('.')..end).next_back();
         let files = core::iter::successors(newest_before(start('/')), |(known, ..)| {
             newest_before((known.clone(), 0, JobId(0)))
@@ -117,7 +120,8 @@ impl JobStore {
         self.waiting.len() + self.with_workers.len() + self.blocked
     }
 
-    /// Whether a waiting job must stay out of the queue.
+    /// Whether a waiting job must stay out of the queue, because it has unmet prerequisites, is an array, or is an array element
+    /// that waits for its turn.
     pub(crate) fn is_blocked(&self, job: &Job) -> bool {
         self.graph.is_blocked(job.id) || self.topics.arrays.holds(job)
     }
@@ -128,7 +132,7 @@ impl JobStore {
         self.jobs.len()
     }
 
-    /// Returns the number of late results received.
+    /// Returns the number of late results, which are results that arrived after their attempt had been abandoned.
     pub(crate) fn late(&self) -> u64 {
         self.late
     }
@@ -139,13 +143,15 @@ impl JobStore {
         self.applied
     }
 
-    /// Returns the latest timestamp of any entry, in Unix milliseconds. It decreases only if the cluster's clock is set
-    /// back by more than [`REWIND_AFTER_MS`], so that a clock that was far ahead has no lasting effect.
+    /// Returns the store's clock, which is the latest timestamp of any entry, in Unix milliseconds. It goes back only if the
+    /// cluster's clock is set back by more than [`REWIND_AFTER_MS`]. Without this exception, a cluster clock that was once far
+    /// ahead would leave the store's clock in the future.
     pub(crate) fn now_ms(&self) -> u64 {
         self.now_ms
     }
 
-    /// Returns a node's position in the shutdown order, or `None` if it is not shutting down or has restarted since.
+    /// Returns a node's position among the nodes that have announced their shutdown, in order of announcement. Returns `None` if
+    /// the node has made no announcement, or has restarted after making it.
     pub(crate) fn stopping_position(&self, node: u16, boot_id: u64) -> Option<usize> {
         self.stopping.iter().position(|known| *known == (node, boot_id))
     }
@@ -205,9 +211,9 @@ impl JobStore {
     pub(super) fn begin_entry(&mut self, index: u64, at_ms: u64) -> AppliedEntry {
         debug_assert!(index > self.applied, "entry {index} after {}", self.applied);
         self.applied = index;
-        // Until the log has had an `Operation`, its entries may come from an older release, in which the store's clock
-        // never went back. Replaying them must produce the same times, because the times decide which jobs a purge
-        // removes.
+        // Older releases wrote no `Operation` entries, and never set the store's clock back. Entries before the first `Operation`
+        // may come from such a release, so they must not set the clock back either. A replay must produce the original times,
+        // because the times decide which jobs a purge removes.
         let may_rewind = !self.topics.origins.is_empty();
         if at_ms > self.now_ms || (may_rewind && self.now_ms - at_ms > REWIND_AFTER_MS) {
             self.now_ms = at_ms;
@@ -256,7 +262,8 @@ impl JobStore {
         self.on_job_accepted(at, id);
     }
 
-    /// Modifies one job, updates the indexes, and runs the hooks.
+    /// Modifies one job, updates the indexes, and calls `on_job_ended` or `on_job_retried` if the job has entered or left a final
+    /// state.
     pub(super) fn change(
         &mut self,
         at: AppliedEntry,

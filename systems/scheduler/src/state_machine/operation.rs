@@ -1,7 +1,7 @@
 //! Log entries that hold an [`Operation`].
 //!
-//! Such an entry consists of [`TAG`], a line of JSON with its origin and time, and the operation as JSON. The leader
-//! can therefore append an operation without parsing it.
+//! Such an entry has three parts: [`TAG`], a line of JSON with the entry's origin and time, and the operation as JSON. The leader
+//! can therefore build an entry around a serialized operation without parsing the operation.
 
 use super::origins::OriginFields;
 use super::{JobStore, Operation, Origin, Reply};
@@ -12,7 +12,8 @@ use serde_json::json;
 /// starts with UTF-8 text or with numbers and their padding, so it cannot start with these bytes.
 pub(super) const TAG: &[u8] = b"\xfe\xfe\xfe\xfejson";
 
-/// The maximum size of an operation as JSON, in bytes. With its header, it fits into a Raft entry.
+/// The maximum size of an operation as JSON, in bytes. An operation of this size still fits into a Raft entry after the tag,
+/// origin and time have been added.
 pub(crate) const OPERATION_BYTES_MAX: usize = (2 << 20) - 256;
 
 impl Operation {
@@ -35,7 +36,8 @@ impl OperationEntry {
         [TAG, json!([[node, boot_id, number], at_ms]).to_string().as_bytes(), b"\n", operation].concat()
     }
 
-    /// Parses an entry. Returns `None` if it is of the other kind, an [`Entry`](super::Entry).
+    /// Parses an entry. Returns `None` if the bytes do not start with `TAG`, which means that they hold an
+    /// [`Entry`](super::Entry).
     pub(crate) fn decode(bytes: &[u8]) -> Option<serde_json::Result<Self>> {
         let mut json = serde_json::Deserializer::from_slice(bytes.strip_prefix(TAG)?);
         Some(<(OriginFields, u64)>::deserialize(&mut json).and_then(|((node, boot_id, number), at_ms)| {
@@ -51,8 +53,8 @@ impl JobStore {
         let at = self.begin_entry(index, entry.at_ms);
         let reply = match self.topics.origins.insert(entry.origin) {
             true => self.dispatch(at, entry.operation),
-            // This entry is a duplicate, and the original has normally answered the request. The client sees this reply
-            // only if its node skipped the original by installing a snapshot.
+            // This entry is a duplicate. Normally the client has already received the reply to the original entry. It sees this
+            // error only if its node installed a snapshot instead of applying the original entry.
             false => Reply::error(503, "the request was processed, but this node has lost the response"),
         };
         self.finish_entry(at);

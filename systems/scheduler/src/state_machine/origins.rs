@@ -4,14 +4,16 @@ use super::Origin;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// The number of operations within which a resent proposal is recognized.
+/// The origins of this many operations are remembered. A duplicate that follows its original by more operations is not
+/// recognized, and is applied again.
 const ORIGINS_MAX: usize = 4096;
 
 /// The fields of an [`Origin`].
 pub(super) type OriginFields = (u16, u64, u64);
 
-/// The origins of the latest operations. A node resends a proposal until it has applied it, so the log can contain the
-/// proposal twice. Unlike a `Change`, an operation need not be idempotent.
+/// The origins of the latest operations. An origin identifies a proposal. A node resends a proposal until the node has applied
+/// it, so the log can contain the proposal twice. That is harmless for a `Change`, which is idempotent. An operation may not be
+/// idempotent, so its duplicate must be skipped.
 #[derive(Serialize, Deserialize, Clone, Debug, Default)]
 pub(super) struct RecentOrigins(VecDeque<OriginFields>);
 

@@ -1,5 +1,5 @@
-//! The notifications that no webhook has accepted yet. A notification is added by the same log entry that causes it,
-//! and is removed by a later entry, so an election can repeat a delivery but cannot lose one.
+//! The notifications that no webhook has accepted yet. A notification is added by the same log entry that causes it, and is
+//! removed by a later entry. After a change of leader, a notification may therefore be delivered twice, but it cannot be lost.
 
 use super::JobStore;
 use super::secrets::DEFAULT_WEBHOOK;
@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// The maximum number of notifications. Beyond it, the webhook with the longest queue loses its oldest notification, so
-/// that a dead webhook cannot displace the notifications of others.
+/// The maximum number of notifications. Beyond it, the webhook with the longest queue loses its oldest notification, so that a
+/// dead webhook cannot displace the notifications of other webhooks.
 const PENDING_MAX: usize = 10_000;
 
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -59,7 +59,7 @@ impl Outbox {
         self.queues.values().flatten()
     }
 
-    /// Queues a notification that `totals` already counts.
+    /// Queues a notification without updating `totals`. The caller must have counted it there.
     pub(super) fn insert(&mut self, notification: Arc<Notification>) {
         self.queues.entry(notification.webhook.clone()).or_default().push_back(notification);
     }
@@ -73,7 +73,7 @@ impl Outbox {
         }
         self.totals.added += 1;
         let number = self.totals.added;
-        // The time distinguishes the notifications of several clusters that share a receiver.
+        // The ID includes the time, because several clusters that send to the same receiver would produce the same numbers.
         body["id"] = format!("{at_ms:x}-{number}").into();
         body["at_ms"] = at_ms.into();
         self.insert(Arc::new(Notification {
@@ -104,7 +104,8 @@ impl Outbox {
 }
 
 impl JobStore {
-    /// Queues a notification for the webhook `notify`. If that is `None`, uses the default webhook, if one is set.
+    /// Queues a notification for the webhook `notify`. If `notify` is `None`, the default webhook is used. If there is no default
+    /// webhook either, nothing is queued.
     fn notify(&mut self, notify: Option<&str>, body: Value) {
         let webhook =
             notify.or_else(|| self.topics.secrets.contains(DEFAULT_WEBHOOK).then_some(DEFAULT_WEBHOOK));
@@ -114,7 +115,8 @@ impl JobStore {
         }
     }
 
-    /// Reports a job that has just ended, if it has failed. The elements of an array are reported through their array.
+    /// Queues a notification if a job that has just ended is failed, dead or lost. An array gets one notification as a whole, and
+    /// its elements get none.
     pub(super) fn notify_if_failed(&mut self, id: JobId) {
         let has_failed = |state| matches!(state, JobState::Failed | JobState::Dead | JobState::Lost);
         let Some(job) = self.job(id).filter(|job| has_failed(job.state) && job.element().is_none()) else {

@@ -1,4 +1,4 @@
-//! Tests of dependencies, runs and arrays. This file has the log that drives the store.
+//! Tests of dependencies, runs and arrays. This file defines `Log`, the helper with which the tests apply entries to a store.
 
 mod examples;
 mod properties;

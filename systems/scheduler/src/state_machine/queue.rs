@@ -1,8 +1,8 @@
 //! The queue of jobs that are waiting for a worker. It is ordered by acceptance, so a job that lost its worker keeps
 //! its place ahead of newer jobs.
 //!
-//! Jobs are also indexed by size and labels. The leader scans the queue after every event, and must be able to skip thousands of
-//! jobs that fit no worker.
+//! Jobs are also indexed by their demand, which is the size and the labels that they require of a worker. The leader scans the
+//! queue after every event, and must be able to skip thousands of jobs that fit no worker.
 
 use crate::job::{Demand, Job, JobId};
 use core::cmp::Reverse;
@@ -53,7 +53,7 @@ impl Queue {
     }
 }
 
-/// An iterator over the waiting jobs of selected demands, in queue order.
+/// Iterates in queue order over the waiting jobs whose demands were selected by `Queue::fitting`.
 pub(crate) struct Fitting<'a> {
     /// One iterator per demand.
     lines: Vec<btree_set::Iter<'a, Place>>,
@@ -62,7 +62,7 @@ pub(crate) struct Fitting<'a> {
 }
 
 impl Fitting<'_> {
-    /// Skips all remaining jobs that have the demand of the job returned last.
+    /// Skips all remaining jobs that have the same demand as the job that was returned last.
     pub(crate) fn skip_demand(&mut self) {
         self.last_line = None;
     }

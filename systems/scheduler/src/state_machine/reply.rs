@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 pub(crate) struct Reply {
     pub(crate) status: u16,
     pub(crate) body: Value,
-    /// Set if the operation submitted a job, which is then acknowledged like any other job.
+    /// Set if the operation submitted a job. The client then gets the same response as for a job submitted with
+    /// `Change::Submitted`.
     pub(crate) submitted: Option<ApplyResult>,
 }
 

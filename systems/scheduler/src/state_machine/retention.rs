@@ -2,8 +2,8 @@
 //!
 //! An ended job is in one of three classes. Each has its own limits, so that no class can displace another:
 //!
-//! - A *pinned* job cannot be removed. It belongs to an array or to an unfinished run, or a job that may still run
-//!   depends on it or on another job of its run.
+//! - A *pinned* job cannot be removed. A job is pinned if it is an element of an array, or belongs to an unfinished run. It is
+//!   also pinned if a job that may still run depends on it, or on another job of the same run.
 //! - The jobs of a *failed run* are kept a week longer than others, so that someone can inspect and retry them.
 //! - All other jobs are *ordinary*, and expire after the result TTL.
 
@@ -13,16 +13,17 @@ use crate::job::{Job, JobId, JobResult, JobSpec};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The maximum number of ordinary ended jobs, and also of jobs in failed runs. The oldest are removed.
+/// At most this many ordinary jobs are kept, and at most this many jobs of failed runs. Beyond either limit, the oldest jobs of
+/// that class are removed.
 const ENDED_MAX: usize = 50_000;
 
 /// The approximate maximum size of unfinished and ordinary jobs, in bytes. The oldest ended jobs are removed to stay
 /// within it.
 const BYTES_MAX: usize = 512 << 20;
 
-/// Nodes reject new jobs while unfinished jobs use at least this many bytes. This leaves the rest of `BYTES_MAX` for
-/// results. For `Change::Submitted`, this limit is enforced by the API and not by the state machine, because the state
-/// machine must still accept every job when it replays a log that was written without this limit.
+/// Nodes reject new jobs while unfinished jobs use at least this many bytes. This leaves the rest of `BYTES_MAX` for results. For
+/// `Change::Submitted`, the API enforces this limit, and the state machine does not. A log may have been written by a release
+/// without this limit, and its replay must accept the same jobs.
 pub(crate) const UNFINISHED_BYTES_MAX: usize = BYTES_MAX / 2;
 
 /// How much longer than the result TTL a failed run is kept.
@@ -31,19 +32,21 @@ const FAILED_RUN_EXTRA_MS: u64 = 7 * 24 * 3600 * 1000;
 /// The approximate maximum size of failed runs, in bytes. The oldest are removed.
 const FAILED_RUN_BYTES_MAX: usize = 256 << 20;
 
-/// When pinned jobs exceed this many bytes, ended arrays are removed early. If there is no ended array, new results of
-/// pinned jobs lose most of their output. At twice this size, new runs, arrays and dependent jobs are refused.
+/// When pinned jobs exceed this many bytes, ended arrays are removed early. If there is no ended array to remove, the new result
+/// of a pinned job keeps only the end of its output. If pinned jobs reach twice this size, new runs, arrays and dependent jobs
+/// are refused.
 pub(super) const PINNED_BYTES_MAX: usize = 512 << 20;
 
-/// The maximum size that unfinished arrays will have once all their elements are stored, without output.
+/// A new array is refused if the unfinished arrays would take more than this many bytes once all their elements are stored. The
+/// estimate does not include output.
 const PLANNED_BYTES_MAX: usize = 512 << 20;
 
-/// The number of expired elements that one entry removes. Removing a whole array at once could stall the leader for
-/// long enough to cause an election.
+/// Expired arrays are removed gradually: this many elements after each log entry, and `SWEPT_PER_PURGE` more for a purge entry.
+/// Removing a whole array at once could stall the leader for long enough to cause an election.
 const SWEPT_PER_ENTRY: usize = 16;
 const SWEPT_PER_PURGE: usize = 10_000;
 
-/// Removable jobs, by the time from which their TTL counts.
+/// The removable jobs of one class, ordered by the time at which their TTL began.
 #[derive(Clone, Debug, Default)]
 struct Expiring {
     jobs: BTreeSet<(u64, JobId)>,
@@ -66,7 +69,7 @@ pub(super) struct Retention {
     pinned_bytes: usize,
     /// The removable jobs that are arrays.
     arrays: BTreeSet<(u64, JobId)>,
-    /// The number of dependents that pin each run. A job that is in no run has its own entry.
+    /// The number of dependent jobs that pin each run, by run ID. A job that belongs to no run is listed under its own ID.
     pins: BTreeMap<JobId, u32>,
 }
 
@@ -103,8 +106,7 @@ impl JobStore {
         Err(Reply::error(429, format!("{what} would take more than {} MiB; try again later", limit >> 20)))
     }
 
-    /// Returns the time from which an ended job's TTL counts, and whether its run failed. Returns `None` if the job is
-    /// pinned.
+    /// Returns the time at which an ended job's TTL begins, and whether its run failed. Returns `None` if the job is pinned.
     fn expiry(&self, job: &Job) -> Option<(u64, bool)> {
         let run = job.run();
         if job.element().is_some() || self.retention.pins.contains_key(&run.unwrap_or(job.id)) {
@@ -134,14 +136,14 @@ impl JobStore {
         assert!(update(&mut class.jobs), "job {} changed its class without being reindexed", job.id);
     }
 
-    /// Returns the ID and the jobs of the run that contains this job. A job that is in no run is treated as a run of
-    /// one.
+    /// Returns the ID and the jobs of the run that contains this job. A job that is in no run is treated as a run that contains
+    /// only this job and has the job's ID.
     fn unit_of(&self, id: JobId) -> (JobId, Arc<[JobId]>) {
         let run = self.job(id).and_then(|job| self.run(job.run()?));
         run.map_or_else(|| (id, [id].into()), |run| (run.id, Arc::clone(&run.jobs)))
     }
 
-    /// Changes the number of dependents that need a job.
+    /// Adds `amount` to the number of dependents that pin a job. A pin covers the job's whole run.
     pub(super) fn pin(&mut self, id: JobId, amount: i32) {
         let (unit, jobs) = self.unit_of(id);
         let before = self.retention.pins.get(&unit).copied().unwrap_or(0);
@@ -167,7 +169,8 @@ impl JobStore {
         None
     }
 
-    /// Returns the earliest time from which the TTL of a removable job counts, in Unix milliseconds.
+    /// Returns the earliest time at which the TTL of a removable job began, in Unix milliseconds. Returns 0 while elements of
+    /// expired arrays remain, so that the leader proposes another purge.
     pub(crate) fn oldest_end_ms(&self) -> Option<u64> {
         let classes = [&self.retention.ordinary, &self.retention.failed_runs];
         let times = classes.into_iter().filter_map(|class| Some(class.jobs.first()?.0));

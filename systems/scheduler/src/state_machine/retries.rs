@@ -6,7 +6,7 @@ use super::{ApplyResult, Rejection};
 use crate::job::{Job, JobEvent, JobResult, JobState};
 use core::time::Duration;
 
-/// How many workers in a row a job may lose before it is dead.
+/// A job becomes dead, and is not retried automatically, once this many attempts in a row have lost their worker.
 pub const ATTEMPTS_MAX: u32 = 5;
 
 /// The backoff after the second consecutive lost worker. It doubles with each further loss.
@@ -25,10 +25,10 @@ const RETRY_DELAY_MAX_MS: u64 = 24 * 3600 * 1000;
 /// The history records at most this many characters of a failed program's last stderr line.
 const LINE_CHARS_MAX: usize = 200;
 
-/// The reason recorded when a job loses its worker to a shutdown. Such a loss does not count against the job.
+/// The reason recorded when a job loses its worker to a shutdown. Such a loss does not count towards `ATTEMPTS_MAX`.
 pub const NODE_STOPPED: &str = "not finished, its node was stopped";
 
-/// The name of the history event for a job that its worker returned.
+/// The name of the history event that is recorded when a stopping worker gives a job back without having started it.
 const RETURNED: &str = "returned";
 
 /// Returns the backoff after `workers_lost` consecutive lost workers. There is no backoff after the first loss, because
@@ -76,7 +76,8 @@ impl Job {
         ApplyResult::Changed(self.id)
     }
 
-    /// Whether the job's program may have run. Every attempt may have run, unless its worker returned it.
+    /// Whether the job's program may have run. Any assigned attempt counts as possibly started, unless its worker gave the job
+    /// back without starting it.
     pub(super) fn may_have_started(&self) -> bool {
         let is_about_start = |event: &&JobEvent| matches!(event.what.as_str(), "assigned" | RETURNED);
         let last = self.history.iter().rfind(is_about_start);
@@ -122,7 +123,7 @@ impl Job {
         Duration::from_millis(self.not_before_ms.saturating_sub(last.map_or(0, |event| event.at_ms)))
     }
 
-    /// Retries the job at a client's request, provided that `attempt` is still the last one.
+    /// Retries the job at a client's request, provided that `attempt` is still the job's latest attempt.
     pub(super) fn retry(&mut self, at: AppliedEntry, attempt: u32) -> ApplyResult {
         if attempt != self.attempt {
             return ApplyResult::Stale;

@@ -1,4 +1,4 @@
-//! Runs. A run is a set of jobs with dependencies among them, which are accepted together and removed together.
+//! Runs. A run is a set of jobs that may depend on each other. The jobs of a run are accepted together and removed together.
 
 use super::{AppliedEntry, ApplyResult, JobStore, Rejection, Reply};
 use crate::job::{Job, JobId, JobSpec, JobState, Prerequisite, dependency_order};
@@ -15,7 +15,7 @@ pub(crate) enum RunState {
     Running,
     /// Every job succeeded.
     Finished,
-    /// A job is failed, dead or lost.
+    /// At least one job is failed, dead or lost.
     Failed,
     /// A job was cancelled, and none failed.
     Cancelled,
@@ -39,7 +39,7 @@ pub(crate) struct Run {
     pub(crate) id: JobId,
     pub(crate) name: String,
     pub(crate) state: RunState,
-    /// The jobs, each after its prerequisites.
+    /// The jobs in dependency order: each job comes after its prerequisites.
     pub(crate) jobs: Arc<[JobId]>,
     /// The index of the log entry that started the run.
     pub(crate) started_index: u64,
@@ -90,13 +90,14 @@ impl JobStore {
         older.rev().filter_map(|(_, id)| self.run(*id))
     }
 
-    /// Returns the jobs of a run, each after its prerequisites.
+    /// Returns the jobs of a run in dependency order.
     pub(crate) fn jobs_of<'a>(&'a self, run: &'a Run) -> impl Iterator<Item = &'a Job> {
         run.jobs.iter().filter_map(|id| self.job(*id))
     }
 
-    /// Starts a run of named jobs, whose prerequisites are names from the same list. If a run with this key is stored,
-    /// returns its ID instead. After an error, no job has been accepted.
+    /// Starts a run. Each template is a name and a job, and refers to its prerequisites by their names in `templates`. If a run
+    /// with this key is already stored, returns that run's ID and starts nothing. If an error is returned, no job has been
+    /// accepted.
     pub(crate) fn start_run(
         &mut self,
         at: AppliedEntry,
@@ -104,7 +105,8 @@ impl JobStore {
         name: &str,
         mut templates: Vec<(String, JobSpec)>,
     ) -> Result<JobId, Reply> {
-        // An HTTP header cannot contain a line break, so no job has this key.
+        // The keys of jobs arrive in an HTTP header, which cannot contain a line break. The line break therefore keeps the run's
+        // key distinct from every job's key.
         let id = JobId::from_key(&format!("run\n{key}"));
         if let Some(run) = self.run(id) {
             return if run.name == name { Ok(id) } else { Err(Rejection::KeyInUse.into()) };
@@ -146,7 +148,8 @@ impl JobStore {
         Ok(id)
     }
 
-    /// Cancels all unfinished jobs of a run, including those that would run after any outcome.
+    /// Cancels all unfinished jobs of a run, including `after_any` jobs, which would otherwise start once their prerequisites are
+    /// cancelled.
     pub(crate) fn cancel_run(&mut self, at: AppliedEntry, id: JobId) -> Reply {
         let Some(run) = self.run(id) else { return Reply::no_such_run() };
         if matches!(run.state, RunState::Finished | RunState::Failed) {
@@ -159,7 +162,7 @@ impl JobStore {
         self.run_reply(id)
     }
 
-    /// Retries the jobs of a run that ended without success. Jobs that succeeded do not run again.
+    /// Retries a run's failed, dead, lost and cancelled jobs. Jobs that succeeded do not run again.
     pub(super) fn retry_run(&mut self, at: AppliedEntry, id: JobId) -> Reply {
         let Some(run) = self.run(id) else { return Reply::no_such_run() };
         let unsuccessful =
@@ -184,7 +187,7 @@ impl JobStore {
         self.topics.runs.by_id.get_mut(&id).map(Arc::make_mut)
     }
 
-    /// Records that a job has ended. Returns the job's run if that has ended too.
+    /// Records that a job has ended. If it was the last unfinished job of a run, ends the run and returns the run's ID.
     pub(super) fn count_ended_in_run(&mut self, at: AppliedEntry, job: JobId) -> Option<JobId> {
         let run = self.run_of_mut(job)?;
         run.unfinished -= 1;
@@ -209,7 +212,7 @@ impl JobStore {
         }
     }
 
-    /// Stores a run with a new state, on which the retention of its jobs depends.
+    /// Stores a run whose state has changed. Its jobs are reindexed, because the run's state decides how long they are kept.
     fn replace_run(&mut self, run: Run) {
         self.reindex(&Arc::clone(&run.jobs), |store| store.topics.runs.insert(Arc::new(run)));
     }

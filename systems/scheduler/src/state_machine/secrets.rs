@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use wire::cluster_auth::Key;
 
-/// The maximum number of secrets. Further names are refused.
+/// The maximum number of secrets. At the limit, new secrets are refused, but existing secrets can still be updated.
 const SECRETS_MAX: usize = 1000;
 
-/// The secret that contains the URL of the cluster's default webhook. No job can request it, because the names that
-/// jobs use cannot contain a space.
+/// The secret that contains the URL of the cluster's default webhook. No job can read this secret, because its name contains a
+/// space, which is invalid in a job's list of secrets.
 pub(crate) const DEFAULT_WEBHOOK: &str = "default webhook";
 
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ impl Secrets {
         self.0.values()
     }
 
-    /// Returns a secret, or a message with the command that sets it.
+    /// Returns a secret. If it is not set, returns an error message that shows the command to set it.
     pub(crate) fn get(&self, name: &str) -> Result<&Secret, String> {
         self.0.get(name).map(Arc::as_ref).ok_or_else(|| {
             let (subject, command) = describe(name);
@@ -63,13 +63,13 @@ impl Secrets {
         })
     }
 
-    /// Checks that all secrets that a job names are set.
+    /// Checks that all secrets that a job uses are set.
     pub(crate) fn check(&self, options: &JobOptions) -> Result<(), String> {
         options.secrets.iter().try_for_each(|name| self.get(name).map(drop))?;
         self.check_webhook(options.notify.as_deref())
     }
 
-    /// If `notify` names a secret, checks that the secret is set.
+    /// If `notify` is the name of a secret, checks that the secret is set.
     pub(crate) fn check_webhook(&self, notify: Option<&str>) -> Result<(), String> {
         let Some(Webhook::Secret(name)) = notify.map(Webhook::of) else { return Ok(()) };
         self.get(name).map(drop)
@@ -92,7 +92,7 @@ impl Secrets {
     }
 }
 
-/// Returns how messages refer to a secret, and the command that sets it.
+/// Returns two phrases for error messages: a description of the secret, and the command that sets it.
 fn describe(name: &str) -> (String, String) {
     match name {
         DEFAULT_WEBHOOK => ("the default webhook".into(), "scheduler webhook set".into()),

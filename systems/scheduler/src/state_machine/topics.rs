@@ -33,8 +33,8 @@ pub(crate) struct Topics {
     pub(super) definitions: Definitions,
 }
 
-/// A change to the replicated state. New kinds of changes go here, because the stored format of
-/// [`Change`](super::Change) cannot gain variants.
+/// A change to the replicated state. New kinds of changes go here, because adding a variant to [`Change`](super::Change) would
+/// break its stored format.
 #[derive(Serialize, Deserialize, Clone, Debug)]
 pub(crate) enum Operation {
     /// Submits an array, or a job with prerequisites, inputs or secrets.
@@ -68,7 +68,8 @@ pub(crate) enum Operation {
     Definitions(DefinitionChange),
 }
 
-/// A part of a snapshot. It is serialized in one step, so a large state should be split into several parts.
+/// A part of a snapshot. A part is serialized in one step, during which the node does nothing else. A topic with a large state
+/// should therefore split it into several parts.
 #[derive(Serialize, Deserialize, Debug)]
 pub(super) enum Part {
     Origins(RecentOrigins),
@@ -176,7 +177,8 @@ impl JobStore {
         self.topics.arrays.expire(job.id);
     }
 
-    /// Runs after the last job of a run has ended. A run that is retried ends again.
+    /// Runs after the last job of a run has ended. If the run is retried, this hook is called again when the retried jobs have
+    /// ended.
     fn on_run_ended(&mut self, _at: AppliedEntry, run: JobId) {
         self.record_run_outcome(run);
     }

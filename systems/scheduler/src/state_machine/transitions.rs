@@ -3,8 +3,8 @@
 use super::{ApplyResult, Rejection};
 use crate::job::{HISTORY_MAX, Job, JobEvent, JobId, JobResult, JobSpec, JobState, LATE_MAX, LateResult};
 
-/// The failure reason of a program that was killed because its job was cancelled. Only the output of such a result is
-/// kept.
+/// The failure reason of a program that was killed because its job was cancelled. The job keeps the output of such a result, and
+/// discards the rest of the result.
 pub(crate) const CANCELLED: &str = "it was cancelled";
 
 /// The entry that is being applied.
@@ -116,7 +116,8 @@ impl Job {
             JobState::Accepted | JobState::Assigned | JobState::Running => {
                 self.finish(at, JobState::Cancelled, "a user requested it")
             }
-            // Unlike a skipped job, a cancelled job is not revived when its prerequisite is retried.
+            // The job was skipped, which is stored as a cancellation. A skipped job is revived when its prerequisite is retried,
+            // so record the user's cancellation to prevent that.
             JobState::Cancelled if self.skip_cause().is_some() => {
                 self.finish(at, JobState::Cancelled, "a user requested it")
             }
@@ -127,8 +128,8 @@ impl Job {
         }
     }
 
-    /// Whether the job has already recorded this attempt's result, as its final result, a late one, or a retried
-    /// failure.
+    /// Whether the job has already recorded this attempt's result. It may be recorded as the job's final result, as a late
+    /// result, or as a failure that was retried.
     pub(crate) fn has_result_of(&self, by: AttemptOf) -> bool {
         let is_failure = |event: &JobEvent| {
             event.what == JobState::Failed.name() && (event.attempt, event.worker) == (by.0, Some(by.1))

@@ -21,8 +21,8 @@ pub(crate) struct Profile {
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Registration {
     pub(crate) worker: u16,
-    /// The boot ID of the profile to replace. This check keeps a delayed proposal from before the worker's restart from
-    /// taking effect.
+    /// The boot ID of the profile to replace. If the stored profile has another boot ID, the registration is ignored. A delayed
+    /// registration from before the worker's restart therefore cannot overwrite the current profile.
     pub(crate) replaces: Option<u64>,
     pub(crate) profile: Profile,
 }

@@ -98,7 +98,7 @@ pub(super) enum StopReason {
 
 #[derive(Debug)]
 pub(super) struct Attempt {
-    /// `None` if no process could be requested.
+    /// `None` if the attempt failed before the worker could ask the supervisor for a process.
     process: Option<ChildId>,
     phase: Phase,
     stdin: Option<ConnId>,
@@ -109,7 +109,7 @@ pub(super) struct Attempt {
     /// The time from SIGTERM to SIGKILL.
     pub(super) grace: Duration,
     pub(super) stop_reason: Option<StopReason>,
-    /// The end of the grace period, between SIGTERM and SIGKILL.
+    /// When SIGKILL is due. It is `None` before the attempt is stopped, and again after SIGKILL has been sent.
     kill_at: Option<Instant>,
     /// A description of the memory usage, if the process was killed for exceeding its limit.
     over_memory: Option<Box<str>>,
@@ -178,7 +178,8 @@ impl Attempt {
         self
     }
 
-    /// Lets `take` remove the stdout and stderr that must be kept as files. Returns whether nothing is left.
+    /// For a job with `keep_output`, passes the buffered stdout and stderr to `take`, which may empty the buffers. Returns
+    /// whether both buffers are empty afterwards.
     pub(super) fn keep_output(
         &mut self,
         take: impl FnOnce([&mut Vec<u8>; 2]),
@@ -219,8 +220,8 @@ impl Attempt {
         }
     }
 
-    /// Whether the process has ended because it was stopped for a reason unrelated to the program. Its result must not
-    /// end the job.
+    /// Whether the process has ended after being stopped for a reason that is not the program's fault: an expired lease, a
+    /// shutdown, or the loss of the assignment. The result of such an attempt must not end the job.
     pub(super) fn was_stopped(&self) -> bool {
         !self.is_running()
             && matches!(
@@ -286,7 +287,8 @@ impl Attempt {
         };
     }
 
-    /// Builds the result once the output is complete or the wait is over. Returns the pipes that the caller must close.
+    /// Builds the result once the output is complete or `STREAM_CHECKS_MAX` checks have passed. Returns the pipes that the caller
+    /// must close.
     pub(super) fn try_finish(&mut self, now: Instant) -> Vec<ConnId> {
         let Phase::Draining { exit, signal, checks, next_check } = self.phase else { return Vec::new() };
         let is_complete = self.stdout.end.is_some() && self.stderr.end.is_some();
@@ -312,8 +314,8 @@ impl Attempt {
         open.filter_map(|stream| stream.conn).chain(self.stdin.take()).collect()
     }
 
-    /// Returns why the worker stopped the program. The attempt has then failed even if the program exited with status 0,
-    /// because a program that handles SIGTERM has not finished its work.
+    /// Returns why the worker stopped the program. A stopped attempt has failed even if the program exited with status 0, because
+    /// a program that exits cleanly on SIGTERM has still not finished its work.
     fn stop_sentence(&self) -> Option<String> {
         Some(match self.stop_reason? {
             StopReason::TimedOut => {

@@ -1,9 +1,9 @@
-//! The worker's side of `keep_output`: it passes a program's output to the attempt's workspace, and stops reading the
-//! program's pipes while the disk is behind.
+//! The worker's side of `keep_output`: it passes a program's output to the attempt's workspace, and stops reading the program's
+//! pipes while the disk cannot keep up.
 
 use machine::{ConnId, Context};
 
-/// A pipe is paused while this many of its bytes wait for the disk.
+/// The worker stops reading a pipe while at least this many bytes from it are waiting to be written to disk.
 const BUFFERED_MAX: usize = 1 << 20;
 
 /// The output of one stream that the workspace has not taken yet.
@@ -14,8 +14,8 @@ pub(super) struct KeptOutput {
 }
 
 impl KeptOutput {
-    /// Pauses or resumes the stream's pipe. The pipe of a program that has ended is always read, because the worker waits
-    /// only briefly for its end.
+    /// Pauses or resumes the stream's pipe. Once the program has ended, its pipe is never paused, because the worker then waits
+    /// only briefly for EOF and would lose the unread output.
     pub(super) fn regulate(&mut self, pipe: Option<ConnId>, is_running: bool, cx: &mut impl Context) {
         let must_pause = is_running && self.bytes.len() >= BUFFERED_MAX;
         match (pipe, core::mem::replace(&mut self.is_paused, must_pause), must_pause) {

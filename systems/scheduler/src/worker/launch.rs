@@ -11,7 +11,7 @@ use machine::Context;
 use machine::child_options::LEASE_GRACE;
 
 impl Worker {
-    /// Starts the job's last attempt. Fails if a secret has been removed or cannot be decrypted.
+    /// Starts the job's latest attempt. Fails if a secret has been removed or cannot be decrypted.
     pub(super) fn launch(
         &mut self,
         job: &Job,

@@ -6,8 +6,8 @@ use std::borrow::Cow;
 
 const REPLACEMENT: &[u8] = b"***";
 
-/// A line of a value is also masked by itself if it has at least this many bytes. Shorter lines, such as the braces of
-/// a JSON file, would match unrelated output.
+/// If a secret has several lines, each line of at least this many bytes is also masked when it appears alone. Shorter lines, such
+/// as the braces of a JSON file, would match unrelated output.
 const LINE_BYTES_MIN: usize = 8;
 
 /// The filter of one output stream.
@@ -18,7 +18,8 @@ pub(super) struct Mask {
     /// The bytes that are held back because they may begin a secret. They are always shorter than the longest of
     /// `texts`.
     held: Vec<u8>,
-    /// The number of held bytes that belong to the last replacement. Another text may begin within them.
+    /// The number of bytes at the start of `held` that the last `***` has already replaced. They are still examined, because
+    /// another secret may overlap the replaced one.
     covered: usize,
 }
 
@@ -33,7 +34,8 @@ impl Mask {
         Self { texts, ..Self::default() }
     }
 
-    /// Takes the next bytes of the stream, and returns the bytes that may be shown. `is_last` releases all held bytes.
+    /// Takes the next bytes of the stream, and returns the bytes that may be shown. `is_last` marks the end of the stream, at
+    /// which nothing is held back.
     pub(super) fn filter<'a>(&mut self, bytes: &'a [u8], is_last: bool) -> Cow<'a, [u8]> {
         if self.texts.is_empty() {
             return Cow::Borrowed(bytes);
@@ -54,7 +56,8 @@ impl Mask {
         Cow::Owned(shown)
     }
 
-    /// Returns the length of the longest text that `rest` begins with, or 0. Returns `None` if more bytes are needed.
+    /// Returns the length of the longest of `texts` that `rest` begins with, or 0 if none matches. Returns `None` if more bytes
+    /// are needed.
     fn match_length(&self, rest: &[u8], is_last: bool) -> Option<usize> {
         let first = *rest.first()?;
         let candidates = &self.texts[self.texts.partition_point(|text| text[0] < first)..];

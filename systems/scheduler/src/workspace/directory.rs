@@ -14,7 +14,8 @@ use std::sync::Arc;
 pub(super) struct Directory {
     root: Arc<File>,
     owner: Option<u32>,
-    /// The full stdout and stderr, if they are kept. The files have no names, so the job cannot change them.
+    /// The full stdout and stderr, if they are kept. The files are unlinked as soon as they are created, so the job cannot open
+    /// or change them.
     logs: Vec<File>,
 }
 

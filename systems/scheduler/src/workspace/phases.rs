@@ -19,10 +19,10 @@ use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The maximum number of a workspace's chunks that are being written to the cluster.
+/// A workspace writes at most this many chunks to the cluster at the same time.
 const WRITES_MAX: usize = 4;
 
-/// A chunk that no reachable node has is requested again at this interval, up to `READ_RETRIES_MAX` times.
+/// If no reachable node has a chunk, the chunk is requested again at this interval, up to `READ_RETRIES_MAX` times.
 const READ_RETRY_EVERY: Duration = Duration::from_secs(1);
 const READ_RETRIES_MAX: u32 = 600;
 
@@ -48,7 +48,7 @@ pub(super) enum Phase {
     Filling(Directory),
     Unpacking(Box<Unpacking>),
     Running(Directory),
-    /// The packer has returned this chunk, or `None` at its end.
+    /// The packer has returned this chunk, or `None` if it has no more chunks.
     Packing(Box<Packer>, Option<Chunk>),
     /// The outputs are being added to the catalog.
     Attaching {
@@ -56,7 +56,7 @@ pub(super) enum Phase {
         chunks: usize,
         problem: Option<String>,
     },
-    /// Nothing is left to do. A problem fails the attempt.
+    /// Nothing is left to do. If the variant holds an error message, the attempt fails.
     Ended(Option<String>),
 }
 
@@ -72,7 +72,7 @@ pub(super) struct Workspace {
     pub(super) owner: Option<u32>,
     pub(super) upload: u64,
     pub(super) phase: Phase,
-    /// Whether the workspace counts towards the limit on transfers.
+    /// Whether the workspace is unpacking inputs or storing outputs, and so counts towards `TRANSFERS_MAX`.
     pub(super) is_transferring: bool,
     /// The program's outcome, once it has ended.
     pub(super) has_succeeded: Option<bool>,
@@ -81,13 +81,13 @@ pub(super) struct Workspace {
     sources: VecDeque<Source>,
     outputs: Vec<PathBuf>,
     has_logs: bool,
-    /// Whether the job's working directory is not this workspace.
+    /// Whether the job has the `directory` option, and so runs in a directory other than this workspace.
     runs_elsewhere: bool,
-    /// Whether chunks have been written that belong to no set yet.
+    /// Whether chunks have been written that are not yet part of a file set in the catalog.
     is_uploading: bool,
     /// The number of reads and writes in progress.
     pending: usize,
-    /// The first failure of a read or write, or else the last result.
+    /// The result of the latest chunk read or write. A failure stays here until it is handled, even if further results arrive.
     reply: Option<Result<Blob, Failure>>,
     retries: u32,
     retry_at: Instant,
@@ -166,7 +166,7 @@ impl Workspace {
                 Break(self.attach((outputs, count), problem, store, chunks))
             }
             ended @ Phase::Ended(_) => {
-                // If the disk has refused the output, the program continues and its further output is discarded.
+                // If writing the output to disk has failed, the program keeps running. Its further output is discarded here.
                 self.unwritten = Default::default();
                 Break(ended)
             }

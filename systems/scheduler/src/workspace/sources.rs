@@ -15,11 +15,12 @@ pub(super) struct Source {
     /// The subdirectory that receives the files.
     pub(super) prefix: PathBuf,
     pub(super) on_clash: OnClash,
-    /// The name of the files in error messages.
+    /// How error messages refer to these files, for example "its inputs".
     pub(super) title: Arc<str>,
 }
 
-/// Returns the declared outputs of the job's direct prerequisites that have succeeded, and then the job's own inputs.
+/// Returns the file sets to unpack for a job, in order. First come the declared outputs of each direct prerequisite that has
+/// succeeded, and then the job's own inputs.
 pub(super) fn of(job: &Job, options: &JobOptions, store: &JobStore) -> VecDeque<Source> {
     let mut sources = VecDeque::new();
     for earlier in store.array_or_self(job).prerequisites().filter_map(|each| store.job(each.id)) {
@@ -56,7 +57,8 @@ pub(super) fn of(job: &Job, options: &JobOptions, store: &JobStore) -> VecDeque<
     sources
 }
 
-/// Returns an array's name, or its ID if the name is not a valid file name.
+/// Returns the subdirectory for the outputs of an array's elements. It has the array's name, or the array's ID if the name is not
+/// a valid file name.
 fn array_directory(array: &Job) -> PathBuf {
     let name = array
         .spec

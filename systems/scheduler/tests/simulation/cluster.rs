@@ -19,7 +19,8 @@ pub(crate) const NODES: u16 = SERVERS + 1;
 /// How long a client waits for a response before it asks another node.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The longest time that attempts, backoff and elections may take once faults have stopped.
+/// A test fails if a condition that it waits for does not hold within this much simulated time. The limit allows for the
+/// attempts, backoff and elections that follow the last fault.
 const CONVERGENCE_MAX: Duration = Duration::from_secs(90);
 
 /// The core on which a node runs.
@@ -177,7 +178,7 @@ impl Cluster {
         (0..self.simulation.nodes()).filter(|node| self.simulation.is_alive(NodeId(*node))).collect()
     }
 
-    /// The node that leads, if there is one.
+    /// Returns the current leader, if there is one.
     pub(crate) fn leader(&self) -> Option<u16> {
         self.alive().into_iter().find(|node| self.node(*node).is_leader())
     }
@@ -252,7 +253,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Runs until `holds` is true, or returns an error if it never is.
+    /// Runs until `holds` is true, or returns an error after `CONVERGENCE_MAX`.
     pub(crate) fn run_until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) -> Result<(), String> {
         self.run_in_steps_until(Duration::from_millis(20), what, holds)
     }

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Defect {
     None,
-    /// A job is acknowledged when it arrives.
+    /// A job is acknowledged as soon as it arrives, before it is committed.
     AcknowledgesEarly,
     /// The result of an earlier attempt is accepted as the result of the last attempt.
     AcceptsOldAttempts,
@@ -28,7 +28,7 @@ pub(crate) struct FaultyConfig {
     pub(crate) defect: Defect,
     /// Per-node member lists, which override the member list in `config`.
     pub(crate) lists: BTreeMap<NodeId, Vec<Member>>,
-    /// The lists that nodes received when they joined.
+    /// The member list that each node received when it joined the cluster.
     pub(crate) joined: BTreeMap<NodeId, MemberList>,
 }
 
@@ -41,7 +41,7 @@ impl FaultyConfig {
 pub(crate) struct FaultyNode {
     inner: Scheduler<Settings>,
     defect: Defect,
-    /// The number of events that filled the snapshot's write buffer.
+    /// The number of timer events in which the node filled the snapshot's write buffer. Each is one step of writing a snapshot.
     pub(crate) snapshot_steps: usize,
 }
 

@@ -41,7 +41,7 @@ fn acknowledged_chunk_stays_on_a_majority_and_reaches_all_nodes() {
     for_seeds(3, |seed| {
         let config =
             FaultyConfig::new(Config { result_ttl: Duration::from_secs(1), ..config() }, Defect::None);
-        // A step of the clock would let the unsealed uploads expire.
+        // The test never completes its uploads, so a jump of the wall clock would make them expire. Such jumps are disabled.
         let faults =
             Faults { disk_fails: 0, wall_jumps: false, pauses: true, flaps: true, ..Faults::disastrous() };
         let mut cluster =

@@ -15,8 +15,8 @@ use wire::cluster_auth::Key;
 const SEEDS: u64 = 1;
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A program that never ends by itself. It prints `TERM` for a signal, and then exits with status 0 if `is_polite` is
-/// set.
+/// A program that never ends by itself. When it receives a signal, it prints `TERM`. If `is_polite` is set, it then exits with
+/// status 0.
 struct Program {
     is_polite: bool,
     /// The reference count shows whether the process exists.
@@ -303,7 +303,7 @@ fn notifications_survive_a_power_cut_and_an_array_sends_one() {
         cluster.ask("PUT", "webhook", &json!({"url": "http://127.0.0.1:9000/default"}));
         cluster.submit(&json!({"program": "fails", "notify": "http://127.0.0.1:9000/hangs"}));
         cluster.submit(&json!({"program": "fails", "notify": "none"}));
-        // The array's entries cause a snapshot that contains the earlier notifications.
+        // The array adds enough log entries to trigger a snapshot, which then contains the earlier notifications.
         let failed =
             [json!({"program": "fails", "retries": 1}), json!({"program": "fails", "array": "1-50"})].map(
                 |job| {
@@ -315,7 +315,7 @@ fn notifications_survive_a_power_cut_and_an_array_sends_one() {
         (0..NODES).for_each(|node| cluster.0.power_cut(NodeId(node)));
         let requests = cluster.start_receiver();
         (0..NODES).for_each(|node| cluster.0.restart(NodeId(node)));
-        // This is less than the time for which the other webhook hangs.
+        // The request to `/hangs` has not timed out after 8 s, so this shows that it does not delay the default webhook.
         cluster.0.run_for(SECOND * 8);
         let requests = requests.take();
         assert!(requests.iter().map(|body| &body["job"]).eq([0, 0, 1].map(|at| &failed[at])), "{requests:?}");

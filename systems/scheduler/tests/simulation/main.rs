@@ -1,4 +1,4 @@
-//! Simulated clusters. The tests share one binary, because each binary compiles the simulation again.
+//! Simulated clusters. The tests share one binary, because the simulation would otherwise be compiled once for each binary.
 
 mod cluster;
 mod crash_table;

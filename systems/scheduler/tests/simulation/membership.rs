@@ -14,8 +14,8 @@ use std::time::Duration;
 
 const SEEDS: u64 = 16;
 
-/// The number of machines. The cluster consists of the first three or five machines. A cluster of three leaves four
-/// machines without data. Those four form a majority if they are given a member list that names all seven.
+/// The number of machines. The cluster consists of the first three or five machines. A cluster of three leaves four machines
+/// without data. Those four form a majority if they are given a member list that contains all seven machines.
 const MACHINES: u16 = 7;
 
 const ACTIONS: usize = 24;
@@ -24,7 +24,7 @@ const STEP: Duration = Duration::from_millis(10);
 /// How long a wiped node must have been a voter before the operator relies on it.
 const TRUST_AFTER: Duration = Duration::from_secs(1);
 
-/// The most steps that a cluster may take to form.
+/// The test fails if the cluster has not formed after this many steps.
 const FOUNDING_STEPS_MAX: usize = 20_000;
 
 struct Operator {
@@ -37,7 +37,8 @@ struct Operator {
     leaders: BTreeMap<u64, (u16, u64)>,
     /// How often each machine was wiped, to tell its incarnations apart.
     wipes: BTreeMap<u16, u64>,
-    /// For each acknowledged submission, the highest term that had had a leader at the time of the acknowledgement.
+    /// For each acknowledged submission, the term of the latest leader that the test had seen when the submission was
+    /// acknowledged.
     acknowledged: BTreeMap<usize, u64>,
     refusals: usize,
 }
@@ -155,9 +156,8 @@ impl Operator {
         self.cluster.leader().filter(|_| self.rng.below(2) == 0).unwrap_or(any)
     }
 
-    /// Restarts about half of the machines with the same random member list. The list always names a majority of the
-    /// cluster, including node 0. Otherwise it might name only nodes without data, and those nodes would correctly form
-    /// a new cluster.
+    /// Restarts about half of the machines with the same random member list. The list always contains a majority of the cluster,
+    /// including node 0. Otherwise it might contain only nodes without data, and those nodes would correctly form a new cluster.
     fn change_lists(&mut self) {
         let mut list: Vec<u16> = (0..MACHINES).collect();
         if self.rng.below(2) == 0 {
@@ -225,7 +225,8 @@ fn cluster_recovers_from_changed_lists_and_a_wiped_minority() {
     assert!(seeds < SEEDS || (wipes > 2 * seeds && refusals > 0), "{wipes} wipes, {refusals} refusals");
 }
 
-/// The cluster may stop for good here, but it must not continue without the jobs that it has acknowledged.
+/// After a majority has been wiped, the cluster may stay unavailable forever. But if it does elect a leader, that leader must
+/// have every acknowledged job.
 #[test]
 fn wiped_majority_never_serves_without_acknowledged_jobs() {
     for_seeds(SEEDS / 2, |seed| {

@@ -31,7 +31,7 @@ fn run(seed: u64) -> Result<(), String> {
         })?;
     }
     cluster.run_for(Duration::from_secs(8))?;
-    // The final checks apply to the jobs that run a program.
+    // The final checks expect each job to have run a program, so leave out the array and the skipped job.
     cluster.submissions.retain(|each| !["array", "skipped"].contains(&each.key.as_str()));
     cluster.settle()?;
 

@@ -15,10 +15,10 @@ const SEEDS: u64 = 6;
 const MACHINES: u16 = 7;
 const STEP: Duration = Duration::from_millis(20);
 
-/// The most steps that a request waits for its response.
+/// A request is abandoned if it has no response after this many steps.
 const RESPONSE_STEPS_MAX: usize = 150;
 
-/// The most requests that are sent while waiting for one outcome.
+/// The test fails if a request has been sent this many times without getting the expected response.
 const REQUESTS_MAX: usize = 2000;
 
 struct Operator {
@@ -137,7 +137,7 @@ impl Operator {
         self.run(steps);
     }
 
-    /// Returns the leader half of the time, and otherwise any staying server.
+    /// Returns the leader half of the time, and otherwise any server that the operator wants to keep.
     fn pick_server(&mut self) -> u16 {
         let servers: Vec<u16> = self.members.iter().copied().filter(|node| *node != SERVERS).collect();
         let leader =
@@ -145,7 +145,8 @@ impl Operator {
         leader.unwrap_or_else(|| *self.rng.pick(&servers).unwrap())
     }
 
-    /// Grows the cluster to five nodes, replaces two, and shrinks it to three. No change waits for the one before it.
+    /// Grows the cluster to five nodes, replaces two, and shrinks it to three. The operator does not wait for the cluster to
+    /// settle between these changes.
     fn resize(&mut self) {
         for node in self.members.len() as u16..5 {
             self.submit();
@@ -156,7 +157,8 @@ impl Operator {
             let old = self.pick_server();
             self.join(&format!("/{old}/replace"), node);
             self.members.remove(&old);
-            // Removing a successor that has not joined would cancel the replacement.
+            // Wait until the new node has joined. A later step may remove it, and removing it before it has joined would cancel
+            // the replacement.
             let is_waiting =
                 |node: &Value| node["waits"].as_str().is_some_and(|why| why.starts_with("leaves when"));
             let address = member(node).http.to_string();
@@ -171,7 +173,7 @@ impl Operator {
         }
     }
 
-    /// Waits until exactly the wanted nodes vote and have all results, and checks the results.
+    /// Waits until the voters are exactly the nodes in `members`, and each of them has all results. Then checks the results.
     fn settle(&mut self) {
         let voters: Vec<NodeId> = self.members.iter().copied().map(NodeId).collect();
         self.request_until("GET /api/v1/nodes", "", |all| {

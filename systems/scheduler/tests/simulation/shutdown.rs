@@ -1,5 +1,5 @@
-//! Tests of graceful shutdown: running jobs finish, unstarted jobs move to other nodes, and nothing is lost. Also tests
-//! that an idle cluster is quiet but still detects a dead leader.
+//! Tests of graceful shutdown: running jobs finish, unstarted jobs move to other nodes, and nothing is lost. Also tests that an
+//! idle cluster sends few messages but still detects a dead leader.
 
 use crate::cluster::{Cluster, NODES, SERVERS, Submission};
 use crate::crash_table::{job, over_seeds, settle, until_job};

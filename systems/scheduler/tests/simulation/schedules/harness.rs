@@ -68,7 +68,7 @@ impl Harness {
         self.simulation.run_for(Duration::from_millis(ms.unsigned_abs()));
     }
 
-    /// Runs for at most 30 s, until the condition holds.
+    /// Runs until the condition holds. Panics if it does not hold within 30 s.
     #[track_caller]
     pub(super) fn run_until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
         for _ in 0..600 {
@@ -102,7 +102,7 @@ impl Harness {
         }
     }
 
-    /// Skips to shortly before a time, and runs until shortly after it.
+    /// Sets the clocks to one second before `time`, and runs until half a second after `time`.
     pub(super) fn pass(&mut self, time: i64) {
         self.set_clocks(time - 1000);
         self.run(1500);
@@ -122,7 +122,8 @@ impl Harness {
         self.starts.borrow().len()
     }
 
-    /// Returns the sorted scheduled times of the jobs that a schedule of the file `f` has started.
+    /// Returns the scheduled time of each job that this schedule has started, in ascending order. The schedule must be in the
+    /// definition file named `f`, which `apply` stores.
     pub(super) fn started(&self, schedule: &str) -> Vec<i64> {
         let starts = self.starts.borrow();
         let own = starts.values().filter(|(id, _)| id.strip_prefix("f:") == Some(schedule));

@@ -1,5 +1,5 @@
-//! The expected occurrences of 2026, computed without a cron parser or a time-zone database. Like a cron daemon, the
-//! oracle looks at the local clock once a minute.
+//! Computes the times in 2026 at which each test schedule should run, without a cron parser or a time-zone database. Like a cron
+//! daemon, the oracle looks at the local clock once a minute.
 
 use super::harness::MINUTE;
 
@@ -12,7 +12,7 @@ pub(super) struct Zone {
     pub(super) name: &'static str,
     /// The UTC offsets in January and in July, in minutes.
     offsets: (i64, i64),
-    /// The minutes of the year during which the offset of July applies.
+    /// The minutes of the year during which the July offset applies.
     middle: std::ops::Range<i64>,
 }
 
@@ -23,16 +23,16 @@ const fn utc(month: usize, day: i64, hour: i64) -> i64 {
 pub(super) const ZONES: [Zone; 3] = [
     Zone { name: "Europe/Berlin", offsets: (60, 120), middle: utc(3, 29, 1)..utc(10, 25, 1) },
     Zone { name: "America/New_York", offsets: (-300, -240), middle: utc(3, 8, 7)..utc(11, 1, 6) },
-    // This zone is in the southern hemisphere, and changes by half an hour.
+    // This zone is in the southern hemisphere, and its daylight saving time shifts the clock by only half an hour.
     Zone { name: "Australia/Lord_Howe", offsets: (660, 630), middle: utc(4, 4, 15)..utc(10, 3, 15) + 30 },
 ];
 
 pub(super) struct Rule {
     pub(super) cron: &'static str,
     has_fixed_times: bool,
-    /// Takes the hour and the minute.
+    /// Whether the rule matches this hour and minute.
     time: fn(i64, i64) -> bool,
-    /// Takes the month, the day and the weekday.
+    /// Whether the rule matches this month, day of the month and weekday. Sunday is weekday 0.
     date: fn(usize, i64, i64) -> bool,
 }
 

@@ -11,7 +11,8 @@ fn cluster_with(schedule: &Value, takes_ms: u64) -> Harness {
 
 #[test]
 fn overlap_policy_decides_about_occurrences_during_a_run() {
-    // The columns are the runs that start at once, the runs that start at all, and the cancelled runs.
+    // Each tuple has the policy and three expected counts: the runs that start without waiting, all runs that eventually start,
+    // and the runs that are cancelled.
     for (overlap, at_once, started, cancelled) in
         [("skip", 1, 1, 0), ("allow", 3, 3, 0), ("queue", 1, 3, 0), ("replace", 3, 3, 2)]
     {
@@ -70,7 +71,8 @@ fn schedules_and_timestamps_recover_after_all_clocks_were_a_year_ahead() {
     for day in 365..=367 {
         cluster.pass(day * DAY);
     }
-    // Day 364 is the catch-up after the skipped time. Day 366 ran early, and does not run again.
+    // The run of day 364 catches up on the days that the test skipped. The run of day 366 started while the clocks were ahead,
+    // and does not start again.
     assert_eq!(cluster.started("s"), [1, 2, 364, 365, 366, 367].map(|day| day * DAY));
 }
 

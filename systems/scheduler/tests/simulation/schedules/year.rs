@@ -1,8 +1,8 @@
 //! A year of schedules in three time zones, with crashes, partitions, outages and clock steps.
 //!
-//! While the cluster is idle, the test moves all wall clocks to one second before the oracle's next occurrence. This
-//! hides no error: an occurrence that the service sees in the skipped time appears as an extra run or as a missed one,
-//! and the test compares both with the oracle.
+//! While the cluster is idle, the test moves all wall clocks to one second before the oracle's next occurrence. Skipping time
+//! cannot hide an error. If the scheduler wrongly finds an occurrence in the skipped time, it starts an extra run or reports a
+//! missed run, and the test compares both counts with the oracle.
 
 use super::harness::{DAY, EPOCH_MS, HOUR, Harness, MINUTE, NODES, job};
 use super::oracle::{RULES, ZONES};
@@ -55,7 +55,7 @@ impl Year {
         assert_eq!(self.cluster.start_count(), count, "extra runs on day {}", time / DAY);
     }
 
-    /// Runs through one time at which schedules are due, possibly with a fault.
+    /// Runs the cluster past `time`, at which at least one schedule is due. Sometimes injects a fault at that moment.
     fn occurrence(&mut self, time: i64) {
         let leader = self.cluster.leader();
         self.cluster.set_clocks(time - 1000);
@@ -89,7 +89,8 @@ impl Year {
         self.wait_for_starts(time);
     }
 
-    /// Steps all clocks back. They then either pass the last occurrence again, or return from the distant past.
+    /// Sets all clocks back, either by a few minutes or by 400 days. In the first case, the clocks then pass the last occurrence
+    /// again. In the second case, they stay in the past until the test moves on to the next occurrence.
     fn step_clocks_back(&mut self, time: i64) {
         let days = self.rng.below(2) as i64 * 400;
         self.cluster.pass(time - 7 * MINUTE - days * DAY);
