@@ -20,12 +20,12 @@ fn main() {
     println!("cargo::rustc-env=RINGWISE_VERSION={full_version}");
 }
 
-/// Returns the checked-out commit, or `None` if Git does not track these sources. That includes a source archive that was
-/// unpacked inside an unrelated repository.
+/// Returns the checked-out commit, or `None` if Git does not track these sources. The result is also `None` for a source archive
+/// that was unpacked inside an unrelated repository.
 fn head_commit() -> Option<String> {
     git(&["ls-files", "--error-unmatch", "Cargo.toml"])?;
-    // Git writes the reflog at each commit and checkout, so this script asks Cargo to rerun it when the reflog changes. The
-    // file must exist, because Cargo would otherwise rerun the script at every build.
+    // Git writes the reflog at each commit and checkout, so this script asks Cargo to rerun it when the reflog changes. A missing
+    // reflog is not registered, because Cargo would then rerun the script at every build.
     let reflog = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
     if std::path::Path::new(&reflog).exists() {
         println!("cargo::rerun-if-changed={reflog}");

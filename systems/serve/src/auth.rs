@@ -58,7 +58,8 @@ pub(crate) fn read_file<T>(
     let bytes = std::fs::read(path).map_err(|error| error.to_string());
     let parsed = bytes.and_then(|bytes| {
         let text = decode(&bytes)?;
-        // Each line would become a token, including guessable ones such as `user default off`.
+        // Refuse an ACL file. If it were read as a token file, each of its lines would become a valid token, including guessable
+        // lines such as `user default off`.
         if text.lines().any(is_acl_rule) {
             return Err("it is an ACL file, not a list of tokens; pass it to dht with --aclfile".into());
         }
@@ -71,7 +72,7 @@ fn is_acl_rule(line: &str) -> bool {
     matches!(line.split_whitespace().take(3).collect::<Vec<_>>()[..], ["user", _, "on" | "off"])
 }
 
-/// Decodes text that is either UTF-8, or UTF-16 with a byte order mark. Windows PowerShell writes the second form. No other
+/// Decodes text that is either UTF-8, or UTF-16 with a byte order mark. Windows PowerShell writes such UTF-16 files. No other
 /// encoding is guessed, because a wrong guess would change the passwords.
 pub(crate) fn decode(bytes: &[u8]) -> Result<String, &'static str> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {

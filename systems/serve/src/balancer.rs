@@ -35,9 +35,9 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// The maximum time that the READY line waits for the first replicas to become healthy. Waiting lets a client send requests as
-/// soon as the line appears. If some replicas are still not healthy after this time, the line is printed anyway, and clients
-/// learn of the problem from error responses.
+/// The READY line is delayed by at most this long while the initial replicas become healthy. The delay lets a client send
+/// requests as soon as the line appears. If some replicas are still not healthy after this time, the line is printed anyway, and
+/// clients learn of the problem from error responses.
 const READY_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The number of clients for which `doctor` checks the machine's limits.
@@ -48,8 +48,8 @@ const CLIENTS: usize = 10_000;
 const CONNECT_CHECK: &str = "a replica that accepts connections counts as healthy; to check an HTTP path instead, set \
     --health-path";
 
-/// The notice about the balancer's control paths. It is logged because the balancer does not forward these paths, so clients
-/// cannot reach an application page at one of them.
+/// The notice about the balancer's control paths. The balancer does not forward these paths, so an application page at one of
+/// them would be unreachable.
 const OWN_PATHS: &str = "the balancer handles /rep, /add and /rm itself; to forward them to the replicas, set \
                          --control-on-traffic-port off";
 
@@ -159,8 +159,8 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
             }
             ready();
         };
-        // The error can be ignored. If this thread cannot be started, the runtime cannot start its own threads either, and it
-        // reports that failure.
+        // The error can be ignored. If this thread cannot be started, the runtime cannot start its own threads either, and the
+        // runtime reports that failure.
         let _ = std::thread::Builder::new().name("ready".into()).spawn(wait);
     });
     // Each core queues its last access log lines when its service is dropped, so the log can be flushed only after `run`

@@ -73,8 +73,8 @@ struct Serve {
     #[command(flatten)]
     tls: TlsSetupOptions,
     /// Whether the server presents itself as a Redis cluster in which each core is a node. With `no` it answers like a
-    /// standalone Redis, for clients that would otherwise switch to cluster mode [default: yes; with --key-file, only with
-    /// --shard or once there are several shards]
+    /// standalone Redis, for clients that would otherwise switch to cluster mode [default: yes; with --key-file, the default
+    /// is no unless --shard is given or the cluster has several shards]
     #[arg(long, env = "RINGWISE_CLUSTER_ENABLED", value_name = "yes|no", action = ArgAction::Set,
           value_parser = yes_or_no)]
     cluster_enabled: Option<bool>,
@@ -97,7 +97,8 @@ struct Serve {
 }
 
 impl Serve {
-    /// Refuses options that contradict each other. `is_on_ring` is true if this node shares the keys with others.
+    /// Refuses options that contradict each other. `is_on_ring` is true if the keys are divided between this node and other nodes
+    /// (`--placement ring`).
     fn check(&self, has_nodes: bool, is_on_ring: bool) -> Result<(), ExitError> {
         let conflict = if is_on_ring && self.cluster_enabled == Some(false) {
             "--placement ring redirects clients to the node that has a key, and only cluster clients follow: leave \
@@ -134,8 +135,8 @@ impl Serve {
         Err(ExitError::misuse(conflict.to_owned()))
     }
 
-    /// Warns if the redis.conf results in nothing being stored on disk. Redis would write snapshots by default, so the user might
-    /// not expect to lose the data.
+    /// Warns if the server was started with a redis.conf that configures no storage, so that nothing is stored on disk. Redis
+    /// would write snapshots by default, so the user might not expect to lose the data.
     fn warn_of_data_loss(&self) {
         if self.redis.redis_files.is_some() && self.common.data.is_none() && self.limits.durability.is_none()
         {

@@ -34,8 +34,8 @@ type Sink = dyn Fn(&[u8]) + Send + Sync;
 static WRITERS: Mutex<Writers> = Mutex::new(Writers { is_running: false, all: Vec::new() });
 
 struct Writers {
-    /// Whether writer threads may be started. They must not start before the runtime has blocked signals, because a thread that
-    /// started earlier would not inherit the signal mask, and a signal delivered to that thread would kill the process.
+    /// Whether writer threads may be started. They must not start before the runtime has blocked signals. A thread that started
+    /// earlier would not inherit the signal mask, and a signal delivered to that thread would kill the process.
     is_running: bool,
     all: Vec<Writer>,
 }

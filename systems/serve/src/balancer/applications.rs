@@ -1,5 +1,5 @@
-//! Builds the settings of each application, and resolves the directory, the variables and the image that a new version
-//! would run with.
+//! Builds the settings of each application. This includes resolving the directory, the environment variables and the image for
+//! the application's next version. A version is a set of replicas that one deploy has started.
 
 use super::env_file;
 use super::options::{Section, Serve};
@@ -13,8 +13,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 impl Serve {
-    /// Returns the top-level settings, which contain the settings of each application. `running` names the applications
-    /// that already run a version.
+    /// Returns the top-level settings, which contain the settings of each application. `running` holds the names of the
+    /// applications that already have a running version.
     ///
     /// A missing directory or env file is an error only if the application has no running or saved version to use
     /// instead. If it were always an error, one broken application would keep the balancer from restarting and from
@@ -70,7 +70,8 @@ impl Serve {
 
     fn read_replica_files(&self, settings: &mut Settings, state: &State) -> Result<(), ExitError> {
         let driver = &settings.config.driver;
-        // Set the socket directory even if the configured command does not need it, because an earlier version may.
+        // Set the socket directory even if the configured command does not need it, because an earlier version of the application
+        // may use Unix sockets.
         let sockets = state.socket_directory();
         settings.socket_directory = if driver.has_sockets() { Some(sockets?) } else { sockets.ok() };
         if let (Some(path), Driver::Process { .. }) = (&self.replica.replica_directory, driver) {
@@ -88,8 +89,8 @@ impl Serve {
     }
 }
 
-/// Resolves the symbolic links in the path of the replicas' directory, so that a version keeps its directory if a link
-/// changes later. Words of the command that begin with that path get the resolved path too.
+/// Resolves the symbolic links in the path of the replicas' directory, so that a version keeps its directory if a link changes
+/// later. If a word of the replica command begins with the unresolved path, that prefix is replaced by the resolved path too.
 fn pin_directory(settings: &mut Settings) -> Result<(), ExitError> {
     let (Some(directory), Driver::Process { command, .. }) =
         (&mut settings.replica_directory, &mut settings.config.driver)

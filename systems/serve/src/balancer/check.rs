@@ -111,7 +111,8 @@ fn find_program(program: &str, settings: &Settings) -> Result<(), ExitError> {
     exists.then_some(()).ok_or_else(|| ExitError::misuse(sentence()))
 }
 
-/// Warns if a host name does not resolve. This is not an error, because the balancer resolves names periodically.
+/// Warns if a host name does not resolve. This is not an error, because the running balancer resolves names periodically, and the
+/// name may resolve later.
 fn look_up(address: &Address) {
     if let Address::Name(name, _) = address
         && let Err(why) = values::host(name)

@@ -18,7 +18,8 @@ use tls::Credentials;
 use web::Method;
 use web::client::{BlockingResponse, ClientRequest, percent_encode};
 
-/// The timeout for connecting and for reports. An operation has none, because the balancer's start timeout limits it.
+/// The timeout for connecting, and for the response to a GET request such as `status`. A POST request such as `deploy` has no
+/// response timeout, because the balancer's own start timeout limits how long it takes.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The interval at which `logs --follow` asks for new lines.
@@ -59,7 +60,8 @@ pub(super) fn run(command: AppCommand) -> Result<(), ExitError> {
     Ok(())
 }
 
-/// Catches a misspelled name before the deploy reloads the file. The balancer reports all other mistakes in the file.
+/// Fails if the configuration file has no section for the application. A deploy makes the balancer reload the file, and this
+/// check avoids that reload if the name is misspelled. The balancer reports all other mistakes in the file.
 fn check_section_exists(Target { app, server }: &Target) -> Result<(), ExitError> {
     if let (Some(file), None) = (&server.file, &server.admin)
         && let Ok(args) = check::read(Some(file))?.with_sections()
@@ -101,7 +103,8 @@ fn format_lines(output: &Output) -> String {
     output.lines.iter().map(|line| format!("v{} {}: {}\n", line.version, line.replica, line.text)).collect()
 }
 
-/// Records the admin port in the state directory, unless the commands can find it in the configuration file.
+/// Records the admin port's URL in the state directory, where subcommands such as `balancer status` look for it. No URL is
+/// recorded if they can derive it from the configuration file.
 pub(super) fn publish_admin_url(args: &Serve, admin: SocketAddr, state: &State) {
     if args.sections.is_some() {
         let url = admin_url(args, admin.port());
@@ -122,8 +125,9 @@ fn admin_url(args: &Serve, port: u16) -> String {
     format!("{scheme}://{}", SocketAddr::new(ip, port))
 }
 
-/// Returns the TLS options for the admin port. A site's certificate is rarely valid for the admin port's IP address, so
-/// by default the commands trust the configured certificate and expect its first name.
+/// Returns the TLS options for the admin port. The admin port uses the site's certificate, which is rarely valid for the port's
+/// IP address. By default, the client therefore trusts the certificate from the configuration file, and verifies it against the
+/// certificate's first host name.
 fn dial_options(server: &Server, args: &Serve) -> DialOptions {
     let mut dial = server.dial.clone();
     if server.admin.is_none()
@@ -158,7 +162,8 @@ impl Admin {
         let (scheme, address) = url.split_once("://").unwrap_or(("http", &url));
         let login = match &server.auth_file {
             Some(file) => Some(auth::first_credentials(file)?),
-            // A local client usually needs no token, and may not be allowed to read the server's file.
+            // Ignore an error here. A local client usually needs no token, and may lack permission to read the server's token
+            // file.
             None => args.auth_file.as_ref().and_then(|file| auth::first_credentials(file).ok()),
         };
         Ok(Self {
@@ -177,7 +182,8 @@ impl Admin {
         Stream::new(socket, host, self.credentials.as_deref())
     }
 
-    /// Returns the body of a successful response. If a failure comes with output of replicas, prints that output.
+    /// Returns the body of a successful response. If an error response includes output from replicas, prints that output to
+    /// standard error.
     fn ask(&self, method: Method<'_>, path: &str) -> Result<Value, ExitError> {
         let address = &self.address;
         let stream = self.connect().map_err(|error| {

@@ -1,8 +1,8 @@
 //! Removes the Docker containers and the network that a killed balancer leaves behind.
 //!
 //! A killed balancer cannot stop its containers. The supervisor process outlives the balancer, so the supervisor runs this
-//! cleanup as its last step. Operators can also run the cleanup with `balancer sweep`. Only objects whose [`LABEL`] has the
-//! network's name as its value are removed.
+//! cleanup as its last step. Operators can also run the cleanup with `balancer sweep`. A container or network is removed only if
+//! it has the label [`LABEL`], and the label's value is the name of the balancer's Docker network.
 
 use reactor::ExitError;
 use serde_json::{Value, json};
@@ -27,8 +27,8 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum number of rounds. After the last round, the sweep gives up on the containers or networks that remain.
 const ROUNDS_MAX: usize = 25;
 
-/// The number of rounds during which newly listed containers are removed. A container that first appears later is kept, because
-/// it belongs to a new balancer that is running.
+/// A container is removed only if it first appears in the list within this many rounds. A container that appears later is kept,
+/// because it belongs to a new balancer that has started in the meantime.
 const LATECOMER_ROUNDS: usize = 10;
 
 /// The maximum size of a response body.

@@ -1,7 +1,7 @@
 //! Reads `--replica-env-file`, in the syntax that the dotenv libraries and Docker Compose have in common.
 //!
-//! Only `${NAME}` is expanded. A `$` without braces stays as it is, because passwords often contain one. Error messages
-//! never quote the file, because it holds secrets.
+//! Only `${NAME}` is expanded. A `$` without braces stays as it is, because passwords often contain a `$`. Error messages never
+//! quote the file, because it holds secrets.
 
 use crate::auth;
 use std::collections::BTreeMap;
@@ -56,7 +56,7 @@ impl<'a> Parser<'a> {
             _ => return Err("expected NAME=VALUE"),
         };
         let value = match right.trim_start().chars().next() {
-            // A name alone passes on the balancer's own variable.
+            // A line with a name but no `=` passes on the value that the variable has in the balancer's environment.
             None if left == line => self.look_up(name),
             Some(quote @ ('"' | '\'')) => {
                 self.rest = &start[left.len() + 1..].trim_start()[1..];

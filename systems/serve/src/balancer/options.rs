@@ -186,7 +186,8 @@ pub(super) struct Serve {
     /// configuration file in $STATE_DIRECTORY, in /var/lib/ringwise/balancer for root, or in ~/.local/state/ringwise/balancer]
     #[arg(long, env = "RINGWISE_STATE_DIRECTORY", value_name = "DIR")]
     pub(super) state_directory: Option<PathBuf>,
-    /// The applications, or `None` if the top-level options describe the only one.
+    /// The `[app.NAME]` sections. `None` means that there are no sections, and the top-level options describe a single
+    /// application.
     #[arg(skip)]
     pub(super) sections: Option<Vec<Section>>,
 }
@@ -196,7 +197,7 @@ pub(super) struct Serve {
 pub(super) struct Section {
     pub(super) place: Place,
     pub(super) route: Route,
-    /// The top-level options, with those of the section in their place.
+    /// The application's options: a copy of the top-level options, overridden by the keys that the section sets.
     pub(super) args: Serve,
 }
 
@@ -316,8 +317,9 @@ pub(super) struct TimeoutOptions {
     /// Period during which a new replica's load limit (--load-factor) grows from a tenth to its full value; 0 for none
     #[arg(long, env = "RINGWISE_SLOW_START", default_value = "1s", value_parser = delay)]
     pub(super) slow_start: Duration,
-    /// How long WebSockets and other client connections may stay open after a hot upgrade (SIGUSR2), and WebSockets to
-    /// the old version after a deploy; 0 closes them immediately [default: same as --drain-timeout]
+    /// How long WebSockets and other client connections may stay open after a hot upgrade (SIGUSR2). After a deploy, the
+    /// same limit applies to WebSockets that are connected to the old version. 0 closes them immediately [default: same
+    /// as --drain-timeout]
     #[arg(long, env = "RINGWISE_WEBSOCKET_DRAIN_TIMEOUT", value_parser = delay)]
     pub(super) websocket_drain_timeout: Option<Duration>,
 }

@@ -1,5 +1,5 @@
-//! Reloads the configuration on SIGHUP or `POST /reload`, by parsing the original command line and environment again, together
-//! with the current contents of the configuration file.
+//! Reloads the configuration on SIGHUP or `POST /reload`. A reload parses the original command line and environment again,
+//! together with the current contents of the configuration file.
 //!
 //! Most settings change immediately. The exceptions are the settings for sockets, for threads and for starting replicas, which
 //! keep their old values. If the file changes such a setting, a warning reports that the change needs a restart.
@@ -60,13 +60,14 @@ impl Reloader {
         };
         let mut args = args.with_sections()?;
         if self.running.is_some() {
-            // Removing the last section must not start demo replicas or put the control paths on a public port.
+            // If the last section has been removed, continue with an empty list of applications. With `None`, the balancer would
+            // start demo replicas, and would serve the control paths on the traffic port, which may be public.
             args.sections.get_or_insert_default();
         }
         let mut first = self.first.clone();
         if let Some(sections) = &mut args.sections {
-            // With applications, changed replica options need no restart, because the next deploy applies them. Only the Docker
-            // Engine's options keep their values from start-up.
+            // If the file has `[app.NAME]` sections, changed replica options need no restart, because the next deploy applies
+            // them. Only the Docker Engine's options keep their values from start-up.
             first.replica = ReplicaOptions { engine: first.replica.engine.clone(), ..args.replica.clone() };
             sections
                 .iter_mut()
@@ -119,8 +120,8 @@ impl Reloader {
             publish_admin_url(&args, self.admin, &self.state);
             self.state.follow_containers(&args.replica.engine.docker_network);
         }
-        // Remember the current replica addresses. If a later reload asks for another driver, that change is not applied, and
-        // these addresses must stay in use.
+        // Remember the current replica addresses. A later reload may ask for another driver. That change needs a restart, so the
+        // reload must then keep using these addresses.
         self.first.replica.replica_address = args.replica.replica_address;
         for sentence in &config.needs_restart {
             logs::say(logs::Level::Warn, sentence);

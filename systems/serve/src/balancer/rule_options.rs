@@ -1,5 +1,5 @@
-//! The options for an application's rules: the affinity cookie, redirects, headers, rate limits, maintenance and error
-//! pages. An empty value stands for no value, so that an application can cancel a top-level default.
+//! The options for an application's rules: the affinity cookie, redirects, headers, rate limits, maintenance and error pages. An
+//! empty string unsets an option, so that an application's section can turn off a rule that it would inherit from the top level.
 
 use super::option_values::{delay, network};
 use crate::options::config_text;
@@ -19,19 +19,20 @@ const PAGE_KIB_MAX: u64 = 256;
 const SAME_SITE: &[(&str, &str, SameSite)] =
     &[("lax", "", SameSite::Lax), ("strict", "", SameSite::Strict), ("none", "", SameSite::None)];
 
-/// A value that may be empty. The alias hides the `Option` from clap, which would treat it as an omitted option.
+/// A value that may be empty. The alias hides the `Option` from clap. If clap saw it, clap would use `None` to mean that the
+/// option was omitted, and the parser could not return `None` for an empty string.
 type OrEmpty<T> = Option<T>;
 
 #[derive(Args, Clone)]
 pub(super) struct RuleOptions {
-    /// Name of the cookie for --key cookie. A hyphen and the application's name are appended, if there is one
+    /// Name of the cookie for --key cookie. For a named application, a hyphen and the application's name are appended
     #[arg(long, env = "RINGWISE_COOKIE_PREFIX", default_value = "ringwise", value_name = "NAME")]
     cookie_prefix: String,
     /// SameSite attribute of the cookie for --key cookie. Use none if pages of other sites call the application over HTTPS
     #[arg(long, env = "RINGWISE_COOKIE_SAME_SITE", default_value = "lax", value_parser = one_of(SAME_SITE))]
     cookie_same_site: SameSite,
     /// Redirect a host or a path prefix, keeping the rest of the path and the query: `www.example.com example.com`, or
-    /// `/old /new 302`. A target alone redirects all requests. The default status is 308. Repeatable
+    /// `/old /new 302`. A rule with only a target redirects all requests. The default status is 308. Repeatable
     #[arg(long, env = "RINGWISE_REDIRECT", value_name = "RULE", value_parser = or_empty(str::parse::<Redirect>))]
     redirect: Vec<OrEmpty<Redirect>>,
     /// Set (`Name: value`), add (`+Name: value`) or remove (`-Name`) a header of requests. {client-ip} is substituted.

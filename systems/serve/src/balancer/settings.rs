@@ -30,8 +30,8 @@ const OWN_IMAGE: &str = "ringwise-replica";
 /// The default range of statuses that pass a health check. It includes redirects, such as one to a login page.
 const HEALTHY: (u16, u16) = (200, 399);
 
-/// The lower bound for the default of `--health-timeout` when the replicas run a user's application. It allows time for a
-/// health page that queries a database.
+/// If the replicas run a user's application and `--health-timeout` is not set, the timeout is at least this long. That allows
+/// time for a health page that queries a database.
 const HEALTH_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
 /// The default of `--restart-after` for demo replicas. They have no slow requests, so a demo replica that fails its health
@@ -89,7 +89,7 @@ impl Serve {
         }
     }
 
-    /// Whether an option names the command, the image or the addresses for the chosen driver.
+    /// Whether the options specify the command, the image or the addresses for the chosen driver.
     pub(super) fn names_replicas(&self) -> Result<bool, ExitError> {
         Ok(match self.driver_name()? {
             DriverName::Process => self.replica.replica_command.is_some(),
@@ -149,7 +149,7 @@ impl Serve {
     pub(super) fn check_guard(&self) -> Result<Guard, ExitError> {
         let (ports, guard) = (Ports::new(&self.common), Guard::Token(self.auth_file.is_some()));
         ports.check("--admin-listen", self.admin_listen, guard)?;
-        // With applications, the traffic port has no control paths, so there is nothing to guard.
+        // If the file has `[app.NAME]` sections, the traffic port has no control paths, so there is nothing to guard.
         if self.sections.is_none() {
             ports.check("--listen", self.common.listen, guard)?;
         }
@@ -358,8 +358,8 @@ impl Serve {
         Ok(config)
     }
 
-    /// Returns the sink for the output of containers, or `None` unless the replicas are containers with a user's image
-    /// or belong to applications.
+    /// Returns the sink for the output of containers. There is a sink if the file has `[app.NAME]` sections, or if the replicas
+    /// are containers of a user's image. Otherwise returns `None`.
     pub(super) fn container_output(&self, state: &State) -> Result<Option<LogSink>, ExitError> {
         if self.sections.is_some() {
             return Ok(Some(state.container_sink(access_log::replica_sink()?)));

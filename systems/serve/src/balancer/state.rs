@@ -28,7 +28,8 @@ use tempfile::NamedTempFile;
 /// The version of the format of `apps/NAME.json`.
 const FORMAT: u32 = 1;
 
-/// The longest directory in which `/ID.sock` still fits into the 107 bytes of a socket's path.
+/// The maximum length of the socket directory's path, in bytes. A Unix socket's path is limited to 107 bytes, and `/ID.sock` must
+/// still fit after the directory.
 const SOCKET_DIRECTORY_MAX: usize = 91;
 
 #[derive(Serialize, Deserialize)]
@@ -60,8 +61,9 @@ impl Serve {
     }
 }
 
-/// Returns a name such as `balancer-1f0c93ab` for a configuration file. Symbolic links are not resolved, because deploy
-/// tools and Kubernetes change their targets.
+/// Returns a name such as `balancer-1f0c93ab` for a configuration file. Symbolic links are not resolved, because deploy tools and
+/// Kubernetes point the same link at a new file for each release. The name must stay the same, or the balancer would lose its
+/// state.
 fn directory_name(file: &Path) -> String {
     let mut path = PathBuf::new();
     for part in &std::path::absolute(file).unwrap_or_else(|_| file.to_owned()) {
@@ -75,7 +77,8 @@ fn directory_name(file: &Path) -> String {
     format!("{:.16}-{hash:08x}", file.file_stem().unwrap_or_default().to_string_lossy())
 }
 
-/// The files of a balancer. A missing default directory is an error only for the operations that need it.
+/// Provides access to the state directory. If no directory is configured and there is no default, only the operations that need
+/// the directory fail.
 #[derive(Debug)]
 pub(super) struct State {
     directory: Result<PathBuf, String>,
@@ -104,8 +107,8 @@ impl State {
         })
     }
 
-    /// Returns the saved versions of an application. An unreadable file is an error, because starting the configured
-    /// version instead could undo a rollback.
+    /// Returns the saved versions of an application. An unreadable file is an error. The operator may have rolled the application
+    /// back, and starting the version in the configuration file instead would undo that rollback.
     pub(super) fn load(&self, app: &str) -> Result<Option<History>, ExitError> {
         let Some(path) = self.path(&format!("apps/{app}.json")).ok().filter(|path| path.exists()) else {
             return Ok(None);
@@ -192,7 +195,7 @@ impl State {
 
     fn remove_files(&self, id: u32) {
         for path in ["out", "sock"].iter().flat_map(|extension| self.path(&format!("run/{id}.{extension}"))) {
-            // Most processes have no socket, and some remove their own.
+            // Most processes have no socket, and some remove their socket themselves, so the file may not exist.
             let _ = fs::remove_file(path);
         }
     }

@@ -27,7 +27,7 @@ impl Serve {
         self.tls.tls_port.or(self.acme.is_enabled().then_some(HTTPS_PORT))
     }
 
-    /// Returns the TLS port if there is a plain port beside it.
+    /// Returns the TLS port if the balancer also listens on a separate plain port.
     pub(super) fn second_port(&self) -> Option<u16> {
         self.tls_port().filter(|port| self.port().is_some_and(|main| main == 0 || main != *port))
     }
@@ -56,8 +56,8 @@ impl Serve {
         Plan::new(&self.acme, hosts, files, self.common.listen, || self.state_directory())
     }
 
-    /// Rewrites the error for a privileged port if ACME is enabled. The runtime advises choosing a higher port, but a
-    /// certificate authority would not connect to that port.
+    /// Rewrites the error for a privileged port if ACME is enabled. The runtime's message advises choosing a higher port. That
+    /// advice does not work with ACME, because the certificate authority connects to port 80.
     pub(super) fn with_port_advice(&self, bound: ExitError) -> ExitError {
         if !self.acme.is_enabled() || !bound.sentence.contains("CAP_NET_BIND_SERVICE") {
             return bound;
@@ -95,8 +95,8 @@ impl Serve {
         if self.http2 {
             config.protocols.insert(0, "h2".into());
         }
-        // With applications, outgoing TLS is always set up, because an earlier version may use it even if the configured
-        // one does not.
+        // If the file has `[app.NAME]` sections, outgoing TLS is always set up. An earlier version of an application may use TLS
+        // even if the current configuration does not.
         if self.sections.is_some() || self.has_replica_tls()? {
             config.dial = Some(self.dial.config()?);
         } else if self.dial.is_given() {

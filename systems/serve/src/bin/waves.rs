@@ -355,7 +355,8 @@ fn up(args: &Up) -> Result<(), ExitError> {
     reactor::run_with_setup::<Waves>(plan, move |waves| waves.secure(&security)).map(drop)
 }
 
-/// Runs the balancer process of a network in which each unit is a separate process.
+/// Runs the main process of `waves up --processes`, in which each unit is a separate process. The main process is called the
+/// balancer process. It is unrelated to the `balancer` program.
 fn up_multiprocess(
     args: &Up,
     config: Config,

@@ -50,7 +50,7 @@ impl AclOptions {
         self.aclfile.is_some() || self.acl_users.is_some()
     }
 
-    /// Returns the tokens for the status page, which is open without `--read-token-file`.
+    /// Returns the tokens for the status page if `--read-token-file` is set. Otherwise the page requires no token.
     pub(super) fn page_tokens(&self, limits: &LimitOptions) -> Result<web::Tokens, ExitError> {
         let Some(file) = &self.read_token_file else { return Ok(web::Tokens::default()) };
         let logins =
@@ -112,7 +112,8 @@ impl AclOptions {
         let Some(json) = &self.acl_users else { return Ok(()) };
         let mut lines: Vec<Vec<String>> = serde_json::from_str(json).map_err(|_| "--acl-users is invalid")?;
         for (name, rules) in lines.iter_mut().filter_map(|line| line.split_first_mut()) {
-            // Earlier releases accepted hashes in upper case here.
+            // Convert password hashes to lower case. Earlier releases accepted upper case here, and their configuration files
+            // must keep working.
             rules
                 .iter_mut()
                 .filter(|rule| rule.starts_with('#'))

@@ -26,13 +26,13 @@ const STATUS_FAILED: u8 = 1;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long a change may take.
+/// A subcommand fails if the change that it has requested is not complete after this time.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long to wait for a transfer of the leadership. A leader abandons a failing transfer much sooner.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a recovery may take. The node loads all its data again.
+/// How long `recover` waits for the new cluster. The limit is high, because the node has to load all its data again.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// How long a subcommand waits for a leader. The creation of a cluster takes about two seconds, and an election takes less.
@@ -105,7 +105,7 @@ enum Action {
     /// After a majority of the nodes is lost for good, start a new cluster with the data of the node at --server. This can
     /// lose acknowledged writes
     Recover {
-        /// Confirm that writes which only the lost nodes had are given up
+        /// Confirm that you accept losing the writes that were stored only on the lost nodes
         #[arg(long)]
         accept_data_loss: bool,
     },
@@ -139,7 +139,7 @@ pub(super) fn run(options: &Options) -> Result<(), ExitError> {
     }
 }
 
-/// The subject of `dht cluster status`.
+/// The data that `dht cluster status` prints: the status of one shard, or an overview of all shards.
 enum Report {
     Shard(Status),
     Cluster(Box<Overview>),
@@ -210,7 +210,8 @@ fn show_status(
         .map_or(Ok(()), |(timeout, problem)| Err(failed(format!("after {timeout:?}, {problem}"))))
 }
 
-/// Returns the members of the shard with this name, or else of the shard that has a member at the address `node`.
+/// Returns the members of the shard called `name`. Without a name, selects the shard that has a member at the address `node`. If
+/// the cluster has only one shard, neither argument is needed.
 fn select_shard<'a>(
     mut nodes: Nodes<'a>,
     name: Option<&str>,
@@ -293,7 +294,7 @@ fn recover(nodes: &mut Nodes<'_>, is_confirmed: bool) -> Result<(), ExitError> {
              partition, there would be two clusters. If the lost nodes cannot be restarted, add --accept-data-loss"
         )));
     }
-    // The node may restart before it has replied.
+    // Ignore a connection error, because the node may restart before it has replied.
     if let Ok(Some(refusal)) = nodes.request(&["RECOVER"]) {
         return Err(failed(refusal));
     }
@@ -341,7 +342,8 @@ fn change(
     Ok(status)
 }
 
-/// Returns the status, after waiting for the end of an election. Fails at once if no node answers.
+/// Returns the status. If there is no leader, first waits up to `LEADER_TIMEOUT` for an election to finish. Fails at once if no
+/// node answers.
 fn current(nodes: &mut Nodes<'_>) -> Result<Status, ExitError> {
     let status = nodes.status()?;
     if status.has_leader() {
@@ -351,7 +353,8 @@ fn current(nodes: &mut Nodes<'_>) -> Result<Status, ExitError> {
     }
 }
 
-/// Returns the first result that satisfies `is_done` or is a permanent error, or else the result of the last attempt.
+/// Repeats `attempt` until its result satisfies `is_done` or is a permanent error, and returns that result. After `timeout`,
+/// returns the result of the last attempt.
 fn retry<T>(
     timeout: Duration,
     mut attempt: impl FnMut() -> Result<T, ExitError>,

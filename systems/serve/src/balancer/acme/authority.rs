@@ -1,4 +1,5 @@
-//! The ACME protocol (RFC 8555): the account, and the steps of an order. No step waits for a validation.
+//! The ACME protocol (RFC 8555): the account, and the steps of an order. A step never waits for the authority to validate a
+//! challenge. A later step polls for the outcome.
 
 use super::schedule::{self, Failure, Millis, PendingOrder, SECOND};
 use super::store::{self, Store};
@@ -16,7 +17,7 @@ const ORDER_AGE_MAX: Millis = 15 * 60 * SECOND;
 /// An authority's error message is cut to this length.
 const DETAIL_CHARS_MAX: usize = 500;
 
-/// A certificate authority, and our files for it.
+/// A certificate authority, and the local store of the account and the certificates that belong to it.
 pub(super) struct Authority {
     pub(super) url: String,
     pub(super) email: String,
@@ -89,7 +90,7 @@ impl Authority {
         }
     }
 
-    /// Returns the stored account for the configured address, or else a new one.
+    /// Returns the stored account if it has the configured email address. Otherwise creates a new account.
     async fn account(&self) -> Result<Account, Failure> {
         let file = self.store.account_file();
         if let Some(StoredAccount { email, credentials }) = store::read_json(&file)
@@ -124,9 +125,9 @@ impl Authority {
     }
 }
 
-/// Advances the HTTP-01 challenge, which takes two calls. The first call records the response to the challenge. The
-/// second call asks the authority to validate it, because only by then is the response stored and served by the
-/// cores.
+/// Advances the HTTP-01 challenge, which takes two calls. The first call records the response to the challenge. The caller then
+/// stores the response, and the cores begin to serve it. Only the second call asks the authority to validate the challenge, so
+/// the authority cannot request the response before it is available.
 async fn advance_challenge(order: &mut Order, pending: &mut PendingOrder) -> Result<(), Failure> {
     if pending.is_submitted || order.state().status != OrderStatus::Pending {
         return Ok(());

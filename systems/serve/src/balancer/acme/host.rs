@@ -16,7 +16,8 @@ pub(super) struct Host {
     pub(super) name: String,
     pub(super) certificate: Option<HostCertificate>,
     pub(super) progress: Progress,
-    /// Whether the configuration was reloaded since the last step. The operator may have fixed the cause of a failure.
+    /// Whether the configuration was reloaded since the last step. If so, the next step skips the back-off, because the operator
+    /// may have fixed the cause of the failure.
     is_retry_requested: bool,
 }
 
@@ -30,8 +31,9 @@ impl Host {
             Self { name: name.into(), certificate, progress: Progress::default(), is_retry_requested: false };
         if host.needs_certificate() {
             host.progress = store.progress(name);
-            // The stored back-off may be provisional, because another process may be in the middle of a step. Ignoring
-            // it here is safe, because this process's first step reads it again under the lock.
+            // Another process may be in the middle of a step. It has then stored a provisional back-off, which it removes if the
+            // step succeeds. Ignoring the stored back-off here is safe, because this process's first step reads it again under
+            // the lock.
             host.progress.skip_back_off();
         }
         host
@@ -66,8 +68,8 @@ impl Host {
     pub(super) fn step(&mut self, authority: &Authority) {
         let failures = self.progress.failures;
         if let Err(why) = self.step_under_lock(authority) {
-            // The step may have loaded the stored failure count, which cannot grow while writes fail. Restore the
-            // count from memory, so that the back-off still grows.
+            // The store cannot be written, so the failure count on disk never grows. The step may have loaded that stale count.
+            // Restore the count from memory, so that the back-off still grows with each failure.
             self.progress.failures = failures;
             self.fail(Failure::Temporary(why), 0);
         }
@@ -88,7 +90,8 @@ impl Host {
         if self.due_at(now) > now {
             return Ok(());
         }
-        // The step counts as failed until its outcome is stored, so a process that keeps crashing backs off too.
+        // Store a failure before the step begins, and overwrite it with the real outcome afterwards. If the process crashes
+        // during the step, the next process finds the failure and backs off.
         let mut interrupted = self.progress.clone();
         let failure = Failure::Temporary("the last attempt was interrupted".into());
         interrupted.fail(failure, self.validity().as_ref(), 0, now);

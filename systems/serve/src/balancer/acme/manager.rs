@@ -16,10 +16,11 @@ use std::time::Duration;
 use tls::{Credentials, ManagedCertificates, TlsConfig};
 
 pub(in crate::balancer) struct CertificateManager {
-    /// The lock is never held during disk or network I/O, because cores take it.
+    /// The lock is never held during disk or network I/O, because the cores also take this lock and must not block.
     state: Mutex<State>,
-    /// Wakes the thread. It follows the wall clock, so it fires on time after a clock step or a suspend. It is set only
-    /// while `state` is locked, so no wake-up is lost.
+    /// The timer that wakes the thread. It follows the wall clock, so it fires on time even if the clock is changed or the
+    /// machine is suspended. The timer is set only while `state` is locked, so that one thread cannot overwrite a wake-up that
+    /// another has just requested.
     alarm: TimerFd,
     served: ManagedCertificates,
     credentials: Arc<Credentials>,
@@ -31,8 +32,8 @@ struct State {
     authority: Option<Arc<Authority>>,
     hosts: BTreeMap<String, Host>,
     unavailable: BTreeMap<String, &'static str>,
-    /// Whether failing hosts should be retried now. The thread ends their back-off between steps, because the result of a
-    /// running step would overwrite a change that was made during the step.
+    /// Whether failing hosts should be retried now. The thread handles this flag between steps. A step works on a copy of its
+    /// host and writes the copy back, so it would undo a change that was made to the host directly.
     is_retry_requested: bool,
     is_stopped: bool,
 }
@@ -60,7 +61,8 @@ impl CertificateManager {
         self.credentials.replace(config).map_err(ExitError::misuse)
     }
 
-    /// Applies a configuration, and returns the settings for the cores. Stored certificates are in use when it returns.
+    /// Applies a configuration, and returns the settings for the cores. Certificates that are already on disk are loaded and in
+    /// use before this method returns.
     pub(in crate::balancer) fn apply(self: &Arc<Self>, plan: Plan) -> Https {
         let Plan { authority, automatic, unavailable, mut https } = plan;
         if let Some(authority) = authority {
@@ -84,8 +86,8 @@ impl CertificateManager {
         self.set_alarm(schedule::now());
     }
 
-    /// Starts the thread if there is an authority. Call it once the cores accept connections. The thread is never
-    /// joined, because it may be interrupted at any point.
+    /// Starts the thread if there is an authority. Call it once the cores accept connections. The thread is never joined. The
+    /// process may exit in the middle of a step, because another process can continue from the stored progress.
     pub(in crate::balancer) fn start(self: Arc<Self>) {
         let has_authority = self.state().authority.is_some();
         if has_authority
@@ -110,8 +112,9 @@ impl CertificateManager {
         }
     }
 
-    /// Returns a host whose step is due, or else sets the alarm. Pending orders go first, so that few are open at a time.
-    /// Failing hosts go last, so that they cannot hold up the others.
+    /// Returns a host whose step is due. If none is due, sets the alarm for the next one. Among the due hosts, those with fewer
+    /// failures go first, so that failing hosts cannot delay the others. Then hosts with a pending order are preferred, so that
+    /// few orders are open at a time.
     fn next_due(&self) -> Option<(Arc<Authority>, Host)> {
         let mut state = self.state();
         if std::mem::take(&mut state.is_retry_requested) {
@@ -138,7 +141,7 @@ impl CertificateManager {
     fn set_alarm(&self, at: Millis) {
         let flags = TimerSetTimeFlags::TFD_TIMER_ABSTIME | TimerSetTimeFlags::TFD_TIMER_CANCEL_ON_SET;
         let at = TimeSpec::from_duration(Duration::from_millis(at.unsigned_abs()));
-        // The only possible error is ECANCELED after a clock step, and the timer is set in spite of it.
+        // The only possible error is ECANCELED after the wall clock has been changed. The timer is set even in that case.
         let _ = self.alarm.set(Expiration::OneShot(at), flags);
     }
 

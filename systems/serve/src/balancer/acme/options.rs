@@ -8,8 +8,9 @@ pub(super) const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/dire
 
 #[derive(Args, Clone)]
 pub(in crate::balancer) struct AcmeOptions {
-    /// Obtain and renew a certificate for each application's host, with this contact address. Setting it accepts the
-    /// authority's terms of service, and changes the defaults of --port and --tls-port to 80 and 443
+    /// Obtain and renew a certificate for each application's host, and give the certificate authority this contact address. By
+    /// setting this option, you accept the authority's terms of service. It also changes the defaults of --port and --tls-port to
+    /// 80 and 443
     #[arg(long, env = "RINGWISE_ACME_EMAIL", value_name = "ADDRESS", value_parser = email)]
     pub(super) acme_email: Option<String>,
     /// Directory URL of the ACME certificate authority

@@ -1,4 +1,4 @@
-//! Decides which hosts get automatic certificates. Making a plan contacts nobody and creates no file.
+//! Decides which hosts get automatic certificates. Making a plan sends no request and creates no file.
 
 use super::authority::Authority;
 use super::options::{AcmeOptions, LETS_ENCRYPT};
@@ -16,7 +16,7 @@ use tls::Credentials;
 
 /// Suffixes of names that exist only in private networks.
 const PRIVATE_SUFFIXES: [&str; 4] = [".localhost", ".local", ".internal", ".home.arpa"];
-/// The number of hosts that `balancer check` lists by name.
+/// `balancer check` lists up to this many hosts by name. If there are more, it prints only their number.
 const LISTED_HOSTS_MAX: usize = 10;
 
 #[derive(Default)]
@@ -113,8 +113,8 @@ fn authority(options: &AcmeOptions, email: &str, state_directory: &Path) -> Resu
     })
 }
 
-/// Returns why no certificate is ordered for `host`. An accepted name is safe in a file name and in a metric's label.
-/// A private authority may certify private names, including `localhost`.
+/// Returns why no certificate can be ordered for `host`, or `None` if one can. A name that passes this check is safe to use in a
+/// file name and in a metric's label. Private names such as `localhost` pass only if the authority is not Let's Encrypt.
 fn obstacle(host: &str, is_public_authority: bool) -> Option<&'static str> {
     let is_label = |label: &str| {
         !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')

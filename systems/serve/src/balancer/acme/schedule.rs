@@ -15,7 +15,8 @@ const REFUSAL_DELAY: Millis = 30 * SECOND;
 /// The delay doubles with each failure, at most this many times. It thus reaches about 17 minutes for temporary
 /// failures, and about 4 hours for refusals.
 const DOUBLINGS_MAX: u32 = 9;
-/// The delays are shortened so that this many attempts fit into the last third of a certificate's lifetime.
+/// Renewal begins in the last third of a certificate's lifetime. While the certificate is valid, the delay after a failure is
+/// capped so that at least this many attempts fit into that third.
 const RENEWAL_ATTEMPTS_MIN: i64 = 10;
 /// A longer `Retry-After` is cut to this, so that one wrong header cannot let a certificate expire.
 const RETRY_AFTER_MAX: Millis = 24 * 3600 * SECOND;
@@ -26,7 +27,8 @@ pub(super) fn now() -> Millis {
     SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as Millis
 }
 
-/// Returns the time at which a third of the lifetime is left. `validity` is in seconds.
+/// Returns the time at which renewal is due, which is when a third of the certificate's lifetime is left. `validity` is in Unix
+/// seconds.
 pub(super) fn renewal_time(validity: &Range<i64>) -> Millis {
     validity.end * SECOND - renewal_window(validity)
 }
@@ -52,10 +54,10 @@ pub(super) struct Progress {
     pub(super) failures: u32,
     pub(super) error: Option<String>,
     pub(super) order: Option<PendingOrder>,
-    /// No step is taken during this period. If the clock is set back to before its start, the pause is over too.
+    /// No step is taken during this period. The pause also ends if the clock is set back to a time before the pause began.
     pause: Range<Millis>,
-    /// The time until which the authority's `Retry-After` header forbids requests. This part of the pause is never
-    /// skipped.
+    /// The time until which the authority's `Retry-After` header forbids requests. `skip_back_off` never ends the pause before
+    /// this time.
     retry_after: Millis,
 }
 
@@ -85,7 +87,7 @@ impl Progress {
         validity.map_or(earliest, |validity| renewal_time(validity).max(earliest))
     }
 
-    /// Ends the back-off, apart from a pause that the authority has demanded.
+    /// Ends the back-off early. A wait that the authority has demanded with `Retry-After` stays in effect.
     pub(super) fn skip_back_off(&mut self) {
         self.pause.end = self.retry_after;
     }
@@ -113,7 +115,7 @@ impl Progress {
         self.order = order;
     }
 
-    /// Makes the pause that has just been scheduled last at least `delay`, which comes from a `Retry-After` header.
+    /// Extends the pause that has just been scheduled to at least `delay`, which comes from a `Retry-After` header.
     pub(super) fn wait_at_least(&mut self, delay: Millis) {
         self.retry_after = self.pause.start + delay.min(RETRY_AFTER_MAX);
         self.pause.end = self.pause.end.max(self.retry_after);

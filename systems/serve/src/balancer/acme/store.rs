@@ -1,6 +1,7 @@
 //! The files of one authority: `account.json`, and `hosts/HOST.pem` and `hosts/HOST.json` for each host.
 //!
-//! Every file is replaced atomically, and a certificate shares its file with its key, so readers need no lock.
+//! Readers need no lock. Every file is replaced atomically, and a certificate and its key are in the same file, so they always
+//! match.
 
 use super::schedule::Progress;
 use crate::logs::{self, Level};
@@ -19,7 +20,8 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Names the directory after the authority's URL, so that a staging certificate is never taken for a real one.
+    /// Returns the store for the authority at `url`. The directory's name is derived from the URL, so that a certificate from a
+    /// staging authority is never mistaken for a production certificate.
     pub(super) fn new(state_directory: &Path, url: &str) -> Self {
         let is_special = |each: char| !each.is_ascii_alphanumeric() && !".-".contains(each);
         let name = url.trim_start_matches("https://").replace(is_special, "_");
@@ -41,7 +43,7 @@ impl Store {
         Ok(file)
     }
 
-    /// Fails if the file exists but is unusable.
+    /// Reads a host's certificate. Returns `None` if there is no file, and fails if the file exists but is unusable.
     pub(super) fn certificate(&self, host: &str) -> Result<Option<HostCertificate>, String> {
         let path = self.host_file(host, "pem");
         path.exists().then(|| HostCertificate::read(host, &path)).transpose()
@@ -98,14 +100,14 @@ impl Store {
     }
 }
 
-/// Returns `None` if the file is missing, or with a warning if it is unusable.
+/// Reads a JSON file. Returns `None` if the file is missing or unusable. An unusable file also causes a warning.
 pub(super) fn read_json<T: DeserializeOwned>(path: &Path) -> Option<T> {
     let parse = |text: String| Ok(serde_json::from_str(text.trim_start_matches('\u{feff}'))?);
     let value = fs::read_to_string(path).and_then(parse);
     if let Err(error) = &value
         && error.kind() != ErrorKind::NotFound
     {
-        // The full error could quote a private key.
+        // Log only the kind of the error, because the full message could quote a private key from the file.
         logs::say(
             Level::Warn,
             &format!("{} is unusable ({}), and will be replaced", path.display(), error.kind()),

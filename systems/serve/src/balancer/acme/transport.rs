@@ -1,4 +1,5 @@
-//! Runs `instant-acme` on our blocking HTTP client. Its futures then never wait, so they need no async runtime.
+//! Runs `instant-acme` on our blocking HTTP client. Because the client blocks, the library's futures complete on their first poll
+//! and need no async runtime.
 
 use super::schedule::{Millis, SECOND};
 use crate::connect::{self, Stream};
@@ -33,7 +34,8 @@ pub(super) fn complete<T>(future: impl Future<Output = T>) -> T {
 #[derive(Clone)]
 pub(super) struct Transport {
     credentials: Arc<Credentials>,
-    /// The delay that the last response asked for. The errors of `instant-acme` do not include it.
+    /// The delay in the last response's `Retry-After` header. It is recorded here, because the errors of `instant-acme` do not
+    /// include it.
     retry_after: Arc<AtomicI64>,
 }
 
@@ -102,7 +104,8 @@ impl HttpClient for Transport {
     }
 }
 
-/// Shuts the socket down if `exchange` takes too long. A socket timeout would limit only each single read.
+/// Shuts the socket down if `exchange` takes too long. A socket timeout would not be enough, because it limits each read and not
+/// the whole exchange.
 fn with_deadline<T>(socket: TcpStream, exchange: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     let (done, wait) = mpsc::channel();
     let watchdog = std::thread::Builder::new().name("acme-timeout".into()).spawn(move || {

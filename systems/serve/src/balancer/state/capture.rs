@@ -1,8 +1,8 @@
 //! Copies the output of replicas to their application's log and to standard error, without involving a core.
 //!
-//! Each process writes to a FIFO, which one thread reads. Unlike an anonymous pipe, a FIFO can be opened again by the new
-//! process after a hot upgrade. Until the old process exits, either of the two may read a line, and both store it in the
-//! same file.
+//! Each replica process writes to its own FIFO, which one thread reads. Unlike an anonymous pipe, a FIFO can be opened again by
+//! the new balancer after a hot upgrade. Until the old balancer exits, a line may be read by either balancer. Both append to the
+//! same log file, so the line is stored either way.
 
 use super::output_log::OutputLog;
 use crate::balancer::access_log::{self, lock};
@@ -25,10 +25,12 @@ const LINE_MAX: u64 = 16 * 1024;
 /// The size of the read buffer. It equals the capacity of a FIFO, so a read does not end in the middle of a write.
 const READ_MAX: usize = 64 * 1024;
 
-/// How long to wait for the last output of a process that has ended. A daemon that it started may keep the FIFO open.
+/// How long to wait for the last output of a process that has ended. The wait is limited, because a daemon that the process
+/// started may keep the FIFO open indefinitely.
 const FINISH_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The maximum number of reads from containers that wait to be stored. Further reads reach only standard error.
+/// At most this many batches of container output wait to be stored. While the queue is full, further output goes to standard
+/// error but not to the application's log.
 const QUEUED_MAX: usize = 1024;
 
 #[derive(Debug)]
@@ -36,13 +38,14 @@ pub(super) struct Capture {
     pub(super) log: OutputLog,
     readers: Mutex<BTreeMap<u32, Reader>>,
     container_lines: SyncSender<Vec<u8>>,
-    /// The other end of `container_lines`, until its thread starts.
+    /// The receiving end of `container_lines`. `follow_containers` takes it when it starts the thread that stores the lines.
     unread: Mutex<Option<Receiver<Vec<u8>>>>,
 }
 
 #[derive(Debug)]
 struct Reader {
-    /// This write end keeps the thread from seeing the end of the FIFO before the process has opened it.
+    /// The balancer holds the FIFO open for writing. Otherwise the reading thread would see EOF before the replica has opened the
+    /// FIFO.
     write_end: File,
     /// This channel is disconnected when the thread has ended.
     ended: Receiver<()>,

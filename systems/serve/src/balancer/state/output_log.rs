@@ -20,8 +20,8 @@ const FILE_MAX: u64 = 2 << 20;
 #[derive(Debug)]
 pub(super) struct OutputLog {
     directory: PathBuf,
-    /// This lock keeps two threads from rotating the same file. A reader holds it while opening both files, because
-    /// a rotation in between would make it open the same file twice.
+    /// This lock keeps two threads from rotating the same file. A reader holds it while opening both files, because a rotation
+    /// between the two opens would give the reader the same file twice.
     rotation: Mutex<()>,
     warning: Once,
 }
@@ -36,7 +36,8 @@ impl OutputLog {
         ["log", "old"].map(|extension| self.directory.join(format!("{app}.{extension}")))
     }
 
-    /// Appends lines. They are dropped if the disk is full, so that the replica keeps running.
+    /// Appends lines. If they cannot be written, for example because the disk is full, they are dropped so that the replica keeps
+    /// running. Only the first such failure is logged.
     pub(super) fn append(&self, app: &str, lines: &[OutputLine]) {
         if let Err(error) = self.try_append(app, lines) {
             let message =

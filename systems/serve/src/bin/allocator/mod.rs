@@ -10,7 +10,8 @@ static ALLOCATOR: Unpadded = Unpadded;
 /// Every block of mimalloc has at least this alignment.
 const BLOCK_ALIGNMENT: usize = align_of::<usize>();
 
-/// A block has this alignment if its size is a multiple of it, as C requires of `malloc`. Lua requests it for all its objects.
+/// mimalloc gives this alignment to every block whose size is a multiple of 16, as C requires of `malloc`. Rounding the size up
+/// is therefore enough to obtain it. Lua requests this alignment for all its objects.
 const MALLOC_ALIGNMENT: usize = 16;
 
 /// The number of the mimalloc option that sets how long free pages are kept before they are returned to the operating system.
@@ -24,10 +25,11 @@ unsafe extern "C" {
     fn mi_realloc(block: *mut c_void, size: usize) -> *mut c_void;
 }
 
-/// Allocates with mimalloc, and requests an alignment only if it exceeds [`BLOCK_ALIGNMENT`].
+/// Allocates with mimalloc. The alignment is passed to mimalloc only if it exceeds [`BLOCK_ALIGNMENT`], which every block has
+/// anyway.
 ///
-/// [`MiMalloc`] passes the alignment with every request, and mimalloc then often adds the alignment minus one to the size. A request that
-/// fills a size class exactly would get a block of the next class, which is up to a quarter larger.
+/// [`MiMalloc`] passes the alignment with every request, and mimalloc then often pads the request by `alignment - 1` bytes. A
+/// request that fills a size class exactly would get a block of the next class, which is up to a quarter larger.
 struct Unpadded;
 
 // SAFETY: every block comes from mimalloc, with at least the requested size and alignment. mimalloc frees and resizes a block in the same

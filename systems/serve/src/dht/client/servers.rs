@@ -1,5 +1,5 @@
-//! Routes requests to servers and caches the connections. A connection is opened, or reopened after a failure, only
-//! when a request needs it, so each failure is reported once.
+//! Routes requests to servers and caches the connections. A connection is opened, or reopened after a failure, only when a
+//! request needs it. Each connection failure therefore belongs to one request, and is reported once.
 
 use super::command::{KeyRequest, Verb};
 use super::connection::{Connection, connect};
