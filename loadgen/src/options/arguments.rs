@@ -7,19 +7,30 @@ use clap::Parser;
 use reactor::ExitError;
 
 /// Removes an option and returns its last value. The option may have any of `names`, and may be written as
-/// `--name value` or `--name=value`.
+/// `--name value`, `--name=value`, `-n value`, `-n=value` or `-nvalue`.
 pub(crate) fn take_option(arguments: &mut Vec<String>, names: &[&str]) -> Result<Option<String>, ExitError> {
     let mut found = None;
-    let is_named = |argument: &String| argument.split('=').next().is_some_and(|name| names.contains(&name));
-    while let Some(at) = arguments.iter().position(is_named) {
+    while let Some(at) = arguments.iter().position(|argument| names.contains(&split_option(argument).0)) {
         let argument = arguments.remove(at);
-        found = match argument.split_once('=') {
-            Some((_, value)) => Some(value.to_owned()),
+        found = match split_option(&argument).1 {
+            Some(value) => Some(value.to_owned()),
             None if at < arguments.len() => Some(arguments.remove(at)),
             None => return Err(ExitError::misuse(format!("{argument} requires a value"))),
         };
     }
     Ok(found)
+}
+
+/// Splits an argument into the name of an option and the value that is attached to the name, if any.
+fn split_option(argument: &str) -> (&str, Option<&str>) {
+    let parts = match argument.starts_with("--") {
+        true => argument.split_once('='),
+        false => argument
+            .split_at_checked("-n".len())
+            .filter(|(_, rest)| !rest.is_empty())
+            .map(|(name, rest)| (name, rest.strip_prefix('=').unwrap_or(rest))),
+    };
+    parts.map_or((argument, None), |(name, value)| (name, Some(value)))
 }
 
 /// Parses the arguments of `loadgen run`.
@@ -68,6 +79,8 @@ mod tests {
         };
         check("t --connections 1,2 -d 3s", Some("1,2"), "t -d 3s");
         check("t -d 3s -c=5", Some("5"), "t -d 3s");
+        check("t -d3s -c5", Some("5"), "t -d3s");
+        check("t --connections=5 --cores=1", Some("5"), "t --cores=1");
         check("t -c 1 -c 2", Some("2"), "t");
         check("t -d 3s", None, "t -d 3s");
         let mut arguments = vec!["t".to_owned(), "-c".to_owned()];
