@@ -192,11 +192,14 @@ mod tests {
     }
 
     #[test]
-    fn the_false_alarm_rate_matches_the_confidence_and_a_five_percent_change_is_detected() {
+    fn false_alarm_rate_matches_the_confidence_level() {
         let false_alarms = alarms(PAIRS, 1.0);
-        let found = alarms(PAIRS, 1.05);
-        println!("{false_alarms} false alarms and {found} found in {PAIRS} pairs");
         assert!((30..=70).contains(&false_alarms), "{false_alarms} of {PAIRS}");
+    }
+
+    #[test]
+    fn change_of_five_percent_is_detected() {
+        let found = alarms(PAIRS, 1.05);
         assert!(found >= 900, "{found} of {PAIRS}");
     }
 

@@ -14,6 +14,7 @@
 
 use hdrhistogram::Histogram;
 use machine::Rng;
+use std::ops::Range;
 
 /// The minimum number of seconds needed to estimate the variation between seconds.
 pub(super) const SECONDS_MIN: usize = 8;
@@ -24,10 +25,12 @@ const CONFIDENCE: f64 = 0.95;
 /// second to estimate them.
 const QUANTILES: [f64; 3] = [0.5, 0.9, 0.99];
 
-/// The histograms of a run, with one row per second. A row has one count for each latency in the [`Scale`]: the number
-/// of requests that had this latency.
+/// The histograms of consecutive seconds, stored as prefix sums. The cost of adding up a block of seconds therefore
+/// does not depend on the length of the block.
 #[derive(Clone, Debug)]
 struct Seconds {
+    /// Row `n` has one count for each latency in the [`Scale`]: the number of requests in the first `n` seconds that had
+    /// this latency. Counts wrap around to save memory, so only the difference between two nearby rows is meaningful.
     rows: Vec<Vec<u32>>,
 }
 
@@ -46,19 +49,15 @@ impl Scale {
         Self { values }
     }
 
-    fn seconds(&self, side: &[Histogram<u64>]) -> Seconds {
-        let row = |second: &Histogram<u64>| {
-            let mut row = vec![0_u32; self.values.len()];
-            for at in second.iter_recorded() {
-                let index = self
-                    .values
-                    .binary_search(&at.value_iterated_to())
-                    .expect("the scale contains every recorded value");
-                row[index] += at.count_since_last_iteration() as u32;
-            }
-            row
-        };
-        Seconds { rows: side.iter().map(row).collect() }
+    /// Returns the number of requests in one second for each latency.
+    fn counts(&self, second: &Histogram<u64>) -> Vec<u64> {
+        let mut counts = vec![0; self.values.len()];
+        for at in second.iter_recorded() {
+            let index = self.values.binary_search(&at.value_iterated_to());
+            counts[index.expect("the scale contains every recorded value")] +=
+                at.count_since_last_iteration();
+        }
+        counts
     }
 
     /// Returns a quantile of the counts in `sum`, or 0 if there are no values.
@@ -77,10 +76,22 @@ impl Scale {
 }
 
 impl Seconds {
-    fn sum(&self) -> Vec<u64> {
-        let mut sum = vec![0; self.rows.first().map_or(0, Vec::len)];
-        self.rows.iter().for_each(|row| add(&mut sum, row));
-        sum
+    fn count(&self) -> usize {
+        self.rows.len() - 1
+    }
+
+    fn push(&mut self, counts: &[u64]) {
+        let before = &self.rows[self.count()];
+        let row = before.iter().zip(counts).map(|(before, count)| before.wrapping_add(*count as u32));
+        self.rows.push(row.collect());
+    }
+
+    /// Adds the counts of a range of seconds to `sum`.
+    fn add_to(&self, sum: &mut [u64], seconds: Range<usize>) {
+        let (start, end) = (&self.rows[seconds.start][..], &self.rows[seconds.end][..]);
+        for (index, sum) in sum.iter_mut().enumerate() {
+            *sum += u64::from(end[index].wrapping_sub(start[index]));
+        }
     }
 
     /// Draws a resample with the same number of seconds as the original, and stores its total counts in `sum`. The
@@ -88,12 +99,14 @@ impl Seconds {
     /// around if it passes the last second.
     fn resample(&self, block: usize, rng: &mut Rng, sum: &mut [u64]) {
         sum.fill(0);
-        let count = self.rows.len();
+        let count = self.count();
         let mut left = count;
         while left > 0 {
             let first = rng.below(count as u64) as usize;
-            for step in 0..block.min(left) {
-                add(sum, &self.rows[(first + step) % count]);
+            let end = first + block.min(left);
+            self.add_to(sum, first..end.min(count));
+            if end > count {
+                self.add_to(sum, 0..end - count);
             }
             left -= block.min(left);
         }
@@ -102,13 +115,13 @@ impl Seconds {
     /// Returns the number of seconds in a block. A block should be long enough to contain a whole period of slow
     /// seconds, but short enough that the run has several blocks.
     fn block_size(&self) -> usize {
-        (2.0 * (self.rows.len() as f64).cbrt()).ceil() as usize
+        (2.0 * (self.count() as f64).cbrt()).ceil() as usize
     }
 }
 
-fn add(sum: &mut [u64], row: &[u32]) {
-    for (sum, more) in sum.iter_mut().zip(row) {
-        *sum += u64::from(*more);
+fn add(sum: &mut [u64], counts: &[u64]) {
+    for (sum, more) in sum.iter_mut().zip(counts) {
+        *sum += more;
     }
 }
 
@@ -121,17 +134,30 @@ struct Side {
 
 impl Side {
     fn new(scale: &Scale, runs: &[Vec<Histogram<u64>>]) -> Self {
-        let runs: Vec<Seconds> = runs.iter().map(|run| scale.seconds(run)).collect();
-        Self {
-            runs: runs.iter().map(Seconds::sum).collect(),
-            seconds: Seconds { rows: runs.into_iter().flat_map(|run| run.rows).collect() },
-        }
+        let mut seconds = Seconds { rows: vec![vec![0; scale.values.len()]] };
+        let add_run = |run: &Vec<Histogram<u64>>| {
+            let mut sum = vec![0; scale.values.len()];
+            for counts in run.iter().map(|second| scale.counts(second)) {
+                seconds.push(&counts);
+                add(&mut sum, &counts);
+            }
+            sum
+        };
+        let runs = runs.iter().map(add_run).collect();
+        Self { seconds, runs }
+    }
+
+    /// Returns the number of requests in all runs for each latency in the scale.
+    fn sum(&self) -> Vec<u64> {
+        let mut sum = vec![0; self.runs.first().map_or(0, Vec::len)];
+        self.runs.iter().for_each(|run| add(&mut sum, run));
+        sum
     }
 
     /// Returns two values: the variance of a percentile's logarithm, and this side's term in the denominator of the
     /// Welch-Satterthwaite degrees of freedom. `resampled` is the bootstrap variance of that logarithm.
     fn error(&self, scale: &Scale, quantile: f64, resampled: f64) -> (f64, f64) {
-        let blocks = self.seconds.rows.len() as f64 / self.seconds.block_size() as f64;
+        let blocks = self.seconds.count() as f64 / self.seconds.block_size() as f64;
         // Correct the bias of the bootstrap variance, which is too small by a factor of (blocks - 1) / blocks.
         let of_seconds = resampled * blocks / (blocks - 1.0).max(1.0);
         let logs: Vec<f64> =
@@ -179,7 +205,7 @@ pub(super) fn differences(
         logs.iter().map(|log| variance(log)).collect::<Vec<_>>()
     };
     let (spread_a, spread_b) = (spread(a, rng), spread(b, rng));
-    let (sum_a, sum_b) = (a.seconds.sum(), b.seconds.sum());
+    let (sum_a, sum_b) = (a.sum(), b.sum());
     // Apply the Bonferroni correction for the number of intervals.
     let tail = (1.0 - CONFIDENCE) / 2.0 / QUANTILES.len() as f64;
     let difference = |(index, quantile): (usize, f64)| {
@@ -245,14 +271,23 @@ mod tests {
     }
 
     #[test]
+    fn counts_of_a_block_are_exact_after_the_prefix_sums_wrap_around() {
+        let mut seconds = Seconds { rows: vec![vec![0]] };
+        [3_000_000_000, 2_000_000_000, 7].into_iter().for_each(|count| seconds.push(&[count]));
+        let mut sum = [0];
+        seconds.add_to(&mut sum, 1..3);
+        assert_eq!(sum, [2_000_000_007]);
+    }
+
+    #[test]
     fn percentiles_of_merged_seconds_cover_all_requests() {
         let mut one = crate::measurement::histogram();
         let mut two = crate::measurement::histogram();
         (1..=90).for_each(|value| one.record(value).unwrap());
         (91..=100).for_each(|value| two.record(value).unwrap());
-        let side = [one, two];
-        let scale = Scale::of(side.iter());
-        let sum = scale.seconds(&side).sum();
+        let run = vec![one, two];
+        let scale = Scale::of(run.iter());
+        let sum = Side::new(&scale, &[run]).sum();
         assert_eq!(
             (scale.quantile(&sum, 0.5), scale.quantile(&sum, 0.99), scale.quantile(&sum, 1.0)),
             (50.0, 99.0, 100.0)
