@@ -101,7 +101,7 @@ impl Group {
     pub(crate) fn process_ready(&mut self, log: &mut dyn FnMut(&[u8]) -> LogPosition) {
         self.request_read_index();
         self.expire_snapshot_transfers();
-        self.transfer_leadership_if_lagging();
+        self.transfer_leadership_if_reluctant();
         while self.raft().has_ready() {
             let ready = self.raft().ready();
             self.handle_ready(ready, log);
@@ -283,7 +283,7 @@ impl Group {
         }
     }
 
-    fn transfer_leadership_if_lagging(&mut self) {
+    fn transfer_leadership_if_reluctant(&mut self) {
         if self.config.is_reluctant
             && self.role() == Role::Leader
             && self.raft().raft.lead_transferee.is_none()
