@@ -54,6 +54,14 @@ pub trait Service: Sized + 'static {
     /// records cannot be appended before [`on_ready`](Self::on_ready).
     fn start(config: &Self::Config, cx: &mut impl Context<Message = Self::Message>) -> Self;
 
+    /// Whether this core appends records to its log. The runtime calls this method once, after `start`.
+    ///
+    /// If a service writes all of its records on one core, return false on the other cores. The runtime then
+    /// preallocates no disk space for their logs. Those cores can still write snapshots.
+    fn appends_records(&self) -> bool {
+        true
+    }
+
     /// Called for each stored snapshot part and log record, after `start` and before any other event.
     fn on_recover(&mut self, stored: Recovered<'_>) {
         missing::<Self>("on_recover", "there is stored data to recover");

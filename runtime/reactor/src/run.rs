@@ -310,6 +310,11 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
     (start.setup)(&mut service);
     if let Some(generations) = &start.generations {
         let (name, version) = (start.name, start.log_version);
+        let options = match service.appends_records() {
+            true => start.wal_options,
+            // The log rounds this size up to one disk block.
+            false => WalOptions { segment_bytes: 0, ..start.wal_options },
+        };
         let mut on_recovered = |recovered: Recovered<'_>| {
             if shard.core.0 == 0 {
                 let (Recovered::SnapshotPart(bytes) | Recovered::Record(bytes)) = recovered;
@@ -317,8 +322,7 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
             }
             service.on_recover(recovered);
         };
-        let opened = generations.open_log(shard, name, version, &start.wal_options, &mut on_recovered);
-        let (log, found) = opened?;
+        let (log, found) = generations.open_log(shard, name, version, &options, &mut on_recovered)?;
         if found.is_torn {
             eprintln!(
                 "{name}: core {} kept {} snapshot parts and {} records, and discarded an unfinished \

@@ -173,6 +173,10 @@ impl Service for Dht {
         }
     }
 
+    fn appends_records(&self) -> bool {
+        self.shard.core == SEQUENCER
+    }
+
     fn on_recover(&mut self, stored: Recovered<'_>) {
         self.engine.recover(stored);
     }

@@ -7,6 +7,7 @@ use kept::program::{Program, run};
 use kept::{Connection, PROGRAM, REPLIES_MIN, command, load, scratch, start, times, verify};
 use machine::Seed;
 use std::fs;
+use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
@@ -50,6 +51,20 @@ fn acknowledged_writes_survive_a_kill_and_a_change_of_cores() {
             }
         }
     }
+}
+
+#[test]
+fn disk_space_is_preallocated_for_one_log_on_any_number_of_cores() {
+    const SEGMENT_BYTES: u64 = 256 * 1024;
+    let scratch = scratch();
+    let server = start(scratch.path(), &[]);
+    assert_eq!(Connection::to(&server).ask("SET invoice 42"), "+OK");
+    assert_eq!(server.end(), Some(0));
+    let entries = |path: &Path| fs::read_dir(path).into_iter().flatten().flatten();
+    let files = entries(scratch.path()).flat_map(|generation| entries(&generation.path()));
+    let large = files.filter(|file| file.metadata().is_ok_and(|found| found.len() >= SEGMENT_BYTES));
+    let names: Vec<String> = large.map(|file| file.file_name().to_string_lossy().into_owned()).collect();
+    assert!(!names.is_empty() && names.iter().all(|name| name.starts_with("core-0-")), "{names:?}");
 }
 
 #[test]

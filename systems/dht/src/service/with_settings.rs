@@ -103,6 +103,10 @@ impl Service for DhtWithSettings {
         self.0.on_reload(&config.base, cx);
     }
 
+    fn appends_records(&self) -> bool {
+        self.0.appends_records()
+    }
+
     fn on_recover(&mut self, stored: Recovered<'_>) {
         self.0.on_recover(stored);
     }
