@@ -176,7 +176,7 @@ struct Prints(Vec<u8>);
 
 impl Process for Prints {
     fn on_start(&mut self, stage: &mut Stage) {
-        while stage.room > 0 {
+        while stage.room > 0 && !self.0.is_empty() {
             stage.print(&self.0);
         }
     }
