@@ -130,6 +130,9 @@ impl Clients {
     /// Runs the client `by` against `server`.
     pub(crate) fn run(&self, by: ClientKind, server: &Server, cell: &Cell) -> Result<Sample, String> {
         match by {
+            ClientKind::Lg | ClientKind::RedisBenchmark if cell.operation == Operation::Mix => {
+                Err("this client cannot mix reads and writes; use loadgen".to_owned())
+            }
             ClientKind::Loadgen => self.loadgen(server, cell),
             ClientKind::Lg => self.bare(server, cell),
             ClientKind::RedisBenchmark => self.redis_benchmark(server, cell),
