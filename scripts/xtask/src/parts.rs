@@ -108,11 +108,10 @@ pub(crate) fn run(root: &Path, which: Which, only: Option<&str>) -> Result<(), S
     if failed.is_empty() { Ok(()) } else { Err("scripts/test did not pass".to_owned()) }
 }
 
-/// Checks the formatting of every workspace in the tree.
+/// Checks the formatting of every workspace in the tree. In the root of a workspace, `cargo fmt` checks all members.
+/// With `--all`, each of the smaller workspaces would also check the main workspace again.
 fn format(root: &Path) -> Result<(), String> {
-    combined(
-        deny::workspaces(root).iter().map(|folder| command::run(cargo(folder, &["fmt", "--all", "--check"]))),
-    )
+    combined(deny::workspaces(root).iter().map(|folder| command::run(cargo(folder, &["fmt", "--check"]))))
 }
 
 /// Lints the JavaScript and shell files.
