@@ -223,6 +223,15 @@ def test_the_error_names_the_unpicklable_part(client):
         client.submit(double, 1, [2, (n for n in [])])
 
 
+def test_pickling_error_names_an_exception_that_has_no_message(client):
+    class Unpicklable:
+        def __reduce__(self):
+            raise NotImplementedError
+
+    with pytest.raises(ringwise.PicklingError, match="cannot be sent to a worker: NotImplementedError"):
+        client.submit(double, Unpicklable())
+
+
 def test_submit_raises_after_shutdown(service):
     client = ringwise.Client(service.url)
     future = client.submit(double, 1)

@@ -208,7 +208,7 @@ class Connection:
             return NoServiceError(f"no faas service answers at {url}: start one with `faas serve`")
         if type(error) is http.client.BadStatusLine:  # Its subclass RemoteDisconnected is a network error.
             return NoServiceError(f"the response of {self.address.url} is not HTTP: use the --port of `faas serve`")
-        return NoServiceError(f"no faas service answers at {url} ({error or type(error).__name__})")
+        return NoServiceError(f"no faas service answers at {url} ({str(error) or type(error).__name__})")
 
 
 def sentence(status: int, answer: Any) -> str:

@@ -76,7 +76,7 @@ def guarded(dumps: Callable[[Any], Any], value: Any, name: str) -> Any:
     except Exception as error:
         with by_value():
             culprit = _culprit(value, _DEPTH_MAX, {}) or name
-        raise PicklingError(f"{culprit} cannot be sent to a worker: {error or type(error).__name__}") from error
+        raise PicklingError(f"{culprit} cannot be sent to a worker: {str(error) or type(error).__name__}") from error
 
 
 def _culprit(value: Any, depth: int, seen: dict[int, Any]) -> str:
