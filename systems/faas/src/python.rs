@@ -48,6 +48,10 @@ pub(crate) const CLIENT: &[(&str, &str)] = client! {
 /// The environment variable that passes the source to Python. A command-line argument would clutter the process list.
 pub const SOURCE_VARIABLE: &str = "RINGWISE_SLOT";
 
+/// Linux refuses to start a program if one of its environment variables is longer than this (`MAX_ARG_STRLEN`).
+const VARIABLE_BYTES_MAX: usize = 128 * 1024;
+const _: () = assert!(SOURCE_VARIABLE.len() + "=\0".len() + SOURCE.len() <= VARIABLE_BYTES_MAX);
+
 /// The argument of `python -c` that runs the source.
 pub const BOOTSTRAP: &str =
     r#"s=__import__("os").environ.pop("RINGWISE_SLOT");exec(s.partition("\f")[0]);start(s)"#;
