@@ -38,6 +38,16 @@ fn starts_even_if_the_page_port_is_taken() {
 }
 
 #[test]
+fn graph_options_in_the_environment_override_the_default_topology_file() {
+    let folder = tempfile::tempdir().expect("a folder");
+    std::fs::write(folder.path().join("topology.json"), "invalid, and never read").expect("a file");
+    let mut command = Command::new(PROGRAM);
+    command.args(["up", "--port", "0", "--unit-ports", "0"]).env("RINGWISE_UNITS", "3");
+    let server = Program::start(command.current_dir(folder.path()));
+    assert!(server.ready.starts_with("READY waves"), "{}", server.ready);
+}
+
+#[test]
 fn help_names_the_families() {
     let help = run(PROGRAM, &["generate", "--help"]);
     assert!(String::from_utf8_lossy(&help.stdout).contains("watts-strogatz"));

@@ -220,8 +220,9 @@ fn text(named: Option<&Path>, default: Option<&str>) -> Result<Option<(PathBuf, 
 
 /// Reads or generates the network. Also returns a label that describes its source.
 fn load_network(args: &Up) -> Result<(Network, String), ExitError> {
-    let is_generated =
-        std::env::args().any(|word| word.starts_with("--family") || word.starts_with("--units"));
+    let is_generated = std::env::args()
+        .any(|word| word.starts_with("--family") || word.starts_with("--units"))
+        || ["RINGWISE_FAMILY", "RINGWISE_UNITS"].iter().any(|name| std::env::var_os(name).is_some());
     match text(args.topology.as_deref(), Some(TOPOLOGY).filter(|_| !is_generated))? {
         Some((path, text)) => {
             let network = file::read(&text);
