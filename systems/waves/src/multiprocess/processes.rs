@@ -52,6 +52,7 @@ impl Processes {
             }
             log(*unit, &String::from_utf8_lossy(line));
             line.clear();
+            line.extend((*byte != b'\n').then_some(*byte));
         }
     }
 }
