@@ -76,7 +76,7 @@ class Serving:
 
 STARTED = [
     Serving("dht", "serve --port 0", ["metrics"], "ringwise_dht_keys"),
-    Serving("balancer", "serve --port 0 --admin-port 0 --config apps.toml", ["admin"], "balancer_answered_total"),
+    Serving("balancer", "serve --port 0 --admin-port 0 --config apps.toml", ["admin"], "balancer_app_responses_total"),
     Serving("faas", "serve --port 0 --store memory", ["http"], "faas_functions"),
     Serving("scheduler", "up --port 0", ["nodes", "client"], "scheduler_client_requests"),
     Serving("waves", "up --port 0", ["http"], "waves_units"),
@@ -143,6 +143,9 @@ def exported(serving: Serving) -> str:
             while f"\n{serving.last}{{" not in text:
                 assert time.monotonic() < deadline, f"{serving.program} has no {serving.last}"
                 time.sleep(0.1)
+                if serving.program == "balancer":
+                    # Some metrics of an application appear only after its first request.
+                    urllib.request.urlopen(f"http://{keys['http']}/", timeout=SECONDS_MAX).close()
                 text = "".join(answer(keys[port]) for port in serving.ports)
             return text
         finally:
