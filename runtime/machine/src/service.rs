@@ -57,7 +57,7 @@ pub trait Service: Sized + 'static {
     /// Whether this core appends records to its log. The runtime calls this method once, after `start`.
     ///
     /// If a service writes all of its records on one core, return false on the other cores. The runtime then
-    /// preallocates no disk space for their logs. Those cores can still write snapshots.
+    /// preallocates single disk blocks for their logs instead of whole segments. Those cores can still write snapshots.
     fn appends_records(&self) -> bool {
         true
     }
