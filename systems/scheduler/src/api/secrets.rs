@@ -9,8 +9,9 @@ use crate::state_machine::{Operation, Reply};
 use serde_json::{Value, json};
 use web::Method;
 
-/// The maximum size of a secret's value in bytes. A secret is passed to a job's program as an environment variable. To leave room for it,
-/// the size limit of a job's command is this many bytes below the kernel's limit.
+/// The maximum size of a secret's value in bytes. A secret is passed to a job's program as an environment variable, and Linux guarantees
+/// only 128 KiB for the arguments and environment of a new program. A job's own command and environment may take 112 KiB
+/// (`COMMAND_BYTES_MAX`), which leaves these 16 KiB for secrets.
 const VALUE_BYTES_MAX: usize = 16 * 1024;
 
 pub(super) const ROUTES: &[TopicRoute] = &[

@@ -1,5 +1,6 @@
-//! Drives the chunk store and the workspaces (the working directories of jobs with files). The node sends their messages, proposes their
-//! operations, and gives them its view of the members.
+//! Drives the chunk store, which replicates the contents of files, and the workspaces, which are the working directories of jobs with
+//! files. The node sends the chunk store's messages to other nodes, and passes the state of the cluster's members to the chunk store. The
+//! node also proposes to Raft the file operations that the chunk store and the workspaces have queued.
 
 use super::bulk::BULK_PART_MAX;
 use super::{CORE, Node};
