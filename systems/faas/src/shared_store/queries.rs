@@ -9,9 +9,11 @@ use crate::tasks::{Outcome, StateName, TaskResult, TaskState, Times, at_concurre
 use crate::uuid::Uuid;
 
 impl Operation {
-    /// Reads results. The reply has a [`StoredTask`] for each task that has ended or is unknown, and also for
-    /// unfinished tasks if `with_unfinished` is set. A row ends with 1 if its value was left out because of
-    /// `inline_max`. Results whose values are included count as fetched.
+    /// Reads the results of tasks. The reply has a row for each task that has ended or is unknown, and also for each unfinished task if
+    /// `with_unfinished` is set. Each row is a [`StoredTask`].
+    ///
+    /// If `inline_max` is given, a completed task's return value is omitted if it exceeds that many bytes or refers to large data. The row
+    /// then has an extra last field, the number 1, which marks the omission. A result counts as fetched only if its value is included.
     pub(crate) fn results(ids: &[Uuid], with_unfinished: bool, inline_max: Option<u64>) -> Self {
         Self::new("results").joined(ids).flag(with_unfinished).joined(inline_max)
     }
@@ -21,8 +23,11 @@ impl Operation {
         Self::new("status").text(id)
     }
 
-    /// The reply is an [`Output`]. If `attempt` is 0 or is the attempt that printed the stored output, the reply begins at `offset`.
-    /// Otherwise `offset` is ignored.
+    /// Reads the text that a task has printed. The reply is an [`Output`].
+    ///
+    /// The caller has already read `offset` bytes of the output of attempt number `attempt`, and the reply omits those bytes. The store
+    /// keeps the output of only one attempt. If that is a different attempt, `offset` is ignored and the reply begins at the start of the
+    /// stored output. An `attempt` of 0 matches any attempt.
     pub(crate) fn output(id: Uuid, attempt: u64, offset: u64) -> Self {
         Self::new("output").text(id).text(attempt).text(offset)
     }

@@ -154,7 +154,7 @@ pub(super) struct Slot {
     /// The exit status of the process, unless the worker killed it.
     exit: Option<ExitStatus>,
     conn_closed: Option<Instant>,
-    /// When the last of the slot's processes disappeared.
+    /// When the worker learned that the slot's process is gone, along with any child processes that its tasks started.
     gone: Option<Instant>,
     known_functions: BTreeSet<Uuid>,
     /// The number of consecutive failed starts.
@@ -234,7 +234,7 @@ impl Slot {
         self.stage = Stage::Ending;
     }
 
-    /// Records that all of the slot's processes are gone.
+    /// Records that the slot's process is gone, along with any child processes that its tasks started.
     pub(super) fn on_gone(&mut self, now: Instant) {
         self.gone = Some(now);
         self.stage = Stage::Ending;
@@ -284,7 +284,7 @@ impl Slot {
                 died("the function wrote into its slot's connection, and its process was ended".into())
             }
             (Some(KillReason::ConnectionClosed), None) | (_, Some(ExitStatus::Exit(CONNECTION_CLOSED))) => {
-                died("the function closed the descriptors of its slot, whose process was ended".into())
+                died("the function closed the descriptors of its slot, so the slot's process ended".into())
             }
             (_, Some(ExitStatus::Exit(status))) => {
                 died(format!("the function ended its process, with exit status {status}"))
@@ -324,7 +324,7 @@ fn crash_message(signal: i32, limits: &SlotLimits) -> String {
         mib => format!("native code that exceeds --slot-memory-mib {mib}, or "),
     };
     format!(
-        "the function crashed its process: {} (possible cause: {memory}a function pickled by value by another Python version)",
+        "the function crashed its process: {} (possible cause: {memory}a function whose bytecode is from another Python version)",
         signal_name(signal)
     )
 }

@@ -16,7 +16,10 @@ _GLOBAL = ("random", "_inst"), ("numpy.random.mtrand", "_rand")
 
 
 class NamedModule:
-    """Unpickles as the named module, without cloudpickle."""
+    """A placeholder for a module in a pickle. Unpickling the placeholder imports the module `name` and returns it.
+
+    The standard `pickle` cannot pickle a module itself. cloudpickle can, but would then be needed for unpickling too.
+    """
 
     def __init__(self, name: str) -> None:
         self.name = name

@@ -1,6 +1,8 @@
-//! An owner's side of a submission: receives a part, checks it, and accepts or discards it.
+//! Checks the calls that a core receives from a submission, and accepts or discards them.
 //!
-//! A *part* consists of the submitted calls whose tasks one core owns. `api/submissions.rs` describes the protocol.
+//! A *submission* is a client's request to run one or more function calls. Each call becomes a task, and each task belongs to one core, its
+//! *owner*. The core that receives the request (the *coordinator*) groups the calls by owner, and sends each owner its group, which is
+//! called a *part*. `api/submissions.rs` describes the protocol.
 
 use crate::api::Api;
 use crate::api::responses::{missing_data, refusal, unknown_function};
