@@ -102,8 +102,9 @@ impl UnitOptions {
     /// # Errors
     /// Fails with exit status 2 if a file has become unusable.
     pub fn apply(&self, ports: &mut Ports, tokens: &[Box<str>]) -> Result<Security, ExitError> {
-        // A unit does not bind the main port, so the port number does not matter and 0 is a placeholder. The argument only
-        // indicates whether a plain main port exists, which determines whether the unit's own port accepts plain connections.
+        // The `port` argument determines whether the unit's own port accepts plain connections. `None` stands for `--port none`, so the
+        // unit requires TLS. `Some` means that there is a plain main port, so the unit accepts plain connections too. The number 0 is only
+        // a placeholder, because a unit does not bind the main port.
         let (_, mut security) = self.security.apply(ports, (!self.requires_tls).then_some(0), tokens)?;
         security.tls_port = self.security.tls.tls_port;
         security.socket_directory = self.socket_directory.as_deref().map(Into::into);
