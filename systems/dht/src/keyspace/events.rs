@@ -42,7 +42,8 @@ pub(crate) enum Outbound {
         to: Option<ShardId>,
         update: Arc<[u8]>,
     },
-    /// The effects of the broadcaster's job with this number are committed.
+    /// Notifies the broadcaster that one of its jobs has finished, and that the job's writes are committed. A *job* is an internal command
+    /// that the broadcaster issues to exchange definitions with other shards. The value is the job's number.
     JobDone(u64),
 }
 

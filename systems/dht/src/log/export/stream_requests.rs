@@ -24,9 +24,9 @@ pub struct StreamRequests {
     /// The pending IDs that are greater than the ID of the last written entry.
     unwritten: BTreeSet<Id>,
     length: u64,
-    /// The number of placeholders before the first real entry, which XTRIM removes. `deleted` has the IDs of the later placeholders, which
-    /// XDEL removes.
+    /// The number of placeholders that were written before the first real entry. `finish` removes these placeholders with one XTRIM.
     trimmed: u64,
+    /// The IDs of the placeholders that were written after the first real entry. `finish` removes each of them with XDEL.
     deleted: Vec<Id>,
 }
 

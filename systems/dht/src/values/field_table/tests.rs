@@ -4,7 +4,8 @@ use super::*;
 use machine::Seed;
 use std::collections::BTreeSet;
 
-/// With values of this length, a segment is full after only a few fields, so even a small table has several pages.
+/// The length of a large field value, in bytes. Only a few fields with such values fit into a segment. A few thousand fields therefore need
+/// so many segments that the table's directory, which lists the segments, has several pages.
 const WIDE: usize = 240;
 
 fn filled(count: u32, value_length: usize) -> FieldTable {
@@ -27,7 +28,7 @@ fn a_short_field_costs_few_bytes_beside_its_data() {
 }
 
 #[test]
-fn names_of_one_length_save_a_byte_each_until_other_fields_are_added() {
+fn names_of_equal_length_save_a_byte_each_until_other_fields_are_added() {
     let mut table = filled(5_000, 0);
     let (uniform, copy) = (table.bytes(), table.clone());
     assert!(uniform < table.len() * (size_of::<u32>() + 5), "{uniform} bytes");

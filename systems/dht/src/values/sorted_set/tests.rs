@@ -11,7 +11,9 @@ fn in_order(model: &Model) -> Vec<Element<'_>> {
     elements
 }
 
-/// Returns one of `count` members: the empty one, short ones, long ones with a common prefix, and some that begin like a handle.
+/// Returns a random member out of `count` possible members. These include the empty string, short members, long members with a common
+/// prefix, and members that begin with the byte 0xff. That byte is a special case, because it also begins a *handle*: the 8-byte hash that
+/// represents a long member in the tree (see `members.rs`).
 fn member(random: &mut Rng, count: u64) -> Vec<u8> {
     match random.below(count) {
         0 => Vec::new(),
