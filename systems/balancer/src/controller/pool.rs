@@ -134,8 +134,8 @@ impl Controller {
         }
     }
 
-    /// Executes a changed pool's actions, updates the indices of probes and deadlines, and continues the operation that waits
-    /// for the pool.
+    /// Called after a pool has changed. Executes the actions that the pool's registry has queued, and updates the indices of probes and
+    /// deadlines. If an operator's request, such as a deploy or a rollback, is waiting for this pool, continues that request.
     pub(super) fn settle(&mut self, id: PoolId, cx: &mut impl Context) {
         let Some(mut pool) = self.pools.remove(&id) else { return };
         for action in pool.registry.take_actions() {
