@@ -24,8 +24,9 @@ pub(crate) struct HttpArgs {
     #[arg(long, conflicts_with = "body")]
     pub(crate) body_file: Option<PathBuf>,
 
-    /// HTTP: a file with one path or URL on the target server per line, used instead of the target's path. A leading
-    /// number is a weight: `3 /cart` is requested three times as often as `/`.
+    /// HTTP: a file of paths to request instead of the target's path, one per line. A line may also be a full URL on
+    /// the target server. A line may begin with a weight, which defaults to 1: the line `3 /cart` is requested three
+    /// times as often as a line without a weight.
     #[arg(long)]
     pub(crate) urls: Option<PathBuf>,
 
