@@ -29,7 +29,8 @@ async def hang_once(_context):
 class Settings:
     functions = (square, retry_once, hang_once)
     redis_settings = RedisSettings.from_dsn(URL)
-    # The job of a dead worker runs again 10 seconds after this timeout, which is 5 minutes by default.
+    # If a worker dies, arq runs its job again `job_timeout` + 10 seconds after the job started. The default timeout of
+    # 5 minutes would make the test wait too long.
     job_timeout = 10
 
 
