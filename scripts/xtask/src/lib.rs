@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 
 /// Returns the root of the workspace in which cargo runs this program.
 ///
-/// The path is read at run time, because two copies of the tree may share a target directory and therefore a binary.
+/// The path is read at run time, because two copies of the tree may share a target directory and therefore a binary. A
+/// path that was fixed at compile time could then point to the wrong copy.
 ///
 /// # Panics
 /// Panics if `CARGO_MANIFEST_DIR` has fewer than two parent directories.

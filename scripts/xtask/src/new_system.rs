@@ -1,11 +1,11 @@
-//! Generates a new system to start from.
+//! Generates the skeleton of a new system, which is a service crate in systems/ together with its binary.
 //!
 //! The result is a small working service: clients use a line protocol over TCP to increment named counters, which are
 //! sharded across the cores. A simulation test is included. The developer can then change one thing at a time and keep
 //! the tests passing.
 //!
-//! Two manifests must list the new system. They are edited as text to preserve their comments, and no file is written
-//! until both edits have succeeded.
+//! The manifests of the workspace and of `serve` must list the new system. They are edited as text to preserve their
+//! comments, and no file is written until both edits have succeeded.
 
 use std::path::Path;
 
@@ -58,7 +58,7 @@ pub(crate) fn write(root: &Path, name: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Formats the new sources, whose line lengths depend on the name.
+/// Formats the new sources. The templates cannot be formatted in advance, because line lengths depend on the name.
 fn run_rustfmt(root: &Path, name: &str) -> Result<(), String> {
     let sources = ["src/lib.rs", "tests/simulation.rs"].map(|file| format!("systems/{name}/{file}"));
     let program = format!("systems/serve/src/bin/{name}.rs");

@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-/// The unit of the CPU times in /proc (`USER_HZ`).
+/// The CPU times in /proc are counted in ticks, of which there are this many per second (`USER_HZ`).
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Runs `command` to completion and returns its standard output.
 ///
 /// # Errors
-/// Fails if the program cannot be started or exits with an error. The message includes its standard error.
+/// Fails if the program cannot be started or exits with an error. The message includes the program's standard error.
 pub fn output(command: &mut Command) -> Result<String, String> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output = command.stdin(Stdio::null()).output().map_err(|error| format!("{name}: {error}"))?;
@@ -27,7 +27,8 @@ pub fn in_path(program: &str) -> Option<PathBuf> {
 
 /// Returns user plus system time, in seconds, from the contents of /proc/PID/stat.
 ///
-/// `field` is the number of the user time field in proc(5): 14 for the process itself, 16 for its terminated children.
+/// `field` is the position of the user time in that file, as numbered in proc(5). Pass 14 for the process itself, or 16
+/// for its terminated children. The system time is read from the next field.
 pub fn cpu_seconds(stat: &str, field: usize) -> Option<f64> {
     // The process name may contain spaces and parentheses.
     let (_, after_name) = stat.rsplit_once(')')?;

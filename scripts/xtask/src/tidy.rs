@@ -1,7 +1,7 @@
 //! Checks the rules of the source tree, such as crate dependencies, file length and the absence of unsafe code.
 //!
-//! Each rule is a function that returns one message per violation. The same check is a test of this crate, so `cargo
-//! test` and continuous integration always run it.
+//! Each rule is a function that returns one message per violation. A test of this crate also checks all the rules, so
+//! `cargo test` and continuous integration always enforce them.
 
 mod cycles;
 mod imports;
@@ -17,7 +17,7 @@ use std::path::Path;
 /// Prints each violation on its own line.
 ///
 /// # Errors
-/// Fails with the number of violations if there are any.
+/// Fails if there are any violations. The error message gives their number.
 pub(crate) fn report(root: &Path) -> Result<(), String> {
     let problems = problems(root);
     for problem in &problems {

@@ -3,7 +3,8 @@
 use crate::command::{program, run, with};
 use std::path::Path;
 
-/// Returns the interpreter of the environment `target/FOLDER`, which has `packages` (one per line) installed.
+/// Ensures that the virtual environment `target/FOLDER` has `packages` installed, and returns the path of its Python
+/// interpreter. `packages` lists one package per line.
 ///
 /// The environment is created on first use, and recreated whenever `packages` changes.
 ///

@@ -1,7 +1,9 @@
 //! Finds import cycles between the files of a crate.
 //!
-//! Files in a cycle can only be read, tested and changed together. No import appears in more than one reported cycle,
-//! so each cycle needs its own fix. If none is reported, the crate has no cycles.
+//! Cycles are forbidden, because no file in a cycle can be understood, tested or changed without the others.
+//!
+//! After a cycle has been reported, its imports are ignored in the search for further cycles. The reported cycles
+//! therefore share no import, and each needs its own fix. If no cycle is reported, the crate has none.
 
 use super::modules::{Crate, Import};
 use std::collections::VecDeque;
@@ -25,7 +27,7 @@ pub(super) fn problems(of: &Crate<'_>) -> Vec<String> {
     problems
 }
 
-/// Returns the shortest cycle. It first prunes imports that cannot be part of any cycle.
+/// Returns the shortest cycle. Before searching, it removes from `imports` those that cannot be part of any cycle.
 fn shortest(files: usize, imports: &mut Vec<Import>) -> Option<Vec<Import>> {
     loop {
         let before = imports.len();
@@ -85,7 +87,7 @@ mod tests {
 //- a/src/b.rs\nuse crate::c::C;
 //- a/src/c.rs\nstruct C;\nuse super::b::{self, B as D};";
         check(files, &["b.rs -> c.rs -> b.rs (b.rs:1, c.rs:2)"]);
-        // Shorter cycles come first and each import is named once.
+        // Shorter cycles come first, and no import is reported twice.
         let files = "//- a/src/main.rs\nmod b; mod c; mod d; mod e;
 //- a/src/b.rs\nuse crate::c::C;
 //- a/src/c.rs\nuse crate::d::D;
@@ -104,7 +106,7 @@ mod tests {
 //- a/src/b/c.rs\nuse super::d;
 //- a/src/b/d.rs\nfn f() { super::c::g() }";
         check(files, &["b/c.rs -> b/d.rs -> b/c.rs (b/c.rs:1, b/d.rs:1)"]);
-        // Paths in code count.
+        // A path in an expression counts as an import, even without a `use`.
         let files = "//- a/src/lib.rs\nmod b; mod c;
 //- a/src/b.rs\nfn f() {\n    crate::c::g()\n}
 //- a/src/c.rs\nuse crate::b as other;\nfn g() { other::f() }";

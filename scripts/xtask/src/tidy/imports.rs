@@ -10,14 +10,15 @@ use std::path::Path;
 /// A workspace crate and the workspace crates that it may depend on.
 struct Row {
     name: &'static str,
-    /// Allowed as any kind of dependency.
+    /// The crates that are allowed as any kind of dependency.
     may: &'static [&'static str],
-    /// Additionally allowed as dev-dependencies.
+    /// Further crates that are allowed only as dev-dependencies.
     in_tests: &'static [&'static str],
 }
 
-/// The rows for all crates that are not systems, and for each system that has a helper crate of its own, such as `dht`.
-/// A crate that has no row and is not in systems/ is reported as an error.
+/// The allowed dependencies of each crate. A system (a crate in systems/) needs a row here only if `SYSTEM` does not
+/// allow enough. For example, `dht` also depends on its helper crate `scripting`. A crate outside systems/ must have a
+/// row, or it is reported as an error.
 const TABLE: &[Row] = &[
     Row { name: "machine", may: &[], in_tests: &[] },
     Row { name: "state", may: &["machine"], in_tests: &[] },
@@ -64,7 +65,8 @@ const TABLE: &[Row] = &[
     },
 ];
 
-/// The row for the other crates in systems/ except serve. A system depends neither on another system nor on I/O.
+/// The default row for a system that is not listed in `TABLE`. It does not apply to `serve`. A system may depend
+/// neither on another system nor on a crate that performs I/O.
 const SYSTEM: Row = Row {
     name: "a system",
     may: &["machine", "state", "wire", "web", "consensus", "peers"],
@@ -77,7 +79,7 @@ const SYSTEM: Row = Row {
 const SERVE: Row =
     Row { name: "serve", may: &["machine", "manual", "wire", "reactor", "tls", "web"], in_tests: &["sim"] };
 
-/// Crates for sockets, rings and threads. Only the reactor may depend on them.
+/// Third-party crates for sockets, io_uring, threads and channels. Only the reactor may depend on them.
 const REACTOR_ONLY: &[&str] = &[
     "glommio",
     "glommio-ng",

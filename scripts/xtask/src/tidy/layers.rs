@@ -1,15 +1,16 @@
 //! Checks the layering of the modules within a crate.
 //!
-//! A layer is a file together with the directory of the same name. It may import only itself and earlier layers, so the
-//! crate can be read from the first layer upwards. The crate root is exempt: it may import any layer, and any layer may
-//! import it.
+//! A layer is a module with its submodules, such as `log.rs` and the directory `log/`. `TABLE` lists the layers of each
+//! crate in order. A file may import only from its own layer and from earlier layers, so a reader can study the layers
+//! in that order. The crate root is exempt: it may import any layer, and any layer may import it.
 
 use super::modules::Crate;
 
-/// A crate's layers from lowest to highest, as paths within `folder`. `*` matches all files that are not listed.
+/// The layers of one crate.
 struct Layers {
     /// The source directory. `*` matches one path component.
     folder: &'static str,
+    /// The layers from lowest to highest, as paths within `folder`. The layer `*` has all files that no other layer has.
     parts: &'static [&'static str],
 }
 
@@ -18,7 +19,7 @@ const TABLE: &[Layers] = &[
         folder: "loadgen/src",
         parts: &["options", "plan", "measurement", "client", "report", "commands"],
     },
-    // `multiprocess` runs the whole service in a separate process for each unit.
+    // `multiprocess` is above `service`, because it runs the whole service in a separate process for each unit.
     Layers { folder: "systems/waves/src", parts: &["*", "service", "multiprocess"] },
     Layers {
         folder: "systems/dht/src",
@@ -45,7 +46,7 @@ const TABLE: &[Layers] = &[
             "service",
         ],
     },
-    // No other module may import `service`.
+    // In the remaining systems, the only rule is that no other module may import `service`.
     Layers { folder: "systems/*/src", parts: &["*", "service"] },
 ];
 
@@ -61,7 +62,7 @@ fn matches_pattern(pattern: &str, folder: &str) -> bool {
 }
 
 fn violations(of: &Crate<'_>, parts: &[&str]) -> Vec<String> {
-    // The first file is the root.
+    // File 0 is the crate root, which has no layer. The layer of file `n` is therefore in `places[n - 1]`.
     let places: Vec<Option<usize>> = (1..of.files()).map(|file| place(of.name(file), parts)).collect();
     let mut problems = Vec::new();
     for (file, _) in places.iter().enumerate().filter(|(_, place)| place.is_none()) {
@@ -86,7 +87,7 @@ fn violations(of: &Crate<'_>, parts: &[&str]) -> Vec<String> {
     problems
 }
 
-/// Returns the index of the layer that matches `file` most specifically.
+/// Returns the index of the layer that contains `file`. If several layers match, the one with the longest path wins.
 fn place(file: &str, parts: &[&str]) -> Option<usize> {
     let covers = |part: &str| {
         part == "*" || file.strip_prefix(part).is_some_and(|rest| rest == ".rs" || rest.starts_with('/'))

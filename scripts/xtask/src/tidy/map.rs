@@ -7,7 +7,7 @@ use std::path::Path;
 
 const MAP: &str = "ARCHITECTURE.md";
 
-/// Reports the paths that the document names but the tree lacks.
+/// Reports each path that is mentioned in the document but does not exist.
 pub(super) fn problems(root: &Path) -> Vec<String> {
     let Ok(text) = std::fs::read_to_string(root.join(MAP)) else {
         return vec![format!("{MAP}: missing")];

@@ -1,16 +1,17 @@
 //! Builds the graph of imports between the files of a crate.
 //!
-//! Modules are followed from the crate root, as the compiler does, but test modules are skipped. A path such as
-//! `crate::a::b::C` counts as an import of the innermost module file in that path. A re-exported name counts as an
-//! import of the file that declares the name. Paths through macros and traits are not detected. A path that resolves to
-//! no file is assumed to belong to another crate.
+//! The files of a crate are found by following `mod` declarations from the crate root, as the compiler does. Test modules
+//! are skipped. A path counts as an import of the innermost module in it that has its own file. For example,
+//! `crate::a::b::C` imports `a/b.rs`. Using a re-exported name counts as an import of the file that declares the name.
+//! Dependencies that arise only through macros or traits are not detected. A path that resolves to no file is assumed to
+//! belong to another crate.
 
 use super::source::{self, Source, Sources, Token};
 
 /// The maximum number of re-exports that are followed to resolve a name.
 const HOPS_MAX: usize = 8;
 
-/// One crate: its files, each named by its path under `folder`.
+/// The files of one crate and the imports between them. A file is identified by its index in `modules`.
 pub(super) struct Crate<'a> {
     /// The source directory, such as `systems/dht/src`.
     pub(super) folder: &'a str,
@@ -18,7 +19,8 @@ pub(super) struct Crate<'a> {
     pub(super) imports: Vec<Import>,
 }
 
-/// A use of one file by another. Uses between a module and its ancestors or descendants are not recorded.
+/// Records that the file `from` imports the file `to`. Imports between a module and its ancestors or descendants are not
+/// recorded.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Import {
     pub(super) from: usize,
@@ -42,7 +44,7 @@ struct Module<'a> {
 struct Content<'a> {
     /// The modules that the file declares with `mod name;`.
     children: Vec<&'a str>,
-    /// The names of the file's other items.
+    /// The names of the file's other top-level items, such as types, functions and inline modules.
     items: Vec<&'a str>,
     paths: Vec<Path<'a>>,
 }
@@ -81,7 +83,7 @@ impl<'a> Crate<'a> {
         new
     }
 
-    /// Adds `file` and, recursively, its child modules, which are in `folder`.
+    /// Adds `file` and, recursively, its child modules, whose files are in `folder`. Returns the index of `file`.
     fn add(&mut self, sources: &Sources<'a>, file: &'a str, folder: String, parent: usize) -> usize {
         let index = self.modules.len();
         let source = &sources[file];
@@ -118,7 +120,8 @@ impl<'a> Crate<'a> {
         self.modules.len()
     }
 
-    /// Returns whether an import is subject to the rules. `released.rs` is exempt, because it re-exports everything.
+    /// Returns whether an import is subject to the rules. Imports between a module and its ancestors or descendants
+    /// are exempt. So are imports of `released.rs`, because that file re-exports items from the whole crate.
     fn is_checked(&self, from: usize, to: usize) -> bool {
         !self.is_within(from, to) && !self.is_within(to, from) && self.name(to) != "released.rs"
     }
@@ -130,7 +133,7 @@ impl<'a> Crate<'a> {
         module == ancestor
     }
 
-    /// Returns the deepest file named by a path that is written in the module `from`.
+    /// Resolves the path `parts`, which appears in the module `from`. Returns the innermost file to which it leads.
     fn resolve(&self, from: usize, parts: &[&str], hops: usize) -> Option<usize> {
         let (first, rest) = parts.split_first()?;
         let parent = self.modules[from].parent;
@@ -153,7 +156,8 @@ impl<'a> Crate<'a> {
         module
     }
 
-    /// Resolves `name` in `module` to a child module, the module itself, or the source of an import.
+    /// Returns the file to which `name` refers in `module`. For a child module, this is the child's file. For an item that
+    /// `module` declares, it is `module` itself. For an imported name, it is the file from which the name comes.
     fn find(&self, module: usize, name: &str, hops: usize) -> Option<usize> {
         let Module { children, content, .. } = &self.modules[module];
         if let Some((_, child)) = children.iter().find(|(child, _)| *child == name) {
@@ -282,7 +286,8 @@ fn read_path<'a>(tokens: &[Token<'a>]) -> Path<'a> {
 }
 
 impl Path<'_> {
-    /// Rewrites a path that is nested in `modules` inline modules so that it is relative to the file.
+    /// Makes the path relative to its file. `modules` is the number of inline modules (`mod a { … }`) that enclose the
+    /// path. Up to that many leading `super`s only leave those inline modules, and so stay within the file.
     fn make_file_relative(&mut self, modules: usize) {
         let ups = self.parts.iter().take_while(|part| **part == "super").count();
         if ups > modules {

@@ -1,7 +1,7 @@
 //! Checks that old names are not declared again after they have been replaced by clearer ones.
 //!
-//! The table lists each name under the directory where it was used, and the name stays allowed elsewhere. `released.rs`
-//! is exempt, because it keeps the old names for programs written against earlier releases.
+//! `old_names.txt` lists each name under the directory where it was used. The name is forbidden only in that directory.
+//! `released.rs` is exempt, because it keeps the old names for programs written against earlier releases.
 
 use super::source::{self, Source, Sources};
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ type Names = BTreeMap<&'static str, Vec<Row>>;
 
 /// A name that may not be declared in a given file or directory.
 struct Row {
-    /// `name()`, `name.rs` or `Name`.
+    /// The forbidden name. It is written as `name()` for a function, `name.rs` for a module, and `Name` for a type or constant.
     old: &'static str,
     folder: &'static str,
     new: &'static str,
@@ -111,7 +111,7 @@ systems/dht
             "type What = u8;",
             &["systems/dht_2/a.rs:1: `What` is an old name; use Action"],
         );
-        // A name is allowed in other directories and for other kinds of item.
+        // An old name is still allowed in other directories and for other kinds of item.
         check("runtime/web/src/a.rs", "const fn hold() {} mod watch;", &[]);
         check("systems/dht/src/a.rs", "fn watch() {} mod hold; struct hold;", &[]);
         // Functions and modules are found.

@@ -1,7 +1,8 @@
 //! A minimal Rust tokenizer. It drops comments, strings, lifetimes and most operators.
 //!
-//! This is enough to see what a file declares and imports. A full parser would slow down the build of xtask. Because
-//! xtask is built without optimization, tokens are plain slices and line numbers are computed only for messages.
+//! This is enough to see what a file declares and imports. A full parser would slow down the build of xtask. xtask is
+//! built without optimization, so the tokenizer must do little work to be fast. Its tokens are plain slices of the text,
+//! and a line number is computed only when a message needs it.
 
 use std::collections::BTreeMap;
 
@@ -98,7 +99,7 @@ fn tokens(text: &str) -> Vec<Token<'_>> {
     tokens
 }
 
-/// Non-ASCII bytes count as word bytes, so that no UTF-8 character is split.
+/// Returns whether `byte` can be part of a word. All non-ASCII bytes can, so that no UTF-8 character is split.
 const fn is_word(byte: u8) -> bool {
     matches!(byte, b'a'..=b'z' | b'A'..=b'Z' | b'_' | b'0'..=b'9' | 0x80..)
 }
@@ -146,7 +147,8 @@ fn after_string(bytes: &[u8], mut at: usize) -> usize {
     bytes.len()
 }
 
-/// Returns the end of the raw string (`r"…"`, `br#"…"#` and so on) that `word` begins, if any.
+/// If `word` is the prefix of a raw string (`r"…"`, `br#"…"#` and so on), returns the offset just past that string. `end`
+/// is the offset just past `word`.
 fn after_raw_string(text: &str, word: &str, end: usize) -> Option<usize> {
     if !matches!(text.as_bytes().get(end), Some(b'"' | b'#')) || !matches!(word, "r" | "br" | "cr") {
         return None;

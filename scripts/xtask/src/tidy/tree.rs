@@ -1,6 +1,7 @@
 //! Rules for individual files: their length, their module comment, and forbidden markers.
 //!
-//! The markers are assembled with `concat!`, so that this file does not match itself.
+//! The forbidden markers are those of unfinished work. They are assembled with `concat!`, because the check would
+//! otherwise find them in this file.
 
 use std::path::{Path, PathBuf};
 
@@ -12,8 +13,8 @@ const LINES_MAX: usize = 600;
 const PURE: &[&str] =
     &["runtime/machine", "runtime/state", "runtime/wire", "runtime/sim", "scripts/measure", "scripts/xtask"];
 
-/// The crate that may use Lua's C API. Its root file denies unsafe code, and only `LUA_UNSAFE_MODULE` may override
-/// that.
+/// The crate that may use Lua's C API. Its root file must contain `#![deny(unsafe_code)]`, and only the file
+/// `LUA_UNSAFE_MODULE` may allow unsafe code again.
 const LUA_CRATE: &str = "systems/dht/scripting/src/";
 const LUA_UNSAFE_MODULE: &str = "stack.rs";
 
