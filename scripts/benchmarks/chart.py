@@ -1,4 +1,7 @@
-"""Draws ratios and their intervals as an SVG chart. The axis is logarithmic, so wins and losses have the same scale."""
+"""Draws ratios and their confidence intervals as an SVG bar chart.
+
+The axis is logarithmic, so the bars for the ratios 2 and 1/2 have the same length.
+"""
 
 import math
 from html import escape
@@ -11,7 +14,7 @@ PLOT_RIGHT = 825
 PLOT_TOP = 76
 ROW_HEIGHT = 32
 BAR_HEIGHT = 12
-# The axis spans at most these powers of two. Longer bars and intervals are cut off at its ends.
+# The axis extends at most from 2**POWER_MIN to 2**POWER_MAX. Bars and intervals beyond that range are cut off.
 POWER_MIN, POWER_MAX = -4, 7
 OTHER = "time or memory"
 COLOURS = {PER_CPU_SECOND: "#5b9bd5", PER_SECOND: "#eda63a", OTHER: "#5cbf9f"}
@@ -26,7 +29,7 @@ def box(x: float, y: float, width: float, height: float, colour: str) -> str:
 
 
 def draw(title: str, rows: dict[str, dict[str, Figure]]) -> str:
-    """`rows` maps each label to its figures by unit."""
+    """Returns the SVG text of a chart. `rows` maps the label of each row to a dictionary from unit to figure."""
     everything = [figure for row in rows.values() for figure in row.values()]
     first = math.floor(math.log2(max(2**POWER_MIN, min(0.5, *(figure.low for figure in everything)))))
     last = math.ceil(math.log2(min(2**POWER_MAX, max(2, *(figure.high for figure in everything)))))

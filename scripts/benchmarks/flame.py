@@ -12,7 +12,7 @@ WIDTH = 1200
 TOP = 50
 FRAME_HEIGHT = 15
 CHARACTER_WIDTH = 6.1
-# Narrower frames are omitted, which keeps a graph small enough for the repository.
+# Frames that are narrower than this many pixels are omitted, which keeps a graph small enough for the repository.
 FRAME_WIDTH_MIN = 12
 KERNEL_COLOURS = ["#f3b562", "#f0a04b", "#f6c98a"]
 USER_COLOURS = ["#9cc3e6", "#82b3df", "#b7d4ed"]

@@ -1,4 +1,7 @@
-"""The clients. Each load runs once against one server, and returns a sample. A failed request fails the load."""
+"""The loads. A load is a function that runs a client once against one server, and returns the measured sample.
+
+If any request fails, the load raises an error.
+"""
 
 import bisect
 import contextlib
@@ -23,7 +26,7 @@ from tools import HERE, ROOT
 KEYS = 100_000
 MEMORY_KEYS = 1_000_000
 WARM_UP_SECONDS = 0.05
-# h2load's warm-up includes its TLS handshakes.
+# h2load needs a longer warm-up, because it performs its TLS handshakes during that time.
 H2LOAD_WARM_UP_SECONDS = 0.15
 POLL_SECONDS = 0.02
 CLIENT_SECONDS_MAX = 300
@@ -34,7 +37,7 @@ Readings = list[tuple[float, float]]
 
 
 def run_client(bed: Testbed, command: list, timer: CpuTimer | None = None) -> tuple[str, Readings]:
-    """Returns the output of a client, and the readings of `timer` from its start to its end."""
+    """Runs a client until it exits. Returns its output, and the readings of `timer` that were taken while it ran."""
     readings = [(time.time(), 0.0)]
     client = bed.spawn(command, CLIENT_CPUS, **PIPES)
     deadline = time.monotonic() + CLIENT_SECONDS_MAX
@@ -49,14 +52,18 @@ def run_client(bed: Testbed, command: list, timer: CpuTimer | None = None) -> tu
 
 
 def utilization(readings: Readings, start: float, seconds: float) -> float:
-    """Returns the number of CPUs that the server used during a period, which excludes connecting and warming up."""
+    """Returns the average number of CPUs that the server used in the `seconds` after the Unix time `start`.
+
+    The caller chooses this period so that it excludes connecting and warming up.
+    """
 
     def interpolate(moment: float) -> float:
         index = bisect.bisect(readings, (moment,), 1, len(readings) - 1)
         (earlier, before), (later, after) = readings[index - 1 : index + 1]
         return before + (after - before) * (moment - earlier) / (later - earlier)
 
-    # The end is left out, because the reading that follows it includes closing the connections.
+    # Leave out the last part of the period. Interpolating there would use a reading from after the period, which
+    # includes the CPU time for closing the connections.
     seconds -= min(POLL_SECONDS, seconds / 2)
     return (interpolate(start + seconds) - interpolate(start)) / seconds
 
@@ -71,7 +78,8 @@ def run_loadgen(bed: Testbed, url: str, options: list[str], timer: CpuTimer | No
     common = f"run {url} --json --seed {bed.seed} --no-preload --spin 0s --cores {','.join(map(str, CLIENT_CPUS))}"
     output, readings = run_client(bed, [bed.tools["loadgen"], *common.split(), *options], timer)
     report = json.loads(output)
-    # A stall at the end of a run leaves requests unsent. The percentiles include the time that they have waited.
+    # A stall at the end of a run leaves requests unsent. They do not count as failures here, because the percentiles
+    # already include the time that they have waited.
     assert set(report["errors"]) <= {"unsent"}, f"requests to {url} have failed: {report['errors']}"
     return report, readings
 
@@ -117,7 +125,8 @@ def memory(bed: Testbed, server: Server) -> Sample:
 
 def valkey_benchmark(bed: Testbed, server: Server, depth: int) -> Sample:
     fill(bed, server)
-    # The tool cannot stop after a fraction of a second, so the number of requests comes from a typical rate.
+    # valkey-benchmark cannot be told to stop after a fraction of a second. It is therefore given the number of requests
+    # that takes the desired time at a typical rate.
     count = math.ceil(bed.seconds * (100_000 if depth == 1 else 800_000))
     options = f"-p {server.port} -c 50 -P {depth} -n {count} -r {KEYS} --csv GET k000__rand_int__"
     assert ask(server.address, "EXISTS", f"k000{KEYS - 1:012}"), "loadgen and valkey-benchmark use different keys"
@@ -129,7 +138,8 @@ def valkey_benchmark(bed: Testbed, server: Server, depth: int) -> Sample:
 def replicated_writes(bed: Testbed, server: Server, depth: int) -> Sample:
     """Writes new keys with valkey-benchmark, because loadgen cannot send WAITAOF.
 
-    Valkey can stall for a second when its last clients wait in WAITAOF, so the keys are counted while the load runs.
+    At the end of a load, Valkey can stall for a second while its last clients wait in WAITAOF. To exclude that stall,
+    the rate is computed from two DBSIZE readings that are taken while the load is still running.
     """
     batch = [f"SET {depth}:__rand_int__ {'x' * 32}"] * depth + ["WAITAOF 1 1 0"] * isinstance(server.cluster, Valkey)
     options = f"-h {server.host} -p {server.port} -c 50 -n 2000000000 -r 2000000000 -q -- {' ; '.join(batch)}"
@@ -154,7 +164,8 @@ def failover(bed: Testbed, server: Server) -> Sample:
 
 def wrk(bed: Testbed, server: Server) -> Sample:
     options = f"-c50 -t{min(len(CLIENT_CPUS), 10)} -d{math.ceil(bed.seconds) + 1} {server.url()}"
-    # wrk's own duration is in whole seconds, but it also prints its report after SIGINT.
+    # wrk accepts only whole seconds as its duration. It is therefore stopped early with SIGINT, after which it still
+    # prints its report.
     timeout = ["timeout", "--foreground", "--preserve-status", "--signal=INT", bed.seconds]
     timer = CpuTimer(server)
     output, _ = run_client(bed, [*timeout, bed.tools["wrk"], *options.split()])
@@ -179,9 +190,10 @@ def h2load(bed: Testbed, server: Server) -> Sample:
 
 
 def run_jobs(bed: Testbed, server: Server, command: list, **variables: str) -> tuple[float, float]:
-    """Returns the time that a client reports, and the server's CPU time.
+    """Runs a job queue's client. Returns the time that the client reports and the server's CPU time, both in seconds.
 
-    The client warms up, prints a line, and waits for a line. It then runs its jobs, and prints a time in seconds.
+    The client must warm up, print a line to show that it is ready, and wait for a line on its standard input. It must
+    then run its jobs, and print the time that it has measured.
     """
     client = bed.spawn(command, CPUS, env=os.environ | variables, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 
@@ -205,7 +217,7 @@ def bullmq(bed: Testbed, server: Server) -> Sample:
 
 
 def tasks(bed: Testbed, server: Server, mode: str = "batch") -> Sample:
-    # A batch of faas has more tasks than one of Celery, so that both take a similar time.
+    # faas gets a larger batch of tasks than Celery, so that both batches take a similar time.
     typical_rate = 300 if mode == "single" else 20_000 if server.scheme == "http" else 1000
     count = math.ceil(typical_rate * bed.seconds)
     command = task_client(bed, server, mode, count)

@@ -1,4 +1,7 @@
-"""Measures dht, balancer and faas beside their peers, and prints each ratio with its 95 % confidence interval.
+"""Compares dht, balancer and faas with similar programs (their peers), such as Redis, nginx and Celery.
+
+Each benchmark is called a row. For each row, the script prints the ratio between our program and the best peer, with
+its 95 % confidence interval. A ratio above 1 means that our program is better.
 
   scripts/bench                                  build, install the peers under target/, and measure the headline rows
   scripts/bench --only dht-core,http2            measure some rows
@@ -8,7 +11,7 @@
   scripts/bench --record RUN.json                publish a saved run
 
 The headline rows take about eight minutes after the build. They need an idle machine, but not root.
-Exit status: 0 success, 1 a program failed, 2 a prerequisite is missing or an argument is wrong, 3 the runs differ.
+Exit status: 0 success, 1 a program failed, 2 a prerequisite is missing or an argument is wrong, 3 compared runs differ.
 """
 
 import argparse
@@ -43,7 +46,8 @@ PROFILE_LENGTH = 4
 BUSY_SAMPLE_SECONDS = 0.5
 BUSY_SHARE_MAX = 0.1
 FAILURES = (AssertionError, OSError, Closed, subprocess.SubprocessError)
-# Another version of a client may print an unexpected report, which must not end the other set-ups.
+# These errors occur if another version of a client prints its report in an unexpected format. They fail only the
+# current set-up, and the run continues with the other set-ups.
 PARSE_ERRORS = (ValueError, LookupError, TypeError, AttributeError, ArithmeticError)
 
 
@@ -53,10 +57,10 @@ def parse_arguments() -> argparse.Namespace:
     )
     add = parser.add_argument
     names = {"type": lambda text: text.lower().split(","), "action": "extend", "default": [], "metavar": "NAME,..."}
-    add("--only", **names, help="rows by name or part of a name; `stall` runs the stall experiment of loadgen instead")
+    add("--only", **names, help="select rows by name or part of a name; `stall` runs loadgen's stall experiment")
     add("--all", action="store_true", help="also measure the extra rows")
     add("--profile", action="store_true", help="run each load once on our program under perf, without the peers")
-    add("--peers", **names, help=f"measure only these of {', '.join(rows.PEERS)}")
+    add("--peers", **names, help=f"compare only with these peers; the choices are {', '.join(rows.PEERS)}")
     add("--rounds", type=int, default=ROUNDS, help="more rounds narrow the intervals (default: %(default)s)")
     add("--seconds", type=float, default=SECONDS, help="the length of a typical measurement (default: %(default)s)")
     add("--programs", type=lambda text: Path(text).resolve(), metavar="DIR", help="use these programs; build nothing")
@@ -110,7 +114,11 @@ def current_commit() -> str:
 
 
 def provenance(arguments: argparse.Namespace) -> dict[str, str]:
-    """The command has only the options that affect the figures, because paths mean nothing on another machine."""
+    """Returns the date, commit, machine and command line of this run.
+
+    The command line includes only the options that affect the figures. Paths are omitted, because they mean nothing on
+    another machine.
+    """
     words = ["scripts/bench"] + ["--profile"] * arguments.profile + ["--all"] * arguments.all
     for option, default in {"only": [], "peers": [], "rounds": ROUNDS, "seconds": SECONDS}.items():
         if (value := getattr(arguments, option)) != default:
@@ -127,7 +135,7 @@ def provenance(arguments: argparse.Namespace) -> dict[str, str]:
 
 
 def measure_setup(setup: rows.Setup, bed: Testbed, turn: int, run: results.Run) -> None:
-    """Starts fresh servers, and adds one round to each row. Each round begins with another contestant."""
+    """Starts fresh servers, and measures each row once on each server. The servers' order rotates between rounds."""
     first = turn % len(setup.contestants)
     servers = {name: setup.start(bed, name) for name in setup.contestants[first:] + setup.contestants[:first]}
     for row in setup.rows:
@@ -140,7 +148,7 @@ def measure_setup(setup: rows.Setup, bed: Testbed, turn: int, run: results.Run) 
 
 
 def prepare(setups: list[rows.Setup], arguments: argparse.Namespace) -> tuple[dict[str, str], results.Run]:
-    """Returns the paths of the tools, and a run without samples."""
+    """Returns the paths of the tools, and a run that has an empty result for each chosen row."""
     chosen = [(setup, row) for setup in setups for row in setup.rows]
     needed = {tool for setup, row in chosen for tool in setup.tools_of(row)}
     paths = tools.find_all(needed, arguments.programs, not arguments.no_install)
@@ -161,7 +169,11 @@ def prepare(setups: list[rows.Setup], arguments: argparse.Namespace) -> tuple[di
 
 
 def measure(arguments: argparse.Namespace) -> int:
-    """Each round visits all set-ups, so the rounds of a row are spread over the run and include the machine's drift."""
+    """Measures the chosen rows, saves and prints the run, and returns the exit status.
+
+    Each round visits all set-ups, so the measurements of one row are spread over the whole run. If the machine's speed
+    drifts during the run, that drift is therefore reflected in the row's confidence interval.
+    """
     setups = rows.select(arguments.only, arguments.peers, arguments.all)
     paths, run = prepare(setups, arguments)
     path = arguments.save or ROOT / time.strftime("report/bench/%Y%m%d-%H%M%S.json", time.gmtime())
@@ -179,7 +191,7 @@ def measure(arguments: argparse.Namespace) -> int:
                 with Testbed(paths, setup.cpus, arguments.seconds, arguments.loadgen_options, turn + 1) as bed:
                     measure_setup(setup, bed, turn, run)
             except FAILURES as error:
-                # Keeping only the rounds that succeeded would bias the result.
+                # Drop the set-up's rows entirely, because keeping only the successful rounds would bias the result.
                 failures.append(f"FAILED: {error}\nThe run therefore lacks {names}.")
                 print(failures[-1], file=sys.stderr)
                 setups.remove(setup)

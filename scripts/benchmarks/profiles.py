@@ -12,7 +12,7 @@ from rows import Row
 from testbed import Server, Testbed, family
 from tools import Unusable
 
-# A prime frequency does not coincide with periodic work.
+# The sampling frequency is a prime number, so that the samples do not fall into step with the server's periodic work.
 RECORD = "record -e cpu-clock -F 2999 -g --no-buildid --no-buildid-cache --no-bpf-event"
 KERNEL_ADDRESS_MIN = 1 << 63
 LARGEST_COUNT = 6
@@ -29,12 +29,16 @@ def parse(script: str) -> Stacks:
 
 
 def sample(bed: Testbed, server: Server, row: Row) -> Stacks:
-    """The samples include connecting and warming up, but not the writes that create the keys."""
+    """Runs the load of `row` under perf, and returns the sampled call stacks.
+
+    The samples include connecting and warming up, but not the initial writes that fill the server with keys.
+    """
     if "loadgen" in row.tools.split():
         loads.fill(bed, server)
     data = f"{bed.enter_context(tempfile.TemporaryDirectory())}/perf.data"
     pids = ",".join(str(pid) for process in server.processes for pid in family(process))
-    # perf starts the shell when it has attached to the server, and stops when the shell's input is closed.
+    # The shell command synchronizes this script with perf. perf starts the shell only after attaching to the server, so
+    # the line from `echo` shows that sampling has begun. Closing the shell's input ends `cat`, and perf then stops.
     command = [bed.tools["perf"], *RECORD.split(), "-o", data, "-p", pids, "--", "sh", "-c", "echo; exec cat"]
     perf = bed.spawn(command, CPUS, stdin=subprocess.PIPE, **loads.PIPES)
     if not perf.stdout.readline():
@@ -43,7 +47,7 @@ def sample(bed: Testbed, server: Server, row: Row) -> Stacks:
     _, errors = perf.communicate(timeout=loads.CLIENT_SECONDS_MAX)
     assert perf.returncode == 0, f"perf has failed: {errors}"
     stacks = parse(loads.run_client(bed, [bed.tools["perf"], "script", "-i", data, "-F", "ip,sym", "--no-inline"])[0])
-    # Without the permission, perf silently samples only user space.
+    # Without permission to sample the kernel, perf silently samples only user space.
     if not any(stack[-1].is_kernel for stack in stacks):
         raise Unusable(f"perf has recorded no samples in the kernel. {PERMISSION_ADVICE}")
     return stacks

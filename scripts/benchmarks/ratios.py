@@ -1,7 +1,8 @@
 """Turns the samples of a row into ratios with confidence intervals.
 
-The speed of a machine drifts, so a ratio is taken within each round. The result is the geometric mean of these ratios,
-and its interval is Student's 95 % interval for the mean of their logarithms. No round is discarded.
+The speed of a machine drifts, so our program is only compared with a peer's measurement from the same round. This gives
+one ratio per round. The result is the geometric mean of these ratios, and its interval is Student's 95 % interval for
+the mean of their logarithms. No round is discarded.
 """
 
 import functools
@@ -19,12 +20,13 @@ INVALID = "invalid"
 RISK = 0.05
 BISECTION_STEPS = 50
 
-# One measurement of one server: a value for each unit, and the reason under INVALID if it was disturbed.
+# One measurement of one server, which maps each unit to its value. If the measurement was disturbed, the additional key
+# INVALID holds the reason.
 Sample = dict[str, float | str]
 
 
 class Figure(NamedTuple):
-    """Our result beside that of the best peer. A ratio above 1 always means that ours is better."""
+    """Our result compared with that of the best peer. A ratio above 1 always means that our program is better."""
 
     ours: float
     peer: str
@@ -32,7 +34,7 @@ class Figure(NamedTuple):
     ratio: float
     low: float
     high: float
-    # The number of measurements of both servers that are invalid.
+    # The number of invalid measurements, summed over our program and the peer.
     invalid: int
     # The ratio within each round.
     rounds: list[float]
@@ -47,7 +49,7 @@ class Figure(NamedTuple):
 
 @functools.cache
 def student(degrees: int, risk: float) -> float:
-    """Returns the value that the magnitude of Student's t exceeds with the probability `risk`."""
+    """Returns the two-sided critical value of Student's t distribution: |t| exceeds it with the probability `risk`."""
 
     # With t = sqrt(degrees) * tan(angle), the density is proportional to cos(angle) ** (degrees - 1).
     def integral(angle: float) -> float:
@@ -77,9 +79,10 @@ def interval(ratios: list[float]) -> tuple[float, float]:
 
 
 def change(before: list[float], after: list[float], comparisons: int) -> tuple[float, float]:
-    """Returns Welch's interval for the factor by which a ratio has changed, from the ratios of the rounds.
+    """Returns Welch's confidence interval for the factor by which a ratio has changed between two runs.
 
-    The risk is divided among the comparisons (Bonferroni's correction), so all their intervals hold together.
+    `before` and `after` hold the ratio of each round. RISK is divided by the number of comparisons (Bonferroni's
+    correction). With 95 % confidence, the intervals of all comparisons then contain their true values at once.
     """
     old, new = ([math.log(ratio) for ratio in ratios] for ratios in (before, after))
     old_error, new_error = variance(old) / len(old), variance(new) / len(new)
@@ -90,7 +93,7 @@ def change(before: list[float], after: list[float], comparisons: int) -> tuple[f
 
 
 def beside(samples: dict[str, list[Sample]], peer: str, unit: str) -> Figure:
-    """`samples` has the rounds of each contestant, and ours comes first."""
+    """Compares our program with `peer`. `samples` maps each contestant to its samples, and our program comes first."""
     ours = next(iter(samples))
     own, theirs = ([sample[unit] for sample in samples[name]] for name in (ours, peer))
     ratios = [b / a if unit in LOWER_IS_BETTER else a / b for a, b in zip(own, theirs, strict=True)]
@@ -101,7 +104,7 @@ def beside(samples: dict[str, list[Sample]], peer: str, unit: str) -> Figure:
 
 
 def figures(samples: dict[str, list[Sample]]) -> dict[str, Figure]:
-    """Returns the figure beside the best peer for each unit."""
+    """For each unit, returns the figure that compares our program with the peer that is best in that unit."""
     ours, *peers = samples
     units = [unit for unit in samples[ours][0] if unit != INVALID]
     return {

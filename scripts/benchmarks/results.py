@@ -14,9 +14,9 @@ from tools import Unusable
 FOLDER = "bench-results/headline"
 BEGIN = "<!-- written by scripts/bench: begin -->\n"
 END = "<!-- written by scripts/bench: end -->"
-# Flame graphs are published only for rows that have a lower ratio.
+# A row's flame graph is published only if one of the row's ratios is below this goal.
 RATIO_GOAL = 1.2
-# Fewer rounds give intervals that are too wide to record or compare.
+# A run needs at least this many rounds to be recorded or compared. With fewer rounds, the intervals are too wide.
 ROUNDS_MIN = 3
 README_ROWS = [
     *("dht-default-get", "dht-default-get16", "dht-p99-low", "dht-p99-medium", "dht-core-get", "dht-core-get16"),
@@ -27,7 +27,10 @@ README_ROWS = [
 
 @dataclasses.dataclass
 class Result:
-    """The rounds of one row. Each row has its own provenance, because rows can be recorded separately."""
+    """The samples of one row from all rounds.
+
+    Each row stores its own date, commit, machine and command, because rows can be recorded in separate runs.
+    """
 
     title: str
     samples: dict[str, list[Sample]]
@@ -50,7 +53,7 @@ class Result:
 
 @dataclasses.dataclass
 class Profile:
-    """The shares of our program's CPU time under the load of one row."""
+    """Where our program spends its CPU time under the load of one row. Each share is a fraction of the total time."""
 
     sample_count: int
     kernel: float
@@ -127,7 +130,10 @@ def provenance(run: Run | Profiles) -> str:
 
 
 def pairs(before: Run, after: Run) -> Iterator[tuple[str, str, Figure, Figure]]:
-    """Yields each common row and unit with its two figures. Only the peers that both runs have are considered."""
+    """Yields (row name, unit, old figure, new figure) for each row and unit that both runs have.
+
+    The figures consider only the peers that were measured in both runs.
+    """
     for name in (name for name in before if name in after):
         contestants = [each for each in before[name].samples if each in after[name].samples]
         if len(contestants) > 1:
@@ -161,7 +167,7 @@ def compare(before: Run, after: Run) -> bool:
     print(f"{verdicts.count('agree')} of {len(common)} ratios agree, and the 95 % intervals of {overlapping} overlap.")
     print("The intervals of after / before have 95 % confidence for the whole table. A ratio agrees if its interval")
     print("includes 1, so any change within that interval remains possible. More rounds or fewer rows narrow it.")
-    # The same command selects the same rows, so a missing row has failed.
+    # Two runs of the same command select the same rows. If one of the runs lacks a row, that row must have failed.
     has_failed_rows = unpaired and len({result.command for result in everything}) == 1
     return set(verdicts) == {"agree"} and not has_failed_rows
 
@@ -172,7 +178,7 @@ def refuse(objections: list[str]) -> None:
 
 
 def record(run: Run, root: Path) -> None:
-    """Replaces the recorded rows that `run` has, keeps the others, and regenerates the documentation."""
+    """Publishes the rows of `run` and regenerates the documentation. Recorded rows that `run` lacks are kept."""
     refuse([objection for result in run.values() for objection in result.objections])
     path = root / FOLDER / "result.json"
     merged = (load(path) if path.exists() else {}) | run
@@ -187,7 +193,7 @@ def recorded_profiles(root: Path) -> Profiles:
 
 
 def record_profiles(profiles: Profiles, graphs: Path, root: Path) -> None:
-    """Like `record`. The directory `graphs` has the flame graphs."""
+    """Publishes profiles as `record` publishes rows, and copies their flame graphs from the directory `graphs`."""
     merged = recorded_profiles(root) | profiles
     save({name: merged[name] for name in NAMES if name in merged}, root / FOLDER / "profiles.json")
     for name in profiles:
@@ -197,7 +203,7 @@ def record_profiles(profiles: Profiles, graphs: Path, root: Path) -> None:
 
 
 def profile_section(run: Run, profiles: Profiles, root: Path) -> str:
-    """Returns the table of the profiles, and deletes the flame graphs of rows that reach the goal."""
+    """Returns the table of the profiles, and deletes the flame graphs of rows whose ratios all reach RATIO_GOAL."""
     text = "### CPU profiles\n\n| row | lowest ratio | kernel | TCP send path | largest function in user space | samples |\n"
     text += "|---|--:|--:|--:|---|--:|\n"
     for name, profile in profiles.items():

@@ -1,4 +1,8 @@
-"""The list of all measurements. A set-up is a group of running servers, and a row is one load on each of them."""
+"""The list of all measurements.
+
+A set-up is a group of servers that are compared with each other: our program and its peers. These servers are called
+contestants. A row is one benchmark, which applies the same load to each contestant of a set-up in turn.
+"""
 
 import dataclasses
 from collections.abc import Callable
@@ -21,7 +25,7 @@ class Row:
     tools: str = "loadgen"
     # An extra row runs only with --all or --only.
     is_extra: bool = False
-    # False if the CPU time does not explain the figure.
+    # Whether --profile includes this row. It is False if the result does not depend on CPU time, as for memory use.
     has_profile: bool = True
 
 
@@ -130,7 +134,7 @@ SETUPS = [
 ]  # fmt: skip
 NAMES = [row.name for setup in SETUPS for row in setup.rows]
 PEERS = sorted({tool_of(peer).lower() for setup in SETUPS for peer in setup.contestants[1:]})
-# Earlier releases had these names for the rows on one core.
+# --only also accepts these names, which earlier releases used for the `dht-core` rows.
 ALIASES = {"closed": "dht-core", "dht-closed": "dht-core"}
 
 
@@ -142,7 +146,11 @@ def matching(pattern: str) -> list[str]:
 
 
 def select(patterns: list[str], peers: list[str], has_extras: bool) -> list[Setup]:
-    """Returns the set-ups with only the chosen rows and peers. An empty list chooses the default."""
+    """Returns the set-ups, reduced to the chosen rows and peers.
+
+    If `patterns` is empty, all headline rows are chosen, and with `has_extras` also the extra rows. If `peers` is
+    empty, all peers are chosen.
+    """
     if unknown := set(peers) - set(PEERS):
         raise Unusable(f"--peers {min(unknown)} is unknown; the choices are {', '.join(PEERS)}")
     names = {name for pattern in patterns for name in matching(pattern)}

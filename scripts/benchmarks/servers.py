@@ -1,4 +1,6 @@
-"""The configuration of every contestant. Each public function starts the contestant `name` on a testbed.
+"""Configures and starts the contestants, which are our programs and the peers with which they are compared.
+
+The functions `store`, `three_nodes`, `proxy` and `task_service` each start the contestant `name` on a testbed.
 
 Our programs keep their defaults. bench-results/METHOD.md explains the settings of the peers.
 """
@@ -122,7 +124,7 @@ def three_nodes(bed: Testbed, name: str) -> Server:
 def _nginx(bed: Testbed, site: str, port: int, cpus: list[int]) -> subprocess.Popen:
     config = NGINX.format(workers=len(cpus), site=site)
     if os.geteuid() == 0:
-        # The default group of the workers does not exist on every system.
+        # Set the group of nginx's worker processes explicitly, because its default group is missing on some systems.
         config += f"user nobody {grp.getgrgid(pwd.getpwnam('nobody').pw_gid).gr_name};"
     return bed.serve([bed.tools["nginx"], "-p", ".", "-e", "stderr", "-c", "config"], port, config, cpus)
 
@@ -169,7 +171,7 @@ def celery_worker(bed: Testbed, broker: Server) -> subprocess.Popen:
 
 
 def task_service(bed: Testbed, name: str, shares_store: bool = False) -> Server:
-    """Starts faas or Celery. Their CPU time includes the workers and Redis."""
+    """Starts faas or Celery. The measured CPU time includes the workers, and Redis if it is used."""
     if name == "Celery":
         redis = store(bed, "Redis")
         redis.processes.append(celery_worker(bed, redis))

@@ -1,4 +1,6 @@
-"""Squares numbers with faas or Celery. `run_jobs` in loads.py describes the output.
+"""A benchmark client that submits tasks to faas or Celery. Each task squares a number.
+
+`run_jobs` in loads.py starts this client, and describes its input and output.
 
 task_client.py URL batch COUNT    submits all tasks at once, and prints the time until the last result
 task_client.py URL single COUNT   submits one task at a time, and prints the median time
@@ -11,7 +13,7 @@ import time
 from collections.abc import Callable
 
 WARM_UP_TASKS = 20
-# Celery's guide to optimizing advises a large prefetch multiplier for many short tasks.
+# Celery's optimization guide recommends a large prefetch multiplier for many short tasks.
 WORKER_OPTIONS = "--prefetch-multiplier 64 --without-mingle --without-gossip --without-heartbeat --loglevel ERROR"
 
 
@@ -43,7 +45,7 @@ def main(url: str, mode: str, count: int) -> None:
             app.worker_main(["worker", "--concurrency", str(count), *WORKER_OPTIONS.split()])
             return
         run = {
-            # Waiting for a `group` can add half a second, which would dominate a short round.
+            # Celery's `group` is not used, because waiting for one can add half a second and dominate a short round.
             "batch": lambda numbers: [result.get() for result in list(map(task.delay, numbers))],
             "single": lambda number: task.delay(number).get(),
         }

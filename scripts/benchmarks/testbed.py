@@ -22,7 +22,7 @@ from ratios import INVALID, Sample
 # Load generators, and the web server behind the proxies, use the upper half of the CPUs.
 CLIENT_CPUS = CPUS[len(CPUS) // 2 :]
 LOG_BYTES_MAX = 2000
-# The share of one CPU that the other contestants may use during a measurement.
+# A measurement is marked invalid if the contestants that should be idle together use more than this share of one CPU.
 IDLE_SHARE_MAX = 0.2
 
 
@@ -36,7 +36,8 @@ class Server:
     host: str = "127.0.0.1"
     tls_port: int | None = None
     cluster: Processes | None = None
-    # After a load, the I/O threads of Valkey 9.1 keep a CPU busy even without clients.
+    # Whether the server may keep a CPU busy without any clients, as the I/O threads of Valkey 9.1 do after a load. Such
+    # a server is suspended while another server is measured.
     may_spin: bool = False
 
     @property
@@ -65,9 +66,10 @@ class CpuTimer:
 
 
 def undisturbed(load: Callable[[], Sample], others: list[Server]) -> Sample:
-    """Runs a load while the other servers that may spin are suspended. The sample is invalid if the rest were busy.
+    """Runs a load, and marks its sample as invalid if the servers in `others` used too much CPU time meanwhile.
 
-    The rest keep running, because a suspension would make their health checks and heartbeats fail.
+    Servers with `may_spin` are suspended during the load. The remaining servers keep running, because a suspension
+    would make their health checks and heartbeats fail.
     """
     pids = [process.pid for server in others for process in server.processes if process.poll() is None]
     with contextlib.ExitStack() as suspended:
@@ -115,13 +117,17 @@ class Testbed(contextlib.ExitStack):
 
     def spawn(self, command: list, cpus: list[int], **options) -> subprocess.Popen:
         words = ["taskset", "-c", ",".join(map(str, cpus)), *map(str, command)]
-        # Linux can schedule each session as a group, so servers and clients all stay in this session.
+        # Servers and clients all stay in this script's session. Linux can divide CPU time between sessions instead of
+        # threads (autogroup scheduling), so separate sessions would distort the results.
         process = self.enter_context(subprocess.Popen(words, text=True, **options))
         self.callback(kill, process)
         return process
 
     def serve(self, command: list, port: int, config: str = "", cpus: list[int] | None = None) -> subprocess.Popen:
-        """Starts a server in a new directory, which contains the file `config`, and waits until it listens."""
+        """Starts a server in a new directory, and waits until the server listens on `port`.
+
+        The text `config` is first written to a file named "config" in that directory.
+        """
         folder = Path(self.enter_context(tempfile.TemporaryDirectory(ignore_cleanup_errors=True)))
         (folder / "config").write_text(config)
         homes = {f"XDG_{kind}_HOME": str(folder) for kind in ("CONFIG", "DATA", "STATE")}

@@ -14,7 +14,7 @@ ROOT = HERE.parents[1]
 WORK = ROOT / "target/benchmarks"
 OURS = {"dht", "balancer", "faas", "loadgen"}
 CONDA_VERSIONS = {**dict(PACKAGES), "nginx": "1.31.1", "caddy": "2.11.2"}
-# For each tool: its program, its conda-forge package and its Debian package.
+# For each tool: the name of its executable, its conda-forge package and its Debian package.
 PROGRAMS = {
     "Valkey": ("valkey-server", "valkey-server", "valkey-server"),
     "valkey-benchmark": ("valkey-benchmark", "valkey-server", None),
@@ -46,7 +46,7 @@ def build(names: set[str]) -> Path:
 
 
 def find_program(name: str, may_install: bool) -> str:
-    """Prefers the pinned version from conda-forge to the program in PATH."""
+    """Returns the path of a tool's executable. The pinned version from conda-forge is preferred to one in PATH."""
     program, conda, debian = PROGRAMS[name]
     folders = [os.environ["PATH"], "/usr/sbin"]
     advice = [f"run `sudo apt-get install {debian}`"] if debian else []
@@ -62,7 +62,10 @@ def find_program(name: str, may_install: bool) -> str:
 
 
 def find_library(name: str, may_install: bool) -> str:
-    """Returns the directory in which Celery or BullMQ is installed. A changed list of packages is installed again."""
+    """Returns the directory in which Celery or BullMQ is installed.
+
+    The library is installed first if it is missing, or if its list of pinned packages has changed.
+    """
     folder = WORK / name.lower()
     if name == "Celery":
         pins, debian = HERE / "requirements.txt", "python3-venv"
