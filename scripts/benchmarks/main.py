@@ -78,6 +78,8 @@ def parse_arguments() -> argparse.Namespace:
         parser.error("--rounds must be at least 1, and --seconds between 0.1 and 30")
     if arguments.loadgen_options and "--" not in sys.argv:
         parser.error(f"unexpected argument {arguments.loadgen_options[0]}; choose rows with --only")
+    if any(option.startswith(("--warm-up", "-w")) for option in arguments.loadgen_options):
+        parser.error("loadgen's warm-up cannot be changed, because it determines when the server's CPU time is read")
     if arguments.profile and (arguments.save or arguments.compare or isinstance(arguments.record, Path)):
         parser.error("--profile does not read or write a saved run")
     return arguments

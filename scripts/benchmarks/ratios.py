@@ -34,7 +34,8 @@ class Figure(NamedTuple):
     ratio: float
     low: float
     high: float
-    # The number of invalid measurements, summed over our program and the peer.
+    # The number of invalid measurements of all contestants. A losing peer counts too, because it might have been the
+    # best peer without the disturbance.
     invalid: int
     # The ratio within each round.
     rounds: list[float]
@@ -97,7 +98,7 @@ def beside(samples: dict[str, list[Sample]], peer: str, unit: str) -> Figure:
     ours = next(iter(samples))
     own, theirs = ([sample[unit] for sample in samples[name]] for name in (ours, peer))
     ratios = [b / a if unit in LOWER_IS_BETTER else a / b for a, b in zip(own, theirs, strict=True)]
-    invalid = sum(INVALID in sample for sample in samples[ours] + samples[peer])
+    invalid = sum(INVALID in sample for rounds in samples.values() for sample in rounds)
     return Figure(
         geometric_mean(own), peer, geometric_mean(theirs), geometric_mean(ratios), *interval(ratios), invalid, ratios
     )

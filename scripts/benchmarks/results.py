@@ -109,7 +109,7 @@ def table(run: Run) -> str:
     for name, result in run.items():
         label = f"{result.title} (`{name}`)"
         for unit, figure in result.figures.items():
-            invalid = f"{figure.invalid} of {2 * len(result.samples[figure.peer])}" if figure.invalid else ""
+            invalid = f"{figure.invalid} of {sum(map(len, result.samples.values()))}" if figure.invalid else ""
             text += line(label, unit, number(figure.ours), f"{number(figure.theirs)}, {figure.peer}", figure, invalid)
             label = ""
     return text

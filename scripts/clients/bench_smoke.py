@@ -70,7 +70,14 @@ def test_idle_server_is_suspended_or_reported():
                 assert list(testbed.undisturbed(dict, [testbed.Server([idle], 0)])) == keys
 
 
+def test_disturbed_measurement_of_a_losing_peer_is_reported():
+    row = result([120] * 3)
+    row.samples["Redis"][0][ratios.INVALID] = "the machine stalled"
+    assert "| 1 of 9 |" in results.table({"dht-core-get": row})
+
+
 def test_mistakes_are_explained():
+    assert "warm-up cannot be changed" in bench("--", "--warm-up", "2s", status=2)
     assert "dht-core-get" in bench("--only", "nonsense", status=2)
     assert "not a saved run" in bench("--record", ROOT / "README.md", status=2)
     options = "--only dht-memory --peers redis --no-install --programs"
