@@ -26,7 +26,7 @@ unsafe extern "C" {
 }
 
 /// Allocates with mimalloc. The alignment is passed to mimalloc only if it exceeds [`BLOCK_ALIGNMENT`], which every block has
-/// anyway.
+/// anyway. `alloc` also obtains [`MALLOC_ALIGNMENT`] without passing it, by rounding the size up.
 ///
 /// [`MiMalloc`] passes the alignment with every request, and mimalloc then often pads the request by `alignment - 1` bytes. A
 /// request that fills a size class exactly would get a block of the next class, which is up to a quarter larger.
