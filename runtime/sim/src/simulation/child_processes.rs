@@ -196,7 +196,7 @@ impl<S: Service> Simulation<S> {
         flow.take(usize::MAX, &mut bytes);
         let ended = flow.fin_arrived;
         if !bytes.is_empty() {
-            self.note(None, "child hears", child.0, bytes.len() as u64);
+            self.note(None, "child receives", child.0, bytes.len() as u64);
             self.pump(key, 1 - side);
             self.act(node, child, |process, stage| process.on_input(&bytes, stage));
         }

@@ -111,7 +111,7 @@ impl<S: Service> Simulation<S> {
     /// Sends these bytes.
     pub fn send(&mut self, client: Client, bytes: impl AsRef<[u8]>) {
         let bytes = bytes.as_ref();
-        self.note(None, "client says", client.0 as u64, bytes.len() as u64);
+        self.note(None, "client sends", client.0 as u64, bytes.len() as u64);
         self.trace.bytes(bytes);
         let state = &mut self.clients[client.0];
         match state.ends {
@@ -272,12 +272,12 @@ impl<S: Service> Simulation<S> {
             self.schedule_event(self.time + READ_EVERY, Event::Reads(client));
         }
         if received > 0 {
-            self.note(None, "client hears", client as u64, received as u64);
+            self.note(None, "client receives", client as u64, received as u64);
             self.pump(key, 1 - side);
             self.deliver_to_server(client);
         }
         if is_read_closed {
-            self.note(None, "client hears the end", client as u64, 0);
+            self.note(None, "client receives EOF", client as u64, 0);
             self.server(client, |server, client, reply| server.on_end(client, reply));
         }
         self.remove_if_closed(key);
