@@ -12,6 +12,9 @@ use xtask::process::output;
 /// How long each target runs, in seconds.
 const SECONDS: u32 = 10;
 
+/// An input that takes longer than this many seconds counts as an infinite loop. The limit allows for unoptimized code.
+const INPUT_SECONDS_MAX: u32 = 60;
+
 /// Builds cargo-fuzz and all targets, and returns the path of cargo-fuzz.
 pub(super) fn build(root: &Path) -> Result<String, String> {
     let tool = super::tool::path(root, "cargo-fuzz", "cargo-fuzz@0.13.2")?;
@@ -29,11 +32,10 @@ pub(super) fn run_all(root: &Path) -> Result<(), String> {
     run_parallel(runs?, processors())
 }
 
-/// Returns a cargo-fuzz command. It uses 16 codegen units, because with the default of one unit, a crate is compiled on
-/// a single core.
+/// Returns a cargo-fuzz command that uses the dev profile.
 fn fuzz(root: &Path, tool: &str, action: &str) -> Command {
     let mut command = program(tool);
-    command.args(["fuzz", action, "--sanitizer", "none", "--codegen-units", "16"]);
+    command.args(["fuzz", action, "--sanitizer", "none", "--dev"]);
     command.env("CARGO_TARGET_DIR", root.join("target/fuzz")).current_dir(root);
     // cargo-fuzz enables debug information regardless of the profile, and would link it into every target.
     command.env("RUSTFLAGS", "-Cdebuginfo=0 -Cstrip=debuginfo").env("CXXFLAGS", "-g0");
@@ -46,7 +48,7 @@ fn short_run(root: &Path, tool: &str, target: &str) -> Result<TestRun, String> {
     std::fs::create_dir_all(&found).map_err(|error| format!("{}: {error}", found.display()))?;
     let mut command = fuzz(root, tool, "run");
     command.arg(target).arg(&found).args(corpora(root, target));
-    command.args(["--", &format!("-max_total_time={SECONDS}"), "-timeout=10"]);
+    command.args(["--", &format!("-max_total_time={SECONDS}"), &format!("-timeout={INPUT_SECONDS_MAX}")]);
     Ok(TestRun::new(Output::Script, command))
 }
 
