@@ -20,6 +20,7 @@ mod tool;
 use Which::{All, Ci, Fast, Simulations};
 use clap::ValueEnum;
 use std::path::Path;
+use std::process::Command;
 use xtask::command::{self, cargo, combined, program};
 
 /// Which parts to run.
@@ -48,15 +49,23 @@ struct Part {
 const ALL_PACKAGES: &[&str] = &["--workspace"];
 const WITHOUT_MEASURE: &[&str] = &["--workspace", "--exclude", "measure"];
 
+/// Enables the optional modules of the library. Cargo commands that all pass this argument share their results.
+const LIBRARY_FEATURES: &str = "--features=ringwise/raft,ringwise/tls";
+
 const PARTS: &[Part] = &[
     Part { name: "format", included_in: &[Fast, Ci, All], run: format },
     Part { name: "python", included_in: &[Fast, All], run: python::check },
     Part { name: "lint", included_in: &[All], run: lint },
-    Part { name: "clippy", included_in: &[Ci, All], run: clippy },
     Part { name: "quick tests", included_in: &[Fast], run: quick::tests },
     Part { name: "quick clients", included_in: &[Fast], run: quick::clients },
+    Part {
+        name: "build",
+        included_in: &[Ci, All],
+        run: |root| programs::build(root, ALL_PACKAGES).map(drop),
+    },
     Part { name: "tests", included_in: &[Ci, All], run: tests },
-    Part { name: "documents", included_in: &[Ci, All], run: documents },
+    Part { name: "clippy", included_in: &[Ci, All], run: |root| command::run(clippy(root)) },
+    Part { name: "documents", included_in: &[Ci, All], run: |root| command::run(documents(root)) },
     Part { name: "clients", included_in: &[All], run: clients::run_some },
     Part { name: "more clients", included_in: &[All], run: clients::run_more },
     Part { name: "frameworks", included_in: &[All], run: frameworks::check },
@@ -85,13 +94,14 @@ pub(crate) fn run(root: &Path, which: Which, only: Option<&str>) -> Result<(), S
     }
     let mut failed = Vec::new();
     let mut rows = Vec::new();
-    let mut ahead = ahead::Builds::start(root, |name| chosen[1..].iter().any(|part| part.name == name));
+    let mut ahead = ahead::Builds::default();
     for part in &chosen {
         println!("\n== {}", part.name);
         let clock = minutes::clock();
         ahead.wait_for(part.name);
         let outcome = (part.run)(root);
         rows.push((part.name, clock()));
+        ahead.start_after(part.name, root, |name| chosen.iter().any(|part| part.name == name));
         match outcome {
             Ok(()) => println!("== {}: passed", part.name),
             Err(why) => {
@@ -119,9 +129,9 @@ fn lint(root: &Path) -> Result<(), String> {
     command::run(program(&root.join("scripts/lint/run").display().to_string()))
 }
 
-fn clippy(root: &Path) -> Result<(), String> {
+fn clippy(root: &Path) -> Command {
     let words = [&["clippy"], ALL_PACKAGES, &["--all-targets", "--locked", "--", "-D", "warnings"]].concat();
-    command::run(cargo(root, &words))
+    cargo(root, &words)
 }
 
 /// Runs every test program and the doctests.
@@ -132,14 +142,14 @@ fn tests(root: &Path) -> Result<(), String> {
     combined([programs, examples].into_iter())
 }
 
-fn documents(root: &Path) -> Result<(), String> {
+fn documents(root: &Path) -> Command {
     let mut command = cargo(
         root,
         &["doc", "--workspace", "--lib", "--no-deps", "--document-private-items", "--locked", "--quiet"],
     );
-    command.arg("--features=ringwise/raft,ringwise/tls");
+    command.arg(LIBRARY_FEATURES);
     command.env("RUSTDOCFLAGS", "-D warnings -A rustdoc::private_intra_doc_links");
-    command::run(command)
+    command
 }
 
 /// Runs the demo with the debug binaries, because a release build takes minutes.

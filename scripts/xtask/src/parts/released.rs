@@ -1,6 +1,6 @@
 //! Checks that the data, options, routes, metrics and APIs of earlier releases still work. `tests/released` has the checks.
 
-use super::{clients, python};
+use super::{LIBRARY_FEATURES, clients, python};
 use std::path::Path;
 use std::process::Command;
 use xtask::command::{cargo, combined, program, run, with};
@@ -16,8 +16,8 @@ pub(super) fn check(root: &Path) -> Result<(), String> {
         // This script reads the JSON that the previous script has written.
         script(root, &python, &["tests/released/documented_types.py"]),
         // The crate in tests/released/names compiles only if the released names that it uses still exist.
-        cargo(root, &["check", "--workspace", "--lib", "--locked", "--quiet"]),
-        script(root, "tests/released/library", &[]),
+        cargo(root, &["check", "--workspace", "--lib", "--locked", "--quiet", LIBRARY_FEATURES]),
+        library(root),
     ];
     combined(checks.into_iter().map(run))
 }
@@ -26,6 +26,11 @@ pub(super) fn check(root: &Path) -> Result<(), String> {
 pub(super) fn prepare(root: &Path) -> Result<String, String> {
     run(script(root, "python3", &["tests/released/rust_api.py", "--prepare"]))?;
     super::tool::path(root, "cargo-semver-checks", "cargo-semver-checks@0.51.0")
+}
+
+/// Returns the command that builds and tests the services of earlier releases. It does not use target/debug.
+pub(super) fn library(root: &Path) -> Command {
+    script(root, "tests/released/library", &[])
 }
 
 fn script(root: &Path, path: &str, arguments: &[&str]) -> Command {
