@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import dataclasses
 import difflib
+import os
 import pathlib
 import re
 import subprocess
@@ -76,7 +77,13 @@ class Serving:
 
 STARTED = [
     Serving("dht", "serve --port 0", ["metrics"], "ringwise_dht_keys"),
-    Serving("balancer", "serve --port 0 --admin-port 0 --config apps.toml", ["admin"], "balancer_app_responses_total"),
+    # The balancer has one core, because the order of its metrics would otherwise depend on which core gets the request.
+    Serving(
+        "balancer",
+        f"serve --port 0 --admin-port 0 --config apps.toml --cores {min(os.sched_getaffinity(0))}",
+        ["admin"],
+        "balancer_app_request_seconds",
+    ),
     Serving("faas", "serve --port 0 --store memory", ["http"], "faas_functions"),
     Serving("scheduler", "up --port 0", ["nodes", "client"], "scheduler_client_requests"),
     Serving("waves", "up --port 0", ["http"], "waves_units"),
