@@ -165,7 +165,7 @@ struct LimitOptions {
     /// Maximum number of tasks in one batch
     #[arg(long, env = "RINGWISE_BATCH_MAX", default_value_t = 10_000, value_name = "COUNT")]
     batch_max: usize,
-    /// How long a result is kept after its task has ended. With --store log, this period begins anew when the service restarts
+    /// How long a result is kept after its task has ended. With --store log, this period starts again when the service restarts
     #[arg(long, env = "RINGWISE_RESULT_TTL", default_value = "24h", value_parser = values::span)]
     result_ttl: Duration,
     /// Maximum number of stored results. At the limit, the oldest are evicted, starting with results that were already fetched
