@@ -13,7 +13,8 @@ use std::sync::Arc;
 
 /// The contents of optional records, kept until the `Task` or `Ended` record that follows them is read. A crash can lose that main record
 /// but keep the optional records. A later main record with the same task ID could then pick up these leftovers. Links and causes are
-/// therefore applied only if their timestamp matches that of the main record.
+/// therefore applied only if their timestamp matches that of the main record. Options and outputs have no timestamp, so
+/// [`Store::on_ready`] overrides their leftovers with empty records.
 #[derive(Debug, Default)]
 pub(super) struct Recovery {
     options: UuidMap<(CallOptions, Arc<[DataId]>)>,
@@ -113,9 +114,25 @@ impl Store {
         }
     }
 
+    /// Appends an empty record for each `Options` or `Output` record that has lost its main record. Empty leftovers are
+    /// skipped, so that later restarts do not append them again.
+    fn override_leftovers(&mut self, cx: &mut impl Cx) {
+        let Recovery { options, outputs, .. } = std::mem::take(&mut self.recovery);
+        for (id, _) in options.into_iter().filter(|(_, leftover)| *leftover != Default::default()) {
+            self.log.append(&Record::Options { id, options: CallOptions::default(), data: &[] }, None, cx);
+        }
+        for (id, _) in outputs.into_iter().filter(|(_, leftover)| *leftover != Default::default()) {
+            self.log.append(
+                &Record::Output { id, output: "", traceback: "", error: "", data: &[] },
+                None,
+                cx,
+            );
+        }
+    }
+
     /// Finishes recovery and starts the service.
     pub(crate) fn on_ready(&mut self, cx: &mut impl Cx) {
-        self.recovery = Recovery::default();
+        self.override_leftovers(cx);
         self.tasks.start(cx.clocks());
         if matches!(self.config.workers, Workers::External(_)) {
             self.tasks.await_workers(cx.clocks());

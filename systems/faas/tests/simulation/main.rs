@@ -12,6 +12,7 @@ mod played;
 mod resuming;
 mod routing;
 mod scenario;
+mod torn_records;
 
 use scenario::{NODE, Scenario, WORKERS};
 use sim::{BrokenGuarantees, for_seeds};
