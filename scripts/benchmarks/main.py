@@ -205,7 +205,12 @@ def measure(arguments: argparse.Namespace) -> int:
         for result in run.values():
             result.objections = warnings
         results.save(run, path)
-    print(f"{results.table(run)}\n{results.provenance(run)}\nSaved in {path} after {time.monotonic() - start:.0f} s.")
+    table = results.aligned(results.table(run, has_titles=False))
+    sections = table, results.invalid_measurements(run), results.provenance(run)
+    print(*filter(None, sections), f"Saved in {path} after {time.monotonic() - start:.0f} s.", sep="\n")
+    if not arguments.record and not warnings:
+        published = os.path.relpath(ROOT / results.FOLDER / "result.json")
+        print(f"To compare it with the published run, use --compare {published} {path}")
     for message in [*(f"Do not quote this run: {warning}." for warning in warnings), *failures]:
         print(message)
     if arguments.record and not failures:

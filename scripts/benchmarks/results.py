@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import chart
-from ratios import Figure, Sample, change, figures
+from ratios import INVALID, Figure, Sample, change, figures
 from rows import NAMES
 from tools import Unusable
 
@@ -104,14 +104,35 @@ def line(*cells: object) -> str:
     return "| " + " | ".join(map(str, cells)) + " |\n"
 
 
-def table(run: Run) -> str:
+def table(run: Run, has_titles: bool = True) -> str:
     text = "| row | unit | ours | best peer | ratio (95 % interval) | invalid |\n|---|---|--:|---|--:|--:|\n"
     for name, result in run.items():
-        label = f"{result.title} (`{name}`)"
+        label = f"{result.title} (`{name}`)" if has_titles else name
         for unit, figure in result.figures.items():
             invalid = f"{figure.invalid} of {sum(map(len, result.samples.values()))}" if figure.invalid else ""
             text += line(label, unit, number(figure.ours), f"{number(figure.theirs)}, {figure.peer}", figure, invalid)
             label = ""
+    return text
+
+
+def aligned(markdown: str) -> str:
+    """Formats a Markdown table for a terminal."""
+    header, rule, *rows = (row.split("|")[1:-1] for row in markdown.splitlines())
+    columns = []
+    for marker, *cells in zip(rule, header, *rows, strict=True):
+        cells = [cell.strip() for cell in cells]
+        pad = str.rjust if marker.endswith(":") else str.ljust
+        columns.append([pad(cell, max(map(len, cells))) for cell in cells])
+    return "".join("  ".join(row).rstrip() + "\n" for row in zip(*columns, strict=True))
+
+
+def invalid_measurements(run: Run) -> str:
+    """Returns a line for each row and server that has invalid measurements, with the first of their reasons."""
+    text = ""
+    for name, result in run.items():
+        for server, samples in result.samples.items():
+            if reasons := [sample[INVALID] for sample in samples if INVALID in sample]:
+                text += f"{name}, {server}: {len(reasons)} of {len(samples)} invalid, for example: {reasons[0]}\n"
     return text
 
 
@@ -157,7 +178,7 @@ def compare(before: Run, after: Run) -> bool:
         verdicts.append(verdict)
         remark = ", but no overlap" * (verdict == "agree" and not old.overlaps(new))
         text += line(name, unit, old, new, factor, verdict + remark)
-    print(f"{text}\nBefore: {provenance(before)}After: {provenance(after)}")
+    print(f"{aligned(text)}\nBefore: {provenance(before)}After: {provenance(after)}")
     if unpaired := sorted((before.keys() | after.keys()) - {name for name, *_ in common}):
         print(f"Not compared, because one run lacks the row or its peers: {', '.join(unpaired)}.")
     everything = [*before.values(), *after.values()]

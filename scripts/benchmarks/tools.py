@@ -90,6 +90,8 @@ def find_library(name: str, may_install: bool) -> str:
 def find_all(names: set[str], programs: Path | None, may_install: bool) -> dict[str, str]:
     """Returns the path of each tool. All missing peers are reported together, before the build starts."""
     paths, problems = {}, []
+    if may_install:
+        print("Looking for the peers, and installing missing ones under target/.", file=sys.stderr)
     for name in sorted(names - OURS):
         try:
             paths[name] = (find_program if name in PROGRAMS else find_library)(name, may_install)

@@ -74,6 +74,12 @@ def test_disturbed_measurement_of_a_losing_peer_is_reported():
     row = result([120] * 3)
     row.samples["Redis"][0][ratios.INVALID] = "the machine stalled"
     assert "| 1 of 9 |" in results.table({"dht-core-get": row})
+    expected = "dht-core-get, Redis: 1 of 3 invalid, for example: the machine stalled\n"
+    assert results.invalid_measurements({"dht-core-get": row}) == expected
+
+
+def test_table_is_aligned_for_a_terminal():
+    assert results.aligned("| a | b |\n|---|--:|\n| long | 1 |\n|  | 22 |\n") == "a      b\nlong   1\n      22\n"
 
 
 def test_mistakes_are_explained():
