@@ -53,7 +53,7 @@ def resolve(crate: str, number: int) -> Item | None:
     for candidate, other in load(owner)["paths"].items():
         if (other["path"], other["kind"]) == (summary["path"], summary["kind"]):
             return Item(owner, int(candidate))
-    sys.exit(f"{owner}.json lacks {summary['path']}. Run rust_api.py to document all crates again.")
+    sys.exit(f"{owner}.json lacks {summary['path']}. Run `rust_api.py current` to document all crates again.")
 
 
 def collect_exports(item: Item | None, exports: set[Item]) -> None:

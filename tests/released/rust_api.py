@@ -1,10 +1,12 @@
 #!/usr/bin/env python3
 """Compares the public API of every library crate with that of the latest release, using cargo-semver-checks.
 
-    rust_api.py TOOL [CRATE ...]    TOOL is the path of cargo-semver-checks; all library crates unless some are named
-    rust_api.py --prepare           only documents the release, which is needed once and takes a minute or two
+    rust_api.py release                     documents the release, which is needed once and takes a few minutes
+    rust_api.py current                     documents the working tree, and fails if rustdoc prints a warning
+    rust_api.py compare TOOL [CRATE ...]    compares the results for the named crates, or for all of them
 
-The tool is given rustdoc's JSON of both trees. Left to itself, it would build each crate twice in a new workspace, without our lock file.
+TOOL is the path of cargo-semver-checks. The tool is given rustdoc's JSON of both trees, because it would otherwise build each crate
+twice in a new workspace, without our lock file.
 """
 
 import concurrent.futures
@@ -24,15 +26,16 @@ HIDDEN = {"other": "#[doc(hidden)]"}
 MESSAGE_TYPES = ("Message", "ArchivedMessage", "MessageResolver")
 
 
-def document(source, target, into, *flags):
-    """Writes the JSON of each library crate of the workspace `source` into the folder `into`."""
+def document(source, target, into, lints, *flags):
+    """Writes the JSON of each library crate of the workspace `source` into the folder `into`. `lints` has rustdoc's flags."""
     cargo = lambda *words, **options: subprocess.run(["cargo", *words], cwd=source, check=True, **options)
     metadata = json.loads(cargo("metadata", "--no-deps", "--format-version=1", stdout=subprocess.PIPE).stdout)
     environment = {**os.environ, "RUSTDOC": str(HERE / "rustdoc-json"), "CARGO_TARGET_DIR": str(target)}
+    environment["RUSTDOCFLAGS"] = lints
     # Cargo does not notice that RUSTDOC has changed. Without the HTML pages, it runs rustdoc again.
     shutil.rmtree(target / "doc", ignore_errors=True)
-    cargo("doc", "--workspace", "--lib", "--no-deps", "--locked", "--quiet", *flags, env=environment)
     shutil.rmtree(into, ignore_errors=True)
+    cargo("doc", "--workspace", "--lib", "--no-deps", "--locked", "--quiet", *flags, env=environment)
     into.mkdir(parents=True)
     for package in metadata["packages"]:
         for library in (each for each in package["targets"] if "lib" in each["kind"]):
@@ -59,7 +62,7 @@ def document_release():
             sys.exit(f"This clone lacks the release {RELEASE}. Run `git fetch --unshallow`, then try again.")
         with tempfile.TemporaryDirectory() as source:
             subprocess.run(["tar", "-x", "-C", source], input=archive.stdout, check=True)
-            document(source, WORK / "build", WORK / "partial")
+            document(source, WORK / "build", WORK / "partial", "--cap-lints allow")
         (WORK / "partial").rename(folder)
         shutil.rmtree(WORK / "build")
     return folder
@@ -81,12 +84,21 @@ def compare(tool, released):
     return done.stdout + done.stderr if done.returncode != 0 else None
 
 
-baseline = document_release()
-if sys.argv[1] != "--prepare":
-    document(ROOT, ROOT / "target", WORK / "current", "--features=ringwise/raft,ringwise/tls")
-    files = [baseline / f"{name}.json" for name in sys.argv[2:]] or sorted(baseline.glob("*.json"))
-    assert files, f"{baseline} is empty"
-    with concurrent.futures.ThreadPoolExecutor(2) as pool:
-        for file, report in zip(files, pool.map(lambda file: compare(sys.argv[1], file), files)):
-            check(f"{RELEASE} API of {file.stem}", report is None, report)
-    finish()
+match sys.argv[1:]:
+    case ["release"]:
+        document_release()
+    case ["current"]:
+        lints = "-D warnings -A rustdoc::private_intra_doc_links"
+        document(ROOT, ROOT / "target", WORK / "current", lints, "--features=ringwise/raft,ringwise/tls")
+    case ["compare", tool, *crates]:
+        baseline = document_release()
+        files = [baseline / f"{name}.json" for name in crates] or sorted(baseline.glob("*.json"))
+        assert files, f"{baseline} is empty"
+        if not (WORK / "current").exists():
+            sys.exit("Run `rust_api.py current` first.")
+        with concurrent.futures.ThreadPoolExecutor(2) as pool:
+            for file, report in zip(files, pool.map(lambda file: compare(tool, file), files)):
+                check(f"{RELEASE} API of {file.stem}", report is None, report)
+        finish()
+    case _:
+        sys.exit(__doc__)

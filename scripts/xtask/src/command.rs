@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::{Command, ExitStatus};
 
-/// The time limit for a build. It allows for a clean build on a slow machine.
+/// The time limit for a build. It allows for a clean build in the background on a slow machine.
 const BUILD_SECONDS_MAX: u32 = 3600;
 
 /// The time limit for a test program, script or tool. The slowest needs a few minutes.
@@ -23,8 +23,7 @@ pub fn with(mut command: Command, change: impl FnOnce(&mut Command) -> &mut Comm
 
 /// Returns a command that runs cargo in `folder`, with the time limit for builds.
 pub fn cargo(folder: &Path, words: &[&str]) -> Command {
-    let mut command =
-        limited(BUILD_SECONDS_MAX, &std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned()));
+    let mut command = builder(&std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned()));
     // Cargo sets these variables for the programs that it runs. Passing them on would trigger needless rebuilds.
     for name in std::env::vars().map(|(name, _)| name).filter(|name| name.starts_with("CARGO_PKG_")) {
         command.env_remove(name);
@@ -40,6 +39,11 @@ pub fn cargo(folder: &Path, words: &[&str]) -> Command {
 /// Returns a command that runs `path` with the time limit for tests.
 pub fn program(path: &str) -> Command {
     limited(TEST_SECONDS_MAX, path)
+}
+
+/// Returns a command that runs `path` with the time limit for builds.
+pub fn builder(path: &str) -> Command {
+    limited(BUILD_SECONDS_MAX, path)
 }
 
 /// Wraps a program in `timeout`. `--foreground` keeps the program in our process group, so that Ctrl-C stops it too.

@@ -24,7 +24,7 @@ struct Cli {
 enum Task {
     /// Check the source tree: imports, layers, names, unsafe code, file lengths and the paths in ARCHITECTURE.md
     Tidy,
-    /// Run the parts of the test suite in sequence and print a summary
+    /// Run the parts of the test suite and print a summary
     Test {
         /// The set of parts to run
         #[arg(value_enum, default_value_t = parts::Which::Fast)]

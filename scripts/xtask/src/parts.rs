@@ -1,13 +1,13 @@
-//! Runs the parts of the test suite in sequence and prints a summary.
+//! The parts of the test suite.
 //!
 //! A failure does not stop the run. Each part reports its duration, and the last line counts the parts that passed and
 //! failed. Every program that a part starts has a time limit, so a hang is reported as a failure.
 
-mod ahead;
 mod clients;
 mod deny;
 mod frameworks;
 mod fuzz;
+mod lanes;
 mod minutes;
 mod new_system;
 mod programs;
@@ -19,8 +19,9 @@ mod tool;
 
 use Which::{All, Ci, Fast, Simulations};
 use clap::ValueEnum;
+use lanes::{Lane, Part};
 use std::path::Path;
-use std::process::Command;
+use test_run::{Output, TestRun, run_captured};
 use xtask::command::{self, cargo, combined, program};
 
 /// Which parts to run.
@@ -36,14 +37,6 @@ pub(crate) enum Which {
     Simulations,
 }
 
-/// One part of the test suite.
-struct Part {
-    name: &'static str,
-    /// The selections that include this part.
-    included_in: &'static [Which],
-    run: fn(&Path) -> Result<(), String>,
-}
-
 /// Cargo's arguments for selecting packages. Both selections enable the same features, so they share compiled
 /// dependencies.
 const ALL_PACKAGES: &[&str] = &["--workspace"];
@@ -52,34 +45,34 @@ const WITHOUT_MEASURE: &[&str] = &["--workspace", "--exclude", "measure"];
 /// Enables the optional modules of the library. Cargo commands that all pass this argument share their results.
 const LIBRARY_FEATURES: &str = "--features=ringwise/raft,ringwise/tls";
 
-const PARTS: &[Part] = &[
-    Part { name: "format", included_in: &[Fast, Ci, All], run: format },
-    Part { name: "python", included_in: &[Fast, All], run: python::check },
-    Part { name: "lint", included_in: &[All], run: lint },
-    Part { name: "quick tests", included_in: &[Fast], run: quick::tests },
-    Part { name: "quick clients", included_in: &[Fast], run: quick::clients },
-    Part {
-        name: "build",
-        included_in: &[Ci, All],
-        run: |root| programs::build(root, ALL_PACKAGES).map(drop),
-    },
-    Part { name: "tests", included_in: &[Ci, All], run: tests },
-    Part { name: "clippy", included_in: &[Ci, All], run: |root| command::run(clippy(root)) },
-    Part { name: "documents", included_in: &[Ci, All], run: |root| command::run(documents(root)) },
-    Part { name: "clients", included_in: &[All], run: clients::run_some },
-    Part { name: "more clients", included_in: &[All], run: clients::run_more },
-    Part { name: "frameworks", included_in: &[All], run: frameworks::check },
-    Part { name: "released", included_in: &[All], run: released::check },
-    Part { name: "deny", included_in: &[Ci, All], run: deny::check },
-    Part {
-        name: "all simulations",
-        included_in: &[Simulations],
-        run: |root| programs::simulate(root, "10x"),
-    },
-    Part { name: "fuzz", included_in: &[All], run: fuzz::run_all },
-    Part { name: "demo", included_in: &[All], run: demo },
-    // This part comes last, because any part after it would have to build the programs again.
-    Part { name: "new system", included_in: &[All], run: new_system::check },
+/// All parts, each with the selections that include it. The parts of one lane run in this order.
+const PARTS: &[(&[Which], Part)] = &[
+    (&[Fast, Ci, All], Part::new("format", Lane::Foreground, format)),
+    (&[Fast, All], Part::new("python", Lane::Foreground, python::check)),
+    (&[All], Part::new("lint", Lane::Foreground, lint)),
+    (&[Fast], Part::new("quick tests", Lane::Foreground, quick::tests)),
+    (&[Fast], Part::new("quick clients", Lane::Foreground, quick::clients)),
+    (&[All], Part::new("build", Lane::Foreground, clients::build)),
+    (&[Ci], Part::new("build", Lane::Foreground, |root| programs::all(root).map(drop))),
+    (&[All], Part::new("clients", Lane::Foreground, clients::run_some)),
+    (&[All], Part::new("more clients", Lane::Foreground, clients::run_more)),
+    (&[All], Part::new("frameworks", Lane::Foreground, frameworks::check)),
+    (&[Ci, All], Part::new("tests", Lane::Foreground, programs::tests)),
+    (&[All], Part::new("released programs", Lane::Foreground, released::programs)),
+    (&[All], Part::new("demo", Lane::Foreground, demo)),
+    (&[Simulations], Part::new("all simulations", Lane::Foreground, |root| programs::simulate(root, "10x"))),
+    (&[Ci, All], Part::new("simulations", Lane::Workspace, programs::simulations).after("build")),
+    (&[Ci, All], Part::new("doctests", Lane::Workspace, doctests)),
+    (&[Ci, All], Part::new("clippy", Lane::Workspace, clippy)),
+    (&[Ci, All], Part::new("documents", Lane::Workspace, released::documents)),
+    (&[All], Part::new("released names", Lane::Workspace, released::names)),
+    (&[All], Part::new("new system", Lane::Workspace, new_system::check)),
+    (&[All], Part::new("fuzz build", Lane::OwnTarget, |root| fuzz::build(root).map(drop))),
+    (&[Ci, All], Part::new("deny", Lane::OwnTarget, deny::check)),
+    (&[All], Part::new("released library", Lane::OwnTarget, released::library)),
+    (&[All], Part::new("released baseline", Lane::OwnTarget, |root| released::baseline(root).map(drop))),
+    (&[All], Part::new("released api", Lane::OwnTarget, released::api).after("documents")),
+    (&[All], Part::new("fuzz", Lane::Foreground, fuzz::run_all).after("fuzz build")),
 ];
 
 /// Runs the parts that `which` selects, then prints their durations and the number that passed.
@@ -87,35 +80,23 @@ const PARTS: &[Part] = &[
 /// # Errors
 /// Fails if a part failed or if `only` matches no part.
 pub(crate) fn run(root: &Path, which: Which, only: Option<&str>) -> Result<(), String> {
-    let chosen = PARTS.iter().filter(|part| part.included_in.contains(&which));
+    let chosen = PARTS.iter().filter(|(included_in, _)| included_in.contains(&which)).map(|(_, part)| part);
     let chosen: Vec<&Part> = chosen.filter(|part| only.is_none_or(|word| part.name.contains(word))).collect();
     if chosen.is_empty() {
         return Err("no part has that name".to_owned());
     }
-    let mut failed = Vec::new();
-    let mut rows = Vec::new();
-    let mut ahead = ahead::Builds::default();
-    for part in &chosen {
-        println!("\n== {}", part.name);
-        let clock = minutes::clock();
-        ahead.wait_for(part.name);
-        let outcome = (part.run)(root);
-        rows.push((part.name, clock()));
-        ahead.start_after(part.name, root, |name| chosen.iter().any(|part| part.name == name));
-        match outcome {
-            Ok(()) => println!("== {}: passed", part.name),
-            Err(why) => {
-                println!("== {}: FAILED", part.name);
-                failed.push(format!("{}: {why}", part.name));
-            }
+    let outcomes = lanes::run(root, &chosen);
+    let rows: Vec<_> = outcomes.iter().map(|outcome| (outcome.name, outcome.minutes.clone())).collect();
+    println!("\n{}", minutes::table(&rows, minutes::children_cpu_minutes()));
+    let mut failed = 0;
+    for outcome in &outcomes {
+        if let Err(why) = &outcome.result {
+            println!("failed: {}: {why}", outcome.name);
+            failed += 1;
         }
     }
-    println!("\n{}", minutes::table(&rows));
-    for failure in &failed {
-        println!("failed: {failure}");
-    }
-    println!("{} passed, {} failed", chosen.len() - failed.len(), failed.len());
-    if failed.is_empty() { Ok(()) } else { Err("scripts/test did not pass".to_owned()) }
+    println!("{} passed, {failed} failed", outcomes.len() - failed);
+    if failed == 0 { Ok(()) } else { Err("scripts/test did not pass".to_owned()) }
 }
 
 /// Checks the formatting of every workspace in the tree. In the root of a workspace, `cargo fmt` checks all members.
@@ -129,27 +110,14 @@ fn lint(root: &Path) -> Result<(), String> {
     command::run(program(&root.join("scripts/lint/run").display().to_string()))
 }
 
-fn clippy(root: &Path) -> Command {
-    let words = [&["clippy"], ALL_PACKAGES, &["--all-targets", "--locked", "--", "-D", "warnings"]].concat();
-    cargo(root, &words)
-}
-
-/// Runs every test program and the doctests.
-fn tests(root: &Path) -> Result<(), String> {
-    let programs = programs::run(&programs::build(root, ALL_PACKAGES)?, None);
+fn doctests(root: &Path) -> Result<(), String> {
     let words = [&["test"], ALL_PACKAGES, &["--locked", "--doc", "--quiet"]].concat();
-    let examples = command::run(cargo(root, &words));
-    combined([programs, examples].into_iter())
+    TestRun::new(Output::Tests, cargo(root, &words)).run()
 }
 
-fn documents(root: &Path) -> Command {
-    let mut command = cargo(
-        root,
-        &["doc", "--workspace", "--lib", "--no-deps", "--document-private-items", "--locked", "--quiet"],
-    );
-    command.arg(LIBRARY_FEATURES);
-    command.env("RUSTDOCFLAGS", "-D warnings -A rustdoc::private_intra_doc_links");
-    command
+fn clippy(root: &Path) -> Result<(), String> {
+    let options = ["--all-targets", "--locked", "--quiet", "--", "-D", "warnings"];
+    run_captured(cargo(root, &[&["clippy"], ALL_PACKAGES, &options].concat()))
 }
 
 /// Runs the demo with the debug binaries, because a release build takes minutes.

@@ -11,6 +11,7 @@ use super::python;
 use super::test_run::{Output, TestRun, processors, run_parallel};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::OnceLock;
 use xtask::command::{cargo, combined, program, run, with};
 use xtask::process::in_path;
 
@@ -87,7 +88,7 @@ pub(super) fn run_some(root: &Path) -> Result<(), String> {
 
 /// Runs the scripts with the given file names.
 pub(super) fn run_named(root: &Path, names: &[&str]) -> Result<(), String> {
-    build(root)?;
+    build_with(root, &[])?;
     let python = python::environment(root)?;
     let files = names.iter().map(|name| root.join("scripts/clients").join(name));
     all(files.map(|file| script(root, &python, &file, long_program(&file).unwrap_or(DHT))).collect())
@@ -96,8 +97,7 @@ pub(super) fn run_named(root: &Path, names: &[&str]) -> Result<(), String> {
 /// Runs all other scripts, the Node and Rust clients, and the comparison with redis-server on more seeds.
 pub(super) fn run_more(root: &Path) -> Result<(), String> {
     missing(NEEDED)?;
-    // The `scale_` scripts run `measure`.
-    build_with(root, &["--bin", "measure"])?;
+    build(root)?;
     let python = python::environment(root)?;
     let compared = script(root, &python, &root.join("scripts/clients/compare_redis.py"), DHT);
     let mut runs = vec![with(compared, |command| command.env("RINGWISE_SEEDS", LONG_SEEDS))];
@@ -114,14 +114,16 @@ pub(super) fn run_more(root: &Path) -> Result<(), String> {
     combined(outcomes.into_iter())
 }
 
-/// Builds the programs that the scripts use, reusing the artifacts of `cargo test`.
+/// Builds the programs that the scripts use. Only the first call runs cargo, so that later calls need not wait while
+/// another part has locked target/debug.
 pub(super) fn build(root: &Path) -> Result<(), String> {
-    build_with(root, &[])
+    static BUILT: OnceLock<Result<(), String>> = OnceLock::new();
+    // The `scale_` scripts run `measure`.
+    BUILT.get_or_init(|| build_with(root, &["--bin", "measure"])).clone()
 }
 
-/// Like [`build`], with additional targets. All targets are built in one cargo call, because cargo enables the features
-/// of dev-dependencies only if the call includes an example. A separate call without the examples would select
-/// different features and recompile the dependencies.
+/// Builds the programs and the additional `targets`, with the same features as `cargo test`. All targets are built in
+/// one cargo call, because cargo enables the features of dev-dependencies only if the call includes an example.
 fn build_with(root: &Path, targets: &[&str]) -> Result<(), String> {
     // Binaries are listed by name so that xtask is not rebuilt. `--workspace` selects the same features as the tests.
     const WORDS: &str = "build --locked --workspace --bin balancer --bin dht --bin faas --bin loadgen --bin scheduler \

@@ -24,7 +24,7 @@ pub(super) fn check(root: &Path) -> Result<(), String> {
     run(in_root(&["check", "--disable-fetch", "advisories"]))
 }
 
-pub(super) fn tool(root: &Path) -> Result<String, String> {
+fn tool(root: &Path) -> Result<String, String> {
     let prefix = root.join("target/tools/deny");
     let installed = prefix.join("bin/cargo-deny");
     if !installed.exists() && in_path("micromamba").is_some() {

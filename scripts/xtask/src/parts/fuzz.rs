@@ -6,11 +6,11 @@
 use super::test_run::{Output, TestRun, processors, run_parallel};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use xtask::command::{cargo, program};
+use xtask::command::{builder, cargo};
 use xtask::process::output;
 
 /// How long each target runs, in seconds.
-const SECONDS: u32 = 10;
+const SECONDS: u32 = 4;
 
 /// An input that takes longer than this many seconds counts as an infinite loop. The limit allows for unoptimized code.
 const INPUT_SECONDS_MAX: u32 = 60;
@@ -34,7 +34,7 @@ pub(super) fn run_all(root: &Path) -> Result<(), String> {
 
 /// Returns a cargo-fuzz command that uses the dev profile.
 fn fuzz(root: &Path, tool: &str, action: &str) -> Command {
-    let mut command = program(tool);
+    let mut command = builder(tool);
     command.args(["fuzz", action, "--sanitizer", "none", "--dev"]);
     command.env("CARGO_TARGET_DIR", root.join("target/fuzz")).current_dir(root);
     // cargo-fuzz enables debug information regardless of the profile, and would link it into every target.

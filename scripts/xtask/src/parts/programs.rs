@@ -1,11 +1,13 @@
 //! Builds all test programs of the workspace in one cargo call and runs them as cargo would.
 
 use super::test_run::{Output, TestRun, processors, run_parallel};
+use super::{ALL_PACKAGES, WITHOUT_MEASURE};
 use cargo_metadata::camino::{Utf8Path, Utf8PathBuf};
 use cargo_metadata::{Artifact, Message, MetadataCommand};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Stdio;
+use std::sync::OnceLock;
 use xtask::command::{cargo, check_status, combined, command_line, program};
 
 /// Text that identifies a source file with seeded simulation tests.
@@ -48,6 +50,11 @@ impl Program {
         })
     }
 
+    /// Returns whether all tests of the program use simulated time, so that no delay can make them fail.
+    fn is_simulation(&self) -> bool {
+        !self.is_real && self.target == "--test simulation"
+    }
+
     /// Prepares a run with the working directory and variables that cargo gives a test.
     fn test_run(&self) -> TestRun {
         let mut command = program(self.file.as_str());
@@ -61,17 +68,36 @@ impl Program {
     }
 }
 
+/// Builds all test programs, and runs the simulations among them.
+pub(super) fn simulations(root: &Path) -> Result<(), String> {
+    run(all(root)?.iter().filter(|program| program.is_simulation()), None)
+}
+
+/// Runs all test programs except the simulations.
+pub(super) fn tests(root: &Path) -> Result<(), String> {
+    run(all(root)?.iter().filter(|program| !program.is_simulation()), None)
+}
+
+/// Returns all test programs of the workspace. Only the first call runs cargo, so that later calls need not wait while
+/// another part has locked target/debug.
+pub(super) fn all(root: &Path) -> Result<&'static [Program], String> {
+    static BUILT: OnceLock<Result<Vec<Program>, String>> = OnceLock::new();
+    BUILT.get_or_init(|| build(root, ALL_PACKAGES)).as_deref().map_err(String::clone)
+}
+
 /// Runs the test programs. Programs that only compute run first, in parallel. Programs that start real cores and
 /// processes then run one at a time. `seeds` is the value of `RINGWISE_SEEDS`.
 ///
 /// # Errors
 /// Returns the messages of all programs that failed.
-pub(super) fn run(programs: &[Program], seeds: Option<&str>) -> Result<(), String> {
-    let runs = |is_real: bool| -> Vec<TestRun> {
-        let chosen = programs.iter().filter(|program| program.is_real == is_real);
-        chosen.map(|program| with_seeds(program.test_run(), seeds)).collect()
-    };
-    combined([run_parallel(runs(false), processors()), run_parallel(runs(true), 1)].into_iter())
+pub(super) fn run<'a>(
+    programs: impl IntoIterator<Item = &'a Program>,
+    seeds: Option<&str>,
+) -> Result<(), String> {
+    let (real, others) = programs.into_iter().partition(|program| program.is_real);
+    let runs =
+        |chosen: Vec<&Program>| chosen.iter().map(|program| with_seeds(program.test_run(), seeds)).collect();
+    combined([run_parallel(runs(others), processors()), run_parallel(runs(real), 1)].into_iter())
 }
 
 fn with_seeds(mut run: TestRun, seeds: Option<&str>) -> TestRun {
@@ -99,7 +125,7 @@ fn package_name(id: &str, folder: &Utf8Path) -> Option<String> {
 
 /// Runs every seeded test with more seeds than usual. This is useful after a change to the runtime.
 pub(super) fn simulate(root: &Path, seeds: &str) -> Result<(), String> {
-    let mut programs = build(root, super::WITHOUT_MEASURE)?;
+    let mut programs = build(root, WITHOUT_MEASURE)?;
     programs.retain(|program| contains(&program.source, TAKES_SEEDS));
     run(&programs, Some(seeds))
 }

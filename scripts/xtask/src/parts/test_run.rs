@@ -64,6 +64,14 @@ impl TestRun {
     }
 }
 
+/// Runs a tool and prints its output in one piece, so that it does not mix with the output of other parts.
+///
+/// # Errors
+/// Returns a message with the last lines of the output.
+pub(super) fn run_captured(command: Command) -> Result<(), String> {
+    TestRun::new(Output::Script, command).run()
+}
+
 /// Starts the runs in order, with at most `at_a_time` running at once, and continues after failures.
 ///
 /// # Errors

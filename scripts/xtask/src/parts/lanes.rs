@@ -1,0 +1,153 @@
+//! Runs the parts of the test suite in three lanes at once. Within a lane, the parts run in sequence.
+//!
+//! Tests with real processes are sensitive to delays, and leave about half of the CPU time unused. These tests run in the
+//! foreground. Parts that only compile or compute run in the background under SCHED_IDLE, and get the spare CPU time.
+//! With autogroup scheduling, SCHED_IDLE gives way only to processes of the same session. A test process that has called
+//! `setsid` shares the CPUs equally with the background.
+
+use super::minutes::Minutes;
+use std::path::Path;
+use std::process::Command;
+use std::sync::OnceLock;
+use std::time::Instant;
+use xtask::process::output;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Lane {
+    /// Parts that run at normal priority.
+    Foreground,
+    /// Background parts that build in target/debug. Only one cargo process can use that directory at a time.
+    Workspace,
+    /// Background parts that build in other directories.
+    OwnTarget,
+}
+
+/// One part of the test suite.
+pub(super) struct Part {
+    pub(super) name: &'static str,
+    lane: Lane,
+    /// A part of another lane that must end before this part starts, if both are chosen.
+    after: Option<&'static str>,
+    run: fn(&Path) -> Result<(), String>,
+}
+
+impl Part {
+    pub(super) const fn new(name: &'static str, lane: Lane, run: fn(&Path) -> Result<(), String>) -> Self {
+        Self { name, lane, after: None, run }
+    }
+
+    pub(super) const fn after(self, name: &'static str) -> Self {
+        Self { after: Some(name), ..self }
+    }
+}
+
+pub(super) struct Outcome {
+    pub(super) name: &'static str,
+    pub(super) minutes: Minutes,
+    pub(super) result: Result<(), String>,
+}
+
+/// Runs all `parts`, and returns their outcomes in the same order.
+pub(super) fn run(root: &Path, parts: &[&Part]) -> Vec<Outcome> {
+    let origin = Instant::now();
+    let slots: Vec<(&Part, OnceLock<Outcome>)> = parts.iter().map(|part| (*part, OnceLock::new())).collect();
+    let has_parts = |lane| parts.iter().any(|part| part.lane == lane);
+    let run_lane = |lane| {
+        for (part, outcome) in slots.iter().filter(|(part, _)| part.lane == lane) {
+            if let Some((_, earlier)) = slots.iter().find(|(other, _)| Some(other.name) == part.after) {
+                earlier.wait();
+            }
+            outcome.get_or_init(|| run_part(root, part, origin));
+        }
+    };
+    std::thread::scope(|scope| {
+        for lane in [Lane::Workspace, Lane::OwnTarget].into_iter().filter(|lane| has_parts(*lane)) {
+            scope.spawn(move || {
+                if has_parts(Lane::Foreground)
+                    && let Err(why) = become_idle()
+                {
+                    println!("Background parts run at normal priority and may disturb other tests: {why}");
+                }
+                run_lane(lane);
+            });
+        }
+        run_lane(Lane::Foreground);
+    });
+    slots.into_iter().filter_map(|(_, outcome)| outcome.into_inner()).collect()
+}
+
+fn run_part(root: &Path, part: &Part, origin: Instant) -> Outcome {
+    let minute = || origin.elapsed().as_secs_f64() / 60.0;
+    let start = minute();
+    // A part must have an outcome even if it panics, or the parts that wait for it would never start.
+    let result = std::panic::catch_unwind(|| {
+        println!("\n== {}", part.name);
+        let result = (part.run)(root);
+        println!("== {}: {}", part.name, if result.is_ok() { "passed" } else { "FAILED" });
+        result
+    });
+    let result = result.unwrap_or_else(|_| Err("the part panicked".to_owned()));
+    Outcome { name: part.name, minutes: start..minute(), result }
+}
+
+/// Moves this thread, and every thread and process that it starts, to SCHED_IDLE.
+fn become_idle() -> Result<(), String> {
+    let thread = std::fs::read_link("/proc/thread-self").map_err(|error| error.to_string())?;
+    output(Command::new("chrt").args(["--idle", "--pid", "0"]).args(thread.file_name())).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn results(parts: &[Part]) -> Vec<Result<(), String>> {
+        run(Path::new("."), &parts.iter().collect::<Vec<_>>())
+            .into_iter()
+            .map(|outcome| outcome.result)
+            .collect()
+    }
+
+    #[test]
+    fn part_waits_for_a_part_of_another_lane() {
+        static WRITTEN: OnceLock<()> = OnceLock::new();
+        let read = |_: &Path| WRITTEN.get().copied().ok_or("too early".to_owned());
+        let write = |_: &Path| {
+            std::thread::sleep(std::time::Duration::from_millis(50));
+            WRITTEN.set(()).map_err(|()| "ran twice".to_owned())
+        };
+        let parts = [
+            Part::new("read", Lane::Foreground, read).after("write"),
+            Part::new("write", Lane::OwnTarget, write),
+        ];
+        assert_eq!(results(&parts), [Ok(()), Ok(())]);
+    }
+
+    #[test]
+    fn failed_or_omitted_part_does_not_block_later_parts() {
+        let parts = [
+            Part::new("panics", Lane::Workspace, |_| panic!("on purpose")),
+            Part::new("fails", Lane::Workspace, |_| Err("no".to_owned())).after("omitted"),
+            Part::new("passes", Lane::Foreground, |_| Ok(())).after("panics"),
+        ];
+        let expected = [Err("the part panicked".to_owned()), Err("no".to_owned()), Ok(())];
+        assert_eq!(results(&parts), expected);
+    }
+
+    #[test]
+    fn programs_of_a_background_part_get_only_spare_cpu_time() {
+        let policy = |_: &Path| Err(output(Command::new("sh").args(["-c", "chrt --pid $$"]))?);
+        let parts =
+            [Part::new("back", Lane::OwnTarget, policy), Part::new("front", Lane::Foreground, |_| Ok(()))];
+        let results = results(&parts);
+        assert!(results[0].as_ref().is_err_and(|policy| policy.contains("SCHED_IDLE")), "{results:?}");
+    }
+
+    #[test]
+    fn parts_of_the_suite_wait_only_for_parts_that_are_listed_before_them() {
+        let mut earlier = Vec::new();
+        for (_, part) in crate::parts::PARTS {
+            assert!(part.after.is_none_or(|name| earlier.contains(&name)), "{}", part.name);
+            earlier.push(part.name);
+        }
+    }
+}
