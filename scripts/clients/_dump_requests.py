@@ -1,4 +1,4 @@
-"""Requests of DUMP and of the replication commands for compare_redis.py."""
+"""Generates the DUMP and replication requests that compare_redis.py sends."""
 
 from _request_family import Family
 from _resp import Wire, decoded

@@ -33,13 +33,13 @@ COUNTS = {"kills": (6, 200), "partitions": (4, 100), "pauses": (2, 50), "full_di
 OPTIONS = ["--log-segment", "256kb", "--snapshot-after", "1mb", "--replication-backlog", "1mb"]
 DISK_SIZE = "256m"
 FILLER = b"x" * 300_000
-# After this fraction of the kills of a single node, the script writes more data than the replication backlog holds. The
-# killed node then needs a snapshot when it returns.
+# When a kill hits only one node, this is the probability that the script then writes more data than the replication
+# backlog holds. The killed node then needs a snapshot when it returns.
 SNAPSHOT_SHARE = 0.15
 # Each fault lasts for a random time up to one of these limits. Some faults are thus shorter than the election timeout
 # and some longer, and a few outlast the time after which a silent link is closed.
 HOLD_SECONDS_MAX = [0.3, 1, 1, 3]
-# After this fraction of the faults, the next fault begins without waiting for the cluster to recover.
+# The probability that a fault begins without waiting for the cluster to recover from the previous one.
 OVERLAP_SHARE = 0.3
 
 
@@ -234,7 +234,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("dht")
     parser.add_argument("--loadgen", help="the default is the loadgen in the directory of dht")
-    parser.add_argument("--full", action="store_true", help="use the second default of each count")
+    parser.add_argument("--full", action="store_true", help="inject many more faults of each kind")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
     parser.add_argument("--rate", type=int, default=300, help="transactions per second")
     for kind, (short, full) in COUNTS.items():

@@ -1,4 +1,4 @@
-//! Keeps code that was written for earlier releases compiling. The names from those releases are defined here as
+//! Lets code that was written for earlier releases continue to compile. The names from those releases are defined here as
 //! aliases and adapters for the current API. Do not add new features here.
 
 use crate::request::{Request, RequestId};

@@ -1,8 +1,9 @@
 //! Sends every request in the table of malformed requests to a real server, both whole and byte by byte.
 //!
 //! The server must respond with the row's status and close the connection without further input. When a request is sent
-//! in pieces, a second client completes a request of its own after each piece. The wait makes the pieces arrive in
-//! separate turns of the event loop. It also checks that other clients are served while a request is incomplete.
+//! in pieces, a second client completes a request of its own after each piece. The test waits for the second client's response before it
+//! sends the next piece, so the pieces arrive in separate turns of the event loop. It also checks that other clients are served while a
+//! request is incomplete.
 
 use crate::real::{DEADLINE, Server};
 use crate::rows::rows;

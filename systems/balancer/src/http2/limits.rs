@@ -55,7 +55,7 @@ pub(super) const UNREAD_STREAMS_MAX: usize = 8 * STREAMS_MAX;
 /// it.
 pub(super) const REPLAY_MAX: usize = 64 * 1024;
 
-/// A request is assigned to a session again each time that the replica refuses it or its session turns out to be full. When
+/// If the replica refuses a request, or if the request's session turns out to be full, the balancer chooses a session again. When
 /// that has happened this many times, the request fails.
 pub(super) const REFUSALS_MAX: u8 = 12;
 

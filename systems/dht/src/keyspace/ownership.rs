@@ -1,8 +1,8 @@
 //! The slots that a shard serves, and the batch of slots that is moving to or from it. The target shard *imports* the keys of a batch. The
 //! source shard then *releases* the slots and stops serving them. Finally, the target *activates* the slots and starts serving them.
 //!
-//! Every change logs the whole new state as one effect, so every core, follower and snapshot sees a change of the ownership at the same
-//! position among the changes of the data. These types are stored on disk, so their layout must never change.
+//! When the ownership changes, the shard logs the whole new state as one effect. Every core, follower and snapshot therefore agrees on
+//! which writes came before that change. These types are stored on disk, so their layout must never change.
 
 use crate::keyspace::effect::Effect;
 use crate::protocol::archive;
@@ -15,7 +15,7 @@ use state::Slot;
 pub(crate) struct Ownership {
     /// Whether the shard has ever logged its ownership. Until then, the cluster's first shard has all slots, and any other shard has none.
     pub(crate) is_logged: bool,
-    /// The slots that the shard does not serve. Its tables have no keys in them.
+    /// The slots that the shard does not serve. The shard stores no keys that belong to these slots.
     pub(crate) absent: SlotRanges,
     /// The number of the latest import. Numbers are never reused.
     pub(crate) last_import: u64,

@@ -1,5 +1,6 @@
-//! Replicated clusters under random faults. Each seed checks the history that its clients have recorded, and that all nodes end with the
-//! same data. Each test also asserts that certain situations, such as a snapshot transfer, have occurred in at least one of its seeds.
+//! Replicated clusters under random faults. For each seed, the test checks the history that the clients have recorded. It also checks that
+//! all nodes end with the same data. Each test also asserts that certain situations, such as a snapshot transfer, have occurred in at least
+//! one of its seeds.
 //!
 //! For a long campaign, run `RINGWISE_SEEDS=100x cargo test -p dht --test simulation replication::`.
 

@@ -104,8 +104,8 @@ impl SlotPool {
         self.waiting.len() + self.slots.iter().map(|slot| slot.sent.len()).sum::<usize>()
     }
 
-    /// Returns how many tasks the pool may hold. This is one task for each configured slot and each blocked task (see
-    /// `sizing`), plus `window` more while run times are short on average.
+    /// Returns how many tasks the pool may hold. This is one task for each configured slot and each blocked task (see `sizing`), minus the
+    /// unreliable slots, plus `window` more while run times are short on average.
     pub(super) fn capacity(&self, window: usize) -> usize {
         let slots =
             self.places().saturating_sub(self.slots.iter().filter(|slot| !slot.is_reliable()).count());
@@ -225,7 +225,7 @@ impl SlotPool {
         self.report(task, &task.report((0, 0), end), cx);
     }
 
-    /// Sends a task whose data is missing back to the service, which then resends the data. If the data is missing
+    /// Returns a task to the service because the task's data is missing. The service then resends the data. If the data is missing
     /// because this worker could not store it, the attempt counts as lost.
     pub(super) fn return_without_data(
         &mut self,

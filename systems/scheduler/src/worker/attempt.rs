@@ -24,7 +24,7 @@ const STREAM_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// The note on a result whose streams were still open at the last check.
 const HELD_OPEN: &str =
-    "a process that it left behind held its output open; later output from that process is missing";
+    "the program exited, but another process kept its output open; later output from that process is missing";
 
 /// The exit status of a program that could not be started, as in shells.
 const NOT_STARTED: i32 = 127;

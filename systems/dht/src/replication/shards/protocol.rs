@@ -109,7 +109,7 @@ impl MapVersion {
     }
 }
 
-/// Informs a follower of the shards whose states have changed. The follower's leader sends it over the link between the two members.
+/// Carries the changed states of other shards to a follower. The follower's leader sends it over the link between the two members.
 #[derive(Archive, Serialize, Deserialize, Debug)]
 pub(super) struct Relay {
     pub(super) term: u64,
