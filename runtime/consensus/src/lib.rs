@@ -43,9 +43,9 @@
 //! a timer that is set to the current time.
 //!
 //! [`Group::new`] trusts its caller to pass the same members on every node and never to lose a disk. If an operator
-//! configures the members, use [`Group::with_identity`] instead. A group with an identity refuses a changed node list
-//! and data from another cluster, and lets a node that has lost its disk rejoin. [`Group::set_roster`] adds nodes to
-//! such a group and removes nodes from it.
+//! configures the members, use [`Group::with_identity`] instead. A group with an identity refuses data from another
+//! cluster, as well as a changed node list. It also lets a node rejoin after losing its disk. [`Group::set_roster`]
+//! adds nodes to such a group and removes nodes from it.
 //!
 //! A service whose state does not fit into one buffer starts its group from a [`Replay`], and streams its snapshots itself
 //! (see [`SnapshotPosition`]). [`Group::enable_leases`] lets the leader serve reads without contacting the other nodes.

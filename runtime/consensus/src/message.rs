@@ -4,8 +4,8 @@
 //! rkyv archive. It is converted to the library's type only after its numbers are range-checked and its sender matches
 //! the node that the link authenticated.
 //!
-//! The library trusts its peers and panics on inconsistent input. This module therefore rejects every message that is
-//! invalid by itself, and [`Group`](crate::Group) rejects the messages that conflict with the node's state.
+//! The library trusts its peers and panics on inconsistent input. This module therefore rejects the messages that are
+//! invalid regardless of the node's state, and [`Group`](crate::Group) rejects those that conflict with that state.
 
 use crate::identity::{Cluster, ClusterId};
 use crate::members::{MemberChange, MemberId, node_id};
@@ -154,8 +154,8 @@ pub enum ParseError {
     /// The message is invalid, so the sender is faulty or does not belong to this group. The message had no effect.
     /// Close the link.
     Malformed,
-    /// The message contradicts this node's log, so one of the two disks has lost data that it reported as durable. This
-    /// node must stop, because continuing could make the replicas diverge.
+    /// The message contradicts this node's log, so either this node or the sender has lost data that its disk reported
+    /// as durable. This node must stop, because continuing could make the replicas diverge.
     Contradiction,
 }
 

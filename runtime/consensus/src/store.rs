@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// The in-memory part of a group's log.
 #[derive(Debug, Default)]
 pub(crate) struct Store {
-    /// The last identity that was replayed. The group takes it when it starts.
+    /// The last identity that was replayed. The group takes it at startup.
     pub(crate) identity: Option<Identity>,
     pub(crate) hard: Hard,
     /// The last restored snapshot, or the initial members. At startup, all entries up to `base.index` count as applied.

@@ -1,5 +1,5 @@
-//! The blob store, which keeps each large value in its own file on disk, and reads them on demand. The log cannot serve
-//! this purpose, because it is read only at startup.
+//! The blob store, which keeps each large value in its own file on disk, and reads the value on demand. The log cannot
+//! serve this purpose, because the runtime reads the log only at startup.
 
 use crate::blob::Blob;
 use core::fmt;

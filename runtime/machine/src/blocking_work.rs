@@ -74,8 +74,8 @@ impl<T, R: Send + 'static> BlockingWork<T, R> {
     /// Sets how many closures may be running or waiting for a thread. The default is 1,024. Further work fails with
     /// [`WorkError::Busy`].
     ///
-    /// Work is also refused if it would bring the number of pending work requests of the whole core to
-    /// [`WORK_PENDING_MAX`]. At that number, the core would stop reading from its connections.
+    /// Work is also refused if the whole core would then have [`WORK_PENDING_MAX`] pending work requests. At that
+    /// number, the core would stop reading from its connections.
     #[must_use]
     pub fn pending_max(self, pending_max: usize) -> Self {
         Self { pending_max, ..self }

@@ -1,4 +1,4 @@
-//! Options for an [isolated](crate::Limit::Isolated) child process that are not fields of `Command`. Adding a field to
+//! Options for an [isolated](crate::Limit::Isolated) child process. They are not fields of `Command`. Adding a field to
 //! [`Command`] would break existing services, so each option is an entry of `Command::env`, with a name that no
 //! environment variable can have.
 
@@ -20,12 +20,13 @@ pub const DISCARD: &str = "==discard";
 /// Lets the child run only while [its core's lease](crate::Context::lease_children) is valid. When the lease expires,
 /// the child gets SIGTERM and later SIGKILL. The option's value is the time between the two signals, in milliseconds.
 ///
-/// [`Signal::Terminate`](crate::Signal::Terminate) is sent once to every descendant of such a child. After that, the
-/// child's exit is reported only when all its descendants have exited or have been killed.
+/// The first [`Signal::Terminate`](crate::Signal::Terminate) for such a child is also sent to all its descendants, and
+/// any later one is ignored. After the first signal, the child's exit is reported only when all its descendants have
+/// exited or have been killed.
 pub const LEASE_GRACE: &str = "==lease";
 
-/// The text of the [`Unstarted`](crate::ChildEvent::Unstarted) event of a child that was stopped, or not started,
-/// because the lease had expired.
+/// The reason that [`Unstarted`](crate::ChildEvent::Unstarted) reports if a child was stopped, or not started, because
+/// the lease had expired.
 pub const LEASE_EXPIRED: &str = "its lease expired";
 
 /// Whether an entry of the environment is an option.

@@ -288,8 +288,7 @@ pub trait Context {
         None
     }
 
-    /// Passes a call of a library component, such as the HTTP server, to the core that owns the connection that the
-    /// call is for.
+    /// Forwards a call to the core that owns `call.conn`. Library components, such as the HTTP server, use this method.
     #[doc(hidden)]
     fn forward_call(&mut self, call: ForwardedCall) {
         let _ = call;
@@ -357,8 +356,8 @@ pub trait Context {
     /// order of the requests. Results may arrive in any order. A core stops reading from its connections while
     /// [`WORK_PENDING_MAX`](crate::WORK_PENDING_MAX) of its requests have no result.
     ///
-    /// The runtime cannot cancel work, so give the closure an atomic flag to check if it must stop early. A panic in the
-    /// closure terminates the program. The program exits without waiting for unfinished work.
+    /// The runtime cannot cancel work, so a closure that may need to stop early should check an atomic flag. A panic in
+    /// the closure terminates the program. The program exits without waiting for unfinished work.
     ///
     /// # Panics
     /// Panics if the context does not implement this method. The reactor and the simulator implement it.

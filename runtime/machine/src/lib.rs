@@ -87,11 +87,11 @@ pub const READ_SLACK: usize = 256 * 1024;
 ///
 /// Back-pressure between cores applies only between events, so it cannot slow down a single event. To send more
 /// messages, split the work into steps, and start each step from a timer. A simulation made by `Simulation::new` panics
-/// if an event exceeds the limit. The real runtime does not enforce the limit and delivers all messages, because a
-/// client could otherwise terminate the program by sending many requests at once.
+/// if an event exceeds the limit. The real runtime delivers all messages instead. If it enforced the limit, a client
+/// could terminate the program by sending many requests at once.
 pub const FANOUT_MAX: usize = 4096;
 
-/// Parcels sent with `Context::send_parcel_lazily` wake the receiving core only once this many bytes are queued for
+/// Parcels sent with `Context::send_parcel_lazily` do not wake the receiving core until this many bytes are queued for
 /// that core. The bound limits the work that a sleeping core must do before it can handle a request.
 #[doc(hidden)]
 pub const LAZY_BYTES_MAX: usize = 16 * 1024;

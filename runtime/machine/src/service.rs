@@ -57,7 +57,8 @@ pub trait Service: Sized + 'static {
     /// Whether this core appends records to its log. The runtime calls this method once, after `start`.
     ///
     /// If a service writes all of its records on one core, return false on the other cores. The runtime then
-    /// preallocates single disk blocks for their logs instead of whole segments. Those cores can still write snapshots.
+    /// preallocates their logs one disk block at a time, instead of one segment at a time. Those cores can still write
+    /// snapshots.
     fn appends_records(&self) -> bool {
         true
     }

@@ -15,8 +15,8 @@ use std::collections::hash_map::{Entry, HashMap};
 /// simulator agree on the order.
 #[derive(Debug, Default)]
 pub struct Timers {
-    /// The timers, earliest first. An entry is live if its time equals the [`Deadline::queued`] of its timer in `pending`. Other entries
-    /// are stale, because their timer was cancelled or moved to an earlier time, and are skipped.
+    /// The timers, earliest first. An entry is live if its time equals the [`Deadline::queued`] of its timer in `pending`. Any other
+    /// entry is stale and is skipped: its timer was cancelled or moved to an earlier time.
     heap: BinaryHeap<Reverse<(Instant, TimerId)>>,
     pending: HashMap<TimerId, Deadline, BuildHasherDefault<IdHasher>>,
 }

@@ -12,7 +12,7 @@ pub enum Event {
     Timer,
     /// `on_reload`, `on_shutdown` and the hot upgrade events.
     Order,
-    /// `on_message`.
+    /// `on_message`, `on_message_with_blob` and `on_parcel`.
     Peer,
     /// `on_open`.
     Open,

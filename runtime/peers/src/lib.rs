@@ -67,8 +67,8 @@ pub struct Peers {
     versions: RangeInclusive<u16>,
     key: Key,
     tls: LinkTls,
-    /// A SHA-256 hasher to which the secret has already been added. Each challenge is the hash of the secret and the
-    /// number of the handshake.
+    /// A SHA-256 hasher that has already been fed the `secret` argument of `new`. Each challenge is computed by hashing
+    /// that secret followed by the handshake's number.
     challenges: Sha256,
     handshakes: u64,
     /// The message that was passed to `with_stall_message`, if any, with its length prefix.
@@ -93,8 +93,8 @@ struct Link {
     /// `None` once the link is up.
     handshake: Option<Box<Handshake>>,
     is_encrypted: bool,
-    /// Whether the link's handshake, and its TLS handshake if it has one, have succeeded. With TLS, this is known only
-    /// once the first decrypted input has arrived.
+    /// Whether the link's handshake, and its TLS handshake if it has one, have succeeded. With TLS, this is not known
+    /// until the first decrypted input has arrived.
     is_established: bool,
     silent_ticks: u32,
     idle_ticks: u32,
@@ -150,8 +150,8 @@ impl Peers {
         self.links.remove(&conn).map(|link| link.address)
     }
 
-    /// Returns whether the first bytes of a connection begin a hello for this component's system. With [`release`](Self::release),
-    /// this lets two components share a port.
+    /// Returns whether a connection's input starts with a hello (the first message of a handshake) that names the `system` passed
+    /// to `new`. With [`release`](Self::release), this lets two components share a port.
     #[must_use]
     pub fn is_addressed_by(&self, bytes: &[u8]) -> bool {
         handshake::is_hello_for(self.system, bytes)

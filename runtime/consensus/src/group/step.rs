@@ -32,8 +32,8 @@ pub(crate) struct Reported {
 }
 
 impl Group {
-    /// Runs the ticks that are due. After a long pause of the process, this runs at most the ticks of one election timeout. The pause
-    /// therefore causes at most one election timeout before the node reads the messages that have queued up.
+    /// Runs the ticks that are due. After a long pause of the process, this runs at most the ticks of one election timeout. The
+    /// election timer therefore expires at most once before the node reads the messages that have queued up.
     pub(crate) fn catch_up(&mut self, now: Instant) {
         self.time.now = self.time.now.max(now);
         let tick = self.tick().as_nanos().max(1) as u64;
