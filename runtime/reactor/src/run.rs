@@ -1,5 +1,5 @@
-//! Runs a service as a `RuntimeConfig` describes. `run` starts a thread for each core, and returns every core's service
-//! when the threads have ended. In the meantime, the main thread handles signals and the cores' reports.
+//! Runs a service with the settings in a `RuntimeConfig`. `run` starts a thread for each core, and returns every core's
+//! service when the threads have ended. In the meantime, the main thread handles signals and the cores' reports.
 
 use crate::blob_store::BlobStore;
 use crate::cluster::{ClusterConfig, Links};
@@ -233,9 +233,9 @@ where
     };
     let outcome = main_thread.run();
     let supervisor = config.supervisor.take();
-    // Dropping the configuration closes the handover socket, so the previous process notices if this process has
-    // failed. It also closes any sockets to the supervisor that the service's own configuration holds. The supervisor
-    // does not exit while such a socket is open, so `supervisor.wait()` below would otherwise never return.
+    // Dropping `config` closes the handover socket, so the previous process notices if this process has failed. The
+    // service's own configuration may hold sockets to the supervisor, and those are closed too. The supervisor does not
+    // exit while such a socket is open, so `supervisor.wait()` below would otherwise never return.
     drop(config);
     // Join all threads before returning an error, because the caller may go on to call `run` again.
     let ended: Vec<_> = threads.into_iter().map(JoinHandle::join).collect();

@@ -7,8 +7,8 @@
 //! and reused.
 //!
 //! Only the core has the TLS state of a connection, and a TLS record cannot be sent twice. The core therefore encrypts
-//! heartbeats in advance, enough for a stall of `STALL_MAX`. When the turn ends, it replaces those that the watchdog
-//! has sent.
+//! heartbeats in advance, enough for a stall of `STALL_MAX`. When the turn ends, the core replaces the heartbeats that
+//! the watchdog has sent.
 
 use crate::connections::Connections;
 use crate::timers::clock;
@@ -163,7 +163,8 @@ impl Shared {
     fn watch(&self) {
         unpin_this_thread();
         while !self.has_core_ended.load(SeqCst) {
-            // The flag is set before the check, so a core that starts a turn afterwards unparks this thread.
+            // Set `is_parked` before reading `busy_since`. If the core starts a turn after that read, it sees the flag
+            // and unparks this thread.
             self.is_parked.store(true, SeqCst);
             let busy_since = self.busy_since.load(SeqCst);
             if busy_since == IDLE {

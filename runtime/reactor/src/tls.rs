@@ -1,5 +1,5 @@
-//! The interface between the reactor and a TLS implementation. The `tls` crate implements it with rustls, so a program
-//! that does not use TLS compiles no cryptography. Every error is a message for the operator.
+//! The interface between the reactor and a TLS implementation. A separate crate, `tls`, implements it with rustls, so a
+//! program that does not use TLS compiles no cryptography. Every error is a message for the operator.
 
 use machine::{Metrics, TlsRole, TlsSession};
 use std::fmt::Debug;

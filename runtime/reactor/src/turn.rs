@@ -322,9 +322,9 @@ impl<S: Service> Core<S> {
     /// Submits requests and collects completions without sleeping.
     pub(crate) fn enter_ring(&mut self) {
         self.cx.stall_detector.skip_sleep();
-        // Enter the ring even if a few completions are ready. Many requests complete only when the core enters the
-        // ring. If any ready completion were a reason to skip the call, requests that always complete immediately, such
-        // as polls of a busy pipe, would starve them.
+        // Enter the ring even if a few completions are ready. Some requests, such as polls of a busy pipe, always
+        // complete immediately. Many others complete only when the core enters the ring. They would starve if a single
+        // ready completion kept the core from entering it.
         if !self.cx.ring.has_enough() {
             self.cx.ring.enter(None);
         }

@@ -123,9 +123,9 @@ impl Log {
             File::open(directory.source.path.join(&segment.name))?.sync_all()?;
         }
         directory.remove_unfinished_snapshot();
-        // Remove the damaged files whose records have been rewritten to other segments. Only a notice in such a segment
-        // marks a damaged file as replaced, and a later snapshot may delete that segment. The damaged files must
-        // therefore be removed first.
+        // Remove the damaged files whose records have been rewritten to other segments. The only evidence that a file
+        // has been replaced is a notice (see `disk_format`) in the new segment, and that segment can be deleted after a
+        // later snapshot. The damaged files must therefore be removed first.
         found.broken.iter().try_for_each(|(name, _)| directory.remove(name))?;
         directory.file.sync_all()?;
         let mut spares = Vec::new();

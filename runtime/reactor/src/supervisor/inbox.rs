@@ -1,5 +1,5 @@
 //! The requests that the supervisor receives from one client, and that client's lease. A client is a core of the
-//! program. If it does not renew its lease in time, the supervisor stops the children that depend on the lease.
+//! program. If the client does not renew its lease in time, the supervisor stops the children that depend on the lease.
 //!
 //! Requests are handled in order, and a burst of spawns can take longer than a lease lasts. Before a lease counts as
 //! expired, the inbox therefore reads ahead, in case a renewal waits behind other requests.
@@ -22,7 +22,7 @@ type Received = (Option<Request>, Vec<OwnedFd>);
 pub(super) struct Inbox {
     /// The requests that have been read ahead.
     backlog: VecDeque<Received>,
-    /// The end of the lease of the client's children, if the client uses leases.
+    /// The time at which the client's lease expires, if the client uses leases.
     pub(super) lease: Option<Instant>,
 }
 

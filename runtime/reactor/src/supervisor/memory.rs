@@ -1,5 +1,5 @@
 //! Limits the memory of a child and its descendants. The kernel enforces the limit if a control group is available.
-//! Otherwise the supervisor polls the usage and kills children that exceed it.
+//! Otherwise the supervisor polls the usage and kills children that exceed their limit.
 //!
 //! Only anonymous, shared and swapped memory counts. Unused address space does not count, and neither do file pages,
 //! because the kernel can evict them.
@@ -38,7 +38,8 @@ impl MemoryLimit {
         Some(Self { bytes, group, used: None })
     }
 
-    /// Opens the control group's `cgroup.procs`, if there is a group. A process joins the group by writing 0 to it.
+    /// Opens the control group's `cgroup.procs`, if there is a group. A process joins the group by writing 0 to that
+    /// file.
     pub(super) fn open_group(&self) -> io::Result<Option<File>> {
         self.group.as_ref().map(MemoryGroup::open).transpose()
     }

@@ -2,8 +2,8 @@
 //!
 //! In cgroup v2, a group that contains processes cannot have subgroups with memory limits. The children's groups are
 //! therefore created next to this process's group instead of inside it. That is allowed only if the common parent group
-//! is a systemd unit whose management systemd has delegated to us. This command starts a program in such a unit:
-//! `systemd-run --user --pty -p Delegate=yes -p DelegateSubgroup=main scheduler up`.
+//! is a systemd unit, and systemd has delegated the control of that group to us. This command starts a program in such
+//! a unit: `systemd-run --user --pty -p Delegate=yes -p DelegateSubgroup=main scheduler up`.
 
 use std::fs::{self, File};
 use std::io;
@@ -69,7 +69,7 @@ pub(super) struct MemoryGroup {
 }
 
 impl MemoryGroup {
-    /// Opens `cgroup.procs`. A process joins the group by writing 0 to it.
+    /// Opens `cgroup.procs`. A process joins the group by writing 0 to that file.
     pub(super) fn open(&self) -> io::Result<File> {
         File::options().write(true).open(self.folder.join("cgroup.procs"))
     }

@@ -7,8 +7,8 @@ use std::io;
 use std::os::unix::fs::DirEntryExt as _;
 use std::time::Duration;
 
-/// Attempts to kill the remaining processes are given up after this long. The limit is needed because a process that is
-/// blocked on a failed disk cannot be killed.
+/// The supervisor or a watcher stops trying to kill its remaining descendants after this long. The limit is needed
+/// because a process that is blocked on a failed disk cannot be killed.
 pub(super) const ENDING_MAX: Duration = Duration::from_secs(10);
 
 /// Maps each parent PID to the PIDs of its children.

@@ -234,8 +234,8 @@ fn become_child(parent: libc::pid_t, limits: &[(libc::__rlimit_resource_t, libc:
         let mut none: libc::sigset_t = std::mem::zeroed();
         libc::sigemptyset(&raw mut none);
         check(libc::sigprocmask(libc::SIG_SETMASK, &raw const none, std::ptr::null_mut()))?;
-        // Kill the child if its parent dies. Strictly, the kernel sends this signal when the thread that forked exits.
-        // That makes no difference here, because the parent is single-threaded.
+        // Kill the child if its parent dies. Strictly, the kernel tracks the thread that created the child, not the
+        // whole parent process. That makes no difference here, because the parent is single-threaded.
         check(libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL))?;
         if libc::getppid() != parent {
             return Err(io::Error::from_raw_os_error(libc::ESRCH));

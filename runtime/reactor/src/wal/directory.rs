@@ -30,7 +30,7 @@ use std::path::{Path, PathBuf};
 /// The location and identity of a core's log files.
 #[derive(Debug)]
 pub(super) struct LogDirectory {
-    /// The open directory, which is used to sync it.
+    /// The handle through which the directory is synced.
     pub(super) file: File,
     pub(super) source: Source,
     /// The name of a snapshot that is being written.

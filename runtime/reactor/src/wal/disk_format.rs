@@ -7,13 +7,15 @@
 //! A record's checksum covers its position and the file's *salt*, a random number that clients cannot know. Neither
 //! stale data nor a client's payload can therefore pass as a record.
 //!
-//! Records are written in groups. Each group ends with a *notice*, a special record that holds the position up to which
-//! the log was durable when the group was written. If recovery finds an invalid record, and a later notice shows that
-//! this record was durable, the log is damaged and not merely torn.
+//! Records are written in groups. A group ends with a *notice*, a special record that holds the position up to which
+//! the log was durable when the group was written. The notice is omitted if that position has not advanced. If recovery
+//! finds an invalid record, and a later notice shows that this record was durable, the log is damaged and not merely
+//! torn.
 //!
 //! There are two other kinds of notice, which differ from this durability notice in their length. One kind pads a group
 //! to the end of a block. The other kind identifies a file that was abandoned after a failed write. Readers skip
-//! notices that they do not understand.
+//! notices that they do not understand. Padding that happens to be as long as a durability notice is read as position
+//! 0, which is harmless.
 
 use machine::ShardInfo;
 

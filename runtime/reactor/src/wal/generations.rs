@@ -154,8 +154,8 @@ impl Generations {
         self.all_have_read.give_up(ExitError::machine(why)).is_some()
     }
 
-    /// Records that a core has written its first snapshot since startup. Once every core has written a snapshot, the earlier generations
-    /// are removed. They may hold gigabytes, so the removal runs on a separate thread. If the process is killed meanwhile, the removal is
+    /// Called when a core has written its first snapshot since startup. Once every core has written a snapshot, the earlier generations are
+    /// removed. They may hold gigabytes, so the removal runs on a separate thread. If the process is killed meanwhile, the removal is
     /// finished at the next startup.
     pub(super) fn core_has_snapshot(self: Arc<Self>) {
         if self.without_snapshot.fetch_sub(1, Ordering::AcqRel) == 1 {
@@ -287,8 +287,8 @@ fn superseded(generations: &[Generation]) -> usize {
 fn remove_superseded(generations: &mut Vec<Generation>, data: &Path) -> io::Result<()> {
     let superseded: Vec<_> = generations.drain(..superseded(generations)).collect();
     if let Some(first) = generations.first().filter(|_| !superseded.is_empty()) {
-        // The snapshots in `first` replace the obsolete generations, but their directory entries may not be durable yet. Sync their
-        // directory before anything is removed.
+        // The snapshots in `first` replace the obsolete generations. The snapshots' directory entries might not be durable yet, so sync
+        // `first.path` before anything is removed.
         File::open(&first.path)?.sync_all()?;
     }
     remove(&superseded, data);

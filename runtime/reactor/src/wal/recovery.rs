@@ -30,7 +30,8 @@ pub struct Replayed {
 /// A callback for each recovered snapshot part and record. Returning an error stops the recovery.
 pub(crate) type OnRecovered<'a> = dyn FnMut(Recovered<'_>) -> Result<(), ExitError> + 'a;
 
-/// The location of a log, and the owner (system, node and core) and version against which its file headers are checked.
+/// A log's location, owner (system, node and core) and version. File headers are checked against the owner and the
+/// version.
 #[derive(Clone, Debug)]
 pub(crate) struct Source {
     pub(super) path: PathBuf,
@@ -275,8 +276,8 @@ fn is_torn_at(path: &Path, length: u64, size: u64) -> io::Result<bool> {
 }
 
 /// Fails if the invalid record at the offset `length` is damage and not a torn tail. Groups of records end with a *notice*, which holds the
-/// position up to which the log was durable at that time. This function searches the rest of the file for a notice whose position lies
-/// beyond the invalid record, which proves that the record had been durable.
+/// position up to which the log was durable at that time. This function searches the rest of the file for a notice that reports a durable
+/// position beyond the invalid record. Such a notice proves that the record had been durable.
 fn refuse_if_was_durable(
     path: &Path,
     length: u64,

@@ -124,9 +124,9 @@ impl Storage {
         std::mem::take(&mut self.has_refused)
     }
 
-    /// Returns the exit message for a service that has failed. To a service, a missing data directory looks like a failed disk, so its
-    /// reason `why` may be misleading. If the service tried to store data without a data directory, the message therefore reports that
-    /// first.
+    /// Returns the exit message for a service that has failed. `why` is the service's own reason. It can be misleading, because a missing
+    /// data directory looks like a failed disk to the service. If the service tried to store data without a data directory, the message
+    /// therefore reports that first.
     pub(crate) fn explain_failure(&self, why: &str) -> String {
         if self.is_missing_reported {
             format!("{} (the service then failed with: {why})", no_data())
