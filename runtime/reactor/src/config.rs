@@ -59,8 +59,9 @@ pub struct RuntimeConfig<C> {
     /// How long a shutdown may take.
     pub shutdown_timeout: Duration,
     /// How long this process may keep serving its clients after a hot upgrade. Defaults to `shutdown_timeout`. If a
-    /// termination signal arrives during this period, the remaining time is cut to `shutdown_timeout`. The service's
-    /// `on_shutdown` is not called a second time.
+    /// termination signal arrives during this period, the remaining time is cut to `shutdown_timeout`, and the
+    /// service's `on_shutdown` is not called again. If no more than `shutdown_timeout` remains, the signal makes the
+    /// process exit immediately.
     pub upgrade_timeout: Option<Duration>,
     /// If true, the run fails when a service has not completed its shutdown by the deadline. If false, the service is
     /// stopped at the deadline without an error. That suits services that wait for their clients to disconnect.
@@ -75,8 +76,8 @@ pub struct RuntimeConfig<C> {
     pub on_ready: Box<dyn FnOnce() + Send>,
     /// Collects metrics from the running cores. Clone it before calling `run`.
     pub metrics: MetricsCollector,
-    /// A hook that the main thread calls with every core's metrics, and the interval between calls. The hook is meant
-    /// for live displays, and each call wakes every core.
+    /// An interval and a hook. At this interval, the main thread calls the hook with every core's metrics. The hook is
+    /// meant for live displays, and each call wakes every core.
     pub metrics_hook: Option<(Duration, MetricsHook)>,
 }
 
@@ -157,8 +158,9 @@ pub struct Limits {
     /// nothing for this long, the connection is reset. A client that keeps reading at least 16 KiB per second receives
     /// everything.
     pub flush: Duration,
-    /// The idle time after which an accepted connection is probed with TCP keep-alive. If the client then answers no probe for the same
-    /// length of time again, it is disconnected. The minimum is one second, and zero disables the probes.
+    /// The idle time after which an accepted connection is probed with TCP keep-alive. If the probes go unanswered for
+    /// another period of this length, the client is disconnected. The minimum is one second, and zero disables the
+    /// probes.
     pub keepalive: Duration,
     /// The number of receive buffers, a power of two. While all are in use, sockets are not read.
     pub buffers: u16,

@@ -1,7 +1,8 @@
 //! The connections of a core: accepted and dialled sockets, and the pipes of child processes.
 //!
-//! When the service closes a connection, the kernel may still have io_uring requests for that connection in flight. The connection keeps
-//! its table slot until the last request completes, so that no memory that a request refers to is freed.
+//! When the service closes a connection, the kernel may still have io_uring requests for that connection in flight. The
+//! connection keeps its table slot until the last request completes, so that the memory used by these requests stays
+//! valid.
 
 mod backpressure;
 mod closing;
@@ -166,7 +167,7 @@ impl Connections {
         self.table.iter().any(|(_, conn)| conn.can_send() && conn.has_sendable_output())
     }
 
-    /// Whether any connection that the service has closed has output that its peer has not acknowledged.
+    /// Whether any connection still has unacknowledged output after the service has closed it.
     pub(crate) fn has_undelivered(&self) -> bool {
         self.table.iter().any(|(_, conn)| {
             matches!(conn.state, State::Flushing(_) | State::Lingering(_)) && !conn.progress().is_delivered

@@ -1,8 +1,9 @@
 //! The io_uring of a core.
 //!
 //! Only the core's thread submits requests. The kernel defers the work that completes a request until that thread
-//! enters the ring and asks for completions (IORING_SETUP_DEFER_TASKRUN). Receives are multishot: one request completes
-//! each time data arrives. Only then does it take a buffer from a pool, so idle connections hold no buffers.
+//! enters the ring and asks for completions (IORING_SETUP_DEFER_TASKRUN). Receives are multishot: the same request
+//! completes again each time data arrives. The kernel takes a buffer from a pool only when data arrives, so idle
+//! connections hold no buffers.
 //!
 //! An outstanding request may complete at any later time, even after its connection has been closed. The request's
 //! [`Tag`] must therefore distinguish its connection from a later connection in the same table slot. Any memory that
@@ -57,8 +58,8 @@ pub(crate) struct Ring {
     uring: IoUring,
     /// Calls of io_uring_enter, for the metrics.
     pub(crate) enters: u64,
-    /// Completions of other requests that `submit_sends` took from the queue while it looked for the completions of its
-    /// sends. `take_completions` returns them first.
+    /// While `submit_sends` searches the queue for the completions of its sends, it moves all other completions here.
+    /// `take_completions` returns these completions first.
     aside: VecDeque<Completion>,
     /// The byte limit of a multishot receive, or 0 if the kernel does not support such a limit (before Linux 6.17).
     receive_bound: u32,

@@ -19,8 +19,8 @@ pub(crate) struct Handshakes {
     pub(super) provider: Option<Arc<dyn Provider>>,
     /// The clients whose first handshake message (the hello) has not been answered, keyed by order of arrival.
     hellos: BTreeMap<u64, ConnId>,
-    /// The links that were accepted from other nodes and whose handshake can advance. These links get every second
-    /// handshake step, so that neither links nor clients starve.
+    /// The links that were accepted from other nodes and whose handshake can advance. Handshake steps alternate between
+    /// these links and all other connections, so that neither links nor clients starve.
     links: VecDeque<ConnId>,
     prefers_link: bool,
     /// All other handshakes that can advance: those of dialled connections, and those of clients whose hello has been

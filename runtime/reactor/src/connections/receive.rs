@@ -46,9 +46,9 @@ impl<M> CoreContext<M> {
                     self.ring.receive(fd, tag(op, id));
                 }
             }
-            // Keep the multishot receive, which uses small shared buffers. It must be cancelled only so that the kernel
-            // can receive a large value directly into the value's own buffer. That is never done for a pipe or for
-            // encrypted input.
+            // Keep the multishot receive, which uses small shared buffers. The only reason to cancel it here is to let
+            // the kernel receive a large value directly into the value's own buffer. Input from a pipe and encrypted
+            // input are never received in that way.
             (Receive::Anything, true)
                 if conn.input.large.is_none() || conn.kind == Kind::Pipe || conn.tls.is_some() => {}
             (Receive::Anything, _) => {

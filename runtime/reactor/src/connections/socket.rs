@@ -6,10 +6,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, RawFd};
 
-/// The kernel stops accepting writes to a socket while this many bytes are buffered that it has not yet sent to the
-/// peer (see `tcp_notsent_lowat` in Linux's Documentation/networking/ip-sysctl). Without this limit, the send buffer
-/// grows to megabytes, and the socket becomes writable only when a third of that buffer is free. A slow reader would
-/// then look stalled, and its connection would occupy megabytes of kernel memory.
+/// The kernel accepts no more writes to a socket while the socket's send buffer holds this many unsent bytes (see
+/// `tcp_notsent_lowat` in Linux's Documentation/networking/ip-sysctl). Without this limit, the send buffer grows to
+/// megabytes, and the socket becomes writable only when a third of that buffer is free. A slow reader would then look
+/// stalled, and its connection would occupy megabytes of kernel memory.
 pub(crate) const UNSENT_MAX: u32 = 128 << 10;
 
 /// Creates a socket for dialling. It is blocking, because io_uring would return EAGAIN for a non-blocking socket.

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// A turn starts no further handshake step after it has spent this long on handshakes.
 const TURN_BUDGET: Duration = Duration::from_millis(1);
-/// The time that a client or another node has to complete its handshake. A dial has its own deadline.
+/// A client or another node must complete its handshake within this time. A dial has its own deadline.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The content type of a handshake record, which is the first byte that every TLS client sends.
 const HANDSHAKE_RECORD: u8 = 0x16;

@@ -68,8 +68,8 @@ impl ContainerLimits {
     }
 }
 
-/// Reads a limit with `allowed` from each directory from `mount` down to `path`, and returns the lowest limit. Missing
-/// directories impose no limit.
+/// Returns the lowest limit that is set in any directory from `mount` down to `path`. The function `allowed` reads the
+/// limit of one directory. Missing directories impose no limit.
 fn least<T: PartialOrd>(mount: &Path, path: &str, allowed: impl Fn(&Path) -> Option<T>) -> Option<T> {
     // Skip `..` components, which lead to groups that are not visible in this container.
     let names = Path::new(path).components().filter(|part| matches!(part, Component::Normal(_)));

@@ -53,7 +53,7 @@ pub(crate) struct SharedState {
     pub(crate) wakeup: Wakeup,
     /// The bytes queued for this core.
     queued_bytes: AtomicUsize,
-    /// For causal delivery, this core increments the counter once it has queued all deliveries of a flush. The
+    /// For causal delivery, this core increments the counter after it has queued all deliveries of a flush. The
     /// increment publishes those deliveries: their receivers may then process them.
     published: AtomicU64,
     /// The number of connections on this core, which is used to balance accepted connections.

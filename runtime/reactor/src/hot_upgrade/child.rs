@@ -15,8 +15,8 @@ use std::os::fd::{AsRawFd, FromRawFd as _, OwnedFd};
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-/// The upgrade fails if the new process is not serving this long after it has received the state. The old process keeps
-/// serving in the meantime, and the new process misses any resulting changes of the state.
+/// After the state has been sent, the new process must start serving within this time, or the upgrade fails. The old
+/// process keeps serving in the meantime, and the new process misses any resulting changes of the state.
 const SERVING_MAX: Duration = Duration::from_secs(30);
 /// The interval between checks that the new process is still alive.
 const CHECK_EVERY: Duration = Duration::from_millis(50);

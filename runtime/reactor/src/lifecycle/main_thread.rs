@@ -3,7 +3,8 @@
 //!
 //! The first termination signal starts a shutdown, and the second signal makes the process exit immediately. After a
 //! hot upgrade, the old process shuts down without a signal, and may be configured to take longer. If a termination
-//! signal arrives during that shutdown, the remaining time is cut to the normal shutdown timeout.
+//! signal arrives during that shutdown, the remaining time is cut to the normal shutdown timeout. If no more than that
+//! timeout remains, the process exits immediately.
 
 use super::commands::{CoreCommand, CoreReport};
 use super::fatal::{self, ExitError};
@@ -22,9 +23,9 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The cores get a deadline that is this much earlier than the end of the shutdown timeout. Halfway between that
-/// deadline and the end of the timeout, cores that are still running are stopped, so that the process exits in time.
-/// For short timeouts, the margin is reduced to a quarter of `shutdown_timeout`.
+/// The margin by which the cores' deadline precedes the end of the shutdown timeout. Halfway through this margin, the
+/// main thread stops any cores that are still running, so that the process exits in time. For short timeouts, the
+/// margin is reduced to a quarter of `shutdown_timeout`.
 const GRACE: Duration = Duration::from_millis(200);
 /// How long a restart waits for the cores to stop. A core stops only when its disk writes have completed, so that these writes cannot
 /// overwrite data of the restarted program. If a core takes longer, it is ended abruptly, as if by `kill -9`.

@@ -14,8 +14,8 @@ static ARRIVED: Mutex<Option<Receiver<i32>>> = Mutex::new(None);
 static IS_SHUTDOWN_REQUESTED: AtomicBool = AtomicBool::new(false);
 /// The handle of the signal thread. To stop the thread, take this handle and then send [`WAKE_UP`] to the thread.
 static THREAD: Mutex<Option<JoinHandle<()>>> = Mutex::new(None);
-/// The signal that wakes the signal thread. SIGURG is ignored by default, so using it changes nothing for other
-/// processes that send it: their signal has no effect.
+/// The signal that wakes the signal thread. A SIGURG from another process has no effect here. That matches the default
+/// behaviour, which is to ignore SIGURG.
 const WAKE_UP: i32 = libc::SIGURG;
 
 /// Whether SIGTERM or SIGINT has arrived since this process first called [`run`](crate::run()). A program that calls
@@ -130,7 +130,8 @@ pub fn wait_for_shutdown(begin: impl FnOnce()) -> Result<(), ExitError> {
     Ok(())
 }
 
-/// Starts a graceful shutdown of all cores, as SIGTERM does. Does nothing if a shutdown has already begun.
+/// Starts a graceful shutdown of all cores, as SIGTERM does. Does nothing if this function has been called before, or
+/// if SIGTERM or SIGINT has already arrived.
 pub fn terminate() {
     static HAS_BEGUN: AtomicBool = AtomicBool::new(false);
     // A second signal would exit the process immediately, even in the middle of a write.

@@ -16,7 +16,7 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The delay before accepting is retried after descriptors ran out.
+/// If descriptors or memory run out, a listener waits this long before it tries to accept again.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The largest tolerated difference between the connection counts of two cores. If the accepting core's count exceeds
 /// that of the least busy core by more than this, the accepting core passes the new connection to that core.
@@ -191,7 +191,8 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// Registers a connection that the service of another core has moved here. It is dropped if the service has finished.
+    /// Registers a connection that the service of another core has moved here. It is dropped if this core's service has
+    /// finished.
     pub(crate) fn add_moved(&mut self, from: Address, fd: OwnedFd) {
         if !self.lifecycle.is_finished() {
             let opened = Opened::Accepted { listener: ListenerId::MOVED, from, identity: None };
