@@ -18,7 +18,7 @@ const IN_FLIGHT_MAX: usize = 64;
 struct Node {
     group: Group,
     logged: u64,
-    /// Whether the node has received a message that contradicts its own state. The node then halts, as it would in production.
+    /// Whether the node has received a message that contradicts the node's state. The node then halts, as it would in production.
     is_halted: bool,
 }
 

@@ -137,7 +137,7 @@ fn ours(bytes: &[u8]) -> (Vec<ParsedRequest>, Option<Fault>, bool) {
     (all, None, true)
 }
 
-/// Returns whether hyper may accept a request that we refuse with this fault. Each case is deliberate.
+/// Returns whether our parser is deliberately stricter than hyper about this fault.
 fn is_stricter(fault: Fault) -> bool {
     matches!(
         fault,

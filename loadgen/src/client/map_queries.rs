@@ -41,15 +41,15 @@ struct Query {
     previous_started: Instant,
     deadline: Instant,
     replies: Replies,
-    /// The number of replies to login commands that must still be skipped before the reply that contains the map.
+    /// The number of login replies that have yet to be skipped. The reply with the map comes after them.
     logins_left: usize,
 }
 
 /// One node's view of the cluster.
 pub(super) struct FetchedMap {
     pub(super) ranges: Vec<SlotRange>,
-    /// When the previous query started. This map can change the owner of a slot only if the slot's current owner has been suspected of
-    /// failing since that time.
+    /// The start time of the previous query. This map can reassign a slot only if the slot's current owner was marked as suspect after that
+    /// time.
     pub(super) suspects_after: Instant,
 }
 

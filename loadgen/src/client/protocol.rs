@@ -9,7 +9,7 @@ use wire::{Outcome, frame, resp};
 /// The maximum size of a framed-text reply: the largest value plus the text around it.
 const FRAME_BYTES_MAX: usize = (16 << 20) + 1024;
 
-/// Appends the request for `operation` to `into`. Only writes use `value`.
+/// Appends the request for `operation` to `into`. `value` is used only for a `Set` operation.
 pub(super) fn write_request(
     protocol: &Protocol,
     into: &mut Vec<u8>,

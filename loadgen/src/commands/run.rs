@@ -29,8 +29,8 @@ pub(super) fn run(plan: RunPlan) -> Result<u8, ExitError> {
     Ok(status(&report))
 }
 
-/// Returns the exit status according to `--strict` and `--fail-if`. Each `--fail-if` condition that is true is printed to standard error.
-/// This also happens if the run is invalid and `--strict` therefore determines the status.
+/// Returns the exit status according to `--strict` and `--fail-if`. Each `--fail-if` condition that is true is printed to standard error,
+/// even if the run is invalid and `--strict` determines the status.
 pub(super) fn status(report: &Report) -> u8 {
     let failures = report.failures();
     failures.iter().for_each(|failure| eprintln!("FAILED: {failure}"));

@@ -18,7 +18,7 @@ pub(crate) struct RequestTimes {
     /// The part of the send delay that the generator caused. It begins when the request is due and a connection is
     /// free, and ends when the request is sent.
     pub(crate) generator_delay: u64,
-    /// From the kernel receiving the reply to loadgen reading it.
+    /// From when the kernel received the reply until loadgen read it.
     pub(crate) read_delay: u64,
 }
 
@@ -100,7 +100,7 @@ type Counts = Vec<(u64, u64)>;
 
 /// Older agents send a histogram of the generator delay at this index of their list of histograms. To keep the other indices compatible,
 /// serialization inserts an empty histogram here, and deserialization discards the histogram at this index. Older agents also do not send
-/// `undelayed`, so deserialization uses a copy of `response` if it is missing.
+/// `undelayed`, so for their results deserialization uses a copy of `response` instead.
 const RELEASED_GENERATOR_DELAY: usize = 3;
 
 impl Serialize for Latencies {

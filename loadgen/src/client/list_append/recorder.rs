@@ -142,7 +142,7 @@ impl<'a> Client<'a> {
         Self { number, run, failover, transactions: Vec::new(), errors: BTreeMap::new() }
     }
 
-    /// Sends transactions until the run ends, and returns the time at which it stopped.
+    /// Sends transactions until the run ends, and returns the time at which this client stopped.
     fn send_load(&mut self) -> Duration {
         let run = self.run;
         while run.wait_for_turn() {

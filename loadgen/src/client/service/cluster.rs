@@ -1,6 +1,6 @@
 //! Sends each request to the cluster node that owns its key, and resends it after a redirect.
 //!
-//! A request for a node that refuses connections fails immediately, so that the other nodes still get their load. A request for a busy or
+//! If a node refuses connections, its requests fail immediately, so that the other nodes still get their load. A request for a busy or
 //! silent node waits in that node's queue. At a fixed rate, the queue does not affect the load on other nodes. In a closed loop, queued
 //! requests count as in flight, so a slow node throttles the load as it would throttle real clients.
 
@@ -67,7 +67,7 @@ impl Client {
                 let Some(routing) = &mut self.routing else { return };
                 let Some(QueuedRequest { request, asking }) = routing.pop_front(node) else { break };
                 if asking {
-                    // ASKING makes the node accept the next request although its slot is still being migrated.
+                    // ASKING makes the node accept the next request although the request's slot is still being migrated.
                     self.message.clear();
                     resp::write_request(&mut self.message, &[b"ASKING"]);
                     cx.write(conn, &self.message);

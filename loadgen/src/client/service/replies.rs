@@ -153,7 +153,7 @@ impl Client {
                     self.dialler.want_only(core::iter::empty());
                 }
                 // A run without a duration does not retry failed dials, because the run would otherwise wait forever for a server that is
-                // gone. In a cluster, however, dials are retried as long as any node still replies.
+                // gone. In a cluster, however, dials are retried while any node still replies.
                 let is_cluster_alive = is_routing && now.since(self.last_reply) < self.load.timeout;
                 if reads_back || is_cluster_alive || stage == Stage::Running && self.load.duration.is_some() {
                     self.dialler.retry(index, now);

@@ -84,8 +84,8 @@ impl Client {
         self.set_pacing_timer(cx.now(), cx);
     }
 
-    /// Takes the next request if one is due. Returns its due time and whether it is measured. Call this only when a
-    /// connection is free.
+    /// Takes the next request if one is due. Returns its due time and whether it is measured. Call this only when `has_room` returns
+    /// true.
     #[inline]
     fn take_due(&mut self, cx: &mut impl Context<Message = Message>) -> Option<(Instant, bool)> {
         let due = match self.pacing.next(cx.now(), self.window.until) {

@@ -1,6 +1,6 @@
 //! Searches for the highest rate at which a trial succeeds. The rate is doubled until a trial fails, and then the interval between the
-//! highest successful rate and the lowest failed rate is bisected. The highest successful rate is finally tried several times, because the
-//! outcome of a single trial near the limit is random.
+//! highest successful rate and the lowest failed rate is bisected. Finally, the highest successful rate is tried several times, because
+//! the outcome of a single trial near the limit is random.
 
 const TRIALS_MAX: usize = 64;
 /// The bisection ends when the lowest failed rate is within this factor of the highest successful rate.
@@ -31,7 +31,7 @@ pub(super) struct Search {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Found {
-    /// All trials at the first rate met the objective, and a trial at the second rate missed it.
+    /// A lower and a higher rate. All trials at the lower rate met the objective, and a trial at the higher rate missed it.
     Between(f64, f64),
     /// This rate met the objective. At higher rates the generator was the bottleneck, so the server's limit is unknown.
     AtLeast(f64),

@@ -1,8 +1,9 @@
 //! Finds the anomalies of each transaction and each key, and derives the dependencies between transactions.
 //!
-//! For each key, one read is chosen as the *reference*. It is the final read, which is sent after the load has ended, or the longest read
-//! if the key has no final read. All other reads of the key must be prefixes of the reference. RPUSH returns the new length of the list,
-//! which is the position of the appended value. Acknowledged appends can therefore be ordered even if no read returned their values.
+//! For each key, one read is chosen as the *reference*. This is normally the final read, which is sent after the load has ended. If the
+//! key has no final read, its longest read is chosen. All other reads of the key must be prefixes of the reference. RPUSH returns the new
+//! length of the list, which is the position of the appended value. Acknowledged appends can therefore be ordered even if no read returned
+//! their values.
 
 use super::anomalies::{Anomalies, AnomalyKind, Explanation};
 use super::cycles::report_cycles;
@@ -181,8 +182,8 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Reports each value of a read that was never sent, occurs twice, or comes from a failed append. Returns the order of the other
-    /// values.
+    /// Checks the values that a read returned. A value is reported if it was never sent, occurs twice, or comes from a failed append.
+    /// Returns the order of the other values.
     fn check_values(&mut self, of_key: &KeyHistory<'_>, Read { reader, values }: Read<'_>) -> Order {
         let (mut seen, mut order) = (BTreeSet::new(), Order::new());
         for (length, &value) in (1..).zip(values) {

@@ -14,8 +14,8 @@ pub(super) fn report_cycles(graph: &Graph, history: &[Transaction], anomalies: &
     }
 }
 
-/// Returns the shortest cycle through the dependency that is most likely to be the fault. That is the dependency that points furthest back
-/// in time: its `to` transaction was called the longest before its `from` transaction.
+/// Picks the dependency that points furthest back in time, and returns the shortest cycle through it. That dependency is the most likely
+/// to be the fault. The distance in time is measured between the calls of the `from` and `to` transactions.
 ///
 /// Besides transactions, the graph has a node for each time at which a transaction returned. A path through such nodes is
 /// merged into one edge, so every edge in the result connects two transactions.

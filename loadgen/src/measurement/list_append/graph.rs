@@ -1,8 +1,8 @@
 //! The graph of ordering constraints between transactions, and its strongly connected components.
 //!
-//! A transaction must come before every transaction that was called after it had returned. One edge for each such pair would need quadratic
-//! space. Instead, the graph has an extra node for each return time, and these nodes form a chain in time order. Each acknowledged
-//! transaction has an edge to its own return time. Each transaction also has an edge from the last return time before its call.
+//! If transaction A returned before transaction B was called, A must come before B. One edge for each such pair would need quadratic space.
+//! Instead, the graph has an extra node for each return time, and these nodes form a chain in time order. Each acknowledged transaction has
+//! an edge to its own return time. Each transaction also has an edge from the last return time before its call.
 
 use super::transaction::Transaction;
 
@@ -85,7 +85,7 @@ impl Graph {
                 }
                 let Some((node, position, remaining)) = path.last_mut() else { break };
                 match remaining.first() {
-                    // The edge stays in `remaining`, so that the next match arm handles the edge after `edge.to` has been visited.
+                    // The edge stays in `remaining`, so that the next match arm handles it when the search returns from `edge.to`.
                     Some(edge) if lowest[edge.to as usize] == UNVISITED => entering = Some(edge.to),
                     Some(edge) => {
                         lowest[*node as usize] = lowest[*node as usize].min(lowest[edge.to as usize]);
