@@ -73,8 +73,8 @@ fn main() {
 }
 
 fn run(waits_for_shutdown: bool, data: PathBuf) {
-    // A watchdog thread fails the test if the signal is lost. It starts in `on_ready`, so that it inherits the
-    // runtime's signal mask and cannot receive the signal itself.
+    // A watchdog thread fails the test if SIGTERM is lost. The thread starts in `on_ready`, so that it inherits the runtime's signal mask
+    // and cannot receive the signal itself.
     let mut config = RuntimeConfig::new("restarting", waits_for_shutdown);
     config.on_ready = Box::new(|| {
         std::thread::spawn(|| {

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 const SLOW: Duration = Duration::from_millis(40);
 
-/// Echoes its input. If the input contains `s`, it first spins until it has used [`SLOW`] of CPU time. Wall-clock time would not do,
-/// because the runtime does not warn about time that is lost to preemption.
+/// Echoes its input. If the input contains `s`, the service first spins until it has used [`SLOW`] of CPU time. Wall-clock time
+/// would not do, because the runtime does not warn about time that is lost to preemption.
 struct Worker {
     events: Vec<EventTiming>,
 }

@@ -561,7 +561,7 @@ fn supervisor_killed() {
     }
 }
 
-/// The process that the test kills. It starts a process tree on each of two cores and prints their PIDs.
+/// The process that the test kills. It starts a process tree on each of two cores, and prints the PIDs for the test to check.
 fn to_be_killed() {
     let mut supervisor = ProcessSupervisor::fork(2).unwrap();
     println!("{}", supervisor.process());

@@ -169,8 +169,8 @@ impl<C: Clone + Send> Runtime<C> {
         self.settings.on_ready = Box::new(move || {
             reactor::reclaim_signals();
             log::info!("{name} runs on {cores} {}", if cores == 1 { "core" } else { "cores" });
-            // Start the metrics thread only now. A thread that was started before the runtime blocked its signals would
-            // not inherit that mask, and could receive signals that are meant for the runtime.
+            // Start the metrics thread only now. If it started earlier, it would not inherit the runtime's signal mask, and could receive
+            // signals that are meant for the runtime.
             if let Some(port) = metrics {
                 metrics_server::start(port, collector);
             }

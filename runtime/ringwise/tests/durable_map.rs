@@ -41,8 +41,8 @@ impl Model {
         }
     }
 
-    /// Checks that the node has recovered all acknowledged writes, and that of each core's unacknowledged writes it has recovered only the
-    /// oldest ones, without a gap.
+    /// Checks that the node has recovered all acknowledged writes. If it has also recovered some of a core's unacknowledged writes, they
+    /// must be the oldest ones, without a gap.
     fn check_recovery(&mut self) {
         let recovered = std::mem::take(&mut self.recovered);
         for writes in std::mem::take(&mut self.unacknowledged).values() {

@@ -28,7 +28,8 @@ struct Plan {
     cancel_after: Option<Duration>,
 }
 
-/// Sends the requests of a plan. It also answers one request on each accepted connection with that request's path.
+/// Sends the requests of a plan. It also serves one request on each accepted connection, and responds with that request's
+/// path.
 struct Caller {
     requests: Vec<ClientRequest>,
     http: HttpClient<usize>,

@@ -178,7 +178,7 @@ impl Log {
         (kept, torn)
     }
 
-    /// Replays the snapshot and then the records, as a service receives them before it starts.
+    /// Replays the snapshot and then the records. A service receives them in `on_recover`, between `start` and `on_ready`.
     pub(crate) fn replay(&self, mut deliver: impl FnMut(Recovered<'_>)) {
         for part in &self.snapshot {
             deliver(Recovered::SnapshotPart(part));

@@ -1,4 +1,4 @@
-//! Aliases that keep the names of earlier releases working. Do not add new API here.
+//! Aliases for names from earlier releases, so that existing programs still compile. Do not add new API here.
 
 use crate::Simulation;
 use crate::simulation::client;

@@ -1,5 +1,5 @@
 //! Tests of the links (TCP connections) between cluster nodes, with each node in a real process. Messages must arrive in order and without
-//! gaps while a link is up. A failed link must be reported and must reconnect. A wrong key must be refused with a message, and a network
+//! gaps while a link is up. A failed link must be reported and must reconnect. A wrong key must be refused with a warning, and a network
 //! partition must be detected.
 //!
 //! Each node is another run of this binary. The last test partitions network namespaces that are joined by a bridge, so

@@ -2,8 +2,8 @@
 //! quiet periods in which the cores sleep. If a core misses a wake-up, a response is slow. The test fails on any slow response that a pause
 //! of the machine does not explain.
 //!
-//! The test binary runs itself as the server, so that the supervisor is forked before any thread. For a full-length
-//! run: `RINGWISE_MIXED_SECONDS=600 RINGWISE_MIXED_CONNECTIONS=10000 cargo test --release -p reactor --test mixed`.
+//! The test binary runs itself as the server, so that the supervisor is forked before any thread exists. For a full-length run:
+//! `RINGWISE_MIXED_SECONDS=600 RINGWISE_MIXED_CONNECTIONS=10000 cargo test --release -p reactor --test mixed`.
 
 mod client;
 mod machine_pauses;

@@ -150,7 +150,7 @@ impl<S: 'static> App<S> {
     shortcut!(patch, Patch, "Adds a [route](Self::route) for PATCH.");
     shortcut!(delete, Delete, "Adds a [route](Self::route) for DELETE.");
 
-    /// Adds a task that core 0 starts once the stored data is loaded, such as a loop that removes expired entries.
+    /// Adds a background task, such as a loop that removes expired entries. Core 0 starts it after the stored data is loaded.
     ///
     /// If the task fails or panics, the error is logged and the task starts again a second later. If it returns `Ok`,
     /// it does not run again. A shutdown cancels the task at its current `await`.

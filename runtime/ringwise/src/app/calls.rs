@@ -1,4 +1,4 @@
-//! Runs jobs on the cores that own their data, and returns each result to the future that awaits it.
+//! Runs each job on the core that owns the job's data, and returns the result to the future that awaits it.
 
 use super::error::HttpError;
 use super::handle::{Caller, Change, Core, Job, Outcome, Store};
@@ -48,8 +48,8 @@ impl<S: 'static> Calls<S> {
         self.receive(from, parcel.open().expect("an app sends only envelopes"), cx);
     }
 
-    /// A job's result is held back until the data that the job read or wrote is durable. This method sends the next such result that is
-    /// ready to the core that requested the job. Returns false if no result is ready.
+    /// A job's result is held back until the data that the job read or wrote is durable. If such a result is ready, this method sends
+    /// it to the core that requested the job. Returns false if no result is ready.
     pub(super) fn release_durable(&mut self, cx: &mut impl Context) -> bool {
         let Some((caller, outcome)) = self.store.released() else { return false };
         self.send(caller.core, Envelope::Result(caller.call, outcome), cx);

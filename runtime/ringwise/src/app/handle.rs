@@ -1,6 +1,6 @@
 //! The handle through which handlers use their core.
 //!
-//! All I/O goes through the service's `Context`. A future cannot keep that context, because it is borrowed for only one event. The handle
+//! All I/O goes through the service's `Context`. That context is borrowed for only one event, so a future cannot keep it. The handle
 //! therefore queues operations, and the service starts them as soon as the future has been polled.
 
 use super::error::HttpError;
@@ -129,8 +129,8 @@ impl<S: 'static> Core<S> {
         access(&mut self.0.state.try_borrow_mut().expect("`Core::state` was called within its own closure"))
     }
 
-    /// Runs a closure on the state of any core, and returns its result. If a core makes several calls to the same core, they run in the
-    /// order in which they were made.
+    /// Runs a closure on the state of any core, and returns its result. Calls with the same source core and the same destination core run
+    /// in the order in which they were made.
     ///
     /// # Panics
     /// Panics if there is no such core. The future panics if the closure has panicked.
@@ -194,8 +194,8 @@ impl<S: 'static> Core<S> {
 
     /// Runs a task on this core. The task keeps running after the handler has responded. If it returns an error, the error is logged.
     ///
-    /// After SIGTERM, the task may run until the [shutdown timeout](crate::Runtime::shutdown_timeout). Tasks are not persisted, so an
-    /// unfinished task is lost if the process crashes.
+    /// After SIGTERM, the task is allowed to run until the [shutdown timeout](crate::Runtime::shutdown_timeout). Tasks are not persisted,
+    /// so an unfinished task is lost if the process crashes.
     pub fn spawn(&self, task: impl Future<Output = Result<(), HttpError>> + 'static) {
         self.queue(Operation::Spawn(Box::pin(task)));
     }

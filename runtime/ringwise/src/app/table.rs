@@ -20,9 +20,9 @@ use std::ops::Bound;
 ///
 /// An operation on one key is atomic, and completes only when everything that it has written or read is on disk. There are no transactions
 /// across keys. The program needs a [data directory](crate::Runtime::data), and it also keeps all values in memory. Values are stored as
-/// JSON, so a field that you add to `V` later needs `#[serde(default)]` or an `Option` type. Otherwise the existing values cannot be read.
-/// JSON cannot represent NaN or infinity, so writing such a float fails. If the float is inside an `Option`, the write succeeds but stores
-/// `None`.
+/// JSON, so if you later add a field to `V`, give it `#[serde(default)]` or an `Option` type. Otherwise the existing values cannot be
+/// read. JSON cannot represent NaN or infinity, so writing such a float fails. If the float is inside an `Option`, the write succeeds but
+/// stores `None`.
 ///
 /// # Errors
 /// When the disk fills up, the operations in progress wait for room. Later writes fail with status 507. A read fails with 507 only if it

@@ -1,7 +1,7 @@
 //! Replaces a map's log with a snapshot, which is written in steps while the map keeps changing.
 //!
 //! A snapshot replaces only the records from before its first step, so recovery replays every later change on top of it. The snapshot may
-//! already contain some of those changes. It is therefore committed only once those changes are durable in the log. Otherwise, after a
+//! already contain some of those changes. It is therefore not committed until those changes are durable in the log. Otherwise, after a
 //! crash, a write could survive in the snapshot while an earlier write was lost with the log.
 
 use super::DurableMap;

@@ -32,8 +32,8 @@ const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(10);
 pub struct Config {
     /// All nodes, including this one. The list cannot change during the life of the cluster.
     pub nodes: Vec<NodeId>,
-    /// A follower starts an election if it receives no message from the leader for a random time between one and two times this timeout.
-    /// The timeout should be at least ten times the round-trip time, and must be at least 10 ms. The default is 300 ms.
+    /// A follower starts an election if it receives no message from the leader for a random period between this timeout and twice this
+    /// timeout. The timeout should be at least ten times the round-trip time, and must be at least 10 ms. The default is 300 ms.
     pub election_timeout: Duration,
     /// The time after which a pending write or read fails. The default is 2 s.
     pub request_timeout: Duration,
