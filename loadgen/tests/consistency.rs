@@ -1,5 +1,5 @@
-//! Checks that loadgen detects a server that serves stale reads or loses acknowledged writes, and reports nothing for a
-//! correct server.
+//! Checks that loadgen detects a server that serves stale reads or loses acknowledged writes. Also checks that loadgen
+//! reports nothing for a correct server.
 
 mod support;
 

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct WriteCounts {
     pub(crate) acknowledged: u64,
-    /// The number of acknowledged writes that were lost. A write is lost if, after the run, its key was missing or held an older value. A
-    /// value counts as older if its own write had been acknowledged before the write in question was called.
+    /// The number of acknowledged writes that were lost. A write W is lost if, after the run, its key was missing or held an older value.
+    /// A value is older if it came from a write that was acknowledged before W was called.
     pub(crate) lost: u64,
     /// Keys that could not be read after the run. Writes lost on these keys are not counted.
     pub(crate) unread_keys: u64,

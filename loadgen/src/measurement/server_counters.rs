@@ -1,6 +1,6 @@
 //! Reads the server's own request counter before and after a run. A mismatch with loadgen's count reveals replies that did not come from
 //! the server, such as replies from a proxy. If `--metric` is given, loadgen reads that Prometheus counter. Otherwise, it queries a RESP
-//! server with INFO. If the counter cannot be read, no comparison is reported.
+//! server with INFO. A comparison is reported only if the counter could be read both times.
 
 use crate::plan::{Load, Protocol, connect, query_server, request_target};
 use std::io::{self, Read as _};
@@ -39,9 +39,9 @@ pub(crate) struct CounterReading {
 
 impl CounterReading {
     /// Reads the request counter. If `metric` (`http://host:port/path#name`) is given, the result is the sum of all series of that metric.
-    /// Otherwise, the result is the sum of the counters that INFO returns on all targets. Returns `None` if the server does not provide a
-    /// counter. Fails if the server requires a password that was not given, or if the query times out. In both cases, every request of the
-    /// run would fail too.
+    /// Otherwise, the result is the sum of the counters that INFO returns on all targets, or `None` if a target provides no counter. Fails
+    /// if `metric` cannot be read. Also fails if a target requires a password that was not given, rejects the login, or does not answer
+    /// INFO in time, because every request of the run would then fail too.
     pub(crate) fn read(load: &Load, metric: Option<&str>) -> Result<Option<Self>, String> {
         match (metric, &load.protocol) {
             (Some(metric), _) => scrape(metric, load.login.transport.credentials.as_deref())

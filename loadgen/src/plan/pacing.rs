@@ -1,9 +1,9 @@
 //! Computes when each request is due.
 //!
 //! At a fixed rate, due times depend only on the start of the run, so neither a slow server nor a late generator shifts them. A request
-//! that cannot be sent on time keeps its due time, and its wait counts towards its response time. This avoids coordinated omission, the
-//! error of leaving out the requests that a stalled server kept the generator from sending. In a closed loop, a request is due whenever a
-//! connection is free.
+//! that cannot be sent on time keeps its due time, and its wait counts towards its response time. This avoids *coordinated omission*: if
+//! a generator stops sending while the server stalls, its results omit the requests that would have waited. In a closed loop, a request
+//! is due whenever a connection is free.
 //!
 //! Arrivals at a fixed rate are either evenly spaced or a Poisson process, which models many independent users. The
 //! Poisson processes of all cores add up to a single Poisson process with the total rate.

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long an idle worker on a dedicated core spins before it sleeps. Spinning avoids the latency of waking up, which matters only at high
-/// request rates. At those rates, requests are due less than this time apart, so the worker never sleeps.
+/// request rates. At those rates, the interval between requests is shorter than `SPIN`, so the worker never sleeps.
 const SPIN: Duration = Duration::from_millis(1);
 /// The duration of a run for which neither a duration nor a number of requests is given.
 const DURATION: Duration = Duration::from_secs(10);

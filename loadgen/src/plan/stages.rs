@@ -1,4 +1,5 @@
-//! The stages of a run. All cores begin a stage together, once every core has finished the previous one.
+//! The stages of a run. All cores begin `Preloading` and `Running` together, after every core has finished the previous stage. Each core
+//! enters the later stages independently.
 
 use machine::Instant;
 

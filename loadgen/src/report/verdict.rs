@@ -1,9 +1,9 @@
 //! Decides whether a result is valid.
 //!
 //! If the generator cannot keep up or its machine stalls, the results reflect the generator rather than the server, yet
-//! they still look plausible. The generator measures how much it delayed each request itself, so it can compute what
-//! each reported figure, such as the p99, would have been without these delays. The delays invalidate a run only if
-//! they changed a figure. The verdict then shows that figure with and without the delays.
+//! they still look plausible. The generator measures its own delay for each request, so it can compute what each
+//! reported figure, such as the p99, would have been without these delays. The delays invalidate a run only if they
+//! changed a figure. The verdict then shows that figure with and without the delays.
 
 use crate::measurement::{ErrorKind, Statistics};
 use crate::options::format_micros;
@@ -15,8 +15,8 @@ use hdrhistogram::Histogram;
 /// covers the wake-up latency. For the higher percentiles, the tolerance covers the timer precision and the length of
 /// an event loop turn.
 const FIGURES: [(&str, f64, u64); 3] = [("p50", 0.5, 200), ("p90", 0.9, 500), ("p99", 0.99, 1_000)];
-/// If the generator's delays raise a percentile by more than its tolerance in `FIGURES`, the run is still valid as long
-/// as the increase is at most this fraction of the measured percentile.
+/// A delay in the generator invalidates the run only if it raises a percentile by more than both the tolerance in
+/// `FIGURES` and this fraction of the measured percentile.
 const CHANGE_MAX: f64 = 0.10;
 /// A percentile is checked only if at least this many requests lie above it. With fewer requests the percentile is too
 /// noisy, and a single late request would invalidate the run.

@@ -36,7 +36,7 @@ pub(crate) fn serve(serve_one: impl Fn(TcpStream) + Send + Sync + 'static) -> So
     address
 }
 
-/// Starts a server that answers PING itself and every other command with `reply(command)`.
+/// Starts a server that answers PING with PONG, and every other command with `reply(command)`.
 pub(crate) fn serve_replies(reply: impl Fn(&[String]) -> String + Send + Sync + 'static) -> SocketAddr {
     serve(move |mut stream| {
         let (mut received, mut chunk) = (Vec::new(), [0; 4096]);

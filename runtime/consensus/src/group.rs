@@ -87,8 +87,7 @@ pub enum Effect {
         /// The proposal's id.
         id: ProposalId,
     },
-    /// A read may now be served from the local state, which includes every write that was acknowledged before the read
-    /// began.
+    /// A read can now be served from the local state, which includes every write that was acknowledged before the read began.
     ReadReady {
         /// The read's id.
         id: ReadId,
@@ -195,7 +194,7 @@ impl Group {
         }
     }
 
-    /// Starts a group from a [`Replay`]. The entries that the replay has returned count as applied.
+    /// Starts a group from a [`Replay`]. An entry counts as applied if the replay has returned it.
     #[must_use]
     pub fn resume(me: NodeId, replay: Replay, config: Config, seed: Seed, now: Instant) -> Self {
         let mut group =
@@ -204,8 +203,8 @@ impl Group {
         group
     }
 
-    /// Replays a stored record. First pass the record that [`keep`](Self::keep) returned most recently, and then the records that were
-    /// logged after it.
+    /// Replays a stored record. Start with the record that [`keep`](Self::keep) returned most recently, and continue with the records that
+    /// were logged after it.
     ///
     /// # Errors
     /// Returns an error if the record is malformed or has a newer format. Do not start the group in that case.
@@ -259,8 +258,8 @@ impl Group {
             election_tick: election,
             heartbeat_tick: TICKS_PER_HEARTBEAT as usize,
             min_election_tick: election,
-            // The library requires the election timeout that `reseed_election_timeout` picks to be below this bound. A reluctant node has
-            // the longest timeout, a little over 6 times `election`.
+            // `reseed_election_timeout` picks the election timeout, and the library requires it to be below this bound. A reluctant node
+            // has the longest timeout, a little over 6 times `election`.
             max_election_tick: 8 * election,
             applied,
             max_size_per_msg: self.config.message_max as u64,
@@ -500,7 +499,7 @@ impl Group {
         self.reported.applied
     }
 
-    /// Returns the index of the last entry in this node's log, which may be neither durable nor committed.
+    /// Returns the index of the last entry in this node's log. That entry is not necessarily durable or committed.
     #[must_use]
     pub fn last_index(&self) -> u64 {
         self.running_node().map_or(0, |node| node.raft.raft_log.last_index())
@@ -547,7 +546,8 @@ impl Group {
         self.running_node().map_or(0, |node| node.raft.raft_log.committed)
     }
 
-    /// On the leader, returns the last index that each other member is known to have on disk. Empty on other nodes.
+    /// Returns the other members, each with the last index that it is known to have on disk. The result is empty unless this node is the
+    /// leader.
     #[must_use]
     pub fn progress(&self) -> Vec<(NodeId, u64)> {
         let Some(node) = self.running_node().filter(|node| node.raft.state == StateRole::Leader) else {

@@ -37,9 +37,9 @@ impl Outcome {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Transaction {
     pub(crate) connection: u32,
-    /// The time before the request was sent, in nanoseconds since the start of the run.
+    /// The time just before the request was sent, in nanoseconds since the start of the run.
     pub(crate) called: u64,
-    /// The time after the reply was read or the client gave up, in nanoseconds since the start of the run.
+    /// The time just after the reply was read or the client gave up, in nanoseconds since the start of the run.
     pub(crate) returned: u64,
     pub(crate) outcome: Outcome,
     pub(crate) steps: Box<[Step]>,

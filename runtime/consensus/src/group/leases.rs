@@ -1,10 +1,9 @@
 //! Leader leases, which let a leader serve linearizable reads without contacting the other nodes for each read.
 //!
-//! A node *withholds its vote* for a fixed time after startup and after each message from a leader: it neither grants a
-//! vote nor starts an election. The leader obtains a lease by starting a read (`Group::read_index`). Once that read is
-//! confirmed, a majority of the nodes has received a heartbeat since the read began, and each of those nodes is
-//! withholding its vote. No other leader can therefore be elected until the fixed time has passed, counted from the
-//! start of the read.
+//! A node *withholds its vote* for a fixed time after startup and after each message from a leader: it neither grants a vote nor starts an
+//! election. The leader obtains a lease by starting a read (`Group::read_index`). Confirmation of that read proves that a majority of the
+//! nodes received a heartbeat after the read began. Each of those nodes is withholding its vote. No other leader can therefore be elected
+//! until the fixed time has passed, counted from the start of the read.
 
 use crate::config::TICKS_PER_HEARTBEAT;
 use crate::group::Group;
@@ -26,9 +25,9 @@ impl Group {
         self.raft().set_batch_append(false);
     }
 
-    /// Returns the length of a lease. If a leader calls [`read_index`](Self::read_index) and gets `ReadReady` in the
-    /// same term, no other node becomes the leader within this time after the call. This guarantee holds as long as the
-    /// speeds of the nodes' clocks differ by at most 25 %.
+    /// Returns the length of a lease. If a leader calls [`read_index`](Self::read_index) and gets `ReadReady` in the same term, no other
+    /// node becomes the leader within this time after the call. This guarantee holds if the speeds of the nodes' clocks differ by at most
+    /// 25 %.
     ///
     /// A [transfer](Self::transfer_leadership) ignores leases. Stop using the lease before a transfer, and [step
     /// down](Self::step_down) if the transfer fails. Resuming the lease would be unsafe, because the message that makes

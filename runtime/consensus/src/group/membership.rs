@@ -1,8 +1,7 @@
 //! Creates (founds) a new cluster, refuses data from other clusters, and replaces members that have lost their disks.
 //!
-//! A node with an empty disk cannot know whether it has voted before, so it must not act as the member that it may once
-//! have been. It generates a random member ID, stores the ID, and keeps sending [`Hello`] messages until it is a voter
-//! and knows a leader. There are two possible outcomes:
+//! A node with an empty disk cannot know whether it has voted before, so it must not reuse an earlier member ID. It generates a random
+//! member ID, stores the ID, and keeps sending [`Hello`] messages until it is a voter and knows a leader. There are two possible outcomes:
 //!
 //! - **All** nodes report empty disks and the same node list. The node with the lowest number then founds a cluster
 //!   whose voters are exactly the member IDs that the nodes reported. A majority of empty disks would not be enough,
@@ -54,8 +53,8 @@ pub(crate) struct Membership {
     error: Option<IdentityError>,
 }
 
-/// Whether the identity is on disk. No `Hello` is sent until it is durable, because other nodes rely on the identity
-/// that a `Hello` announces.
+/// Whether the identity is on disk. No `Hello` is sent until the identity is durable, because other nodes rely on the identity that a
+/// `Hello` announces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Durability {
     Unwritten,
@@ -67,8 +66,9 @@ struct Peer {
     member: MemberId,
     nodes: Vec<NodeId>,
     cluster: Option<ClusterId>,
-    /// The log index that the peer must reach before it is promoted from learner to voter. It is set once, to the commit index at that
-    /// moment. Under constant load, the peer might never catch up with a commit index that keeps advancing.
+    /// The log index that the peer must reach before it is promoted from learner to voter. The leader sets it to the commit index when it
+    /// first checks the peer's progress. The value then stays fixed, because under constant load the peer might never catch up with a
+    /// commit index that keeps advancing.
     promote_at: Option<u64>,
 }
 
@@ -183,8 +183,8 @@ impl Group {
         Self::with_founders(me, nodes, config, seed)
     }
 
-    /// Like [`with_identity`](Self::with_identity), but `me` need not be among the founding `nodes`. A node that is not
-    /// a founder joins once both its own [roster](Self::set_roster) and the leader's roster contain it.
+    /// Like [`with_identity`](Self::with_identity), but `me` need not be among the founding `nodes`. A node that is not a founder joins
+    /// when both its own [roster](Self::set_roster) and the leader's roster contain it.
     ///
     /// # Panics
     /// Panics if `nodes` is empty, lists a node twice, or contains node 65,535.
