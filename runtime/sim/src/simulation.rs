@@ -71,8 +71,8 @@ pub struct Simulation<S: Service> {
     counts: Counts,
     rngs: RandomStreams,
     faults_stopped: bool,
-    /// The node and the message of each call of `Context::fail`. This is `None` unless the test has allowed failures, and such a call then
-    /// fails the test.
+    /// The node and the message of each call of `Context::fail`. This is `None` until the test calls `allow_failures`. While it is `None`,
+    /// a call of `Context::fail` fails the test.
     failures: Option<Vec<(NodeId, String)>>,
     /// Whether the test fails when a service breaks a rule that the reactor does not enforce, such as `FANOUT_MAX`.
     pub(crate) is_strict: bool,

@@ -13,11 +13,10 @@
 //! 4. When `j` cores join and none leave, each new core gets at least `16,384 / n` slots (rounded down) and at most
 //!    `bound(n)`. At most `j · bound(n)` slots therefore move. A new core gets more than its even share only if rule 5
 //!    requires that.
-//! 5. No remaining core exceeds `bound(n)`, unless every core that joined is already full. If the previous placement
-//!    was within its bound and a single core joins, the bound always holds as long as `n` is at most
-//!    [`CERTAIN_MEMBERS_MAX`]. With more members, shares are so small that rounding matters: the existing cores may have
-//!    more excess slots in total than the new core may own. Rule 2 forbids moving those slots to any other core, so some cores
-//!    then stay above the bound.
+//! 5. No remaining core exceeds `bound(n)`, unless every core that joined is already full. The bound always holds if the previous
+//!    placement was within its bound, a single core joins, and `n` is at most [`CERTAIN_MEMBERS_MAX`]. With more members, shares
+//!    are so small that rounding matters: the existing cores can have more excess slots in total than the new core is allowed to
+//!    own. Rule 2 forbids moving those slots to any other core, so some cores then stay above the bound.
 
 use crate::hash::hash64;
 use crate::ring::{Member, Ring, points_of};

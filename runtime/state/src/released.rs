@@ -1,4 +1,4 @@
-//! Aliases that keep the names of earlier releases working. Do not add new API here.
+//! Aliases for the names that earlier releases used, so that existing programs still compile. Do not add new API here.
 
 use crate::queue::Queue;
 use crate::table::{EntryLocation, Table};

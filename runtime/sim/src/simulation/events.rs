@@ -31,8 +31,8 @@ pub(super) enum Event {
     Link(NodeId, NodeId),
     /// Two nodes try to connect.
     LinkTry(NodeId, NodeId),
-    /// A cut link times out. The number is the link's generation at the time of the cut. The event is ignored if the link has been repaired
-    /// since then, or if it has already ended, which changes its generation.
+    /// A cut link times out. The number is the link's generation at the time of the cut. A link gets a new generation each time it ends.
+    /// The event is ignored if the generation has changed or the link is no longer cut.
     LinkDies(NodeId, NodeId, u64),
     /// The first node learns that its link to the second is down.
     LinkDown(NodeId, NodeId, DisconnectReason),

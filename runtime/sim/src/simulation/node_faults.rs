@@ -17,7 +17,7 @@ enum NodeFault {
     Flap,
 }
 
-/// A flapping link is cut and repaired this many times. At most `FLAP_MAX` passes between one cut or repair and the next.
+/// A flapping link is cut and repaired this many times. The time from one cut or repair to the next is at most `FLAP_MAX`.
 const FLAPS: u8 = 5;
 const FLAP_MAX: Duration = Duration::from_millis(700);
 

@@ -121,8 +121,8 @@ impl<S: Service> Simulation<S> {
 
     /// Cuts the node's power. Writes that are not yet durable may be torn or lost.
     ///
-    /// Other nodes receive nothing more on their connections to this node. Such a connection is reset only after this node has restarted,
-    /// when data from the other node reaches it.
+    /// Other nodes receive nothing more on their connections to this node. Such a connection is reset only when this node has restarted and
+    /// then receives data on that connection.
     pub fn power_cut(&mut self, node: NodeId) {
         self.down(node, true);
     }

@@ -142,8 +142,8 @@ impl Table {
         self.list(name, |_, _| 0);
     }
 
-    /// Updates a segment's level in both segment indexes (see `segment_index.rs`). `count` returns the number of entries for which the
-    /// segment is to be listed. A count of 0 removes the segment from that index.
+    /// Updates a segment's level in both segment indexes (see `segment_index.rs`). For each index, `count` returns the entry count that
+    /// determines the level. A count of 0 removes the segment from that index.
     fn list(&mut self, name: SegmentName, count: fn(&Segment, Scope) -> usize) {
         for (scope, index) in Scope::BOTH.into_iter().zip(&mut self.indexes) {
             let segment = named_mut(&mut self.slots, name);

@@ -10,8 +10,8 @@ use super::relocation::Relocator;
 /// waste more space in the partly filled last chunk of each segment. This size wasted the least in measurements.
 pub(super) const CHUNK: usize = 384;
 
-/// The pointers to this many chunks are stored in the segment itself. Reaching any further chunk costs an extra cache miss. These chunks
-/// hold, for example, 56 records of 53 bytes.
+/// The pointers to this many chunks are stored in the segment itself. That is enough for 56 records of 53 bytes, for example. Reaching
+/// any further chunk costs an extra cache miss.
 const FIRST_CHUNKS: usize = 8;
 
 type Chunk = Box<[u8; CHUNK]>;

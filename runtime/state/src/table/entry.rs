@@ -8,8 +8,8 @@ use core::panic::{RefUnwindSafe, UnwindSafe};
 use machine::{Blob, WallTime};
 
 /// The average memory overhead of a small entry in bytes, when segments are two thirds full. The overhead consists of 5 bytes for the
-/// record header, 5 for the hash tag and offset, 5 for the entry's share of the segment and slot table, 5 for unused space at the ends of
-/// chunks, and 2 for allocator overhead.
+/// record header, 5 for the hash byte and offset that lookups use, 5 for the entry's share of the segment and slot table, 5 for
+/// unused space at the ends of chunks, and 2 for allocator overhead.
 pub const ENTRY_OVERHEAD: usize = 22;
 
 /// A value to be stored in a table.

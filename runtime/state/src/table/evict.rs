@@ -11,9 +11,9 @@ use super::segment_index::{Scope, SegmentName};
 use crate::slot::Slot;
 use machine::{Rng, WallTime};
 
-/// Sampling picks a random position in a random segment. If that position holds no entry, it retries up to this many times. After the last
-/// retry, sampling returns an existing entry from the segment that it picked last. More than a quarter of all positions in the index hold
-/// an entry, so fewer than one sample in a million reaches this limit.
+/// Sampling picks a random position in a random segment. If that position holds no entry, sampling retries up to this many times. After
+/// the last retry, it returns an existing entry from the segment that it picked last. More than a quarter of the positions that can be
+/// picked hold an entry, so fewer than one sample in a million reaches this limit.
 const REDRAWS_MAX: usize = 48;
 
 /// Selects the entries to evict when memory is full. The names in parentheses are those of the Redis configuration.

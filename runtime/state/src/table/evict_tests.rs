@@ -15,7 +15,8 @@ fn slot(number: u32) -> Slot {
     Slot::new(number as u16).unwrap()
 }
 
-/// Builds a table from `(slot, entry count)` pairs. One in every `expiring` entries has an expiry, or no entry if `expiring` is 0.
+/// Builds a table from `(slot, entry count)` pairs. One in every `expiring` entries has an expiry. If `expiring` is 0, no entry
+/// has an expiry.
 fn table(slots: &[(u32, u32)], expiring: u32) -> Table {
     let mut table = Table::new(&mut Seed::new(1).stream("keys"));
     for (of, count) in slots {

@@ -54,7 +54,8 @@ fn scan_returns_each_remaining_entry_once_while_segments_merge() {
     assert!((0..20_000u32).step_by(20).all(|number| shown.contains(&number.to_le_bytes()[..])));
 }
 
-/// Returns a table with one crowded slot, and many slots that have lost all but one entry. Few entries expire.
+/// Returns a table with one crowded slot, and many slots that have lost all but one entry. Half of the entries have an
+/// expiry.
 fn sparse() -> Table {
     let mut table = filled(0..100, |number| if number < 50 { LATER } else { Expiry::Never });
     for number in 100..200 {

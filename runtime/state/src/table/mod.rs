@@ -56,9 +56,9 @@ use size_classes::SizeClasses;
 use slot_table::SlotTable;
 use usage::Usage;
 
-/// The maximum number of entries that one call moves. For [`Table::expire_some`], the limit applies to each segment
-/// that it visits. About 64 keys whose hashes share their leading 24 bits would break the limit, but the keyed hash
-/// keeps clients from finding such keys.
+/// The maximum number of entries that one call moves. For [`Table::expire_some`], the limit applies to each segment that it visits. The
+/// limit could be exceeded if the hashes of about 64 keys had the same leading 24 bits. Clients cannot find such keys, because the hash
+/// function has a secret seed.
 pub const MOVES_MAX: usize = SEGMENT_ENTRIES_MAX;
 
 /// An empty slot table with at most this many segments is freed immediately, which takes about ten microseconds. Larger
