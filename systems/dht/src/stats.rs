@@ -40,7 +40,7 @@ pub(crate) struct Stats {
     pub(crate) slow_request: SlowRequest,
     pub(crate) slowlog: Slowlog,
     pub(crate) latency: LatencyMonitor,
-    /// The ACL denials that occurred when running scripts called commands. Each is paired with the connection of the script's client.
+    /// The ACL denials of commands that were called by scripts. Each denial is paired with the connection of the script's client.
     pub(crate) script_denials: Vec<(ConnId, Denial)>,
     /// The running totals of bytes read and bytes sent, as they were at the end of the last event.
     bytes_until: (u64, u64),

@@ -12,8 +12,8 @@ impl Dht {
     ///
     /// A message is sent by the core that executes its command, and a pipeline runs on several cores at once. A request that publishes
     /// therefore waits for the replies to all earlier ones. It is not known in advance whether a script publishes, but a script that runs
-    /// on another core blocks its client's later requests anyway. So a script has to wait in only two cases: this core is holding back
-    /// messages until the log is durable, or it has sent messages that other shards have yet to acknowledge.
+    /// on another core blocks its client's later requests anyway. So a script has to wait only if this core is holding back messages until
+    /// the log is durable, or if other shards have yet to acknowledge messages from this core.
     #[inline(never)]
     pub(super) fn postpone_for_messages(&self, session: &mut Session, command: &Command) -> bool {
         let (flags, may_run_script) = match &session.multi {

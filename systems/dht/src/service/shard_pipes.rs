@@ -19,8 +19,8 @@ use machine::blob::BLOB_MIN;
 use machine::{Input, Instant};
 use std::collections::BTreeMap;
 
-/// A forwarded request is retried for this many times as long as a request normally waits for a leader, because a move of slots may involve
-/// several elections.
+/// A forwarded request is retried for longer than a request normally waits for a leader, because moving slots may involve several
+/// elections. This is the ratio of the two time limits.
 const PATIENCE_FACTOR: u32 = 4;
 
 impl Dht {

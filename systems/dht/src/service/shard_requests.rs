@@ -18,8 +18,8 @@ use machine::{Instant, Piece};
 use state::Slot;
 use wire::resp::{self, write_request};
 
-/// Forwarded requests are kept until they are answered. When those of one client add up to this many bytes, no further request is read from
-/// the client until all of them have their replies.
+/// Forwarded requests are kept until they are answered. When one client's kept requests add up to this many bytes, reading from that client
+/// stops until all its requests have been answered.
 const KEPT_BYTES_MAX: usize = 512 * 1024;
 
 impl Dht {

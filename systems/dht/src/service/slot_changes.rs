@@ -52,7 +52,7 @@ impl Dht {
             );
         }
         let Some(old) = old.filter(|old| old.topology.states != new.topology.states) else { return };
-        // End the pipes from nodes that have become unreachable, if they hold a blocked command. That command would otherwise pop an
+        // End each pipe that holds a blocked command and comes from a node that has become unreachable. That command would otherwise pop an
         // element that no client receives.
         let is_lost = |disk| !new.is_reachable(disk) && old.is_reachable(disk);
         self.clients.dismiss_pipes_if(
@@ -116,7 +116,7 @@ impl Dht {
         self.slot_changes.digest.get_or_insert_with(compute).1
     }
 
-    /// Ends the subscriptions of cluster clients to the shard channels whose slots have moved to another shard.
+    /// Unsubscribes cluster clients from the shard channels whose slots have moved to another shard.
     #[inline]
     pub(super) fn end_moved_subscriptions(&mut self, cx: &mut impl DhtContext) {
         let version = self.engine.ownership_version();

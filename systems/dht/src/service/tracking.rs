@@ -34,7 +34,7 @@ impl Dht {
             TrackingCommand::Caching(answer) => {
                 check_caching(session.tracking.as_ref().map(|tracking| tracking.mode), answer)?;
                 // CLIENT CACHING applies to the commands that follow it. Inside EXEC, it is carried out after the transaction's data
-                // commands have run, so the flag is not set. Otherwise it would apply to the first command after EXEC.
+                // commands have run, so `has_caching` is not set. Otherwise that flag would apply to the first command after EXEC.
                 session.set_caching(self.shard.core, !session.is_in_transaction);
             }
             TrackingCommand::GetRedirect => {

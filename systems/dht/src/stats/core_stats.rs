@@ -28,7 +28,7 @@ pub struct CoreStats {
     /// Clients whose command has blocked.
     pub blocked: u64,
     pub blocked_with_timeout: u64,
-    /// The keys that clients are waiting for, and those among them whose deletion would end a wait.
+    /// The number of keys that clients are waiting for, and how many of those keys would end a wait if they were deleted.
     pub blocking_keys: u64,
     pub blocking_keys_on_deletion: u64,
     /// Clients that have subscribed to a channel or a pattern.

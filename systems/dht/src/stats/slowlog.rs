@@ -1,8 +1,8 @@
 //! SLOWLOG, which records the events that took at least `slowlog-log-slower-than`. An event may contain many requests. Such an event is
 //! logged once, with its total time and [the request](crate::stats::slow_request) that was probably the slowest.
 //!
-//! A command that spans several cores is timed separately on each core. A slow part is logged by the core that executed it, and that entry
-//! shows the core that sent the request in place of the client's address.
+//! A command that spans several cores is timed separately on each core. A slow part is logged by the core that executed it. Instead of the
+//! client's address, that entry shows the core that sent the request.
 
 use core::cmp::Reverse;
 use machine::ShardInfo;

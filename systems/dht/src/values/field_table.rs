@@ -27,8 +27,9 @@ const PAGE_MAX: usize = 256;
 /// The number of bits of the seed's fingerprint in a scan cursor. It is small enough for a JavaScript number to represent every cursor
 /// exactly.
 const FINGERPRINT_BITS: u32 = 20;
-/// The approximate number of bytes that one call of [`FieldTable::free_some`] frees. The number is small, because the allocator returns all
-/// memory pages that were freed in the last 100 ms to the operating system at once. Returning 150 MB blocks the core for 10 ms.
+/// The approximate number of bytes that one call of [`FieldTable::free_some`] frees. The number is small, because the allocator collects
+/// the memory pages that were freed in the last 100 ms, and returns them to the operating system all at once. Returning 150 MB blocks the
+/// core for 10 ms.
 const FREE_BYTES: usize = 192 * 1024;
 /// The maximum number of directory pages whose segments one call of [`FieldTable::free_some`] groups by address.
 const PAGES_GROUPED_MAX: usize = 8;
