@@ -3,8 +3,8 @@
 //!
 //! These invariants hold for any order of entries:
 //!
-//! - A job's outcome never changes unless the job is retried. Only its last attempt can end it, and the result of any other attempt is only
-//!   stored, as a *late result*.
+//! - A job's outcome never changes unless the job is retried. Only the last attempt can end the job. The result of any other attempt is
+//!   only stored, as a *late result*.
 //! - A job marked `at_most_once` is assigned at most once.
 //! - A job is assigned only while all of its prerequisites are met.
 //! - An idempotency key identifies one job for as long as that job is stored.

@@ -54,7 +54,8 @@ pub(crate) struct Worker {
     pub(crate) lease: OwnLease,
     /// The lease expiry that was last sent to the process supervisor.
     supervised_until: Instant,
-    /// Set during a shutdown. Holds the time at which programs get SIGKILL, and the maximum time by which SIGTERM may precede it.
+    /// Set during a shutdown. Holds the time at which programs get SIGKILL, and the maximum grace period between SIGTERM and
+    /// SIGKILL.
     shutdown: Option<(Instant, Duration)>,
     attempts: BTreeMap<AttemptId, Attempt>,
     by_process: BTreeMap<ChildId, AttemptId>,
@@ -103,7 +104,7 @@ impl Worker {
         self.given_up.iter().copied().collect()
     }
 
-    /// Whether an attempt has not ended on this worker, or may still start here.
+    /// Whether this worker is running the attempt, still holds the attempt's result, or might start the attempt later.
     pub(crate) fn needs(&self, id: AttemptId, store: &JobStore) -> bool {
         self.attempts.contains_key(&id) || is_assigned(store, id, self.me, self.boot_id)
     }

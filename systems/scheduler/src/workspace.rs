@@ -22,7 +22,8 @@ use std::collections::BTreeMap;
 /// Marks the results of the blocking work that workspaces run on the thread pool.
 pub(crate) const WORKSPACES: Ticket = Ticket(u64::from_be_bytes(*b"job dirs"));
 
-/// At most this many workspaces unpack inputs at the same time, and at most this many store outputs. The others wait.
+/// The maximum number of workspaces that unpack inputs at the same time. The same limit applies separately to the workspaces that
+/// are storing outputs. Further workspaces wait.
 const TRANSFERS_MAX: usize = 16;
 
 type AttemptId = (JobId, u32);

@@ -30,7 +30,7 @@ impl Node {
         );
     }
 
-    /// Whether this node is the leader, and a job may depend on the leases that it grants.
+    /// Whether this node is the leader and some job might depend on the leases that this node grants.
     fn needs_confirmation(&self) -> bool {
         self.leader
             .as_ref()

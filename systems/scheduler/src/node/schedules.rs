@@ -1,5 +1,5 @@
-//! The leader's timer for schedules. It proposes the steps that are due in batches, and waits for one batch to be applied before it
-//! proposes the next.
+//! The leader's timer for schedules. It groups the due steps into batches, and proposes each batch only after the previous batch has been
+//! applied.
 //!
 //! A *step* advances one schedule to the present, and starts the runs that are due. See `schedule/position.rs`.
 

@@ -5,8 +5,8 @@
 //!
 //! - If either day field starts with `*`, a day must match both fields. Otherwise a match of either field is enough.
 //! - If the minute or the hour starts with `*`, the expression occurs whenever the local clock matches it, even in an hour that a
-//!   daylight-saving change repeats. Otherwise it specifies fixed times of day. A fixed time that the change repeats occurs only once, and
-//!   a fixed time that the change skips occurs at the moment of the change.
+//!   daylight-saving change repeats. Otherwise it specifies fixed times of day. If a daylight-saving change repeats such a time, the
+//!   expression occurs only once. If a change skips such a time, the expression occurs at the moment of the change.
 
 use croner::Cron;
 use croner::parser::CronParser;

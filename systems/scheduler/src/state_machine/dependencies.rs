@@ -137,8 +137,8 @@ impl JobStore {
         }
     }
 
-    /// Processes the work list until it is empty. It skips a job that has a failed prerequisite, revives a skipped job whose prerequisite
-    /// was retried, and queues further elements of an array. Each such change can add more jobs to the list.
+    /// Processes the work list until it is empty. A job with a failed prerequisite is marked as skipped. A skipped job is revived if its
+    /// prerequisite was retried. An array queues more of its elements. Each such change can add more jobs to the list.
     pub(super) fn settle(&mut self, at: AppliedEntry) {
         while let Some(id) = self.unsettled.pop_front() {
             let Some(job) = self.job(id) else { continue };

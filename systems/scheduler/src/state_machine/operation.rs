@@ -53,8 +53,8 @@ impl JobStore {
         let at = self.begin_entry(index, entry.at_ms);
         let reply = match self.topics.origins.insert(entry.origin) {
             true => self.dispatch(at, entry.operation),
-            // This entry is a duplicate. Normally the client has already received the reply to the original entry. It sees this
-            // error only if its node installed a snapshot instead of applying the original entry.
+            // This entry is a duplicate. Normally the client has already received the reply to the original entry. The client
+            // sees this error only if its node installed a snapshot instead of applying the original entry.
             false => Reply::error(503, "the request was processed, but this node has lost the response"),
         };
         self.finish_entry(at);

@@ -12,8 +12,8 @@ const ORIGINS_MAX: usize = 4096;
 pub(super) type OriginFields = (u16, u64, u64);
 
 /// The origins of the latest operations. An origin identifies a proposal. A node resends a proposal until the node has applied
-/// it, so the log can contain the proposal twice. That is harmless for a `Change`, which is idempotent. An operation may not be
-/// idempotent, so its duplicate must be skipped.
+/// it, so the log can contain the proposal twice. That is harmless for a `Change`, which is idempotent. An operation is not
+/// necessarily idempotent, so its duplicate must be skipped.
 #[derive(Serialize, Deserialize, Clone, Debug, Default)]
 pub(super) struct RecentOrigins(VecDeque<OriginFields>);
 

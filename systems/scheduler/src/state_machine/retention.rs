@@ -2,8 +2,8 @@
 //!
 //! An ended job is in one of three classes. Each has its own limits, so that no class can displace another:
 //!
-//! - A *pinned* job cannot be removed. A job is pinned if it is an element of an array, or belongs to an unfinished run. It is
-//!   also pinned if a job that may still run depends on it, or on another job of the same run.
+//! - A *pinned* job cannot be removed. A job is pinned if it is an element of an array, or belongs to an unfinished run. A job is
+//!   also pinned while it has a dependent that might still be executed. Pinning one job of a run pins all jobs of that run.
 //! - The jobs of a *failed run* are kept a week longer than others, so that someone can inspect and retry them.
 //! - All other jobs are *ordinary*, and expire after the result TTL.
 

@@ -3,8 +3,8 @@
 use super::{ApplyResult, Rejection};
 use crate::job::{HISTORY_MAX, Job, JobEvent, JobId, JobResult, JobSpec, JobState, LATE_MAX, LateResult};
 
-/// The failure reason of a program that was killed because its job was cancelled. The job keeps the output of such a result, and
-/// discards the rest of the result.
+/// The failure reason of a program that was killed because its job was cancelled. If a result has this reason, the job keeps
+/// only the result's output.
 pub(crate) const CANCELLED: &str = "it was cancelled";
 
 /// The entry that is being applied.
