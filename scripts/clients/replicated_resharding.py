@@ -21,8 +21,8 @@ from _shards import ShardedCluster
 from replicated_faults import OPTIONS, Campaign, check_nodes
 
 MACHINES = range(1, 10)
-# Keys that never change, and only give the cluster data to move. Until its last fault, an operation is limited to
-# SLOW_RATE bytes per second. At that rate, moving a third of these keys takes 17 s.
+# These keys never change. They exist only so that the cluster has data to move. An operation is limited to SLOW_RATE
+# bytes per second until all its faults have been injected. At that rate, moving a third of these keys takes 17 s.
 BALLAST = {f"ballast:{number}": b"%01000d" % number for number in range(300)}
 SLOW_RATE = 6000
 

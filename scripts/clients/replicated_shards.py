@@ -42,7 +42,7 @@ def sharding(machine: Machine, name: str, words: str) -> Any:
 
 
 def expect_shards(machine: Machine, *names: str) -> None:
-    """Waits until each of these nodes sees exactly these nodes, and a leader in every shard."""
+    """Waits until every node in `names` reports that the members are exactly `names` and each shard has a leader."""
     expected = sorted((name[0], machine.addresses[name]) for name in names)
 
     def is_complete(name: str) -> bool:

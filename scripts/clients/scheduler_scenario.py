@@ -1,5 +1,5 @@
-"""Runs five dependent jobs with files as an ordinary user. Meanwhile, the leader and a worker are killed, and the cluster
-grows from three nodes to five and then loses two of its original nodes.
+"""Runs a pipeline of five jobs as an ordinary user. The jobs pass files to each other. During the run, the leader and a
+worker are killed, and the cluster grows from three nodes to five and then loses two of its original nodes.
 
 Usage: scheduler_scenario.py PATH-OF-SCHEDULER [--full]
 

@@ -98,8 +98,8 @@ def test_all_types_arrive_with_the_changes_during_the_move_and_survive_a_restart
         begin_stalled_drain(shards)
         assert pipeline(target, "DBSIZE", "KEYS *", "RANDOMKEY", "FLUSHALL") == [0, [], None, b"OK"]
 
-        # The new replica receives the unfinished import as part of a snapshot. It runs on one core, so that its number
-        # of cores differs from that of the target's leader.
+        # The new replica receives the unfinished import as part of a snapshot. The replica runs on one core, so that
+        # its number of cores differs from that of the target's leader.
         shards.launch(TARGET_REPLICA, "b", "--cores", min(os.sched_getaffinity(0)))
         await_import(shards, TARGET_REPLICA)
         assert decoded(source.ask("EVAL", FILL, 0, 1601, 1700)) is None

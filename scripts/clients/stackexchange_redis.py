@@ -1,9 +1,9 @@
 """Tests the handshake from which StackExchange.Redis learns the server type, slot owners and database count.
 
 The library needs .NET, so this script replays a transcript of its requests instead. The library pipelines all these
-requests, and a later reply overrides what it has concluded from an earlier one. For example, it treats a server that
-answers CLUSTER NODES as a cluster, whatever INFO has reported. If it takes the server for a cluster, the library
-refuses commands with keys in several slots.
+requests, and lets a later reply override an earlier one. For example, the library treats a server that answers CLUSTER
+NODES as a cluster, whatever INFO has reported. If it takes the server for a cluster, the library refuses commands with
+keys in several slots.
 """
 
 import re

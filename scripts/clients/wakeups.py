@@ -65,7 +65,8 @@ def test_a_request_to_an_idle_server_makes_no_extra_system_calls():
     # A request that stays on one core takes one call to sleep and one call to send the reply.
     assert statistics.median(alone) == 2, alone
     if len(server.cores) > 1:
-        # If a request crosses cores, each of the two cores sleeps and wakes the other once, and one sends the reply.
+        # If a request crosses cores, each of the two cores makes one call to sleep and one call to wake the other core.
+        # One more call sends the reply.
         assert statistics.median(map(len, crossing)) <= 6, crossing
         assert statistics.median(calls.count("write") for calls in crossing) == 2, crossing
 

@@ -3,8 +3,8 @@
 //!
 //! A server on one core counts requests and replies to each with the same 39 bytes. A closed-loop client runs on
 //! another core. Each combination of settings is called a variant. Nothing else changes between measurements, so differences in the
-//! server's CPU time per request are due to the variant. These differences amount to a few percent, which is less than the machine's speed
-//! varies over time. Each round therefore measures all variants one after another, and only ratios within a round are meaningful.
+//! server's CPU time per request are due to the variant. These differences amount to a few percent, and the machine's speed varies by more
+//! than that over time. Each round therefore measures all variants one after another, and only ratios within a round are meaningful.
 //!
 //! `driver_bench --cores A,B --milliseconds MS --rounds N [--only WORDS]` prints a line of JSON for each variant, load
 //! and round.

@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 
 /// The sampling frequency in Hz. It is a prime, so that sampling does not synchronize with timers.
 const SAMPLE_HZ: &str = "1999";
-/// The client runs for this many seconds longer than `perf` samples, so that the server is under load for the whole profile.
+/// The client runs this many seconds longer than `perf` does, so that the server is under load for the whole profile.
 const SPARE_SECONDS: u64 = 3;
 /// The number of symbols in the table.
 const SYMBOLS: usize = 25;
