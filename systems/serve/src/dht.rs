@@ -135,8 +135,8 @@ impl Serve {
         Err(ExitError::misuse(conflict.to_owned()))
     }
 
-    /// Warns if the server was started with a redis.conf that configures no storage, so that nothing is stored on disk. Redis
-    /// would write snapshots by default, so the user might not expect to lose the data.
+    /// Warns if the server was started with a redis.conf that configures no storage. In that case nothing is stored on disk. Redis would
+    /// write snapshots by default, so the user might not expect to lose the data.
     fn warn_of_data_loss(&self) {
         if self.redis.redis_files.is_some() && self.common.data.is_none() && self.limits.durability.is_none()
         {

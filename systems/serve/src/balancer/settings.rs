@@ -149,7 +149,8 @@ impl Serve {
     pub(super) fn check_guard(&self) -> Result<Guard, ExitError> {
         let (ports, guard) = (Ports::new(&self.common), Guard::Token(self.auth_file.is_some()));
         ports.check("--admin-listen", self.admin_listen, guard)?;
-        // If the file has `[app.NAME]` sections, the traffic port has no control paths, so there is nothing to guard.
+        // If the configuration file has `[app.NAME]` sections, the traffic port has no control paths, so there is nothing to
+        // guard.
         if self.sections.is_none() {
             ports.check("--listen", self.common.listen, guard)?;
         }
@@ -358,8 +359,8 @@ impl Serve {
         Ok(config)
     }
 
-    /// Returns the sink for the output of containers. There is a sink if the file has `[app.NAME]` sections, or if the replicas
-    /// are containers of a user's image. Otherwise returns `None`.
+    /// Returns the sink for the output of containers. There is a sink if the configuration file has `[app.NAME]` sections, or
+    /// if the replicas are containers of a user's image. Otherwise returns `None`.
     pub(super) fn container_output(&self, state: &State) -> Result<Option<LogSink>, ExitError> {
         if self.sections.is_some() {
             return Ok(Some(state.container_sink(access_log::replica_sink()?)));

@@ -305,7 +305,7 @@ fn up(args: &Up) -> Result<(), ExitError> {
             Err(error) => notice = Some(format!("the page is served only at {at}: {}", error.sentence)),
         }
     }
-    // Unit processes bind their own ports, so in that mode the ports are only tested here and then released.
+    // With `--processes`, each unit binds its own port, so the ports are only tested here and then released.
     let probe = Ports::new(common);
     let unit_ports = if args.processes { &probe } else { &ports };
     let (network, units) = bind_unit_ports(args, port, network, (unit_ports, guard))?;

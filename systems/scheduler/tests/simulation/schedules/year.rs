@@ -130,7 +130,8 @@ fn every_occurrence_of_a_year_runs_once_or_is_reported() {
         let mut times: BTreeSet<i64> =
             year.schedules.iter().flat_map(|each| each.occurrences.clone()).collect();
         while let Some(time) = times.pop_first() {
-            // All occurrences are at quarter hours, so each one is clearly late at the end of an outage.
+            // All occurrences are at quarter hours, and an outage ends four minutes after a quarter hour. Every occurrence
+            // during the outage is therefore clearly late.
             let until = time + year.rng.below(100) as i64 * HOUR + 4 * MINUTE;
             if year.rng.below(60) == 0 && until < 365 * DAY {
                 year.outage(time, until);

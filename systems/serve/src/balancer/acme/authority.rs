@@ -17,7 +17,7 @@ const ORDER_AGE_MAX: Millis = 15 * 60 * SECOND;
 /// An authority's error message is cut to this length.
 const DETAIL_CHARS_MAX: usize = 500;
 
-/// A certificate authority, and the local store of the account and the certificates that belong to it.
+/// A certificate authority, together with the local store that holds our account and our certificates from this authority.
 pub(super) struct Authority {
     pub(super) url: String,
     pub(super) email: String,

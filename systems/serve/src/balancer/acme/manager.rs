@@ -86,8 +86,9 @@ impl CertificateManager {
         self.set_alarm(schedule::now());
     }
 
-    /// Starts the thread if there is an authority. Call it once the cores accept connections. The thread is never joined. The
-    /// process may exit in the middle of a step, because another process can continue from the stored progress.
+    /// Starts the thread if there is an authority. Call this method after the cores have begun to accept connections. The
+    /// thread is never joined. The process may exit in the middle of a step, because another process can continue from the
+    /// stored progress.
     pub(in crate::balancer) fn start(self: Arc<Self>) {
         let has_authority = self.state().authority.is_some();
         if has_authority

@@ -90,8 +90,7 @@ impl HttpClient for Transport {
         let transport = self.clone();
         Box::pin(async move {
             let (head, body) = request.into_parts();
-            // `instant-acme` can read a body into bytes only if it belongs to a response, so wrap the request's
-            // body in one.
+            // `instant-acme` can convert only the body of a response to bytes, so wrap the request's body in a response.
             let body = BytesResponse::from(http::Response::new(body)).body.into_bytes().await;
             let mut request = ClientRequest::new(Method::of(head.method.as_str()), head.uri.to_string());
             for (name, value) in &head.headers {

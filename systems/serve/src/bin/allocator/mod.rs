@@ -33,7 +33,7 @@ unsafe extern "C" {
 struct Unpadded;
 
 // SAFETY: every block comes from mimalloc, with at least the requested size and alignment. mimalloc frees and resizes a block in the same
-// way whichever of its functions has allocated it, and none of them unwinds.
+// way, no matter which mimalloc function allocated the block. None of these functions unwinds.
 unsafe impl GlobalAlloc for Unpadded {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
