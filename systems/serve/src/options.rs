@@ -249,8 +249,8 @@ fn with_line<T: CommandFactory>(error: ExitError) -> ExitError {
         let options = command.find_subcommand(name)?;
         let is_from_file =
             |arg: &&Arg| matches.value_source(arg.get_id().as_str()) <= Some(ValueSource::DefaultValue);
-        // The line is found by searching the message for an option. The runtime's errors about cores do not mention `--cores`, so
-        // search that text instead.
+        // The line is found by searching the message for an option. The runtime's errors about cores do not mention `--cores`, so the
+        // text `--cores` is used in place of such a message.
         let message = if error.sentence.starts_with("core ") { "--cores" } else { &error.sentence };
         let line = config_file::line_of_error(file, message, |option| {
             let arg = options.get_arguments().find(|arg| config_file::has_name(arg, option));

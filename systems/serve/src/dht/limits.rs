@@ -12,8 +12,8 @@ use std::time::Duration;
 /// The largest values of `--max-key` and `--max-value`.
 const KEY_MAX: u64 = 1 << 20;
 const VALUE_MAX: u64 = 512 << 20;
-/// The size limits on requests and replies grow with `--max-value`, but never beyond this many bytes. The value equals Redis's limit on
-/// the size of a request.
+/// The size limits on requests and replies grow with `--max-value`, but never beyond this many bytes. Redis has the same limit on the
+/// size of a request.
 const MESSAGE_MAX: usize = 1 << 30;
 
 /// Options for limits, durability and authentication.

@@ -1,8 +1,9 @@
 //! Converts Redis's settings, from a redis.conf or a TOML file, into options of `dht`.
 //!
 //! A setting that affects access or persistence is never ignored: it either takes effect or causes an error. Other settings without a
-//! matching option are ignored and logged, because every release of Redis and Valkey adds new ones. A name that neither `dht` nor this
-//! module's list of Redis settings knows is an error in a TOML file, but is ignored in a redis.conf.
+//! matching option are ignored and logged, because every release of Redis and Valkey adds new ones. A name is unknown if it is neither
+//! an option of `dht` nor in this module's list of Redis settings. An unknown name is an error in a TOML file. In a redis.conf it is
+//! ignored, unless it looks like a misspelling of a setting in `CRITICAL`.
 
 mod file;
 mod tls;

@@ -84,7 +84,7 @@ impl<'a> Nodes<'a> {
         reply.and_then(|reply| reply.map_err(classify)).inspect_err(|_| self.prefer_next())
     }
 
-    /// Asks the first node from which Redis primary its shard replicates. Returns the primary's address, if the node reports one.
+    /// Asks the first node whether its shard follows a Redis primary. If so, returns the primary's address.
     pub(super) fn followed_primary(&self) -> Option<String> {
         let mut node = Connection::connect(&self.addresses[0], &self.access, TIMEOUT).ok()?;
         let primary = node.call(&[b"INFO", b"replication"], |reply| {

@@ -6,7 +6,7 @@ use std::io::{IsTerminal as _, Write as _, stdout};
 use std::time::{Duration, Instant};
 
 const PIPE_INTERVAL: Duration = Duration::from_secs(2);
-/// The remaining time is estimated only once the operation has been watched for this long.
+/// The remaining time is estimated only after the operation has been watched for this long.
 const ESTIMATE_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Default)]

@@ -96,7 +96,7 @@ impl Connection {
         }
     }
 
-    /// Returns the server's shard map, or `None` unless the server belongs to a cluster of several shards.
+    /// Returns the server's shard map if the server belongs to a cluster of several shards, and `None` otherwise.
     pub(super) fn shard_map(&mut self) -> Result<Option<ShardMap>, ExitError> {
         Ok(self.call(&[b"SHARDING", b"STATUS"], json::<ShardMap>)?.ok().filter(|map| map.shards.len() > 1))
     }

@@ -12,7 +12,7 @@ use dht::export::{Reply, write_request, write_set};
 use machine::WallTime;
 use reactor::ExitError;
 
-/// A request for the values of hash fields takes no more field names once its names add up to this many bytes.
+/// The values of a hash are requested by field name. Names are added to a request until their total size reaches this many bytes.
 const NAMES_BYTES_MAX: usize = 16 * 1024;
 
 /// If a list changes while its pages are read, it is read again with a single LRANGE, provided that it has at most this many bytes.

@@ -76,8 +76,8 @@ impl Replay {
             report.leave_out(words[0], "commands of modules");
         }
         if let Some(key) = words.get(1) {
-            // The user gets a note if the input deletes only keys that it does not contain. One case needs no note: Redis can log a
-            // deletion right after a command that has already emptied the same key.
+            // The user gets a note if a command deletes keys but none of those keys exists in the replayed data. One case needs no
+            // note: Redis can log a deletion right after a command that has already emptied the same key.
             let is_deletion =
                 role == Role::Logged && (is(0, "DEL") || is(0, "UNLINK")) && *key != self.previous_key;
             if is_deletion && !words[1..].iter().any(|key| self.loader.contains(key)) {

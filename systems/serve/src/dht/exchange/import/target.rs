@@ -57,8 +57,8 @@ impl Target {
         })
     }
 
-    /// Adds or replaces a function library. Call this method before the first key is added. Otherwise it could mistake an outstanding
-    /// reply for a key as the reply to its own request.
+    /// Adds or replaces a function library. Call this method before the first key is added. Otherwise the replies to earlier requests
+    /// could still be outstanding, and this method would read one of them as its own reply.
     pub(super) fn add_library(&mut self, library: &LoadedLibrary) -> Result<(), ExitError> {
         if library.code().len() as u64 > self.length_max {
             self.report.leave_out(library.name(), "function libraries that are too long");
@@ -174,9 +174,9 @@ impl Target {
         self.push(&[b"EXEC"]);
         let replies = self.send_batch()?;
         let Outcome { mut error, was_missing } = self.receive_outcome(replies)?;
-        // If the key was missing before a later part, the server may have evicted the earlier parts. However, a hash also disappears if
-        // all fields sent so far have expired, and then nothing is lost. So report an error only if the server has evicted keys during
-        // the import.
+        // If earlier parts were sent but the key did not exist when this part arrived, the server may have evicted the key. However, a
+        // hash also disappears if all fields sent so far have expired, and then nothing is lost. So report an error only if the server
+        // has evicted keys during the import.
         if index > 0 && was_missing && evicted_keys(&mut self.server)? > self.evicted_before {
             error.get_or_insert_with(|| "it was evicted before all its parts were sent".to_owned());
         }
