@@ -52,7 +52,8 @@ impl<T> HashRanges<T> {
         self.items.insert(index + 1, item);
     }
 
-    /// Removes and returns the item after `index`. The item at `index` takes over its hashes and its due time.
+    /// Removes and returns the item after `index`. The item at `index` takes over the removed item's hashes, and gets the earlier of the
+    /// two due times.
     pub(super) fn remove_after(&mut self, index: usize) -> T {
         self.starts.remove(index + 1);
         self.dues[index] = self.dues.remove(index + 1).min(self.dues[index]);

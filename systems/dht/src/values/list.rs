@@ -438,8 +438,8 @@ impl List {
     }
 }
 
-/// Frees the spare capacity of a queue that has lost most of its chunks. The reported memory use of a list does not include that capacity,
-/// so it must stay small.
+/// Frees the spare capacity of a queue that has lost most of its chunks. That capacity must stay small, because the reported memory use of
+/// a list does not include it.
 fn shrink_if_sparse(chunks: &mut VecDeque<Arc<Chunk>>) {
     let needed = chunks.len().max(GROWING_CHUNKS_MAX);
     if chunks.capacity() > 4 * needed {

@@ -62,8 +62,8 @@ pub(crate) fn union(sets: &mut [SetRef<'_>], seed: u64) -> Set {
 pub(crate) fn difference(sets: &mut [SetRef<'_>], seed: u64) -> Set {
     let first = sets[0];
     let others: Vec<SetRef<'_>> = sets[1..].iter().copied().filter(|set| set.len() > 0).collect();
-    // One method looks each member of the first set up in all other sets, which takes quadratic time if there are many sets. The other
-    // method copies the first set and removes the members of the other sets from the copy. The cheaper method is used.
+    // There are two methods. One method searches all other sets for each member of the first set, which takes quadratic time if there are
+    // many sets. The other method copies the first set and removes the members of the other sets from the copy. The cheaper method is used.
     let look_ups = first.len().saturating_mul(1 + others.len());
     if look_ups / 2 <= sets.iter().map(|set| set.len()).sum() {
         let kept = first.iter().filter(|member| !others.iter().any(|other| other.contains_element(*member)));

@@ -99,7 +99,8 @@ fn run(seed: u64, broken: BrokenGuarantees) -> Result<(u64, Counts), String> {
         return Err("a client that has sent everything is not closed".into());
     }
     let keys: usize = sessions.iter().flat_map(|session| &session.model.data).map(Database::len).sum();
-    // A transaction may borrow a key from the core that owns it. The metric omits that key until it is returned, so wait first.
+    // A transaction may borrow a key from the core that owns it. `ringwise_dht_keys` does not count a borrowed key, so wait until all keys
+    // have been returned.
     simulation.run_for(Duration::from_secs(1));
     let metrics = simulation.metrics(NODE);
     if metrics.number("ringwise_dht_keys") != keys as i64 {
@@ -142,7 +143,7 @@ fn all_ended(simulation: &mut Simulation<Dht>, sessions: &[Session]) -> bool {
         .run_within(TIMEOUT, |simulation| sessions.iter().all(|session| simulation.is_closed(session.client)))
 }
 
-/// Sends HELLO 3 on each RESP3 session. The reply contains the client's ID, which the model does not know, so it is discarded.
+/// Sends HELLO 3 on each RESP3 session. The reply is discarded, because it contains the client's ID, which the model does not know.
 fn negotiate_resp3(simulation: &mut Simulation<Dht>, sessions: &mut [Session]) -> Result<(), String> {
     for session in sessions.iter().filter(|session| session.protocol == RESP3) {
         simulation.send(session.client, b"HELLO 3\r\n");

@@ -3,8 +3,8 @@
 //! The buffer begins with the field names of the first entry. Each entry consists of three varints followed by its [words](super::word). If
 //! the entry has the same field names as the first entry, its words are only the values. Otherwise it stores the number of fields, and then
 //! names and values. The first varint is twice the length of the data after the varints, plus 1 if that data includes names. The second is
-//! the time of the entry's ID minus the time of the chunk's first ID. The third is the sequence number. If both IDs have the same time, it
-//! too is stored as the difference from the first ID.
+//! the time of the entry's ID minus the time of the chunk's first ID. The third is the sequence number. If both IDs have the same time, the
+//! third varint is instead the difference between their sequence numbers.
 //!
 //! Approximate trimming removes whole chunks. It should remove the same entries as in Redis, so a chunk counts as full exactly when a Redis
 //! stream node with the same entries would be full.

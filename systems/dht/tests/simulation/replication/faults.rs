@@ -14,7 +14,7 @@ pub(super) enum Fault {
     Terminate,
     Pause,
     Isolate,
-    /// The node receives nothing, or nothing that it sends arrives.
+    /// Either all traffic to the node is lost, or all traffic from it is lost.
     IsolateOneWay,
     CutOneLink,
     /// The members of a shard reach each other, but no other shard.
