@@ -252,7 +252,7 @@ impl Api {
         }
     }
 
-    /// Fails the requests that are waiting for `stalled` with 503, because the disk is full.
+    /// Responds with 503 to the requests that are waiting for `stalled`, because the disk is full.
     fn on_stalled(&mut self, stalled: AfterCommit, store: &mut Store, cx: &mut impl Cx) {
         match stalled {
             AfterCommit::ResultsStored(_) => {}

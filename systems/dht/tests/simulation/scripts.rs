@@ -103,8 +103,8 @@ fn a_long_script_is_not_acknowledged_if_the_log_fails_while_it_runs() {
         let mut script = LongScript::new(cores, durable_config(0, Durability::Sync));
         script.simulation.set_work_duration(Duration::from_secs(2)..=Duration::from_secs(2));
         script.simulation.fill_disk(NODE);
-        // The server admits consecutive scripts together. It therefore notices only while the second script runs that the write of the
-        // first script could not be logged.
+        // The server admits consecutive scripts together. The second script is therefore already running when the server notices that the
+        // first script's write could not be logged.
         let write = Request::command("EVAL redis.call('SET','short','other') 0");
         script.connection.send(&mut script.simulation, &[write.clone(), script.request.clone()]);
         script.connection.receive(&mut script.simulation, &write);

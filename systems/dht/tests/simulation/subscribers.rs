@@ -32,8 +32,8 @@ fn draw_step(
         format!("DEL {other}"),
     ];
     let [write, publish, delete] = texts.each_ref().map(|text| Command::new(text));
-    // The server rolls a script back when it first uses an undeclared key, but remembers this and does not roll the same script back again.
-    // To provoke a rollback every time, each step uses a new variant of the script.
+    // A script is rolled back the first time that it uses an undeclared key. The server remembers the script, and does not roll it back
+    // again. To provoke a rollback every time, each step uses a new variant of the script.
     let variant = step as u64;
     // The second publisher sends only scripts, so that several of them share a transaction.
     let commands = match simulation.workload().below([40, 10][publisher]) {

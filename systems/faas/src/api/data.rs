@@ -83,8 +83,8 @@ impl Api {
             store.add_data(id, bytes, cx);
             return Ok(());
         }
-        // Core 0 evicts data as soon as space runs low. Any data that remains is needed by tasks or newly uploaded, so
-        // no more space can be freed for this upload.
+        // Core 0 evicts data as soon as space runs low. Any data that remains is either newly uploaded or needed by tasks, so no more space
+        // can be freed for this upload.
         let others = store.data.bytes() - store.data.file_length(&id).unwrap_or(0);
         if !self.uploads.begin(request, others, &self.config.limits)? {
             self.on_data_end(request.id, store, cx);
@@ -145,8 +145,8 @@ impl Api {
         }
     }
 
-    /// Responds to the upload of data that has become durable, if this core received the upload. `core` is the core that received it. If
-    /// that is another core, the store sends it a message, and that core responds.
+    /// Called when uploaded data has become durable. `core` is the core that received the upload. If it is this core, responds to the
+    /// client. Otherwise the store sends a message to `core`, which then responds.
     pub(super) fn on_data_stored(&mut self, id: DataId, core: CoreId, cx: &mut impl Context) {
         if core == cx.core() {
             self.on_data_added(id, cx);

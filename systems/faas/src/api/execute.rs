@@ -16,7 +16,7 @@ use web::Request;
 /// Prefixes the keys of batches, so that they cannot collide with the keys of single calls.
 pub(super) const BATCH_PREFIX: &[u8] = b"batch ";
 
-/// The words with which an error message states what a limit applies to.
+/// The phrase that error messages use for the scope of a limit.
 const LIMIT_SCOPE: &str = "for each core";
 
 /// The longest idempotency key, in bytes.

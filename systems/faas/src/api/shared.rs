@@ -27,7 +27,7 @@ use std::sync::Arc;
 use waits::{Subject, Waits};
 use web::{HttpEvent, Method, Request, RequestId};
 
-/// The store's answer that a request is waiting for.
+/// The answer that a request expects from the store.
 #[derive(Debug)]
 enum Pending {
     Change(Change),

@@ -22,11 +22,11 @@ from .tls import permanent_failure
 
 LOG = logging.getLogger("ringwise")
 
-# How long a caller waits while a service that has responded before is unavailable. A restart with a large log
+# How long a caller waits for an unavailable service, if that service has responded before. A restart with a large log
 # takes several seconds.
 AWAY_SECONDS_MAX = 60.0
-# The minimum timeout of one attempt, in addition to any time that the service was asked to wait. If more of the retry
-# period (`AWAY_SECONDS_MAX`) remains than this minimum, the remaining time is used as the timeout instead.
+# The minimum timeout of one attempt, in addition to any time that the service was asked to wait. If the time left in
+# the retry period (`AWAY_SECONDS_MAX`) is longer, it is used as the timeout instead.
 ANSWER_SECONDS_MIN = 10.0
 # With several addresses, an attempt times out after only `FAILOVER_SECONDS`, so that the next address is tried soon.
 # This timeout doubles with each attempt that times out, so a request still succeeds if the services are merely slow.

@@ -170,7 +170,7 @@ class TaskFuture(_Future[T]):
         return super().exception(0)
 
     def _observe(self, callback: Callable[[Any], object]) -> None:
-        """Adds a done callback. Unlike `add_done_callback`, it does not make the program wait for it at exit."""
+        """Like `add_done_callback`, but the program does not wait for the callback at exit."""
         super().add_done_callback(callback)
 
     def _is_awaited(self) -> bool:

@@ -16,7 +16,7 @@ from .outcomes import ENDED, INLINE_BYTES_MAX
 
 # The duration of a long poll for output.
 OUTPUT_WAIT_SECONDS = 3.0
-# The client checks at most every `CHECK_SECONDS_MIN` why a task is waiting. It repeats a warning with the same reason
+# At most every `CHECK_SECONDS_MIN`, the client checks why a task is waiting. It repeats a warning with the same reason
 # at most every `REPEAT_SECONDS_MIN`.
 CHECK_SECONDS_MIN, REPEAT_SECONDS_MIN = 2.0, 60.0
 # A task may wait for an input, which may wait for another input. To find a task that no worker can take, the client

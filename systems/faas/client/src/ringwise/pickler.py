@@ -37,7 +37,7 @@ class Pickler(cloudpickle.CloudPickler):  # type: ignore[misc]
                 return named
             self.generators.append(value)
         if kind is types.CodeType:
-            # Tracebacks need source file names. cloudpickle omits them to keep pickles from notebooks deterministic.
+            # Tracebacks need source file names. cloudpickle omits them so that a notebook's pickles are deterministic.
             make, parts = self.dispatch_table[kind](value)
             return make, tuple(value.co_filename if part == "<dynamic-code>" else part for part in parts)
         if kind is _CACHED and not is_installed(value.__module__):

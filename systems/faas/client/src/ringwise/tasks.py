@@ -137,7 +137,7 @@ class Submissions(BackgroundQueue[Call]):
         document = {"name": function.name, "payload": text(function.code), **function.settings}
         if b"cloudpickle" in function.code:  # Only a function pickled by value needs this Python version.
             document.update(python=version, pickler="cloudpickle")
-        # The key makes the service reuse an identical function from an earlier run of this program.
+        # The idempotency key makes the service reuse an identical function from an earlier run of this program.
         key, room_max = function.digest.hex(), FUNCTION_ROOM_SECONDS_MAX
         status, answer = connection.ask("POST", "/register_function", document, key=key, room_max=room_max)
         if status not in (200, 201):

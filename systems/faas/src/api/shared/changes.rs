@@ -12,7 +12,7 @@ use core::time::Duration;
 use machine::{Instant, Rng};
 use web::Request;
 
-/// The words with which an error message states what a limit applies to.
+/// The phrase that error messages use for the scope of a limit.
 const LIMIT_SCOPE: &str = "for the whole store";
 
 /// The maximum number of inputs, summed over all calls in a request. An input is another task whose result a call needs. The limit exists
