@@ -5,12 +5,14 @@ The certificates come from Pebble, a test ACME server. Everything runs in an iso
 
 import contextlib
 import email.utils
+import http.server
 import json
 import shutil
 import socket
 import ssl
 import subprocess
 import sys
+import threading
 import time
 from pathlib import Path
 
@@ -58,7 +60,8 @@ def test_certificates_are_obtained_stored_and_repaired():
             site.wait_for("valid", "shop.example", "own.example")
             site.wait_for("failed", "elsewhere.example")
             site.wait_for("unavailable", "*.wild.example", "127.0.0.1")
-            assert "resolves to this machine" in site.certificates()["elsewhere.example"]["error"]
+            error = site.certificates()["elsewhere.example"]["error"]
+            assert "resolves to this machine" in error, error
             metrics = get(plain(5001), "/metrics").text.splitlines()
             expiry = site.certificates()["shop.example"]["expires_at"]
             assert [int(line.split()[1]) for line in metrics if 'host="shop.example"' in line] in (
@@ -180,6 +183,57 @@ def test_retry_after_survives_reloads_and_restarts():
             with site.balancer():
                 site.reload()
                 assert site.certificates() == before
+
+
+class InstantlyFailingAuthority(http.server.BaseHTTPRequestHandler):
+    """Reports the failed validation in its response to the request that starts it. Pebble only rarely does so."""
+
+    status = "pending"
+
+    def respond(self):
+        self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        if self.path == "/challenge":
+            type(self).status = "invalid"
+        url, status = "https://localhost:14000/", self.status
+        challenge = {"type": "http-01", "url": url + "challenge", "token": "token", "status": status}
+        if status == "invalid":
+            challenge["error"] = {"type": "urn:ietf:params:acme:error:connection", "detail": "connection refused"}
+        identifier = {"type": "dns", "value": "shop.example"}
+        bodies = {
+            "/dir": {"newNonce": url + "nonce", "newAccount": url + "account", "newOrder": url + "order"},
+            "/order": {"status": status, "authorizations": [url + "authorization"], "finalize": url + "finalize"},
+            "/authorization": {"status": status, "identifier": identifier, "challenges": [challenge]},
+            "/challenge": challenge,
+        }
+        body = b"" if self.command == "HEAD" else json.dumps(bodies.get(self.path, {})).encode()
+        self.send_response_only(200)
+        for name, value in {
+            "Replay-Nonce": "nonce",
+            "Location": url + self.path[1:],
+            "Content-Length": len(body),
+        }.items():
+            self.send_header(name, value)
+        self.end_headers()
+        self.wfile.write(body)
+
+    do_GET = do_HEAD = do_POST = respond
+
+
+def test_validation_that_fails_at_once_is_explained():
+    site = Site(ACME + SHOP)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*site.pair)
+    with (
+        http.server.HTTPServer(("127.0.0.1", 14000), InstantlyFailingAuthority) as server,
+        contextlib.ExitStack() as stack,
+    ):
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever).start()
+        stack.callback(server.shutdown)
+        with site.balancer():
+            site.wait_for("failed", "shop.example")
+            error = site.certificates()["shop.example"]["error"]
+    assert "connection refused; check that shop.example resolves to this machine" in error, error
 
 
 def test_unresponsive_authority_does_not_delay_shutdown_and_the_attempt_counts_as_failed():

@@ -140,8 +140,14 @@ async fn advance_challenge(order: &mut Order, pending: &mut PendingOrder) -> Res
         pending.key_authorization = Some(challenge.key_authorization().as_str().into());
         return Ok(());
     }
-    if challenge.status == ChallengeStatus::Pending {
-        challenge.set_ready().await?;
+    if challenge.status == ChallengeStatus::Pending
+        && let Err(failure) = challenge.set_ready().await.map_err(Failure::from)
+    {
+        // A validation that fails at once is reported in the response, like a refused request. The order's status tells the two
+        // cases apart. The next step explains an invalid order.
+        if !matches!(failure, Failure::Refused(_)) || order.refresh().await?.status != OrderStatus::Invalid {
+            return Err(failure);
+        }
     }
     pending.is_submitted = true;
     Ok(())
