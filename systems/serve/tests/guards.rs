@@ -1,7 +1,7 @@
 //! Checks that every program is secure by default: a public address requires authentication, and the authentication
 //! works.
 //!
-//! A port that a future change adds must not escape these checks. Each program therefore logs the ports that it binds, and the
+//! These checks must also cover any port that is added in the future. Each program therefore logs the ports that it binds, and the
 //! test compares them with the kernel's list of listening sockets. The test fails if a program has a port for which [`probe`]
 //! defines no request.
 #![cfg(all(

@@ -1,7 +1,7 @@
 //! Simulates power cuts for a real process. The test records the server's disk calls under load and during snapshots. It then
-//! picks a moment, and reconstructs a state in which a power cut at that moment could have left the data directory. Finally, it
-//! starts the real program on that directory, and checks every write that was acknowledged before the cut. `RINGWISE_CUTS` sets
-//! the number of cuts.
+//! picks a moment, and reconstructs the data directory as it might look after a power cut at that moment. Finally, it starts the
+//! real program on that directory, and checks every write that was acknowledged before the cut. `RINGWISE_CUTS` sets the number
+//! of cuts.
 
 mod kept;
 

@@ -67,7 +67,7 @@ pub(crate) struct Api {
     echo_requests: BTreeMap<u64, EchoRequest>,
     last_echo_request: u64,
     pub(crate) deliveries: Deliveries,
-    /// The hosts, apart from this machine, to which a request may ask for the result of its wave to be sent.
+    /// The hosts, apart from this machine, that are allowed to receive the results of waves.
     receiver_hosts: Vec<Box<str>>,
     /// The host names of this machine.
     host_names: Vec<Box<str>>,
@@ -260,8 +260,8 @@ impl Api {
         }
     }
 
-    /// Sends the live events that some core has produced to this core's event streams. If no stream is open any more,
-    /// this core unsubscribes from the events of all cores.
+    /// Writes `events`, a batch of live events from any core, to this core's event streams. If no stream is open any more, this core
+    /// unsubscribes from the events of all cores.
     pub(crate) fn publish(&mut self, events: &[u8], cx: &mut impl Cx) {
         if self.server.has_listeners(LIVE_EVENTS) {
             self.server.publish(LIVE_EVENTS, "", &String::from_utf8_lossy(events), cx);

@@ -78,7 +78,7 @@ pub(super) fn split_url(text: &str) -> (String, bool) {
 }
 
 impl ClusterNode {
-    /// Returns the name that logs and pages show.
+    /// Returns the node's name, as shown in logs and on web pages.
     pub(super) fn name(&self) -> String {
         self.kind.node_name(self.id)
     }

@@ -111,7 +111,7 @@ impl Server {
         Self { server: self.node_address(announced), ..self.clone() }
     }
 
-    /// Returns the certificates if connections use TLS. They are loaded for the first request.
+    /// If connections use TLS, returns the certificates. The first call loads them.
     fn credentials(&self) -> Result<Option<&Credentials>, ExitError> {
         if self.credentials.get().is_none() && (self.dial.is_given() || split_url(&self.server).1) {
             let _ = self.credentials.set(self.dial.credentials()?);

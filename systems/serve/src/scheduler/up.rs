@@ -196,8 +196,9 @@ impl DataDirectory {
         Ok(nodes)
     }
 
-    /// Records the cluster's members at the first start-up. A later start-up with different members fails. A majority of the new
-    /// members need not overlap with a majority of the old members, so the cluster could lose committed changes.
+    /// Records the cluster's members at the first start-up. A later start-up with different members fails. If it were allowed,
+    /// the cluster could lose committed changes, because a majority of the new members need not overlap with a majority of the
+    /// old members.
     fn check_members(&self, nodes: &[ClusterNode]) -> Result<(), ExitError> {
         let path = self.dir.join("members");
         let ids: Vec<String> = nodes.iter().map(ClusterNode::name).collect();

@@ -62,8 +62,8 @@ impl Api {
         if self.addresses.iter().any(|own| own.port() == receiver.port()) {
             return Destination::Nowhere;
         }
-        // Only a client on this machine may have the tree sent to a receiver on this machine. Otherwise a remote client could use
-        // this service to reach programs that accept only local connections.
+        // An unlisted receiver on this machine is allowed only if the client is on this machine too. Otherwise a remote client could
+        // use this service to reach programs that accept only local connections.
         let is_local = self.connections.get(&conn).is_some_and(|client| client.is_local);
         if is_local && receiver.is_local(&self.addresses) {
             return Destination::Program(receiver);

@@ -136,7 +136,7 @@ fn add_inputs(
     Ok(())
 }
 
-/// Finds the table of the file that the cluster's error message `why` refers to, and returns an error located at that table.
+/// Finds the TOML table to which the cluster's error message `why` refers, and returns an error located at that table.
 fn locate(document: &Document, why: &str) -> Option<FileError> {
     if let Some((_, last)) = why.rsplit_once(" after ") {
         let in_cycle = document.jobs.get(last)?;

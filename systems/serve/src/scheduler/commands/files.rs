@@ -60,7 +60,7 @@ pub(in crate::scheduler) struct Fetch {
 }
 
 impl FileOptions {
-    /// Uploads the inputs, and adds the options that are set to a job's JSON.
+    /// Uploads the inputs, and adds a field to a job's JSON for each option that is set.
     pub(super) fn add_to(&self, job: &mut Value, server: &Server) -> Result<(), ExitError> {
         if !self.output.is_empty() {
             job["outputs"] = json!(self.output);

@@ -33,7 +33,7 @@ pub(super) fn seconds(text: &str) -> Result<f64, String> {
 }
 
 impl RunOptions {
-    /// Adds the options that are set to a job's JSON.
+    /// Adds a field to a job's JSON for each option that is set.
     pub(super) fn add_to(&self, job: &mut Value) {
         for (field, is_set, value) in [
             ("grace_s", self.grace.is_some(), json!(self.grace)),

@@ -1,4 +1,4 @@
-//! Prevents options that are added to `submit` from capturing arguments that are meant for the job's program.
+//! Prevents new options of `submit` from capturing the arguments of the job's program.
 //!
 //! In `submit FILE WORDS...`, the program's arguments begin at the first word that is not an option of `submit`. Adding an option to
 //! `submit` could therefore change the meaning of existing commands. For example, `submit report.py --output x` would stop passing

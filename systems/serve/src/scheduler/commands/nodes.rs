@@ -81,7 +81,7 @@ pub(in crate::scheduler) fn run(args: &Nodes) -> Result<(), ExitError> {
     }
 }
 
-/// Whether a request may succeed if it is repeated.
+/// Whether a request that failed with `error` might succeed if it is repeated.
 pub(in crate::scheduler) fn is_transient(error: &ExitError) -> bool {
     error.status > 2 || ["503", "418"].iter().any(|status| error.sentence.starts_with(status))
 }

@@ -22,7 +22,7 @@ pub(super) struct PipelineOptions {
 }
 
 impl PipelineOptions {
-    /// Adds the options that are set to a job's JSON.
+    /// Adds a field to a job's JSON for each option that is set.
     pub(super) fn add_to(&self, job: &mut Value) {
         for (field, jobs) in [("after", &self.after), ("after_any", &self.after_any)] {
             if !jobs.is_empty() {
