@@ -1,4 +1,4 @@
-"""What the release checks share: finding releases, starting a program, and reporting."""
+"""Helpers for the release checks, to find releases, start a program and report results."""
 
 import os
 import pathlib
@@ -7,7 +7,7 @@ import sys
 
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
-# The stored results only grow older, so they must not expire.
+# The recorded data of a release holds results of jobs and tasks. This TTL prevents them from expiring as they age.
 ENVIRONMENT = {**os.environ, "RINGWISE_RESULT_TTL": "9999999m"}
 failed = []
 
@@ -28,7 +28,10 @@ def finish():
 
 
 def start(*args, cwd=None):
-    """Starts a server. Returns the process and the keys of its READY line, or None and the end of its error output."""
+    """Starts a server, and returns the process and the fields of its READY line.
+
+    If the server does not start, returns None and the end of the server's error output.
+    """
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
     child = subprocess.Popen(args, **pipes, env=ENVIRONMENT, cwd=cwd)
     line = child.stdout.readline()

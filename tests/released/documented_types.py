@@ -57,7 +57,7 @@ def resolve(crate: str, number: int) -> Item | None:
 
 
 def collect_exports(item: Item | None, exports: set[Item]) -> None:
-    """Adds the item and all items that users can name through it, unless they have no page."""
+    """Adds to `exports` the item and all items that users can name through it. Skips items that have no page."""
     if item is None or item in exports or not item.is_visible():
         return
     inner = item.data()["inner"]
@@ -116,7 +116,7 @@ def main() -> None:
     for module in ("http", "replication", "tls"):
         if not any(item.path() == f"ringwise::guide::{module}" for item in exports):
             sys.exit(f"The guide `{module}` is missing. Document `ringwise` with all of its features.")
-    # A missing type is searched too, so that one run reports everything that its export would require.
+    # The signatures of each missing type are searched too, so that one run reports all types that need an export.
     items = sorted(exports)
     for item in items:
         for target, member in mentions(item):

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Whether programs keep what a release promised: its data folders open whole, its options are still taken.
+"""Checks that the programs still load all the data of a release, and still accept the release's options.
 
-    open.py BIN_DIR [RELEASE ...]     BIN_DIR holds the programs to be tried; all releases beside this file, unless named
+    open.py BIN_DIR [RELEASE ...]     BIN_DIR holds the programs to check; the default is every release in this folder
 
-Exit status 0 and one line for each that holds; 1 when any does not, with what is missing.
+Prints one line per check. If a check fails, its line shows what is missing, and the exit status is 1.
 """
 
 import hashlib
@@ -37,7 +37,7 @@ def folder(release, name):
 
 
 def differences(ready, facts):
-    """Returns the keys whose value or expiry time differs from the facts."""
+    """Returns the keys whose value or expiry time differs from the one recorded in `facts`."""
     port = int(ready["resp"].rsplit(":", 1)[1])
     wrong = []
     for number, keys in {"0": facts["keys"], **facts.get("databases", {})}.items():
@@ -60,7 +60,7 @@ def differences(ready, facts):
 
 
 def change(client, keys, number):
-    """Changes ten recorded keys from this number on, adds to a hash and a list, and updates `keys` to match."""
+    """Changes ten recorded keys, starting at `key:{number}`, and adds to a hash and a list. Updates `keys` to match."""
     for key in [f"key:{n}" for n in range(number, number + 10, 2)]:
         client.append(key, "+")
         keys[key] += "+"
@@ -73,7 +73,10 @@ def change(client, keys, number):
 
 
 def dht(release, name, cores):
-    """Opens recorded data, writes, and opens them again after a kill, before and after a snapshot."""
+    """Repeatedly starts dht on recorded data, checks the keys, changes some of them and kills the server.
+
+    The last start follows a snapshot.
+    """
     where, facts = folder(release, name)
     stages = [("as recorded", cores), ("after writes", cores), ("on all cores", []), ("after a snapshot", cores)]
     for index, (stage, options) in enumerate(stages):
@@ -136,7 +139,7 @@ def options(release):
         gone = []
         for subcommand, flags in subcommands.items():
             for flag in flags:
-                # Twice, as some options take any word for their value.
+                # The unknown option is passed twice, because `flag` might consume the first copy as its value.
                 words = [f"{BIN}/{program}", *subcommand.split(), flag, "--surely-no-option", "--surely-no-option"]
                 said = subprocess.run(
                     words, check=False, capture_output=True, text=True, stdin=subprocess.DEVNULL
@@ -146,7 +149,7 @@ def options(release):
         check(f"{release.name} options of {program}", not gone, ", ".join(gone[:5]))
 
 
-# A stored format is recorded as soon as it changes, so its folder need not be a release.
+# A new storage format of dht is recorded in a `dht-format-*` folder, without waiting for a release.
 for release in releases(sys.argv[2:]) + ([] if sys.argv[2:] else sorted(HERE.glob("dht-format-*"))):
     dht(release, "dht-log", [])
     dht(release, "dht-snapshot", ["--cores", "0"])

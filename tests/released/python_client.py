@@ -21,7 +21,11 @@ MARKS = {inspect.Parameter.VAR_POSITIONAL: "*", inspect.Parameter.VAR_KEYWORD: "
 
 
 def parameters(function):
-    """Returns the parameters as words: `name`, `name=` with a default, `name/` if positional-only, `:name` if keyword-only, `*`, `**`."""
+    """Returns a string with one word for each parameter.
+
+    The word is `name/` for a positional-only parameter, `:name` for a keyword-only parameter, and otherwise `name`. It
+    ends with `=` if the parameter has a default. The words for `*args` and `**kwargs` are `*` and `**`.
+    """
     words = []
     for each in inspect.signature(function).parameters.values():
         name = {each.POSITIONAL_ONLY: f"{each.name}/", each.KEYWORD_ONLY: f":{each.name}"}.get(each.kind, each.name)

@@ -4,7 +4,8 @@
     servers.py BIN_DIR                    checks the programs in BIN_DIR
     servers.py BIN_DIR --record FOLDER    writes FOLDER/metrics.json from the programs of a new release
 
-Both files of a release are keyed by program, then by the name of a port in its READY line. routes.json is written by hand.
+A release has the files routes.json and metrics.json. Both are keyed by program, then by the name of a port in the
+program's READY line. routes.json is written by hand.
 """
 
 import contextlib
@@ -26,7 +27,8 @@ COMMANDS = {
     "scheduler": "up --port 0",
     "waves": "up --port 0",
 }
-# These paths stop a server or stream without end, so the check asks for their methods instead.
+# A request for one of these paths would stop the server or get an endless response. The check therefore sends only
+# OPTIONS, which returns the allowed methods.
 NOT_CALLED = ("/stop", "/nodes/1/stop", "/live", "/news", "/events", "/logging")
 # Some metrics appear only when a server has started its replicas or elected a leader.
 SETTLE_SECONDS_MAX = 30

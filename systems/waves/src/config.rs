@@ -26,8 +26,8 @@ pub struct Config {
     pub units: Vec<SocketAddr>,
     /// The origins of other web sites whose pages may start waves and read responses.
     pub origins: Vec<Box<str>>,
-    /// A client may ask for the result of an echo to be sent to a WebSocket on one of these hosts, which are given as names or IP
-    /// addresses. A client on this machine may also have results sent to this machine.
+    /// The hosts, as names or IP addresses, that are allowed to receive the result of an echo over a WebSocket. The client
+    /// chooses the address. A client on this machine is also allowed to choose an address on this machine.
     pub receiver_hosts: Vec<Box<str>>,
     /// Every request needs one of these tokens. If the list is empty, access is unrestricted. Unit processes use the
     /// first token to connect to each other.

@@ -17,7 +17,7 @@
 //! - Without failures, a wave sends no more messages than its algorithm's bound allows, and every unit takes part before the
 //!   wave's result is decided. [`wave::monitor`] checks this for each wave.
 //! - With failures, a wave still terminates, and its result lists the missing units.
-//! - Any number of waves may run at once.
+//! - Waves can run concurrently, up to the limit that `WaveLimits::waves_max` sets for each core.
 //! - Each task either finishes exactly once, or is lost when its unit dies.
 //! - While no unit has a task and no wave is running, no timer is set.
 

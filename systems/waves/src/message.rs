@@ -39,7 +39,7 @@ pub enum Message {
     WaveCounted { wave: u64, counts: WaveCounts },
     /// Makes the receiver send the blob to all WebSockets of the balancer's interface.
     Broadcast,
-    /// Requests a network change from the first core, which orders all changes.
+    /// Requests a network change from the first core, which determines the order of all changes.
     RequestChange { change: NetworkChange, reply_to: ReplyTo },
     /// Applies a network change. All cores receive the same changes in the same order.
     ApplyChange { change: NetworkChange, at: u64 },
@@ -65,7 +65,7 @@ pub enum Message {
     Loads { reply_to: ReplyTo, loads: Vec<(u32, u32)>, reports: String, steps: Vec<Step>, steps_more: u64 },
     /// Reports to the first core whether any of the sender's units has tasks. Periodic rebalancing runs only while there are tasks.
     HasTasks(bool),
-    /// A wave that the sender started has finished. The blob holds its report.
+    /// Reports the end of a wave that was started on the sending core. The blob holds the wave's report.
     WaveReport { is_violated: bool },
 }
 
@@ -114,7 +114,7 @@ pub struct TaskOffer {
     pub to: u32,
 }
 
-/// The core that orders network changes, starts the rebalancing waves and stores reports.
+/// The core that determines the order of network changes, starts the rebalancing waves and stores reports.
 pub(crate) const COORDINATOR: CoreId = CoreId(0);
 
 /// Sends a message to the core of `unit`. If the unit does not exist, the message goes to the coordinator.

@@ -238,8 +238,8 @@ impl MemberProcess {
         }
     }
 
-    /// Handles a newly opened pipe to a unit's process. Writes the unit's configuration to its standard input, and registers its
-    /// standard error so that the lines are logged.
+    /// Handles a newly opened pipe to a unit's process. If the pipe is the process's standard input, writes the unit's
+    /// configuration to it. If the pipe is standard error, registers it so that its lines are logged.
     fn on_pipe(&mut self, conn: ConnId, child: ChildId, kind: PipeKind, cx: &mut impl Cx) {
         let Some(&(unit, is_late)) = self.processes.units.get(&child) else { return };
         match kind {

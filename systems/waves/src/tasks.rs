@@ -132,7 +132,7 @@ impl TaskQueues {
         }
     }
 
-    /// Finishes due tasks and starts waiting ones on at most `units_max` units. Returns those units.
+    /// On at most `units_max` units, finishes the tasks that are due and starts tasks from the queue. Returns those units.
     pub(crate) fn finish_due(&mut self, now: Instant, units_max: usize) -> Vec<LocalId> {
         let mut changed = Vec::new();
         while let Some(&(at, local)) = self.due.first()

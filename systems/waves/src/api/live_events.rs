@@ -1,4 +1,4 @@
-//! Collects the events on one core that the web page shows live: loads, wave messages, task moves, reports and topology changes.
+//! Collects one core's events for the live view of the web page: loads, wave messages, task moves, reports and topology changes.
 //!
 //! Events are collected only while a client has an event stream open on some core, and are sent in bounded batches
 //! several times per second. If there are too many wave messages, a batch holds only a sample of them, together with a count of the omitted

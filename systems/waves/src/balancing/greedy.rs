@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The maximum number of tasks moved per round. The next round moves the rest.
 const MOVES_MAX: usize = 65_536;
 
-/// Moves tasks from the unit with the fewest idle CPUs to the unit with the most, as long as that improves the balance.
-/// Only units with a utilization of at least `max_cpu` per cent give tasks away.
+/// Moves tasks from the unit with the fewest idle CPUs to the unit with the most, until a further move would not
+/// improve the balance. Only units with a utilization of at least `max_cpu` per cent give tasks away.
 pub(super) fn plan(loads: &[Load], max_cpu: f64) -> Vec<Move> {
     let mut loads = loads.to_vec();
     let is_full =

@@ -12,8 +12,8 @@ pub(super) fn plan(loads: &[Load], links: &[(UnitId, UnitId)], rng: &mut Rng) ->
     Round { moves, messages }
 }
 
-/// Returns a random matching and the number of messages needed to find it. With probability 1/2, a unit proposes to a random
-/// neighbour that they form a pair. A unit that does not propose accepts the first proposal that it receives.
+/// Returns a random matching and the number of messages needed to find it. With probability 1/2, a unit picks a random
+/// neighbour and proposes to form a pair with it. A unit that does not propose accepts the first proposal that it receives.
 pub(super) fn pairs(units: usize, links: &[(UnitId, UnitId)], rng: &mut Rng) -> (Vec<(UnitId, UnitId)>, u64) {
     let mut neighbours: Vec<Vec<u32>> = vec![Vec::new(); units];
     for (a, b) in links {

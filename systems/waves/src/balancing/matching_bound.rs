@@ -81,7 +81,7 @@ mod tests {
     use super::*;
     use crate::topology::generator::Family;
 
-    /// A run counts as fast enough if whole tasks need at most this many times as many rounds as divisible tasks.
+    /// A run counts as fast enough if whole tasks need at most `TIMES_MAX * R` rounds, where divisible tasks need R rounds.
     const TIMES_MAX: usize = 3;
 
     #[test]

@@ -102,8 +102,8 @@ impl MemberProcess {
     }
 
     /// Called in the balancer's process before it sends `change` to the process of the unit `own`. If the change adds or revives
-    /// that unit, this function starts the unit's process. If the change kills that unit, it kills the process. In these cases it
-    /// returns true, and the change need not be sent.
+    /// that unit, this function starts the unit's process. If the change kills that unit, this function kills the process. In
+    /// these cases the result is true, and the change need not be sent.
     fn apply_to_process(
         &mut self,
         own: UnitId,

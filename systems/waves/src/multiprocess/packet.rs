@@ -52,8 +52,8 @@ impl Packet {
         bytes
     }
 
-    /// Decodes a packet and its sender, and converts its times to this process's clock. Returns `None` if the key or
-    /// the message is invalid.
+    /// Decodes the sender's number and the packet, and converts the packet's timestamps to this process's clock. Returns
+    /// `None` if the key or the message is invalid.
     pub(super) fn from_bytes(bytes: &[u8], key: &Key, clock: SharedClock) -> Option<(u16, Self)> {
         let rest = bytes.strip_prefix(MAGIC)?;
         let (their_key, rest) = rest.split_first_chunk::<16>()?;

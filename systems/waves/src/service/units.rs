@@ -40,7 +40,7 @@ impl LocalUnits {
         }
     }
 
-    /// Returns the view of this core that running waves need to handle an event.
+    /// Returns this core's state, in the form that the running waves use while they handle an event.
     pub(super) fn core_state<'a>(
         &'a self,
         now: Instant,

@@ -11,8 +11,8 @@
 //! The published algorithm sends whole sets, but here a message holds only the new members. Messages must therefore
 //! arrive in order. They are numbered per channel, and a unit gives up on a sender if a number is skipped.
 //!
-//! To tolerate failures, each unit keeps a third set, `given_up`. It holds the units that any participant has stopped waiting
-//! for. This set propagates like the other two, and no unit waits for its members. A decision then covers the units in NInc, and
+//! To tolerate failures, each unit keeps a third set, `given_up`. It holds the units that any participant has stopped waiting for.
+//! This set propagates like the other two, and no unit waits for a member of this set. A decision then covers the units in NInc, and
 //! lists the remaining units of the third set as missing. With failures, a channel carries at most 3·N messages.
 
 use super::algorithm::{AlgorithmContext, WaveAlgorithm};

@@ -224,8 +224,8 @@ impl JsonCodec {
         let continued =
             last.filter(|last| last.is_awaited || (kind == MessageKind::Sets && last.messages > 0));
         if let Some(last) = continued {
-            // A neighbour answers an echo only once, so the wait ends here. In a Finn wave it sends a message whenever
-            // its sets grow, so the wait continues.
+            // A neighbour answers an echo only once, so no further reply is expected. In a Finn wave, the neighbour sends a
+            // message whenever its sets grow, so `is_awaited` is left unchanged.
             last.is_awaited &= !is_echo;
             return Some((last.wave, last.info));
         }

@@ -29,7 +29,7 @@ impl WaveLimits {
         self.edge_timeout / 3
     }
 
-    /// How long after the start of a wave its messages may still arrive.
+    /// Returns how long a wave's messages are accepted, counted from the start of the wave.
     pub(crate) fn message_age_max(&self) -> Duration {
         self.wave_max * 2
     }

@@ -30,7 +30,8 @@ fn check(name: &str, text: &str) {
             ..Config::default()
         };
         let faults = if seed % 2 == 0 { Faults::none() } else { Faults::rough() };
-        // Use one core, because the transcript numbers listeners in the order in which the cores open them.
+        // Use one core, because the transcript refers to listeners by number, and the numbers follow the order in which the
+        // cores open the listeners.
         let mut simulation: Simulation<Waves> = Simulation::new(seed, Setup::new(config).faults(faults));
         run_world(&transcript, &mut simulation, NodeId(0)).unwrap_or_else(|mismatch| panic!("{mismatch}"));
     });

@@ -1,6 +1,6 @@
-//! Every type alias, hidden item and re-export from another crate that is public in 9e792de.
+//! Names the public type aliases, hidden items and cross-crate re-exports of release 9e792de.
 //!
-//! All public paths of the runtime crates of e4a3403 are also public in 9e792de.
+//! Every path that is public in a runtime crate of release e4a3403 is also public in 9e792de.
 
 use balancer::config::Network as _;
 use consensus::Fault as _;

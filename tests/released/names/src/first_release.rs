@@ -1,4 +1,5 @@
-//! Uses the names of e4a3403 that 9e792de lacks or defines differently, as a program of that time did.
+//! Release 9e792de lacks some names of release e4a3403, or defines them differently. This module uses those names in
+//! the same way as a program that was written for e4a3403.
 
 use machine::id::Key;
 use machine::{Kept, Seat};
