@@ -56,7 +56,8 @@ type Table<T> = HashMap<Box<[u8]>, T, BuildHasherDefault<StableHasher>>;
 struct Site<T> {
     root: Option<T>,
     prefixes: Table<T>,
-    /// The length of the longest prefix. A lookup tries no longer prefixes, so a long path does not need more table probes.
+    /// The length of the longest prefix. A lookup tries only prefixes up to this length, so a long path does not need more
+    /// table probes.
     longest: usize,
 }
 

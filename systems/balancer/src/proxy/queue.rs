@@ -1,4 +1,5 @@
-//! Queues for requests whose replica has reached its limit of requests in flight, or for which no replica is available.
+//! The queues in which requests wait. A request waits if its replica has reached the limit of requests in flight, or if no
+//! replica is available.
 
 use super::Proxy;
 use super::client::Phase;
@@ -111,7 +112,7 @@ impl Proxy {
         }
     }
 
-    /// Moves the queued requests of a replica that has left the rotation to other replicas.
+    /// Places a replica's queued requests again, because that replica has left the rotation.
     pub(super) fn redistribute_queue(&mut self, pool: PoolId, index: ReplicaIndex, cx: &mut impl Context) {
         let Some(replica) = self.pools[pool].view.replica_mut(index) else { return };
         for (conn, ticket) in core::mem::take(&mut replica.queue) {

@@ -131,7 +131,8 @@ impl Proxy {
         true
     }
 
-    /// Forwards a response head that was held back, because its first chunk has not arrived within `FIRST_CHUNK`.
+    /// Forwards a response head that was held back to wait for the first chunk. This is called when `FIRST_CHUNK` has
+    /// elapsed.
     pub(super) fn stop_awaiting_chunk(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(upstream) = self.upstreams.get(conn) else { return };
         if upstream.first_chunk_by.is_some() && !upstream.is_paused {

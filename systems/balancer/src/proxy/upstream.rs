@@ -133,7 +133,7 @@ impl Proxy {
         }
     }
 
-    /// Returns a connection to the pool after its response, or closes it if it cannot be reused.
+    /// Puts a connection back into the pool after a response. A connection that cannot be reused is closed instead.
     pub(super) fn release_upstream(
         &mut self,
         conn: ConnId,
@@ -174,9 +174,9 @@ impl Proxy {
         }
     }
 
-    /// Takes a usable connection from the replica's pool. A server may close a connection at any moment once it has
-    /// been idle for about a second. A request that cannot be retried therefore only uses a connection that was idle
-    /// for less than [`FRESH`].
+    /// Takes a usable connection from the replica's pool. After a connection has been idle for about a second, the
+    /// server might close it at any moment. A request that cannot be retried therefore only uses a connection that was
+    /// idle for less than [`FRESH`].
     pub(super) fn take_idle(
         &mut self,
         pool: PoolId,

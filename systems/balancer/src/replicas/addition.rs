@@ -34,7 +34,8 @@ impl ReplicaRegistry {
         Ok(())
     }
 
-    /// Registers an addition and returns its number. The request is answered when all of its replicas are healthy.
+    /// Registers an addition and returns its number. The `/add` request is answered when all replicas of the addition are
+    /// healthy.
     pub(super) fn begin_addition(&mut self, requester: Requester) -> u32 {
         let number = self.next_addition;
         self.next_addition += 1;

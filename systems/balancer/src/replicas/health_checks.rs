@@ -123,8 +123,8 @@ impl ReplicaRegistry {
         let has_timed_out = replica.checks.is_overdue(now);
         let Some(failure) = retry_on_ipv6_loopback(replica, failure, now) else { return };
         match replica.state {
-            // A static replica may never come up, so its first failed check counts as a failed start. The exception is
-            // a replica from `/add`, which is checked until the start timeout expires.
+            // A static replica might never come up, so its first failed check counts as a failed start. The exception is a replica
+            // from `/add`, which is checked until the start timeout expires.
             ReplicaState::Starting { .. } if is_static && replica.addition.is_none() => {
                 self.on_start_failed(index, &failure.to_string(), now);
             }

@@ -46,7 +46,7 @@ fn replica_at() -> Address {
     Address::Ip(([10, 1, 0, 1], 80).into())
 }
 
-/// A replica that answers every request with `status` and records its path.
+/// A replica that answers every request with `status` and records the request's path.
 fn replica(
     status: u16,
     asked: Rc<RefCell<Vec<String>>>,
