@@ -47,7 +47,7 @@ pub(crate) struct Broadcaster {
     pub(crate) has_work: bool,
 }
 
-/// A number of events for each core.
+/// The number of events from each core.
 pub(crate) type EventCounts = BTreeMap<CoreId, u64>;
 
 #[derive(Debug, Default)]
@@ -211,7 +211,8 @@ impl Broadcaster {
         }
     }
 
-    /// Removes the events whose replies need not wait any longer. Returns pairs of a core and a number of that core's events, oldest first.
+    /// Removes the events whose replies need not wait any longer. Returns `(core, count)` pairs, oldest first, where `count` is the number
+    /// of removed events that the core sent in one turn.
     pub(crate) fn take_delivered(&mut self, now: Instant) -> impl Iterator<Item = (CoreId, u64)> {
         let streams = self
             .peers

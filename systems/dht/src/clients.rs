@@ -73,7 +73,7 @@ pub(crate) struct Clients {
     pub(crate) writer: ReplyWriter,
     pub(crate) counts: ClientCounts,
     accepted: u64,
-    /// Clients that sent SHUTDOWN. They get no reply, and their connections are closed when the process exits.
+    /// Clients that sent SHUTDOWN. They get no reply, and their connections are closed when the shutdown begins.
     shutdown_requested_by: Vec<ReplyTo>,
     /// The output buffer of a connection to another node is full. While this is set, no framed text requests are read, because they might
     /// have to be forwarded.
@@ -86,7 +86,7 @@ pub(crate) struct Clients {
     next_turn: Vec<ConnId>,
     is_shutting_down: bool,
     has_idle_timer: bool,
-    /// The time at which the timer for the timeouts of blocked clients fires, if that timer is set.
+    /// When `Timer::Waits` fires, if it is set. That timer handles the timeouts of blocked clients.
     wait_timer: Option<Instant>,
     warn: Option<fn(&str)>,
 }

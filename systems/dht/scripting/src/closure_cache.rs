@@ -13,9 +13,9 @@
 //!
 //! The rewrite does not change the line numbers or the names in error messages. A cached closure must not carry any state
 //! from one run to the next, so it may capture only *constants*. A top-level variable is a constant if it meets two
-//! conditions. First, it holds a cached function or a field of the read-only table `redis`. Second, after its declaration
-//! the script only ever calls it. The analysis compares variables by name and ignores most scopes. In case of doubt, a
-//! function is not cached.
+//! conditions. First, it holds a cached function or a field of the read-only table `redis`. Second, apart from its
+//! declaration, the variable appears only in calls. The analysis compares variables by name and ignores most scopes. In
+//! case of doubt, a function is not cached.
 
 mod lexer;
 

@@ -26,6 +26,6 @@ pub trait Host {
     fn random_seed(&mut self) -> u64;
 }
 
-/// Ends the script at once. No `pcall`, `xpcall`, coroutine or error handler can catch it.
+/// Ends the script at once. No `pcall`, `xpcall`, coroutine or error handler can catch the interrupt.
 #[derive(Clone, Copy, Debug)]
 pub struct Interrupt;

@@ -144,9 +144,9 @@ impl Interpreter {
                 let Scripts { compiled, state } = self.scripts();
                 let code = compiled_script(compiled, state, script).map_err(Failure::Error)?;
                 let result = state.run(code, &call(&script.sha), host, reply);
-                // A failed run can leave references to its arguments in the Lua state, so that the garbage collector cannot
-                // free them. If memory use is high, close the state, so that those arguments cannot make later scripts run
-                // out of memory.
+                // A failed run can leave references to its arguments in the Lua state. The garbage collector then cannot free the
+                // arguments. If memory use is high, close the state, so that the arguments cannot make later scripts run out
+                // of memory.
                 if result.is_err() && state.memory() > state.memory_max / 2 {
                     self.forget_scripts();
                 }

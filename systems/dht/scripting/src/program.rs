@@ -3,7 +3,7 @@
 use sha1::{Digest, Sha1};
 use std::sync::Arc;
 
-/// The flags that a script declares in its shebang, or a function in `redis.register_function`.
+/// The flags that a script declares in its shebang, or that a function declares in `redis.register_function`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flags {
     /// Whether the flags were declared at all. This is always true for a function.

@@ -24,7 +24,8 @@ const SOURCE_BYTES_MAX: usize = 512 * 1024 * 1024;
 /// The first byte of compiled Lua code.
 const BYTECODE_MARK: u8 = 0x1b;
 
-/// `collect_if_needed` leaves up to this much garbage to the incremental collector, unless the state is close to its memory limit.
+/// If there is less garbage than this, `collect_if_needed` leaves it to the incremental collector, unless the state is close to its
+/// memory limit or has run out of memory.
 const GARBAGE_BYTES_MIN: usize = 8 * 1024 * 1024;
 
 /// The number of garbage collector steps after each compilation. Each step does as much work as Lua would do after

@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// Rarely used information about a client.
 #[derive(Debug)]
 pub(crate) struct ClientInfo {
-    /// Unique on this node while it runs.
+    /// The ID is unique on this node until the node restarts.
     pub(crate) id: u64,
     pub(crate) address: Address,
     /// The address of the listener.

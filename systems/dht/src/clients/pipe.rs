@@ -44,7 +44,7 @@ pub(crate) struct Pipe {
     kept_bytes: VecDeque<u8>,
 }
 
-/// A connection to the leader. It goes to the link port if it is encrypted, and otherwise to the client port.
+/// A connection to the leader. An encrypted connection goes to the link port, and a plain connection goes to the client port.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) conn: ConnId,

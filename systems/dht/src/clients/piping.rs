@@ -81,7 +81,7 @@ impl Clients {
         }
     }
 
-    /// If a finished session is a pipe, sends the follower the reason for its end.
+    /// If a finished session is a pipe, sends the follower the reason why the pipe ends.
     pub(super) fn send_farewell(&self, session: &Session, cx: &mut impl Context) {
         let farewell = match session.origin {
             Origin::Direct => return,
@@ -93,8 +93,8 @@ impl Clients {
         cx.write(session.conn, &[farewell as u8]);
     }
 
-    /// On the leader, handles a pipe that is being killed by asking the follower to disconnect the pipe's client. If replies are still
-    /// outstanding, nothing is sent, because the follower then disconnects the client anyway.
+    /// When the leader kills a pipe, this function asks the follower to disconnect the pipe's client. If replies are still outstanding,
+    /// nothing is sent, because the follower then disconnects the client anyway.
     pub(super) fn announce_kill(&self, conn: ConnId, cx: &mut impl Context) {
         if self
             .sessions

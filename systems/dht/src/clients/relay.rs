@@ -144,7 +144,7 @@ pub(crate) enum Target {
 pub(crate) enum Purpose {
     Command,
     Watch(Slot),
-    /// A transaction that depends on WATCH. It may be sent only on this connection, because the watches were set on it.
+    /// A transaction that depends on WATCH. The watches were set on this connection, so the transaction must not be sent on any other.
     WatchedExec(ConnId),
     /// One shard's part of a [`Gathering`].
     Part,

@@ -4,7 +4,8 @@
 //! to the session's [`ReplyQueue`](machine::ReplyQueue).
 //!
 //! Sending to a socket costs far more than passing a message between cores. So if some requests of a pipeline were forwarded to other
-//! cores, the replies that precede them are withheld until the forwarded requests have been answered, and are then sent with them.
+//! cores, the replies to earlier requests are withheld until the forwarded requests have been answered. All of these replies are then sent
+//! together.
 
 use crate::clients::session::Session;
 use crate::protocol::buffer::{Buffer, Mark};
@@ -15,7 +16,7 @@ const CAPACITY_MAX: usize = 1024 * 1024;
 /// Once the withheld replies reach this many bytes, they are sent without waiting for forwarded requests.
 const WITHHELD_MAX: usize = 16 * 1024;
 
-/// Buffers the replies of one event that can be sent at once, because no earlier reply is missing.
+/// A buffer for one event's replies. It keeps only the replies that can be sent immediately, because no earlier reply is missing.
 #[derive(Debug, Default)]
 pub(crate) struct ReplyWriter {
     pub(crate) buffer: Buffer,

@@ -123,8 +123,8 @@ pub(crate) struct Multi {
     pub(crate) tracks_all_reads: bool,
     /// A command was refused, so EXEC will fail.
     pub(crate) has_failed: bool,
-    /// If another node has forwarded this transaction and a command in it was refused, the error reply for EXEC. The error includes the
-    /// reason for the first refusal, because the forwarding node passes only the reply to EXEC on to the client.
+    /// The error reply for EXEC. It is set if another node has forwarded this transaction and one of the commands was refused. The error
+    /// includes the reason for the first refusal, because the forwarding node gives the client only EXEC's reply.
     pub(crate) forwarded_abort: Option<Error>,
 }
 
