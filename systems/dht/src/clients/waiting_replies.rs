@@ -37,7 +37,7 @@ struct LongReplies {
     /// The continuations of unfinished long replies. Each continuation has a marker, which is either among the buffered pieces or still
     /// queued behind earlier replies.
     unfinished: VecDeque<Marked>,
-    /// The total size with which the continuations in `unfinished` count towards the limits on unread replies, in bytes.
+    /// The total bytes that are charged for the continuations in `unfinished`. These bytes count towards the limits on unread replies.
     bytes: usize,
     unused_copies: Vec<Box<dyn Object>>,
 }
@@ -118,7 +118,8 @@ impl WaitingReplies {
         }
     }
 
-    /// Returns the copies of collections that all long replies hold. It is called when the connection has closed.
+    /// Returns every copy of a collection that was made for a long reply and is still held here. This function is called when the
+    /// connection has closed.
     pub(super) fn into_copies(self) -> impl Iterator<Item = Box<dyn Object>> {
         let LongReplies { unfinished, unused_copies, .. } =
             self.long_replies.map(|long| *long).unwrap_or_default();

@@ -42,8 +42,8 @@ pub(crate) struct Decline<'a> {
 }
 
 impl<'a> Decline<'a> {
-    /// The first byte of an encoded decline, which is followed by the owner and the length of the continuation. No RESP reply begins with
-    /// this byte, and it differs from the `Farewell` bytes that end a pipe.
+    /// The first byte of an encoded decline. The owner and the length of the continuation follow it. This byte differs from the first byte
+    /// of any RESP reply, and from the `Farewell` bytes that end a pipe.
     pub(crate) const MARK: u8 = 0xfc;
     const HEADER: usize = 7;
 

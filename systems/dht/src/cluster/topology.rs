@@ -1,9 +1,10 @@
 //! Determines the nodes that the CLUSTER commands list on a server without replication. Each core is presented as a separate node with its
 //! own port, so that cluster clients connect directly to a key's owner and no request crosses cores.
 //!
-//! The port that all cores share serves all of the node's keys, without redirecting to a core, and owns no slots. Tools expect CLUSTER
-//! NODES to list the node that they are connected to, so clients of the shared port also see an entry for that port. The entry appears as a
-//! replica of the first core. If it were a master, tools that add up the keys of all masters would count every key twice.
+//! The cores also share one port. This shared port serves all of the node's keys, without redirecting to a core, and owns no slots. Tools
+//! expect CLUSTER NODES to list the node that they are connected to, so clients of the shared port also see an entry for that port. The
+//! entry appears as a replica of the first core. If it were a master, tools that add up the keys of all masters would count every key
+//! twice.
 //!
 //! Static nodes know only each other's shared ports. With static nodes, CLUSTER NODES on a shared port therefore lists whole nodes instead
 //! of cores, so that all nodes give the same answer.

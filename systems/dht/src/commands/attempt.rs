@@ -15,7 +15,7 @@ use crate::values::Type;
 pub(crate) enum Attempt<'a> {
     /// The command must not wait, because it is part of a transaction or a script.
     Immediate,
-    /// The first execution. The command stores its reason for waiting here.
+    /// The first execution. If the command must wait, it stores the reason here.
     First(&'a mut Option<Blocked>),
     /// One of the keys of a waiting command is ready.
     Wake {
@@ -30,8 +30,8 @@ pub(crate) enum Attempt<'a> {
 #[derive(Debug)]
 pub(crate) struct Blocked {
     pub(crate) condition: Condition,
-    /// In later attempts, these words replace the last words of the request. XREAD uses them to replace `$` with the ID that was the
-    /// stream's last when the command blocked.
+    /// In later attempts, these words replace the last words of the request. XREAD uses them to replace `$` with the stream's last ID at
+    /// the time when the command blocked.
     pub(crate) last_words: Vec<Vec<u8>>,
 }
 

@@ -134,8 +134,8 @@ impl<'a> Job<'a> {
         };
         job.parse_options(args, end, operation, output)?;
         if operation != Operation::Difference {
-            // Sort the inputs by size, because an intersection iterates over the smallest input. A union is sorted too, because Redis adds
-            // its scores in this order, and the order affects rounding.
+            // Sort the inputs by size, because an intersection iterates over the smallest input. The inputs of a union are sorted too,
+            // because Redis adds the scores in this order, and the order affects rounding.
             job.inputs.sort_by_key(|input| input.len());
         }
         Ok(job)

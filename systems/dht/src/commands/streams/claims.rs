@@ -12,7 +12,7 @@ use crate::values::stream::{Delivery, Entry, Group, Id, Position, Stream};
 use std::collections::BTreeMap;
 use wire::resp::Writer;
 
-/// XAUTOCLAIM examines at most COUNT times this many pending entries, even if it has claimed fewer than COUNT by then.
+/// XAUTOCLAIM examines at most `COUNT * ATTEMPTS_PER_CLAIM` pending entries, even if it has claimed fewer than COUNT by then.
 const ATTEMPTS_PER_CLAIM: usize = 10;
 /// The greatest COUNT that Redis accepts for XAUTOCLAIM.
 const COUNT_MAX: usize = i64::MAX as usize / 16;
