@@ -101,14 +101,14 @@ pub enum Message {
     DataLoaded { id: [u8; 32], error: Option<String> },
     /// One of the receiver's tasks has a result whose data cannot be stored, because the disk is full.
     ResultStalled { task: u128 },
-    /// Lists the `WorkerKind` of each kind of worker that is connected to the sender.
+    /// Lists the kinds of workers that are connected to the sender.
     Workers { kinds: Vec<WorkerKind> },
     /// Asks for the results of these tasks, which the receiver owns. See `api/many_results.rs`.
     Results { number: u64, bytes_max: u64, inline_max: Option<u64>, tasks: Vec<u128> },
     /// The reply to `Results`. `results` holds comma-separated JSON objects. `is_stalled` means that a result cannot be
     /// stored because the disk is full.
     ResultsPart { number: u64, is_stalled: bool, results: Vec<u8> },
-    /// Ends a `Results` question. `is_used` is true if the client's response included the receiver's part.
+    /// Ends a `Results` request. `is_used` is true if the client's response included the receiver's part.
     ResultsEnd { number: u64, is_used: bool },
     /// Cancels these tasks, which the receiver owns, or only the queued ones among them. The reply is a `QueryPart`.
     CancelTasks { number: u64, only_queued: bool, tasks: Vec<u128> },
@@ -142,7 +142,8 @@ pub enum DispatchMessage {
     ConfirmResults,
     /// The reply to `ConfirmResults`.
     ResultsStored,
-    /// The sender has tasks of its own, but keeps room for `tasks` of the receiver's tasks. Their priority must be at least `priority_min`.
+    /// The sender offers room to the receiver, although the sender has tasks of its own. The receiver may lend up to `tasks` tasks whose
+    /// priority is at least `priority_min`.
     Offer { tasks: u32, kinds: Vec<WorkerKind>, priority_min: i8 },
     /// The reply to `Offer`. It is sent after all tasks that are lent in response to the offer.
     OfferAnswered,

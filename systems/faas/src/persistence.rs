@@ -217,7 +217,7 @@ impl Store {
         is_granted
     }
 
-    /// Puts a task that its holder has not started back into the queue.
+    /// Requeues a task that its holder has not started.
     pub(crate) fn give_back(&mut self, attempt: Attempt, holder: LeaseHolder, cx: &mut impl Context) {
         if self.tasks.give_back(attempt, holder) {
             self.log.append(&Record::Returned { id: attempt.task, attempt: attempt.number }, None, cx);

@@ -76,7 +76,7 @@ impl Api {
         self.respond(requester, response, cx);
     }
 
-    /// `POST /cancel`, and `POST /cancel/queued`, which leaves running tasks alone.
+    /// Handles `POST /cancel` and `POST /cancel/queued`. The second route does not cancel running tasks.
     pub(super) fn cancel_tasks(
         &mut self,
         request: &Request<'_, Endpoint>,

@@ -71,7 +71,7 @@ type Results = Vec<(ConnId, Attempt)>;
 #[derive(Debug, Default)]
 pub(super) struct Confirmations {
     unrequested: BTreeMap<CoreId, Results>,
-    /// One list for each unanswered `ConfirmResults`.
+    /// The results whose confirmation has been requested. There is one list for each unanswered `ConfirmResults`, oldest first.
     requested: BTreeMap<CoreId, VecDeque<Results>>,
     request_at: Option<Instant>,
 }

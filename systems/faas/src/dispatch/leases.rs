@@ -18,7 +18,7 @@ pub(super) struct HeldResult {
     result: AttemptResult,
     owner: Owner,
     conn: ConnId,
-    /// Whether a full disk has blocked the result's data. The owner is notified only once, when this is set.
+    /// Whether a full disk has blocked the result's data. The task's owner is notified only when this flag changes to `true`.
     is_stalled: bool,
 }
 

@@ -42,7 +42,7 @@ impl From<Response> for Verdict {
 /// A message about the inputs of tasks. See `persistence/pipelines.rs`.
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub enum PipelineMessage {
-    /// The sender needs the results of these tasks. If `stage` is set, the receiver must reply with `InputsChecked`. It holds the
+    /// The sender needs the results of these tasks. If `stage` is set, the receiver must reply with `InputsChecked`. `stage` holds the
     /// coordinator and the number of the submission that waits for that reply.
     Watch { tasks: Vec<u128>, stage: Option<(u16, u64)> },
     /// The sender no longer needs the results of these tasks.

@@ -38,7 +38,7 @@ pub(super) struct Loads {
 #[derive(Debug, Default)]
 pub(super) struct DataFiles {
     writer: Writer,
-    /// Files that are being read, and for which cores.
+    /// The files that are being read, each with the cores that have requested its data.
     reading: BTreeMap<DataId, Vec<CoreId>>,
     /// A cache of the data that was read from files. An entry stays while its bytes are in use, so that many slow
     /// clients share one copy.

@@ -1,10 +1,9 @@
 //! Registration of functions, and their eviction when there are too many.
 //!
-//! Every core knows all functions, and any core may have tasks that need one. A core that is short of space therefore
-//! proposes its least recently used functions for eviction to all cores, including itself. Each core replies with the
-//! proposed functions that it still needs. A function is evicted only if no core needs it. From its reply until it learns the outcome, a
-//! core rejects calls to the proposed functions that it did not report as needed. This ensures that no task is ever left without its
-//! function.
+//! Every core knows all functions, and any core may have tasks that need one. A core that is short of space therefore proposes its least
+//! recently used functions for eviction to all cores, including itself. Each core replies with the proposed functions that it still needs.
+//! A function is evicted only if no core needs it. Between sending its reply and learning the outcome, a core rejects calls to the proposed
+//! functions that it did not report as needed. This ensures that no task is ever left without its function.
 
 use super::record::{self, Record};
 use super::{AfterCommit, Store};

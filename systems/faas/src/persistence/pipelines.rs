@@ -1,8 +1,8 @@
 //! Pipelines: tasks that wait for the results of other tasks.
 //!
 //! A task's *inputs* are the tasks whose results it needs. They may belong to other cores. The task's core *watches* each input by sending
-//! a message to the input's owner. The owner sends the result to the watching cores once it is durable, and does not evict a result while
-//! it is watched. A core stops watching an input only when the results of its tasks that depend on the input are durable. A task that is
+//! a message to the input's owner. When the input's result is durable, the owner sends it to the watching cores. A watched result is never
+//! evicted. A core keeps watching an input until all of the input's dependent tasks on that core have durable results. A task that is
 //! recovered after a crash therefore always finds its inputs. A core uses these messages even for its own tasks, so a failure propagates
 //! along a chain of any length without recursion.
 //!

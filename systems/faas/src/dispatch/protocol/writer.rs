@@ -1,4 +1,4 @@
-//! Writes frames. Each function appends one.
+//! Functions that append frames to a buffer.
 
 use super::frame_writer::FrameWriter;
 use super::{FrameKind, Heartbeat, ITEMS_MAX, MAGIC, Registration, Session, VERSION};
