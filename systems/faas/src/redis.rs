@@ -217,7 +217,7 @@ impl Redis {
         self.on_failure(link, failure, cx);
     }
 
-    /// Handles timeouts, reconnects and pings. Returns when to call it again, which is now if events are waiting.
+    /// Handles timeouts, reconnects and pings. Returns when to call this again. If events are waiting, that is the current time.
     pub(crate) fn poll(&mut self, cx: &mut impl Context) -> Option<Instant> {
         let now = cx.now();
         let silent = self.sockets.iter().find(|(_, socket)| socket.deadline().is_some_and(|at| at <= now));

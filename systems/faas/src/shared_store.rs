@@ -219,7 +219,8 @@ impl SharedStore {
         }
     }
 
-    /// Collects the dispatcher's lease events, and begins an exchange if one is due. Otherwise returns when it is due.
+    /// Collects the dispatcher's lease events, and begins an exchange if one is due. Otherwise returns the time at which the next exchange
+    /// is due, or `None` if an exchange is in flight or the store is disconnected.
     pub(crate) fn exchange(
         &mut self,
         dispatcher: &mut Dispatcher,

@@ -105,9 +105,9 @@ pub(crate) struct Tasks {
     bytes: Bytes,
     /// The counts since this process started.
     counts: Counts,
-    /// The events that were counted while the log was replayed. They are left out of the metrics, because they can be lower than the counts
-    /// that the previous process reported. Prometheus would assume that the counter had restarted from zero, and would count the recovered
-    /// tasks a second time.
+    /// The counts from the replay of the log. They are left out of the metrics, because they can be lower than the counts that the previous
+    /// process reported. If a counter dropped, Prometheus would assume that it had restarted from zero, and would count the recovered tasks
+    /// a second time.
     recovered: Counts,
     /// The references from tasks to large arguments and results.
     pub data_uses: DataUses,

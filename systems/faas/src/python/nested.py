@@ -49,7 +49,7 @@ class Relay:
     def install(self, config: dict[str, Any]) -> None:
         """Prepares the zygote."""
         self.path, self.has_network = os.path.join(config["directory"], "relay"), config["network"]
-        with contextlib.suppress(FileNotFoundError):  # A trial task has no worker.
+        with contextlib.suppress(FileNotFoundError):  # The socket does not exist under `faas doctor`.
             os.chmod(self.path, 0o666)  # Slots may run as other users. They authenticate with their secrets.
         sys.meta_path.insert(0, ClientImporter(config.get("client", [])))
         vars(sys).update(_ringwise_relay=self, _ringwise_function=decorated)

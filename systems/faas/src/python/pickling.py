@@ -206,7 +206,7 @@ def install_hint(error: BaseException) -> str:
 class Remade:
     """Wraps an exception so that unpickling recreates it without calling `__init__`.
 
-    The default method passes `args` to `__init__`, which fails if `__init__` has different parameters.
+    By default, pickle passes `args` to `__init__`, which fails if `__init__` has different parameters.
     """
 
     def __init__(self, error: BaseException) -> None:

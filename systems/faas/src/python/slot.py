@@ -174,7 +174,8 @@ class Slot:
         self.state.libraries.restore()
         size = self.output.flush()
         if size:
-            if size > HEAD and self.output.file.is_followed(task.id):  # `take` may cut out the middle.
+            # `take` omits the middle of a long output, so first send the output to any reader that follows it live.
+            if size > HEAD and self.output.file.is_followed(task.id):
                 records.send_output(self.conn, task, *self.output.file.read(0))
             printed = self.output.take()
             if size > self.output.most:

@@ -36,7 +36,8 @@ SIGNALS = range(1, 65)
 TIMERS = signal.ITIMER_REAL, signal.ITIMER_VIRTUAL, signal.ITIMER_PROF
 LIMITS = resource.RLIMIT_AS, resource.RLIMIT_DATA, resource.RLIMIT_NOFILE
 UMASK = 0o077
-get_handler = signal._signal.getsignal  # type: ignore[attr-defined]  # The public one converts to enums, slowly.
+# The public `signal.getsignal` is slower, because it converts its result to an enum.
+get_handler = signal._signal.getsignal  # type: ignore[attr-defined]
 DECIMAL = ("prec", "rounding", "Emin", "Emax", "capitals", "clamp", "traps")
 
 

@@ -145,7 +145,7 @@ impl From<Reply> for Output {
         let mut fields = reply.list();
         let window = fields.optional_number().map(|attempt| {
             let end = fields.number();
-            // The store may have cut the text within its first character.
+            // The stored text may begin in the middle of a UTF-8 character.
             let text: String = fields.bytes().utf8_chunks().map(|chunk| chunk.valid()).collect();
             OutputWindow { attempt: attempt as u32, start: end.saturating_sub(text.len() as u64), text }
         });

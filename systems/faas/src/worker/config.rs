@@ -35,7 +35,7 @@ pub struct Config {
     pub is_networked: bool,
     /// Directories that functions may read, in addition to the world-readable ones.
     pub mounts: Vec<Box<str>>,
-    /// Files and directories that functions may not read.
+    /// Files and directories that functions must not be able to read.
     pub hidden: Vec<Box<str>>,
     /// Whether to run functions even if the sandbox cannot hide the `hidden` paths.
     pub is_unrestricted: bool,
@@ -55,8 +55,9 @@ pub struct Settings {
     pub config: Config,
     /// The addresses that the worker tries, in order, when it loses the service at [`Config::service`].
     pub other_services: Vec<Address>,
-    /// The queues whose functions this worker runs, in addition to functions without a queue. The service refuses a
-    /// worker with more than [`ITEMS_MAX`](crate::dispatch::protocol::ITEMS_MAX) labels.
+    /// The worker's labels, each of which names a queue. The worker runs the functions of these queues, and functions
+    /// without a queue. The service refuses a worker with more than [`ITEMS_MAX`](crate::dispatch::protocol::ITEMS_MAX)
+    /// labels.
     pub labels: Vec<Box<str>>,
 }
 

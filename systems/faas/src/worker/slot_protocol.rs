@@ -247,7 +247,7 @@ mod tests {
             let mut shorter = bytes[..4 + length].to_vec();
             shorter[..4].copy_from_slice(&(length as u32).to_le_bytes());
             let read = read_report(&shorter);
-            // The value is the rest of the record, so a shorter one is still valid.
+            // The value is the rest of the record, so a record with a truncated value is still valid.
             let is_whole = length >= bytes.len() - 4 - b"value".len();
             assert_eq!(matches!(read, Outcome::Done { .. }), is_whole, "{length}: {read:?}");
         }

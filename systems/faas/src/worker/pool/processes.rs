@@ -209,7 +209,7 @@ impl SlotPool {
         self.requeue(left, cx);
     }
 
-    /// Puts tasks that a slot has not started back at the front of the queue.
+    /// Moves a slot's unstarted tasks back to the front of the queue.
     pub(super) fn requeue(&mut self, tasks: VecDeque<AssignedTask>, cx: &mut impl Context) {
         for task in tasks.into_iter().rev() {
             if task.is_cancelled {

@@ -25,7 +25,7 @@ impl SlotPool {
         self.blocked.min(BLOCKED_MAX)
     }
 
-    /// Returns how many processes may have tasks.
+    /// Returns the number of places, which limits how many processes have tasks at the same time.
     pub(super) fn places(&self) -> usize {
         usize::from(self.config.slots) + self.freed_places()
     }
