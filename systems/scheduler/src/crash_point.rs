@@ -19,7 +19,7 @@ pub enum CrashPoint {
     AfterStarting,
     /// On the worker: the program has ended, but its result has not been reported.
     BeforeResult,
-    /// On the worker: the result has been sent to the leader, but may not be committed.
+    /// On the worker: the result has been sent to the leader, but might not be committed yet.
     AfterResult,
     /// On the leader: the result is committed, but the client has not received it.
     BeforeClient,

@@ -25,7 +25,7 @@ use reservation::{HeldJob, RESERVE_AFTER, Reservations};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of uncommitted assignments. At this limit, the leader assigns no more jobs until some assignments have been
-/// committed. The number is large enough for the batch to fill one disk write.
+/// committed. The number is large enough for a batch of assignments to fill one disk write.
 const ASSIGNING_MAX: usize = 1024;
 
 /// In one pass over the queue, the leader skips up to this many unplaceable jobs one by one. After that, an unplaceable job makes it skip

@@ -5,9 +5,9 @@
 //! when the last heartbeat *arrived* ([`WorkerStatus`]), and also waits for the grace period and a margin. Provided that the two clocks'
 //! rates differ by less than 5 %, the programs therefore stop before the leader reassigns their jobs, however long messages take.
 //!
-//! A deposed leader must not extend a lease, because the new leader measures a silent worker's timeout from its own election, and would not
-//! know of the extension. An acknowledgement therefore states how long ago a majority last confirmed the leader's term ([`Confirmations`]),
-//! and the worker shortens the lease accordingly.
+//! A deposed leader must not extend a lease, because the new leader measures a silent worker's timeout from the time of the election, and
+//! would not know of the extension. An acknowledgement therefore states how long ago a majority last confirmed the leader's term
+//! ([`Confirmations`]), and the worker shortens the lease accordingly.
 
 use crate::message::Heartbeat;
 use core::time::Duration;

@@ -1,5 +1,5 @@
-//! A call or a result is logged as several records, and a crash can keep only the earlier ones. Those records must not
-//! affect a later call or result with the same task ID.
+//! A call or a result is logged as several records, and sometimes only the earlier records survive a crash. The
+//! surviving records must not affect a later call or result with the same task ID.
 
 use crate::played::{Played, call};
 use crate::scenario::NODE;
@@ -21,7 +21,8 @@ impl Played {
     }
 }
 
-/// Returns a delay that lets the crash fall before, during or after the write.
+/// Returns the delay before a crash. Depending on the seed, the service crashes before, during or after its write to
+/// the log.
 fn delay(seed: u64) -> Duration {
     Duration::from_micros(seed % 20 * 100)
 }

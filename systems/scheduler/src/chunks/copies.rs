@@ -20,8 +20,8 @@ pub(super) const FETCHES_MAX: usize = 4;
 /// If the node from which a chunk was requested sends nothing for this long, the chunk is requested from another node.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// A chunk is refused if the disk has fewer free bytes than this, or than a tenth of its size if that is less. The space is reserved for
-/// the Raft log, because even deleting files requires a log entry.
+/// This many bytes of the disk are reserved for the Raft log, but at most a tenth of the disk. A chunk is refused if less than that is
+/// free. The log needs the reserve because even deleting files requires a log entry.
 const RESERVE_BYTES: u64 = 1 << 30;
 
 /// The result of [`Copies::obtain`].
@@ -97,7 +97,7 @@ impl Copies {
         }
     }
 
-    /// Lists the disk's chunks, once.
+    /// Requests the list of the chunks on the disk. Only the first call has an effect.
     pub(super) fn request_list(&mut self, cx: &mut impl Context) {
         if !core::mem::replace(&mut self.has_requested_list, true) {
             cx.blob_store(BlobRequest::List);
@@ -176,7 +176,8 @@ impl Copies {
             && let Some(digest) = self.queue.pop_front()
             && let Some(task) = self.tasks.get_mut(&digest)
         {
-            // Prefer the known source. Rank the other nodes by bytes of the digest, which spreads the requests evenly.
+            // Prefer the known source. For every other node, the node's ID selects a byte of the digest as its rank. This spreads the
+            // requests evenly.
             let rank = |peer: &u16| (Some(*peer) != task.source, digest.0.0[usize::from(*peer) % 32]);
             if let Some(from) = reachable().filter(|peer| !task.asked.contains_key(peer)).min_by_key(rank) {
                 task.asked.insert(from, false);

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The maximum number of chunks that one step compares with the disk's contents.
 const SCAN_MAX: usize = 16_384;
 
-/// The pause before the chunks that could not be fetched or stored are tried again.
+/// If chunks could not be fetched or stored, the repair tries them again after this pause.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// The progress of the repair. Chunks are identified here by the index of the log entry that added them to the catalog.

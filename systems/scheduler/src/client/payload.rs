@@ -14,7 +14,7 @@ pub(super) struct Payload {
 }
 
 impl Payload {
-    /// A program that sleeps 10 to 60 seconds, then prints the sum of two numbers.
+    /// Generates a payload whose program sleeps for 10 to 60 seconds, and then prints the sum of two numbers.
     pub(super) fn generate(rng: &mut Rng) -> Self {
         let seconds = rng.between(10, 60);
         let (one, other) = (rng.below(1000), rng.below(1000));

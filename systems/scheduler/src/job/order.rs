@@ -8,8 +8,8 @@ const CYCLE_NAMES_MAX: usize = 20;
 
 /// Returns the positions of the jobs, ordered so that each job follows its prerequisites.
 ///
-/// # Errors Fails if two jobs have the same name, if a prerequisite is unknown, or if there is a cycle. The message includes the names
-/// involved.
+/// # Errors
+/// Fails if two jobs have the same name, if a prerequisite is unknown, or if there is a cycle. The message includes the names involved.
 pub(crate) fn dependency_order(jobs: &[(&str, &JobSpec)]) -> Result<Vec<usize>, String> {
     let mut positions = BTreeMap::new();
     for (position, (name, _)) in jobs.iter().enumerate() {

@@ -67,7 +67,8 @@ pub(crate) fn check_url(url: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Validates the name of a secret. The error does not quote the name. If a user wrote `NAME=VALUE` by mistake, that would reveal the value.
+/// Validates the name of a secret. The error does not quote the name, because a quote would reveal the value if a user wrote `NAME=VALUE`
+/// by mistake.
 pub(crate) fn check_name(name: &str) -> Result<(), String> {
     let is_valid = name.len() <= NAME_BYTES_MAX
         && name.starts_with(|first: char| !first.is_ascii_digit())

@@ -4,8 +4,8 @@
 //!
 //! During a burst of jobs, the load that workers have reported is stale, so a naive choice would send every job to the worker that looked
 //! idlest. Two measures prevent this. First, a job's declared resources are subtracted from its worker's free resources as soon as the job
-//! is assigned. Second, the random draw keeps the same load figures from always producing the same choice (Mitzenmacher, "The Power of Two
-//! Choices", 2001).
+//! is assigned. Second, the random draw varies the choice even if the load figures are unchanged (Mitzenmacher, "The Power of Two Choices",
+//! 2001).
 
 use crate::job::{Demand, JobSpec, Size};
 use crate::resources::Resources;

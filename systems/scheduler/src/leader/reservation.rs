@@ -9,8 +9,8 @@ use crate::job::{JobSpec, Size};
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-/// A worker is reserved for a waiting job once smaller jobs have been overtaking jobs of its size for this long. Workers are not reserved
-/// immediately, because a reservation leaves CPUs idle.
+/// When jobs of some size have been overtaken by smaller jobs for this long, a worker is reserved for a job of that size. Workers are not
+/// reserved immediately, because a reservation leaves CPUs idle.
 pub(super) const RESERVE_AFTER: Duration = Duration::from_secs(5);
 
 /// A job that is assigned to a worker or running on it.

@@ -73,7 +73,8 @@ fn a_new_leader_waits_for_the_rest_of_a_back_off() {
     ];
     let store = store(changes);
     let job = store.job(id).expect("the job should exist");
-    // The wall clock when the node becomes leader, and the expected wait. In the last two cases the clock has jumped.
+    // Each case has the wall-clock time at which the node becomes leader, and the expected wait. In the last two cases
+    // the clock has jumped.
     for (wall_ms, left_ms) in
         [(50_000_u64, 10_000_u64), (57_000, 3000), (60_000, 0), (9_000_000, 0), (0, 10_000)]
     {
