@@ -18,7 +18,7 @@ pub struct TlsConfig {
     /// Listener certificates that the program adds and replaces while it runs. For the same host name, they take precedence over
     /// `certificates`. The set may be empty at startup.
     pub managed: Option<ManagedCertificates>,
-    /// A file or directory of certificate authorities. If set, clients must present a certificate that one of them issued.
+    /// A file or directory of certificate authorities. If set, clients must present a certificate from one of these authorities.
     pub client_ca: Option<PathBuf>,
     /// Whether clients without a certificate are accepted even though `client_ca` is set. The TLS session of such a client has no identity.
     pub is_client_certificate_optional: bool,
@@ -66,7 +66,7 @@ pub struct DialConfig {
     pub ca: Option<PathBuf>,
     /// The certificate to present if a server asks for one.
     pub certificate: Option<CertificateFiles>,
-    /// If set, every outgoing connection requests and verifies this server name, instead of the name given in its dial.
+    /// If set, every outgoing connection requests and verifies this server name, instead of the name that it was dialled with.
     pub server_name: Option<String>,
     /// Whether any server certificate is accepted. Anyone on the network path can then read and change the traffic.
     pub skips_verification: bool,

@@ -4,7 +4,8 @@
 //! takes the results from [`HttpClient::finished`]. All I/O goes through the context, so the client also runs in the simulator.
 //!
 //! The client does not follow redirects, decompress bodies, store cookies or use proxies. It connects to whichever host is in the URL, even
-//! a host on the local network. Validate any URL that comes from a user, or that user can reach internal servers through the service.
+//! a host on the local network. Validate any URL that comes from a user. Otherwise, the user can reach internal servers through the
+//! service.
 //!
 //! Code that manages its own connection, for example to read an endless response, can use [`ClientRequest::to_bytes`]
 //! and [`ResponseDecoder`].

@@ -30,8 +30,8 @@ pub struct HttpConfig {
     pub watched: Watched,
     /// Formats the events of `/live`.
     pub view: View,
-    /// The trusted origins, such as `http://localhost:3000`. Pages from these origins may send requests that change
-    /// state, open WebSockets and read responses. The server's own pages may always do these things.
+    /// The trusted origins, such as `http://localhost:3000`. Pages from these origins may open WebSockets, read
+    /// responses, and send requests that change state. The server's own pages may always do these things.
     pub origins: Vec<Box<str>>,
     /// The server's host names, in addition to `localhost` and IP addresses. Requests for other hosts are refused.
     pub host_names: Vec<Box<str>>,

@@ -7,8 +7,8 @@ use std::net::{IpAddr, Ipv6Addr};
 
 /// The failure count of a source is reset this long after the first failure.
 pub(crate) const WINDOW: Duration = Duration::from_secs(60);
-/// The maximum number of sources that are tracked. When the table is full, only the half of the sources with the most
-/// failures is kept.
+/// The maximum number of sources that are tracked. When the table is full, it is cut to at most half that size, and the
+/// sources with the most failures are kept.
 pub(crate) const SOURCES_MAX: usize = 8192;
 
 #[derive(Clone, Copy, Debug)]

@@ -28,9 +28,9 @@ pub struct Limits {
     pub body_rate: u64,
     /// How long a connection may be idle before its first or next request. It is then closed without a response.
     pub idle: Duration,
-    /// How long a client may make no progress in reading its output before the connection is reset. A client may still
-    /// be working through data that has already been delivered to it. The server estimates how long that takes, and
-    /// starts the timeout only afterwards. A client that reads slowly but steadily therefore gets all its output.
+    /// How long a client may make no progress in reading its output before the connection is reset. A client might
+    /// still be working through data that has already been delivered to it. The server estimates how long that takes,
+    /// and starts the timeout only afterwards. A client that reads slowly but steadily therefore gets all its output.
     pub stall: Duration,
     /// The maximum size of a WebSocket message, in bytes. A longer message closes the socket with code 1009.
     pub message_max: usize,

@@ -14,7 +14,7 @@ pub const PARAMETERS_MAX: usize = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BodyRule {
     /// The body is buffered and delivered whole. A request whose body exceeds this many bytes gets status 413. Each
-    /// connection that sends a body may use this much memory.
+    /// connection that sends a body can take up this much memory.
     Whole(usize),
     /// The body is delivered in parts as it arrives, up to this many bytes in total.
     Parts(u64),

@@ -255,7 +255,7 @@ impl<R: Copy> HttpServer<R> {
     }
 
     /// Returns the next WebSocket or streamed body that has ended. After every event, call this until it returns
-    /// `None`. A server without such routes need not call it.
+    /// `None`. A service need not call this method if none of its routes has WebSockets or streamed bodies.
     pub fn ended(&mut self) -> Option<Ended> {
         self.ended.pop_front()
     }

@@ -1,6 +1,5 @@
-//! The encoding of an entry within its segment. A header of at least five bytes and an optional deadline precede the
-//! key and value. Records account for most of the memory, so they have no alignment or padding and do not store the
-//! hash.
+//! The encoding of an entry within its segment. A record consists of a header (at least five bytes), an optional deadline, the key and the
+//! value. Records account for most of the memory, so they have no alignment or padding and do not store the hash.
 //!
 //! ```text
 //! flags, lengths   2 bytes   a key of at most 31 bytes and a value of at most 255
@@ -36,7 +35,7 @@ const HEAD_MAX: usize = 4 + USED_BYTES + DEADLINE_BYTES;
 /// A view of an encoded record.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Record<'a> {
-    /// The bytes from the start of the record. The slice may extend past its end.
+    /// The bytes from the start of the record. The slice can extend past the end of the record.
     bytes: &'a [u8],
     flags: u8,
     key_len: usize,

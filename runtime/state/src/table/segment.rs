@@ -51,8 +51,7 @@ pub(super) struct Segment {
     first: Group,
     /// The records, with holes.
     chunks: Chunks,
-    /// The time of the next expiry check, which is never after the earliest deadline. It equals the time of the
-    /// segment's entry in the expiry hints.
+    /// The time of the next expiry check, which is never after the earliest deadline. The expiry hints list the segment under this time.
     pub(super) walk_at: u64,
     more: [Group; GROUPS_MORE],
     /// The large entries. Boxed because few segments have any.
@@ -65,7 +64,7 @@ pub(super) struct Segment {
     pub(super) prefix: u32,
 }
 
-/// Holes are ignored until they total this many bytes, so that a segment is not compacted on every other call.
+/// Holes are ignored until they total this many bytes, so that a segment is not compacted after almost every change.
 const HOLE_BYTES_MIN: usize = CHUNK / 4;
 
 const _: () = assert!(size_of::<Segment>() == 320, "five cache lines");
@@ -113,9 +112,9 @@ impl Segment {
         }
     }
 
-    /// Returns the memory of the segment's allocations and its hint, in bytes. A removed record's space is not freed until the segment is
-    /// compacted, but eviction must see the effect of each removal immediately to know when to stop. Half the size of the holes is
-    /// therefore subtracted.
+    /// Returns the memory of the segment's allocations and its expiry hint, in bytes. A removed record's space is not freed until the
+    /// segment is compacted, but eviction must see the effect of each removal immediately to know when to stop. Half the size of the holes
+    /// is therefore subtracted.
     pub(super) fn allocated(&self) -> usize {
         let large_entries = self.large_entries.as_ref().map_or(0, |large_entries| large_entries.allocated());
         let hint = if self.expiring == 0 { 0 } else { HINT_BYTES + size_of::<SegmentName>() };

@@ -28,7 +28,7 @@ const fn class_of(block: usize) -> usize {
 /// The memory that one large entry uses in its own allocations, outside its segment's chunks.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Footprint {
-    /// The size in bytes of one of the heap blocks that hold most of the entry. It selects the class in which all `bytes` are counted.
+    /// Most of the entry is stored in heap blocks of this many bytes. This size selects the class in which all of `bytes` is counted.
     pub(super) block: usize,
     pub(super) bytes: usize,
 }

@@ -15,9 +15,9 @@ use super::segment_index::SEGMENT_ENTRIES_MAX;
 use super::segment_index::SegmentName;
 use core::num::NonZeroU32;
 
-/// The directory is indexed by at most this many leading bits of a hash. The number of bits in use is called its depth. The limit allows
-/// 2^24 segments, or about 750 million entries per slot. Beyond that, a full segment gets an overflow segment. The remaining eight hash
-/// bits are the tag used within a segment.
+/// The directory is indexed by at most this many leading bits of a hash. The number of bits in use is called the directory's depth. The
+/// limit allows 2^24 segments, or about 750 million entries per slot. Beyond that, a full segment gets an overflow segment. The remaining
+/// eight hash bits are the tag used within a segment.
 const DEPTH_MAX: u8 = 24;
 
 /// Up to this depth, the directory is stored inline. That is enough for 32 segments, or about 1,400 entries.
@@ -138,7 +138,7 @@ impl SlotTable {
         }
     }
 
-    /// Returns the index of the segment for `hash`, or, if that segment is full, of the first of its overflow segments that has room. If
+    /// Checks the segment that `hash` maps to and then its overflow segments, and returns the index of the first segment that has room. If
     /// all of them are full, returns the index of the last one.
     pub(super) fn open_index(&self, hash: u32) -> u32 {
         let mut index = self.index_of(hash);
@@ -252,7 +252,7 @@ impl SlotTable {
         (hash & !rest, hash | rest)
     }
 
-    /// Removes the last segment, unless it is the only segment. The directory and the sums are not updated.
+    /// Removes the last segment, unless it is the only segment. The directory and the table's totals are not updated.
     pub(super) fn pop(&mut self) -> Option<Segment> {
         let Some(last) = self.far.last_mut() else {
             return self.near.pop();

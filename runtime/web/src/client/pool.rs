@@ -151,8 +151,8 @@ impl<T> HttpClient<T> {
         self.finished.pop_front()
     }
 
-    /// Cancels the requests for whose tags `matches` returns true, and discards their results. The server may still process a request that
-    /// was already sent. The cost is linear in the number of requests.
+    /// Cancels every request whose tag satisfies `matches`, and discards its result. The server might still process a request that was
+    /// already sent. The cost is linear in the number of requests.
     pub fn cancel(&mut self, mut matches: impl FnMut(&T) -> bool, cx: &mut impl Context) {
         self.finished.retain(|(tag, _)| !matches(tag));
         let matching = self.exchanges.iter().filter(|(_, exchange)| matches(&exchange.tag));

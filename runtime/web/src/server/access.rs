@@ -9,7 +9,7 @@ use machine::{Context, User};
 use wire::advice::option_or_api;
 use wire::http::RequestHead;
 
-/// Returns the error message that other local users get if only the user who runs the server may send requests.
+/// Returns the error message for a request that is refused because it comes from another local user.
 fn other_user() -> &'static str {
     option_or_api(
         "without --auth-file only the user who runs this program may send requests, \

@@ -128,7 +128,7 @@ impl<R: Copy> HttpServer<R> {
         let may_read = !session.is_body_paused && cx.writable_bytes(session.conn) > 0;
         let Reading::Parts(id, body) = &mut session.reading else { return Step::Again };
         let (id, bytes) = (*id, input.bytes());
-        // Report the end even while paused, because no further input may arrive to trigger it.
+        // Report the end of the body even while paused, because there might be no further input to trigger the report.
         if body.is_done() {
             session.reading = Reading::Head;
             session.is_body_paused = false;

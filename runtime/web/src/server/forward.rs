@@ -1,8 +1,8 @@
 //! Forwards a method call to the core that owns the connection. The arguments are copied, and the call runs on the
 //! owning core's server.
 //!
-//! Connection ids are unique within a process and a request id also contains the id of its node, so a forwarded call
-//! can never reach the wrong client.
+//! Connection ids are unique within a process, and a request id also contains the id of its node. A forwarded call can
+//! therefore never reach the wrong client.
 
 use crate::request::RequestId;
 use crate::response::{Response, ResponseBody};

@@ -31,8 +31,8 @@ impl Segment {
         self.write_draft(at, &Draft::outside(tag, place, deadline, used), old)
     }
 
-    /// Writes `draft` as the record for position `at`. It overwrites the old record, which has `old` bytes, if it fits there. Otherwise it
-    /// is written after the last record. Returns how many entries moved.
+    /// Writes `draft` as the record for position `at`. If the draft fits into the `old` bytes of the previous record, it overwrites that
+    /// record. Otherwise the draft is written after the last record. Returns how many entries moved.
     pub(super) fn write_draft(&mut self, at: usize, draft: &Draft<'_>, old: usize) -> usize {
         let size = draft.size();
         if size <= old {
