@@ -45,7 +45,8 @@ def main(url: str, mode: str, count: int) -> None:
             app.worker_main(["worker", "--concurrency", str(count), *WORKER_OPTIONS.split()])
             return
         run = {
-            # Celery's `group` is not used, because waiting for one can add half a second and dominate a short round.
+            # Celery's `group` is not used, because waiting for a group can add half a second and dominate a short
+            # round.
             "batch": lambda numbers: [result.get() for result in list(map(task.delay, numbers))],
             "single": lambda number: task.delay(number).get(),
         }

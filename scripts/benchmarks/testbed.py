@@ -22,7 +22,8 @@ from ratios import INVALID, Sample
 # Load generators, and the web server behind the proxies, use the upper half of the CPUs.
 CLIENT_CPUS = CPUS[len(CPUS) // 2 :]
 LOG_BYTES_MAX = 2000
-# A measurement is marked invalid if the contestants that should be idle together use more than this share of one CPU.
+# While one contestant is measured, the others should be idle. If their combined CPU use exceeds this share of one CPU,
+# the measurement is marked invalid.
 IDLE_SHARE_MAX = 0.2
 
 
@@ -36,8 +37,8 @@ class Server:
     host: str = "127.0.0.1"
     tls_port: int | None = None
     cluster: Processes | None = None
-    # Whether the server may keep a CPU busy without any clients, as the I/O threads of Valkey 9.1 do after a load. Such
-    # a server is suspended while another server is measured.
+    # Whether the server sometimes keeps a CPU busy without any clients, as the I/O threads of Valkey 9.1 do after a
+    # load. Such a server is suspended while another server is measured.
     may_spin: bool = False
 
     @property

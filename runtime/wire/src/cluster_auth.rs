@@ -59,8 +59,8 @@ impl Key {
     }
 
     /// Derives the private key of the cluster's certificate authority, as the HMAC of a fixed label. A handshake cannot
-    /// reveal the private key: a proof is also an HMAC under the cluster key, but its input always begins with a
-    /// different byte than the label does.
+    /// reveal the private key: a proof is also an HMAC under the cluster key, but a proof's input never begins with the
+    /// same byte as the label.
     #[must_use]
     pub fn authority_seed(&self) -> [u8; 32] {
         self.hmac(b"ringwise certificate authority 1").finalize().into_bytes().into()

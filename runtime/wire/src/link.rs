@@ -2,9 +2,9 @@
 //! and then sends messages that are addressed to cores.
 //!
 //! Like a message between cores, a link message consists of an archive (the message as serialized by rkyv) and an
-//! optional blob. The process at the other end may run another version or another system, or may not be a node at all.
-//! A link therefore starts with a magic number, the system name and the version, and a mismatch produces a [`Refusal`]
-//! that explains the problem.
+//! optional blob. The process at the other end might run another version or another system, or might not be a node at
+//! all. A link therefore starts with a magic number, the system name and the version, and a mismatch produces a
+//! [`Refusal`] that explains the problem.
 //!
 //! A hello consists of `RWLK`, the version (2 bytes), the node (2 bytes), the core (2 bytes), the length of the system
 //! name (1 byte), the name, and flags (1 byte). If flag 1 is set, a 32-byte challenge follows. If flag 2 is set, an
@@ -137,7 +137,7 @@ impl fmt::Display for Refusal {
 impl std::error::Error for Refusal {}
 
 /// Reads the peer's hello and checks it against `ours`. Older versions are accepted here, and each system decides
-/// whether it can still read their messages.
+/// whether it can still read messages of an older version.
 pub fn read_hello<'a>(bytes: &'a [u8], ours: &Hello<'_>) -> Outcome<Hello<'a>, Refusal> {
     read_numbered_hello(bytes, ours).map(|(hello, _)| hello)
 }

@@ -129,7 +129,7 @@ fn other_node() {
     sim::seeds(5).nodes(2).run::<Relay>(crate::listen(), |sim| {
         let [asker, bystander] = [0, 1].map(|node| sim.connect(NodeId(node), 0));
         // The bystander's first request has the same connection id and ticket as the asker's request on the other node.
-        // Its body is never sent, so the request stays unanswered.
+        // The bystander never sends the body, so its request stays unanswered.
         sim.send(bystander, get("/respond/own").replace("\r\n\r\n", "\r\nContent-Length: 1\r\n\r\n"));
         sim.run_for(Duration::from_secs(2));
         sim.send(asker, get("/node/secret"));

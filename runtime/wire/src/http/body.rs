@@ -35,7 +35,7 @@ enum State {
     SizeStart,
     /// After a digit, with the size so far.
     Size(u64),
-    /// In whitespace after the size, which a `;` must follow.
+    /// In whitespace after the size. A `;` must follow the whitespace.
     SizeSpace(u64),
     Extension(u64),
     /// After the carriage return of a chunk line.

@@ -20,8 +20,8 @@ pub enum Framing {
     Chunked,
     /// The body extends until the connection closes. This applies only to responses.
     UntilClose,
-    /// The connection switches to another protocol in both directions, after a 101 or a 2xx response to CONNECT. This
-    /// applies only to responses.
+    /// The connection switches to another protocol in both directions, after a 101 response or after a 2xx response to
+    /// CONNECT. This applies only to responses.
     Tunnel,
 }
 
@@ -199,7 +199,8 @@ impl Codings {
     fn note(&mut self, value: &[u8]) {
         self.is_present = true;
         for coding in value.split(|&byte| byte == b',') {
-            // Other list headers skip empty elements, but here an empty element counts as an unknown coding.
+            // An empty element counts as an unknown coding here, although it is skipped in other headers that hold a
+            // list.
             self.ends_chunked = trim(coding).eq_ignore_ascii_case(b"chunked");
             self.chunked = self.chunked.saturating_add(u16::from(self.ends_chunked));
             self.others |= !self.ends_chunked;

@@ -78,7 +78,7 @@ impl Progress {
     }
 
     /// Examines the new bytes in `bytes`, which must start at the same position as in the previous call. When the head
-    /// is complete, `validate` receives its bytes from the start line through the final empty line.
+    /// is complete, `validate` receives the head's bytes, from the start line through the final empty line.
     pub(super) fn advance<'a, T>(
         &mut self,
         bytes: &'a [u8],

@@ -35,8 +35,8 @@ pub struct RequestHead<'a> {
     /// already started to arrive, the server should not send the 100 response.
     pub expects_continue: bool,
     /// The host and optional port that the request is for. They come from the target if the target includes them, and
-    /// otherwise from the Host header. It is `None` if an HTTP/1.0 client sent neither, and an empty string if the Host
-    /// header was empty.
+    /// otherwise from the Host header. The value is `None` if an HTTP/1.0 client sent no host in either place, and an
+    /// empty string if the Host header was empty.
     pub host: Option<&'a str>,
     /// The protocols that the client offers in its Upgrade header. This is `None` unless the Connection header lists
     /// `upgrade` and the version is HTTP/1.1 (RFC 9110 section 7.8). The protocol changes only after a 101 response. An

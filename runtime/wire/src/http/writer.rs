@@ -111,9 +111,9 @@ impl<'o> HeadWriter<'o> {
     /// response to HEAD, pass the length that the body would have had.
     ///
     /// [`Framing::None`] writes no header, which is correct for requests without a body and for 1xx, 204 and 304
-    /// responses. Other empty responses need `Length(0)`, or the client waits for the connection to close. HTTP/1.0
-    /// clients do not support chunks, so a response of unknown length to such a client must use
-    /// [`Framing::UntilClose`], even if its status line has HTTP/1.1.
+    /// responses. Other empty responses need `Length(0)`, because the client would otherwise wait for the connection to
+    /// close. HTTP/1.0 clients do not support chunks, so a response of unknown length to such a client must use
+    /// [`Framing::UntilClose`], even if the status line has HTTP/1.1.
     ///
     /// # Panics
     /// If it is called twice, because duplicate framing headers allow request smuggling.

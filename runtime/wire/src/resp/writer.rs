@@ -41,7 +41,7 @@ impl<'o> Writer<'o> {
     }
 
     /// Writes an error. `text` starts with the error code (`ERR …`, `WRONGTYPE …`). Line endings are replaced with
-    /// spaces, so it may safely quote client input.
+    /// spaces, so `text` can safely quote client input.
     pub fn error(&mut self, text: impl AsRef<[u8]>) {
         self.line(b'-', text.as_ref());
     }

@@ -58,7 +58,7 @@ fn some_responses_never_have_a_body() {
         let unchanged = "HTTP/1.1 304 \r\nContent-Length: 9\r\n\r\n";
         check(asked, unchanged, "HTTP/1.1 304  None persists length=9 [Content-Length=9;]");
     }
-    // If such a response declares a body anyway, the server may send that body, so the connection is not reused.
+    // If a 1xx or 204 response declares a body, the server might send that body, so the connection is not reused.
     let announced = "HTTP/1.1 204 \r\nContent-Length: 9\r\n\r\n";
     check(Asked::Plain, announced, "HTTP/1.1 204  None ends length=9 [Content-Length=9;]");
     let zero = "HTTP/1.1 204 \r\nContent-Length: 0\r\n\r\n";

@@ -16,7 +16,7 @@ fn read_requests(bytes: &[u8], ends: &[usize], patient: bool) -> ReadOutcome {
 }
 
 /// Parses the responses in `bytes`. `asked` is the first column of a row. Its first word is the kind of request that
-/// the responses answer. If it has the second word `end`, the connection closes after the input.
+/// the responses answer. If the second word is `end`, the connection closes after the input.
 fn read_responses(asked: &str, bytes: &[u8], ends: &[usize], patient: bool) -> ReadOutcome {
     let (asked, end) = asked.split_once(' ').unwrap_or((asked, ""));
     let asked = match asked {
