@@ -2,7 +2,7 @@
 
 Each generator takes a `Maker` of _requests.py and returns the arguments after the command's name. An argument of type
 `str` is a keyword, and is sent with varying case. If a generator's name contains a space, as in "set if", the first
-word is the command, and the generator uses options of that command that only newer servers support.
+word is the command, and the generator uses options that only newer servers support.
 """
 
 FIELDS = [b"f", b"g", b"n", b"7", b"", b"\x00\xff\r\n", b"field:1", b"field:99"]

@@ -83,7 +83,7 @@ def connections(port: int, count: int, request: str) -> Iterator[list[Wire]]:
 
 @contextlib.contextmanager
 def benchmark(port: int, requests: str, count: int, depth: int, host: str = "127.0.0.1") -> Iterator[None]:
-    """Runs `count` operations in the background of the `with` block, and waits for them at the end of the block.
+    """Runs `count` operations in the background during the `with` block, and waits for them at the end of the block.
 
     Each connection sends `depth` operations at a time.
     """

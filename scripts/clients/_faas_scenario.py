@@ -62,7 +62,7 @@ def kill_during_stage(cluster, kill, stage_tasks, mapping):
 
 
 def in_background(function):
-    """Runs `function` in a thread and returns a future. Unlike an executor's thread, it does not delay the exit."""
+    """Runs `function` in a thread and returns a future. Unlike an executor, this thread does not delay the exit."""
     future = concurrent.futures.Future()
 
     def run():

@@ -9,11 +9,11 @@ from _namespaces import host, inside
 from _ports import claim
 from _replicas import FIRST_THREE, Cluster, Processes, appending, ask, until
 
-# loadgen does not report gaps between writes that are shorter than this. If it reports no gap for a round, this value
-# is used as the round's result.
+# loadgen reports a gap between writes only if the gap is at least this long. If loadgen reports no gap for a round,
+# this value is used as the round's result.
 GAP_SECONDS_MIN = 0.003
 LOAD = f"--sentinel mymaster --rate 2k --timeout 100ms --outage {GAP_SECONDS_MIN * 1000:.0f}ms"
-# The fault lasts this much longer than the election, so that the clients find the new leader first.
+# The fault lasts this much longer than the election, so that the clients find the new leader before the fault ends.
 LINGER_SECONDS = 0.4
 # Automatic rewrites of the append-only file are disabled, because they run in a child process, whose CPU time would not
 # be counted.
@@ -60,7 +60,7 @@ class Valkey(Processes):
         self.spawn(node, command + ([] if node == self.primary else ["--replicaof", *self.addresses[self.primary]]))
 
     def leader(self, among: list[int]) -> int:
-        """Waits until the Sentinels of the machines `among` agree on a primary among those machines, and returns it."""
+        """Waits until the Sentinels of `among` agree that one machine of `among` is primary. Returns that machine."""
 
         def find() -> int | None:
             words = ["SENTINEL", "get-master-addr-by-name", "mymaster"]

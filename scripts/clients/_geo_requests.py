@@ -91,8 +91,8 @@ def geosearch(m, with_share, *more):
 def is_comparable(request, version):
     names = [word.lower() for word in request.words[:3]]
     if request.name.startswith("command|getkeys") and names[2:] and names[2].startswith(b"georadius"):
-        # For COMMAND GETKEYS, Redis reports the key after the first word STORE, even if that word is the argument of
-        # another option. The command itself writes to the key after the last STORE.
+        # For COMMAND GETKEYS, Redis reports the key that follows the first STORE, even if that STORE is the argument of
+        # another option. The command itself writes to the key that follows the last STORE.
         return len([word for word in request.words if word.upper().startswith(b"STORE")]) < 2
     if not request.name.startswith("geo"):
         return True

@@ -1,4 +1,4 @@
-"""Checks the links in Markdown pages to files and to headings."""
+"""Checks that the links in Markdown pages lead to existing files and headings."""
 
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ class Reference:
 
     @property
     def is_newer(self) -> bool:
-        """Whether the server is only a reference for commands that Redis 7.4 lacks."""
+        """Whether the server is a reference only for the commands that Redis 7.4 lacks."""
         return self.version >= (8,)
 
 

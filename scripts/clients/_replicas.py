@@ -1,7 +1,8 @@
-"""Runs the nodes of a replicated dht as real processes, and `loadgen append` against them.
+"""Runs the nodes of a replicated dht as real processes, and runs `loadgen append` against them.
 
 Each node listens on its own loopback address, or runs in its own network namespace (see _namespaces.py). The test
-chooses the numbers by which this module identifies the nodes. They are not the member numbers that the cluster assigns.
+chooses the numbers by which this module identifies the nodes. These numbers are not the member numbers that the cluster
+assigns.
 """
 
 import contextlib

@@ -1,4 +1,4 @@
-"""RESTORE for compare_redis.py, with payloads in the encodings that every reference server accepts.
+"""Generates RESTORE requests for compare_redis.py, with payloads in the encodings that every reference server accepts.
 
 By default, Redis does not validate the contents of a packed block, and an invalid block can crash it later. Invalid
 contents are therefore generated only for plain encodings.

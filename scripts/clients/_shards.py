@@ -72,7 +72,7 @@ class ShardedCluster(Cluster):
             return decoded(wire.ask(*words))
 
     def sharding(self, *words: object, node: int | None = None) -> dict:
-        """Sends a SHARDING subcommand until it succeeds, and returns the reply. The default is a random node."""
+        """Sends a SHARDING subcommand until it succeeds, and returns the reply. `node` defaults to a random node."""
 
         def attempt() -> dict | None:
             self.check_running()

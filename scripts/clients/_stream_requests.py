@@ -221,8 +221,8 @@ def is_comparable(request, version):
     words = [word.upper() for word in request.words]
     name = words[0] if words else b""
     if name == b"COMMAND" and b"STREAMS" in words:
-        # When COMMAND extracts keys, Redis takes them from after any word STREAMS, even if the command itself would
-        # refuse the request.
+        # When COMMAND extracts keys, Redis looks for them after the word STREAMS wherever it occurs, even if the
+        # command itself would refuse the request.
         rest = words[words.index(b"STREAMS") + 1 :]
         return len(rest) % 2 == 0 and len(words) - len(rest) == (7 if words[2] == b"XREADGROUP" else 4)
     if not name.startswith(b"X"):

@@ -21,8 +21,8 @@ from _balancer import Balancer, say, until
 
 GET = b"GET /home HTTP/1.1\r\nHost: a\r\n\r\n"
 AT_ONCE = 20
-# One test logs `UNREAD` requests for this path to a pipe that is never read. Their lines are several times larger than
-# the pipe's buffer of 64 KiB.
+# One test logs `UNREAD` requests for this path to a pipe that is never read. Together, their lines are several times
+# larger than the pipe's buffer of 64 KiB.
 LONG_PATH = "/" + "a" * 4000
 UNREAD = 100
 # The standard combined log format, followed by the balancer's own fields.

@@ -38,7 +38,7 @@ def gunicorn(version):
 def configured(*lines):
     """Runs a balancer with `lines` as its configuration.
 
-    The balancer's working directory contains the application and the file `log`, which receives its standard error.
+    The working directory contains the application and the file `log`, which receives the balancer's standard error.
     """
     with tempfile.TemporaryDirectory() as name:
         folder = pathlib.Path(name)

@@ -73,7 +73,7 @@ def answering(addresses):
 
 
 class Clients:
-    """Threads that send GET and POST in turn, each on its own connection. `seen` counts the responses per replica."""
+    """Threads, each with its own connection, that alternate GET and POST. `seen` counts the responses per replica."""
 
     def __init__(self, at):
         self.at, self.seen, self.failed = at, Counter(), []

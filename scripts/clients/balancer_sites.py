@@ -138,7 +138,7 @@ def store_old_certificates(site):
 
 
 def trust_in_chromium(site, *roots):
-    """Makes Chromium trust the certificates `roots` from its next start, through an NSS database in a new `HOME`."""
+    """Puts the certificates `roots` into an NSS database in a new `HOME`, so that the next Chromium trusts them."""
     os.environ["HOME"] = tempfile.mkdtemp(dir=site.folder)
     database = Path.home() / ".pki/nssdb"
     database.mkdir(parents=True)

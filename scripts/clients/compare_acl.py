@@ -1,4 +1,4 @@
-"""Gives dht and Redis 7.4 the same generated ACL rules, and compares how they list the rules and what they permit.
+"""Gives dht and Redis 7.4 the same generated ACL rules, and compares how each server lists and enforces them.
 
 Each episode changes the rules of one user several times. After each change, the test takes requests from the generators
 of compare_redis.py, and checks with `ACL DRYRUN` whether the user may run them. It also logs in as the user and runs
@@ -137,8 +137,8 @@ def episode(generator: Generator, admin: Pair, user: Pair, outcomes: collections
         user.compare([b"AUTH", b"ann", generator.word("one two")])
         for words in (generator.executed_request() for _ in range(4)):
             user.compare(words, [b"EVAL", CALL, b"0", *words])
-            # SORT is not compared in a transaction. dht checks its patterns when the command is queued, whereas Redis
-            # checks them when the command is executed.
+            # SORT is not compared in a transaction. dht checks the patterns of SORT when the command is queued, whereas
+            # Redis checks them when the command is executed.
             if not words[0].startswith(b"SORT"):
                 user.compare([b"MULTI"], words, [b"EXEC"])
     admin.replies("HELLO", 2)

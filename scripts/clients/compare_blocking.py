@@ -24,7 +24,8 @@ ROUNDS = 8
 CLIENTS = "abcd"
 INFO_FIELDS = re.compile(rb"(?:blocked_clients|clients_in_timeout_table|total_blocking_keys\w*):\d+")
 SCENARIOS = [
-    # Clients are served in the order in which they blocked. A write to any key that a client waits for can wake it.
+    # Clients are served in the order in which they blocked. A client can be woken by a write to any of the keys that it
+    # waits for.
     "a& BLPOP $x $y 0; b& BRPOP $y $z 100; c& BLPOP $y 0; d#; d: RPUSH $y 1 2; a?; b?; d#; d: LPUSH $y 3 4; c?",
     "a& BLMPOP 0 2 $x $y RIGHT COUNT 2; b& BLMPOP 0 1 $y LEFT COUNT 9; d: RPUSH $y 1 2 3 4 5; a?; b?",
     "a& BZPOPMIN $x $y 0; b& BZPOPMAX $y 0; c& BZMPOP 0 2 $z $y MIN COUNT 5; d: ZADD $y 1 p 2.5 q 3 r 4 s; a?; b?; c?",

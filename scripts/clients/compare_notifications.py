@@ -96,8 +96,8 @@ def invalidations(address, scenario, number):
         wires["r"].ask("SUBSCRIBE", "__redis__:invalidate")
         for step in scenario.split("; "):
             reply = wires[step[0]].ask(*words_of(step[2:], number, r=target))
-            # Do not collect messages after these steps. Collecting sends a PING, which would be queued in a
-            # transaction, and would use up CLIENT CACHING, because that only applies to the next command.
+            # Do not collect messages after these steps. Collecting sends a PING, which would be queued inside a
+            # transaction. The PING would also use up CLIENT CACHING, which applies only to the next command.
             if "CLIENT" in step or "MULTI" in step or reply == b"+QUEUED\r\n":
                 yield step, reply
             else:

@@ -1,4 +1,4 @@
-"""Tests that connections that subscribe, publish and monitor receive the same bytes from dht as from Redis 7.4."""
+"""Tests that subscribers, publishers and monitors receive the same bytes from dht as from Redis 7.4."""
 
 import contextlib
 import random

@@ -176,7 +176,7 @@ def innermost_command(command: str, arguments: str) -> str:
 
 
 def mentions(text: str) -> Iterator[str]:
-    """Yields errors in inline commands. These are not run, but the commands and their options must exist."""
+    """Yields errors in inline commands. Such a command is not run, but the command and its options must exist."""
     for command, options in MENTIONED.findall(text):
         known = manual(command) + manual(innermost_command(command, options))
         missing = [each for each in re.findall(r" (--[a-z-]+)", options) if each not in known]

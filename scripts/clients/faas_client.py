@@ -55,7 +55,7 @@ def table(rows):
 
 @functools.cache
 def environment():
-    """Returns a directory with the built packages in `dist`, and a virtual environment `user` that has the wheel."""
+    """Returns a directory. Its `dist` has the built packages, and its `user` is a venv with the wheel installed."""
     folder = pathlib.Path(tempfile.mkdtemp(prefix="ringwise-client-"))
     folder.chmod(0o755)  # Functions run as other users, who must be able to read this environment.
     check(sys.executable, *PIP, "install", "--target", folder / "build", "hatchling")

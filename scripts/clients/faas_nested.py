@@ -156,7 +156,7 @@ def test_cancelling_a_task_cancels_its_descendants():
 
 def test_variables_reach_only_their_function():
     def colours():
-        cached = vars(os).setdefault("colour", os.getenv("COLOUR"))  # Like a module that reads it on import.
+        cached = vars(os).setdefault("colour", os.getenv("COLOUR"))  # Like a module that caches COLOUR on import.
         return cached, subprocess.getoutput("echo $COLOUR")
 
     with one_slot() as (_, client):

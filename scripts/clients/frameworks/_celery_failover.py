@@ -14,8 +14,8 @@ JOB_SECONDS = 0.005
 redis.QoS.restore_at_shutdown = False
 
 app = Celery("_celery_failover", broker=[f"sentinel://{each}" for each in os.environ["SENTINELS"].split(",")])
-# By default, a job that a worker had fetched before a failover may be delivered again only after an hour,
-# and the worker looks for such jobs only every 100 seconds.
+# With the default options, a job that was fetched before a failover can wait an hour to be delivered again, and the
+# worker looks for such jobs only every 100 seconds.
 app.conf.broker_transport_options = {
     "master_name": "mymaster",
     "visibility_timeout": 3,
