@@ -1,10 +1,9 @@
 //! Static nodes. The keys are spread over several processes according to a fixed list of nodes. All nodes and clients have the same list.
 //!
-//! Nodes negotiate nothing at run time, because the same list and rule always map a key to the same node. With
-//! [`Rule::Md5Mod`], clients compute the node and a node stores any key that it receives. With [`Rule::Ring`],
-//! [`Placement`] divides the slots among all cores of all nodes, so adding a node moves few keys. Two nodes with
-//! different lists could each consider the other to be a key's owner, so nodes compare the [fingerprint] of their lists
-//! before they forward requests.
+//! Nodes negotiate nothing at run time, because the same list and rule always map a key to the same node. With [`Rule::Md5Mod`], clients
+//! compute each key's node, and every node stores any key that it receives. With [`Rule::Ring`], [`Placement`] divides the slots among all
+//! cores of all nodes, so adding a node moves few keys. Two nodes with different lists could each consider the other to be a key's owner,
+//! so nodes compare the [fingerprint] of their lists before they forward requests.
 
 use core::fmt;
 use machine::{CoreId, NodeId};

@@ -44,7 +44,7 @@ pub struct Replication {
     pub check_interval: Duration,
     /// The name under which Sentinel clients find this cluster. All nodes must use the same name. The default is `mymaster`.
     pub sentinel_name: Box<str>,
-    /// Glob patterns of the lists that are job queues. When the leader changes, a client may not have received an element that BLPOP or
+    /// Glob patterns of the lists that are job queues. When the leader changes, a client might not have received an element that BLPOP or
     /// BRPOP popped for it. If the element came from a job queue, the new leader pushes it back. An element can therefore be delivered
     /// twice. All nodes must use the same patterns. The default is none.
     pub job_queues: Vec<String>,

@@ -20,7 +20,7 @@ use twox_hash::XxHash3_64;
 /// The pause between steps. With this pause, a core checks about 100,000 keys per second.
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Identifies the pool thread's result when it has hashed large values.
+/// The ticket of the work in which a pool thread hashes large values.
 pub(crate) const CHECK_WORK: Ticket = Ticket(1);
 
 #[derive(Debug, Default)]

@@ -57,8 +57,8 @@ impl Deliveries {
         self.events.is_empty()
     }
 
-    /// Whether a publisher may pipeline further messages. This is the case while some events are undelivered, but fewer than `WINDOW_BYTES`
-    /// bytes.
+    /// Whether a publisher may pipeline further messages. This is the case while there are undelivered events and their total size is below
+    /// `WINDOW_BYTES`.
     pub(crate) fn accepts_pipelining(&self) -> bool {
         (1..WINDOW_BYTES).contains(&self.bytes)
     }

@@ -1,4 +1,4 @@
-//! Requests on one key that another core owns. With many cores nearly every request takes this path.
+//! Requests on one key that another core owns. With many cores, nearly every request takes this path.
 
 use super::Engine;
 use crate::commands::request::{Decoded, Request};

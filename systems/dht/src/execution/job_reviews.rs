@@ -14,7 +14,7 @@ pub(super) struct JobReviews {
     has_timer: bool,
     /// The term in which the timer was last set.
     term: u64,
-    /// The number of the journal's last batch at the previous call of `age_jobs`. Jobs age again only once that batch is durable.
+    /// The number of the journal's last batch at the previous call of `age_jobs`. Jobs do not age again until that batch is durable.
     batch: u64,
 }
 

@@ -1,8 +1,8 @@
 //! The memory limit of the node.
 //!
-//! Each core broadcasts its memory use whenever it has changed by a small fraction of the limit, so every core knows the total without a
-//! query. Redis chooses its victims from all keys with equal probability. To approximate that, keys are evicted on the cores that have the
-//! most evictable keys, not on the cores that use the most memory. A core that holds one huge value is therefore not singled out.
+//! Each core broadcasts its memory use whenever the amount has changed by a small fraction of the limit, so every core knows the total
+//! without a query. Redis chooses its victims from all keys with equal probability. To approximate that, keys are evicted on the cores that
+//! have the most evictable keys, not on the cores that use the most memory. A core that holds one huge value is therefore not singled out.
 
 use super::Engine;
 use crate::keyspace::Keyspace;
@@ -10,7 +10,7 @@ use crate::message::{DhtContext, MemoryUse, Message};
 use crate::protocol::errors::{Error, Result};
 use machine::{CoreId, ShardInfo};
 
-/// A core publishes its memory use when it has changed by `1 / PUBLISH_STEPS` of the core's equal share of the limit.
+/// A core publishes its memory use when the amount has changed by `1 / PUBLISH_STEPS` of the core's equal share of the limit.
 const PUBLISH_STEPS: u64 = 256;
 /// The bytes that a write may need besides its arguments.
 const WRITE_OVERHEAD: u64 = 64;

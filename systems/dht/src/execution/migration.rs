@@ -160,8 +160,8 @@ impl Engine {
     }
 
     /// Runs a step if this core's store is available. It must be called at the end of every turn. It must also be called whenever a
-    /// transaction returns the store, because on a busy core the store is lent again before the turn ends, and otherwise no step might ever
-    /// run. The caller must then deliver the shipments that this core has sent to itself.
+    /// transaction returns the store. Otherwise a busy core might never run a step, because it lends the store again before the turn ends.
+    /// After the call, the caller must deliver the shipments that this core has sent to itself.
     #[inline]
     pub(crate) fn continue_migration(&mut self, cx: &mut impl DhtContext) {
         if self.migration.is_some() && self.store.is_some() {

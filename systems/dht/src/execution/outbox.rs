@@ -95,7 +95,7 @@ pub(crate) enum AclEvent {
 pub(crate) enum TrackingMessage {
     /// Invalidations for the tracking clients of the receiver.
     Invalidate(Vec<Invalidation>),
-    /// The first client on the sending core has registered this broadcast prefix, or the last client has unregistered it.
+    /// On the sending core, this broadcast prefix has gained its first client or lost its last client.
     Prefix {
         prefix: Box<[u8]>,
         is_registered: bool,

@@ -24,9 +24,9 @@ use state::Slot;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Each log entry carries its leader's time. A follower advances the clock that commands use to that time, so that the clock never goes
-/// back after a failover. However, that clock may get at most this far ahead of this machine's clock. Without the limit, one leader with a
-/// date in the future would stop expiry in the whole cluster until that date.
+/// Each log entry carries its leader's time. On a follower, each entry advances the clock that commands see, so that this clock never goes
+/// back after a failover. However, an entry can move it at most this far ahead of the machine's own clock. Without the limit, one leader
+/// with a date in the future would stop expiry in the whole cluster until that date.
 const CLOCK_LEAD_MAX: Duration = Duration::from_secs(600);
 
 /// The state of one core of a replicated node.
@@ -36,8 +36,8 @@ pub(crate) struct Replicated {
     /// `None` until the node knows its shard.
     topology: Option<Arc<Topology>>,
     role: Role,
-    /// Set if this node's shard is not the cluster's first shard, or may not be. Such a shard gets its ACL users from the coordinator
-    /// shard.
+    /// Set if this node's shard was added after the cluster's first shard, or might have been. An added shard gets its ACL users from the
+    /// coordinator shard.
     is_added_shard: bool,
     /// Whether the store has received the coordinator's users.
     pub(super) has_shared_users: bool,

@@ -166,7 +166,7 @@ impl Engine {
             return;
         }
         self.snapshot.changes_saved = self.snapshot.changes_at_start;
-        // Old logs may have been written with another number of cores, or in an older format. The runtime removes them only once every
+        // Old logs may have been written with another number of cores, or in an older format. The runtime removes them only after every
         // core's log has a snapshot, so each core commits one empty snapshot.
         if self.shard.core != SEQUENCER && !core::mem::replace(&mut self.snapshot.has_own_snapshot, true) {
             cx.commit_snapshot(LogPosition::default());

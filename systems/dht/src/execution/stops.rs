@@ -248,7 +248,7 @@ impl Engine {
         self.run_granted();
     }
 
-    /// Returns the keys that were borrowed at a stop to their owning core. Keys that were only copied are dropped instead.
+    /// Sends a stop's borrowed keys back to the core that owns them. Keys that were only copied are dropped instead.
     pub(super) fn release(&mut self, mut release: Release, access: Access) {
         if access == Access::Shared {
             release.stop.loans.clear();

@@ -1,4 +1,4 @@
-//! The work that each core of a leader does for a move, as core 0 instructs it.
+//! The work that each core of a leader does for a move, on instructions from core 0.
 
 use super::shipment::{Instruction, MigrationShipment, Report};
 use crate::execution::{AT_HOME, Engine};

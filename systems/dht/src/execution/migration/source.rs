@@ -15,8 +15,8 @@ use core::time::Duration;
 use machine::{CoreId, Instant};
 
 /// A batch holds as much data as the rate limit allows in this period, up to `BATCH_BYTES_MAX` bytes and `BATCH_SLOTS_MAX` slots. It always
-/// has at least one slot. Releasing or activating a batch holds all stores, and these limits keep that pause short. They also limit the
-/// share of requests that must wait for the batch's slots.
+/// has at least one slot. All stores are locked while a batch is released or activated, and these limits keep that pause short. They also
+/// limit the share of requests that must wait for the batch's slots.
 const BATCH_PERIOD: Duration = Duration::from_millis(500);
 const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 const BATCH_SLOTS_MAX: usize = 1024;
