@@ -70,7 +70,7 @@ pub(crate) struct Transaction {
     pub(super) scripts_may_write: bool,
     /// The next request is executed on a pool thread.
     pub(super) needs_thread: bool,
-    /// The digest of a script that has used an undeclared key. Each core that the transaction visits remembers it.
+    /// The digest of a script that has used an undeclared key. The digest is recorded on every core of the route.
     pub(super) undeclared: Option<u64>,
     pub(super) admission: Admission,
     /// A scan continues on the next core only if that core's number is below this value.
@@ -148,7 +148,7 @@ impl Stop {
         Self { core, loans: Vec::new(), store: None, lock: None, lent_bytes: 0 }
     }
 
-    /// Returns a stop for the same keys that has not been visited.
+    /// Returns a new, unvisited stop with the same core and keys.
     pub(super) fn unvisited(&self) -> Self {
         let loans = self.loans.iter().map(|loan| Loan::new(loan.slot, &loan.key)).collect();
         Self { loans, ..Self::new(self.core) }

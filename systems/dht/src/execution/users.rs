@@ -33,8 +33,8 @@ impl Engine {
         self.outbox.ship(to, Shipment::Acl(Box::new(event)));
     }
 
-    /// Sends the ACL denials of the scripts that have just ended to the client's core. That core adds the description of the client, which
-    /// the ACL LOG needs.
+    /// After scripts have ended, sends their ACL denials to the client's core. That core adds the description of the client, which the ACL
+    /// LOG needs.
     #[inline]
     pub(super) fn report_script_denials(&mut self, home: CoreId) {
         for (conn, denial) in core::mem::take(&mut self.stats.script_denials) {

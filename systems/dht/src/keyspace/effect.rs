@@ -92,7 +92,7 @@ pub(crate) enum Effect<'a> {
     AddScript(&'a [u8]),
     FlushScripts,
     DefinitionsVersion(DefinitionsVersion),
-    /// Applies [encoded](users::encode) changes of the users, which are logged only on a replicated node.
+    /// Applies [encoded](users::encode) changes to the users. Such changes are logged only on a replicated node.
     ChangeUsers(&'a [u8]),
     /// Replaces the archived [state of REPLICAOF](super::upstream).
     Upstream(&'a [u8]),

@@ -54,7 +54,7 @@ impl HashEditor<'_, '_> {
 }
 
 impl Keyspace<'_> {
-    /// Returns a hash, which is empty if the key does not exist. It counts as a hit or a miss.
+    /// Returns a hash, which is empty if the key does not exist. The lookup is counted as a keyspace hit or miss.
     #[inline]
     pub(crate) fn hash(&mut self, key: Key<'_>) -> Result<HashRef<'_>> {
         self.remove_due_fields(key)?;

@@ -60,7 +60,7 @@ impl Invalidations {
         }
     }
 
-    /// Invalidates all keys for the clients of a core, if one of them has registered a prefix.
+    /// Invalidates all keys for the clients of a core, if any of those clients has registered a prefix.
     pub(crate) fn invalidate_broadcasts(&mut self, core: CoreId) {
         if self.prefixes.0.values().any(|cores| cores.contains(&core)) {
             self.add(core, Invalidation::All);

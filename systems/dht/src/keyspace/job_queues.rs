@@ -12,8 +12,9 @@ use crate::protocol::glob_pattern;
 use crate::values::list::End;
 use state::Slot;
 
-/// A pending job is removed once `age_jobs` has been called this many times since the pop. The pop is certain to be committed only at the
-/// second call, and its reply may be held back until then. That leaves the client ten intervals between calls to receive the job.
+/// A pending job is removed once `age_jobs` has been called this many times since the pop. The pop might not be committed until the second
+/// call, so its reply can be held back that long. The client then has ten more intervals, each from one call to the next, in which to
+/// receive the job.
 const AGE_MAX: u8 = 12;
 
 impl Keyspace<'_> {

@@ -84,7 +84,7 @@ impl ListEditor<'_, '_> {
 }
 
 impl Keyspace<'_> {
-    /// Returns a list, which is empty if the key does not exist. It counts as a hit or a miss.
+    /// Returns a list, which is empty if the key does not exist. The lookup is counted as a keyspace hit or miss.
     #[inline]
     pub(crate) fn list(&mut self, key: Key<'_>) -> Result<ListRef<'_>> {
         match self.read(key) {
@@ -94,7 +94,8 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Returns the element at one end of a list, for a command that will remove it. It counts as neither a hit nor a miss.
+    /// Returns the element at one end of a list, for a command that will remove that element. The lookup counts as neither a
+    /// hit nor a miss.
     pub(crate) fn list_end(&mut self, key: Key<'_>, end: End) -> Result<Option<Element<'_>>> {
         let Some(place) = self.find_and_touch(key) else { return Ok(None) };
         let ValueRef::List(list) = ValueRef::of(&self.entry(key, place)) else {

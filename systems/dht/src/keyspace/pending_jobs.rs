@@ -16,8 +16,8 @@ pub(super) struct Job {
     pub(super) database: u8,
     pub(super) end: End,
     pub(super) element: Box<[u8]>,
-    /// How often `age_jobs` has been called since this process popped the job. It is `None` if the job was read from the log, or was popped
-    /// in an earlier Raft term. The age is not replicated.
+    /// How many times `age_jobs` has been called since this process popped the job. It is `None` if the job was read from the log, or was
+    /// popped in an earlier Raft term. The age is not replicated.
     pub(super) age: Option<u8>,
 }
 

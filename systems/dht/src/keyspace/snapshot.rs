@@ -82,7 +82,8 @@ pub(crate) struct Snapshot<O> {
     /// For each slot, a bit mask in which bit `n` means that the slot is ignored in `sources[n]`. The vector is empty if no slot is
     /// ignored.
     skipped: Vec<u16>,
-    /// For each slot that has left the shard, the table that holds the slot's keys. The map's key is the position at which the slot starts.
+    /// For each slot that has left the shard, the table that holds the slot's keys. The map is indexed by the position at which the slot
+    /// starts.
     departed: BTreeMap<u64, Arc<Table>>,
     pub(crate) output: O,
     pub(crate) keys_ahead: u64,

@@ -25,8 +25,8 @@ pub(crate) struct TrackedKeys {
     items: usize,
     /// The last key that was evicted. Eviction rotates through the table, so that it does not always hit the same keys.
     evicted: Box<[u8]>,
-    /// The running sweep, followed by at most one waiting sweep. Each has the slots whose keys it invalidates, and the key at which it
-    /// continues.
+    /// A sweep invalidates the tracked keys of slots that have left the shard. This queue holds the running sweep and at most one waiting
+    /// sweep. Each sweep consists of its slots and the key at which it continues.
     sweeps: VecDeque<(SlotRanges, Box<[u8]>)>,
 }
 

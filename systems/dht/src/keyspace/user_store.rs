@@ -29,8 +29,8 @@ pub(crate) struct UserStore {
     pub(crate) is_replicated: bool,
     /// The context in which new ACL rules are parsed. The engine sets this field.
     pub(crate) context: RuleContext,
-    /// If the last change was an ACL SETUSER from a cluster client, a hash of its arguments. Such a client sends the request to every core
-    /// or node, and the hash lets the repeats be ignored.
+    /// If the last change was an ACL SETUSER from a cluster client, this is a hash of the command's arguments. Such a client sends the
+    /// request to every core or node, and the hash lets the repeats be ignored.
     pub(crate) last_request: Option<u64>,
 }
 

@@ -34,8 +34,8 @@ impl WaitToken {
         self.0.load(Ordering::Acquire) != 0
     }
 
-    /// Takes the token for a client whose connection is closed. If the client's blocking command has not been executed for the first time
-    /// yet, this also cancels the command.
+    /// Takes the token for a client whose connection is closed. If the client's blocking command has not had its first attempt yet, this
+    /// also cancels the command.
     pub(crate) fn abandon(&self) {
         self.0.fetch_or(Self::ABANDONED, Ordering::AcqRel);
     }

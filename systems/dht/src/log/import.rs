@@ -44,7 +44,7 @@ const VALUE_MAX: usize = 512 * 1024 * 1024;
 /// Keys that are being loaded.
 #[derive(Debug)]
 pub struct Loader {
-    /// Redis can have more databases than a store, so each database is table 0 of a store of its own.
+    /// Redis can have more databases than one store holds, so each database gets its own store and uses that store's table 0.
     stores: BTreeMap<u64, Box<Store>>,
     selected: u64,
     journal: Journal,
@@ -114,7 +114,7 @@ impl Loader {
         self.stores[&0].programs.libraries.iter().cloned().map(LoadedLibrary).collect()
     }
 
-    /// Whether the selected database has a key.
+    /// Whether the key `name` exists in the selected database.
     pub fn contains(&mut self, name: &[u8]) -> bool {
         let mut keyspace = self.keyspace();
         keyspace.exists(keyspace.key(name))

@@ -11,7 +11,7 @@ use machine::{Recovered, WallTime};
 
 #[derive(Debug, Default)]
 pub(crate) struct Recovery {
-    /// Present while formats 1 and 2 are being read. The runtime delivers all of those before any record of format 3.
+    /// Present while formats 1 and 2 are being read. The runtime delivers all records of those formats before any record of format 3.
     legacy: Option<legacy::recovery::Recovery>,
     reader: RecordReader,
     /// Present once the membership record of a replicated node has been read.

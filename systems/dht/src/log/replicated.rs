@@ -24,8 +24,8 @@ pub(crate) struct Checkpoint {
     pub(crate) data_index: u64,
     /// The latest time in any entry, in microseconds.
     pub(crate) time_us: u64,
-    /// If only some pieces of a record have been read, the Raft term of those pieces. If an entry of a later term follows, the record will
-    /// never be completed. A snapshot stores the pieces that have been read right before its membership record.
+    /// If only some pieces of a record have been read, this is the Raft term of those pieces. If an entry of a later term follows, the
+    /// record will never be completed. In a snapshot, those pieces are stored right before the membership record.
     pub(crate) incomplete_in: Option<u64>,
 }
 

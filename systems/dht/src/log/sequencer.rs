@@ -1,7 +1,7 @@
 //! The one writer of a node's log. It orders the batches of all cores, appends them in groups, and reports which are durable.
 //!
-//! The sequencer copies bytes and parses nothing. While the disk is slow, it makes all cores stop reading requests. While the disk is full,
-//! it makes them refuse writes. This bounds the amount of effects that wait here.
+//! The sequencer copies bytes and parses nothing. It makes all cores stop reading requests while the disk is slow, and makes them refuse
+//! writes while the disk is full. This bounds the amount of effects that wait here.
 
 use crate::config::{Config, Durability};
 use crate::log::record::RecordWriter;
@@ -155,8 +155,8 @@ impl Sequencer {
     pub(crate) fn on_storage(&mut self, event: StorageEvent, cx: &mut impl DhtContext) {
         match event {
             StorageEvent::LogDurable(position) => self.on_durable(position, cx),
-            // Under `Durability::Batch`, effects that still arrive may belong to writes that clients have already seen succeed. These
-            // effects must be kept until the disk has room, because dropping them would leave a gap in the log.
+            // Under `Durability::Batch`, effects that still arrive may belong to writes that have already been acknowledged to clients.
+            // These effects must be kept until the disk has room, because dropping them would leave a gap in the log.
             StorageEvent::DiskFull => self.set_state(LogState::Refusing(StorageError::DiskFull), cx),
             StorageEvent::DiskFailed => self.set_state(LogState::Refusing(StorageError::DiskFailed), cx),
             StorageEvent::SnapshotCommitted(_) | StorageEvent::SnapshotAborted => {}
