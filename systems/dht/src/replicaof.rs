@@ -1,10 +1,10 @@
 //! Implements REPLICAOF, which makes this node a replica of a Redis or Valkey server. That server is called the primary.
 //!
 //! The connection to the primary, the [`link`], belongs to core 0 of a standalone node or of a shard's leader. That core splits the
-//! received data into batches. Each [`batch`] is applied by one transaction on the stores of all cores, which also logs the new position in
-//! the primary's stream. As a result, the primary's transactions stay atomic, the order of its commands is kept across cores, and a
-//! restarted node or a new leader resumes at exactly the right byte. A single core applies all commands, just as a single thread executed
-//! them on the primary.
+//! received data into batches. Each [`batch`] is applied by one transaction on the stores of all cores. That transaction also logs the new
+//! position in the primary's stream. As a result, the primary's transactions stay atomic, the order of its commands is kept across cores,
+//! and a restarted node or a new leader resumes at exactly the right byte. A single core applies all commands, just as a single thread
+//! executed them on the primary.
 //!
 //! This file decides what happens next: changing the node's role (replica or primary), applying a batch, or connecting again.
 
@@ -54,7 +54,7 @@ pub(crate) struct Order {
 pub(crate) struct Answer {
     pub(crate) client: Option<Client>,
     pub(crate) status: Result<&'static str>,
-    /// The answer is sent only once the log batch with this number is durable.
+    /// The answer is sent only after the log batch with this number is durable.
     pub(crate) after: u64,
 }
 

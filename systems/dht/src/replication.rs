@@ -310,8 +310,8 @@ impl Replica {
                 self.set_disk_full(false, cx);
             }
             StorageEvent::DiskFull => {
-                // The node learns that the disk has space again only when a record becomes durable. If a snapshot has filled the disk, no
-                // record may be pending, so append an empty record.
+                // The node learns that the disk has space again only when a record becomes durable. If a snapshot has filled the disk,
+                // there might be no pending record, so append an empty one.
                 cx.append_record(record::EMPTY);
                 self.set_disk_full(true, cx);
             }

@@ -48,7 +48,7 @@ pub(crate) struct Snapshots {
 #[derive(Debug, Default)]
 struct Current {
     began_at: Instant,
-    /// The core and the waiter that requested the snapshot. The reply is sent only once the snapshot's point is fixed, so the snapshot
+    /// The core and the waiter that requested the snapshot. The reply is sent only after the snapshot's point is fixed, so the snapshot
     /// contains none of the client's later writes.
     requested_by: Option<(CoreId, u64)>,
     /// The process exits after this snapshot.
@@ -133,7 +133,8 @@ impl Snapshots {
     }
 
     /// Called when all cores have drained. If a final snapshot is needed, a snapshot in progress cannot serve as the final one, because it
-    /// would miss the latest writes. The final snapshot replaces it, or follows it if it is already being committed.
+    /// would miss the latest writes. If the snapshot in progress is already being committed, the final snapshot follows it. Otherwise the
+    /// final snapshot replaces it.
     fn stop(&mut self, cx: &mut impl DhtContext) {
         match &self.current {
             _ if !self.saves_at_stop => cx.send_to_all_cores(Message::FromSequencer(FromSequencer::Stopped)),

@@ -7,7 +7,7 @@ use crate::message::{DhtContext, FromSequencer, Message, Progress};
 impl Replica {
     /// Sends a report to each core that has requested one, if the progress has changed since that core's last report.
     pub(super) fn report_progress(&mut self, cx: &mut impl DhtContext) {
-        // The commit index of a new leader includes all earlier writes only once `leadership` is set.
+        // The commit index of a new leader includes all earlier writes only after `leadership` is set.
         if self.progress_requests.is_empty() || self.leadership.is_none() {
             return;
         }

@@ -82,8 +82,8 @@ pub(super) struct Status {
     /// after the member with that number was admitted, which lets the leader ignore stale requests to join. Older releases have padding in
     /// place of this field, and so send 0.
     pub(super) last_node_seen: u16,
-    /// If the sender has accepted this link, the IP address from which the receiver has dialled. A node that listens on a wildcard address
-    /// learns its own host from this field.
+    /// If the sender has accepted this link, this is the IP address from which the receiver has dialled. A node that listens on a wildcard
+    /// address learns its own host from this field.
     pub(super) seen_from: Option<String>,
     pub(super) is_disk_full: bool,
     pub(super) election_timeout_us: u64,

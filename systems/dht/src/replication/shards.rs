@@ -141,7 +141,7 @@ impl Replica {
     #[inline]
     pub(crate) fn next_shard_event(&mut self) -> Option<ShardEvent> {
         let event = self.shards.events.pop_front()?;
-        // A link becomes usable only once the service has taken its `Up` event. This keeps a message that was meant for an earlier link
+        // A link becomes usable only after the service has taken its `Up` event. This keeps a message that was meant for an earlier link
         // from being sent on the new one.
         if let ShardEvent::Up(shard) = event
             && !self.shards.events.iter().any(|later| matches!(later, ShardEvent::Down(id) if *id == shard))

@@ -56,7 +56,7 @@ pub struct RdbReader {
     expiry_ms: Option<i64>,
     /// The checksum of the records so far.
     checksum: u64,
-    /// If a primary has sent this snapshot to a replica, the database that is selected for the commands that follow the snapshot.
+    /// When a primary sends a snapshot to a replica, a stream of commands follows. This is the database in which that stream begins.
     pub(crate) stream_database: u64,
 }
 

@@ -4,7 +4,7 @@
 use super::input::{Result, invalid};
 use super::value::Strings;
 
-/// The last byte of every block.
+/// The last byte of a listpack, a ziplist or a zipmap.
 const END: u8 = 0xff;
 
 /// In a ziplist or a zipmap, this byte means that a four-byte length follows.

@@ -1,5 +1,5 @@
 //! The coordinator is the shard that decides changes to the shard map. This file has the changes that the coordinator's leader makes
-//! without an operator's request: it adds new shards, records changed members and the progress of slot moves, and hands the role of
+//! without an operator's request: it adds new shards, records membership changes and the progress of slot moves, and hands the role of
 //! coordinator over to another shard.
 //!
 //! The leader compares the map with the latest reports that it has received from other nodes, and proposes one new map at a time. Nodes
@@ -191,8 +191,8 @@ impl Replica {
         }
     }
 
-    /// Adds the shard that a new node has applied to found, unless a shard with that name exists. If the existing shard has never had slots
-    /// and is abandoned, it is replaced, because its founder may never return.
+    /// Handles a new node's application to found a shard. The shard is added unless a shard with the same name exists. If the existing
+    /// shard has never had slots and is abandoned, it is replaced, because its founder may never return.
     fn register(
         &self,
         application: &Application,

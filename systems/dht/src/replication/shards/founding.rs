@@ -20,12 +20,12 @@ use wire::link_tls::LinkTls;
 
 #[derive(Debug, Default)]
 pub(super) struct Search {
-    /// If another node has dialled this node and expects a member of some shard at this address, the name of that shard. The name is used
-    /// only if this node has neither a cluster nor `--join`.
+    /// Another node can dial this node because it expects a member of some shard at this address. This is the name of that shard. The name
+    /// is used only if this node has neither a cluster nor `--join`.
     claimed_by: Option<String>,
     /// The Raft group that this node wants to join.
     group: Option<u64>,
-    /// The link address at which the search has found a member of this node's shard. The member list may not contain this address.
+    /// The link address at which the search has found a member of this node's shard. The member list might not contain this address.
     member: Option<Address>,
     /// The coordinator's last reason for not accepting this node as a founder.
     pub(super) refusal: Option<String>,

@@ -105,7 +105,7 @@ impl Replica {
     }
 
     pub(super) fn adopt_placement(&mut self, placement: Placement, cx: &mut impl DhtContext) {
-        // If `--shard` differs from the shard's name, a node that is starting stops with an error. Nodes that are already serving only log
+        // During start-up, the node stops with an error if `--shard` differs from the shard's name. Nodes that are already serving only log
         // a warning, because stopping them might cost the shard its majority.
         match self.wrong_name(placement.map.name_of(placement.shard)) {
             Some(sentence) if self.shards.own.is_none() => return self.fail(&sentence, cx),

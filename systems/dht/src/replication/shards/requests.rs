@@ -221,8 +221,8 @@ impl Replica {
     }
 }
 
-/// Handles a request that arrives while an operation is running. If the operation has the requested goal, this returns its remaining moves,
-/// and applies the requested rate to it. Otherwise it fails.
+/// Handles a request that arrives while an operation is running. If the operation has the requested goal, returns the operation's remaining
+/// moves, and applies the requested rate unless the request is a dry run. Otherwise returns an error.
 fn attach(start: &Start, map: &mut ShardMap) -> Result<Plan, String> {
     let operation = map.operation.as_mut().expect("an operation is running");
     if operation.is_cancelled {
