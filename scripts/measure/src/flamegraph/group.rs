@@ -1,5 +1,5 @@
-//! Assigns each sample of a profile to a group, such as parsing or allocation. A sample in user space gets the group of its innermost frame
-//! that belongs to any group.
+//! Assigns each sample of a profile to a group, such as parsing or allocation. For a sample in user space, the innermost frame that matches
+//! a group determines the result.
 //!
 //! Kernel time is attributed to the system call that led to it. On loopback, the kernel delivers data to the client's socket within the
 //! server's send call, so that delivery counts as sending.

@@ -1,6 +1,6 @@
-//! Measures the cost of a request that arrives on a core that does not own its key. Such a request must be forwarded to the owning core,
-//! which is called a hop. The same reads are sent in two ways: through the shared port, where any core may accept the connection, and
-//! through the port of the core that owns the key.
+//! Measures the cost of a request that arrives on a core that does not own its key. Such a request must be forwarded to the owning core.
+//! This forwarding is called a hop. The same reads are sent in two ways: through the shared port, where any core may accept the connection,
+//! and through the port of the core that owns the key.
 //!
 //! The load generator and the server share the machine's cores, so wall-clock rates mean little. The comparison uses
 //! the server's CPU time per request. The ports alternate between rounds, and the median is reported.

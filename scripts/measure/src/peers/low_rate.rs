@@ -20,8 +20,8 @@ use usage::Usage;
 
 /// The total request rates, which are also the columns of the report.
 const RATES: [u32; 4] = [1, 10, 100, 1000];
-/// Services are measured concurrently as long as their rates add up to at most this many requests per second. At that rate, the machine is
-/// still mostly idle.
+/// Services are measured concurrently if their rates add up to at most this many requests per second. At that rate, the machine is still
+/// mostly idle.
 const TOGETHER_MAX: u32 = 500;
 /// A pause before the first request, so that the servers can go to sleep.
 const SETTLE: Duration = Duration::from_millis(100);

@@ -246,7 +246,7 @@ impl RunningProgram {
                         return Ok(rest.to_owned());
                     }
                     // The wrapper outlives the program, so the channel stays connected after the program has exited. Only the
-                    // wrapper's `ENDED` line, which sets `status`, shows that it has exited.
+                    // wrapper's `ENDED` line, which sets `status`, shows that the program has exited.
                     if self.status.is_some() {
                         return Err(self.ended());
                     }

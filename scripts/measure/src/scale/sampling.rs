@@ -50,8 +50,8 @@ fn ticks(line: &str, among: Option<&[usize]>) -> Option<(f64, f64)> {
     Some((all - ticks.get(3)? - ticks.get(4)?, all))
 }
 
-/// Returns the CPU time of a process and its descendants, including those that have exited. Descendants count because `faas`
-/// and `scheduler` do their work in child processes.
+/// Returns the CPU time of a process and its descendants, including those that have exited. Descendants are included because
+/// `faas` and `scheduler` do their work in child processes.
 fn tree_seconds(stat: &str, all: &[&str]) -> Option<f64> {
     let (pid, _) = stat.split_once(' ')?;
     let children = all.iter().filter(|other| {

@@ -25,8 +25,8 @@ const WARM_UP: Duration = Duration::from_secs(1);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 /// The fraction of the measured period over which the server's utilization is computed.
 const MIDDLE: f64 = 0.6;
-/// These two constants estimate the time between the end of a client's measurement and its exit. The client computes its results for
-/// `ENDING_SECONDS`, and closes its connections at the rate `CLOSES_PER_SECOND`.
+/// These two constants estimate the time between the end of a client's measurement and its exit. The client takes `ENDING_SECONDS` to
+/// compute its results, and closes its connections at the rate `CLOSES_PER_SECOND`.
 const ENDING_SECONDS: f64 = 0.1;
 const CLOSES_PER_SECOND: f64 = 20_000.0;
 /// The lowest observed rate at which a client opens connections.

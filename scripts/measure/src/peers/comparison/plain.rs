@@ -2,8 +2,8 @@
 //! requests.
 //!
 //! While the client blocks on one connection, the server still has work from the other connections, so the server's CPU time per request is
-//! accurate. However, a reply may sit unread until the client next visits its connection, which would inflate its latency. Latency is
-//! therefore reported only for runs with a single connection. To keep the client cheap, requests and expected replies are prepared in
+//! accurate. However, a reply can sit unread until the client returns to that connection, which would inflate the measured latency. Latency
+//! is therefore reported only for runs with a single connection. To keep the client cheap, requests and expected replies are prepared in
 //! advance and compared as bytes.
 
 use super::cell::{Cell, Operation};

@@ -11,7 +11,7 @@ use std::net::TcpStream;
 use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
-/// If a client is still sending this long after its last request was due, it skips its remaining requests.
+/// A client skips its remaining requests if the last request of its schedule is overdue by more than this time.
 const LATE_MAX: Duration = Duration::from_secs(2);
 
 /// One client.

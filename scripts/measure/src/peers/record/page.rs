@@ -1,7 +1,7 @@
 //! Generates the tables in docs/benchmarks.md from the runs in bench-results.
 //!
-//! bench-results/shown.toml selects the figures, each by a row and a column of a table in a run's README.md. If that row is marked as
-//! invalid or doubtful, the figure is omitted. If the row does not exist, generation fails.
+//! bench-results/shown.toml selects the figures. For each figure, it names a table row and a column in a run's README.md. If that row is
+//! marked as invalid or doubtful, the figure is omitted. If the row does not exist, generation fails.
 
 use serde::Deserialize;
 use std::fmt::Write as _;

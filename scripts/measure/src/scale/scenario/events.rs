@@ -6,7 +6,8 @@ use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// No event may be planned later than this many seconds. If the duration of the load is known, it is a further limit.
+/// The latest second at which an event can be planned. If the duration of the load is known, an event must also come before
+/// the end of the load.
 const SECOND_MAX: f64 = 86_400.0;
 
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -52,8 +53,8 @@ impl NodeEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Target {
     Node(usize),
-    /// A fault applies to the current leader of this shard. A recovery applies to the node that the previous fault with this
-    /// target hit, whether or not that node is still the leader.
+    /// A fault applies to the current leader of this shard. A recovery applies to the same node as the previous fault with
+    /// this target, even if that node is no longer the leader.
     LeaderOf(usize),
 }
 
