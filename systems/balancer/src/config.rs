@@ -48,7 +48,7 @@ pub enum KeyFrom {
 }
 
 impl KeyFrom {
-    /// Whether the key identifies a client, whose session may exist on only one replica.
+    /// Whether the key identifies a client. A client's session might exist on only one replica.
     #[must_use]
     pub const fn identifies_client(&self) -> bool {
         matches!(self, Self::Header(_) | Self::ClientIp)
@@ -134,7 +134,7 @@ pub struct Timeouts {
     pub start: Duration,
     /// The time between the stop signal and SIGKILL.
     pub stop: Duration,
-    /// The time that requests in flight get to finish when their replica is removed or restarted.
+    /// How long in-flight requests are given to finish when their replica is removed or restarted.
     pub drain: Duration,
     /// The time over which a new replica ramps up to its full share.
     pub slow_start: Duration,
@@ -192,8 +192,8 @@ pub struct HealthConfig {
     pub interval: Duration,
     /// After this many consecutive failed checks, a replica gets no new requests.
     pub max_fail: u32,
-    /// A replica is ejected, which means that it gets no requests for a while, after this many consecutive failed connections
-    /// on one core. The value 0 disables this rule.
+    /// A replica is ejected after this many consecutive failed connections on one core. An ejected replica gets no requests for a
+    /// while. The value 0 disables this rule.
     pub eject_after: u32,
     /// A replica is ejected after this many consecutive 5xx responses on one core. The value 0 disables this rule.
     pub eject_after_5xx: u32,

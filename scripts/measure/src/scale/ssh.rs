@@ -21,7 +21,8 @@ use std::sync::Arc;
 const SHARING_MAX: u16 = 16;
 /// The maximum number of machines that share an ssh connection. By default, sshd allows ten sessions per connection
 /// (`MaxSessions`). Three machines need up to six sessions, because each runs at most two programs. The remote cleanup shell
-/// takes a seventh session. The remaining three sessions are for short commands, which up to three threads run at once.
+/// takes a seventh session. The remaining three sessions are for short commands. At most three threads run such commands at a
+/// time.
 const MACHINES_PER_CONNECTION: u16 = 3;
 
 /// The connection details of a host.

@@ -1,10 +1,10 @@
 //! Builds the graph of imports between the files of a crate.
 //!
 //! The files of a crate are found by following `mod` declarations from the crate root, as the compiler does. Test modules
-//! are skipped. A path counts as an import of the innermost module in it that has its own file. For example,
-//! `crate::a::b::C` imports `a/b.rs`. Using a re-exported name counts as an import of the file that declares the name.
-//! Dependencies that arise only through macros or traits are not detected. A path that resolves to no file is assumed to
-//! belong to another crate.
+//! are skipped. A path can name several modules that have their own files, and counts as an import of the innermost one.
+//! For example, `crate::a::b::C` imports `a/b.rs`. Using a re-exported name counts as an import of the file that declares
+//! the name. Dependencies that arise only through macros or traits are not detected. A path that resolves to no file is
+//! assumed to belong to another crate.
 
 use super::source::{self, Source, Sources, Token};
 
@@ -287,7 +287,8 @@ fn read_path<'a>(tokens: &[Token<'a>]) -> Path<'a> {
 
 impl Path<'_> {
     /// Makes the path relative to its file. `modules` is the number of inline modules (`mod a { … }`) that enclose the
-    /// path. Up to that many leading `super`s only leave those inline modules, and so stay within the file.
+    /// path. Each leading `super` leaves one inline module. The path leaves the file only if it has further `super`s after
+    /// leaving all inline modules.
     fn make_file_relative(&mut self, modules: usize) {
         let ups = self.parts.iter().take_while(|part| **part == "super").count();
         if ups > modules {

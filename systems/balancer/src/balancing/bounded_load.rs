@@ -38,7 +38,7 @@ impl Load {
     }
 }
 
-/// Returns the highest load that a replica may have once one more request is placed. `members` is the number of
+/// Returns the highest load that a replica is allowed to have after the next request is placed. `members` is the number of
 /// replicas, and `total` is the number of requests that they already have.
 ///
 /// The mean load, including the new request, is multiplied by `factor` and rounded up. `factor` is in thousandths. A

@@ -19,7 +19,7 @@ use machine::Instant;
 use serde_json::json;
 use std::time::Duration;
 
-/// How long all replicas of a candidate must stay healthy before the candidate gets traffic. The wait detects a program that
+/// How long all replicas of a candidate must stay healthy before the candidate gets traffic. This delay exposes a program that
 /// opens its port and then crashes later in its start-up.
 const PROBATION: Duration = Duration::from_millis(500);
 

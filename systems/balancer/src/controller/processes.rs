@@ -9,8 +9,8 @@ use crate::replicas::ReplicaState;
 use machine::{Address, ChildEvent, ChildId, Command, Limit};
 
 /// The shell's arguments for a command whose output is captured. They are followed by the path of the output FIFO and then by
-/// the command. The shell redirects its output to the FIFO and replaces itself with the command. It opens the FIFO for reading
-/// as well as writing, so that the FIFO always has a reader and the replica never gets SIGPIPE.
+/// the command. The shell redirects its output to the FIFO and replaces itself with the command. The FIFO is opened for
+/// reading as well as writing, so that it always has a reader and the replica never gets SIGPIPE.
 const REDIRECTION: [&str; 3] = ["-c", r#"exec 1<>"$1" 2>&1; shift; exec "$@""#, "sh"];
 
 impl Controller {
@@ -114,7 +114,7 @@ impl Controller {
 
     /// Returns the shell that starts the command. The shell should pass all environment variables on to the command, but
     /// Debian's `/bin/sh` drops variables with names such as `server.port`, so bash is used in that case if it exists. The
-    /// options prevent bash from reading startup files.
+    /// options `--norc` and `-p` prevent bash from reading startup files.
     fn shell_for(&self, env: &[(Box<str>, Box<str>)]) -> &'static [&'static str] {
         let is_identifier = |name: &str| {
             !name.starts_with(|first: char| first.is_ascii_digit())

@@ -11,7 +11,7 @@ use crate::message::Context;
 /// The maximum line length in bytes. Longer lines are split, which bounds the buffer even if a container prints no newline.
 const LINE_MAX: usize = 16 * 1024;
 
-/// Splits the output of one container into lines, and prefixes each line with the replica's name.
+/// Splits the output of one container into lines, and prefixes each line with the container's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct OutputLines {
     name: Box<str>,

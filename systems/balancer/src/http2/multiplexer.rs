@@ -188,8 +188,8 @@ impl Multiplexer {
         true
     }
 
-    /// Closes a session. Its streams are only woken here, and each ends at its next poll. A complete response that a replica
-    /// has already sent is therefore still delivered.
+    /// Closes a session. This method merely wakes the session's streams, and each stream ends at its next poll. A complete
+    /// response that a replica has already sent is therefore still delivered.
     pub(super) fn end_session(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context) {
         let Some(session) = self.sessions.remove(conn) else { return };
         cx.cancel_timer(TimerId(conn.to_bits()));

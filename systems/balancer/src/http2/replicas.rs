@@ -84,8 +84,8 @@ impl Multiplexer {
         }
     }
 
-    /// Detaches a stream from its session and chooses a session for it again. The stream's request must be unsent. Each call
-    /// counts as a refusal, and the call fails when the count reaches `REFUSALS_MAX`.
+    /// Detaches a stream from its session and chooses a session for it again. The stream's request must be unsent. Each
+    /// reassignment counts as a refusal, and this method fails when the count reaches `REFUSALS_MAX`.
     fn reassign(&mut self, id: ConnId, cx: &mut impl Context) -> Result<(), DisconnectReason> {
         let Some(Stream { role: Role::Replica(call), session, .. }) = self.streams.get_mut(id) else {
             return Ok(());
@@ -157,8 +157,8 @@ impl Multiplexer {
     }
 }
 
-/// Returns whether the replica guarantees that it has not processed the request. A GOAWAY error gives that guarantee, because
-/// `h2` reports it only to the streams that come after the last stream that the replica has accepted.
+/// Returns whether the replica guarantees that it has not processed the request. A GOAWAY error gives that guarantee: the
+/// GOAWAY frame names the replica's last accepted stream, and `h2` reports the error only to later streams.
 fn is_refusal(error: &h2::Error) -> bool {
     error.is_remote() && (error.is_go_away() || error.reason() == Some(Reason::REFUSED_STREAM))
 }
