@@ -208,6 +208,14 @@ impl<'a> Keyspace<'a> {
         Some(ValueRef::of(&self.entry(key, place?)))
     }
 
+    /// Returns the value that [`read`](Self::read) has just returned, without borrowing the keyspace mutably. An expired key may still be
+    /// stored, because removals can be suspended.
+    fn read_again(&self, key: Key<'_>) -> Option<ValueRef<'_>> {
+        let table = self.stores[usize::from(key.store)].databases.table(key.database);
+        let entry = table.entry_at(table.place_of(key.location, key.name)?, self.now);
+        entry.expiry.is_none_or(|expiry| expiry > self.now).then(|| ValueRef::of(&entry))
+    }
+
     pub(crate) fn exists(&mut self, key: Key<'_>) -> bool {
         self.find(key).is_some()
     }

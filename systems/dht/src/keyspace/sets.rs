@@ -91,12 +91,7 @@ impl Keyspace<'_> {
     pub(crate) fn sets(&mut self, keys: &[Key<'_>]) -> Result<Sets<'_>> {
         // Removing an expired key can move other entries, so the sets are borrowed in a second pass.
         keys.iter().try_for_each(|key| self.set(*key).map(drop))?;
-        let stored = |key: &Key<'_>| {
-            let table = self.stores[usize::from(key.store)].databases.table(key.database);
-            let place = table.place_of(key.location, key.name);
-            as_set(place.map(|place| ValueRef::of(&table.entry_at(place, self.now))))
-        };
-        keys.iter().map(stored).collect()
+        keys.iter().map(|key| as_set(self.read_again(*key))).collect()
     }
 
     /// Lets `edit` change a set, which is empty if the key does not exist.

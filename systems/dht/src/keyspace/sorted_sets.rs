@@ -110,12 +110,7 @@ impl Keyspace<'_> {
     pub(crate) fn operands(&mut self, keys: &[Key<'_>]) -> Result<Vec<Operand<'_>>> {
         // Removing an expired key can move other entries, so the values are borrowed in a second pass.
         keys.iter().try_for_each(|key| Operand::of(self.read(*key)).map(drop))?;
-        let stored = |key: &Key<'_>| {
-            let table = self.stores[usize::from(key.store)].databases.table(key.database);
-            let place = table.place_of(key.location, key.name);
-            Operand::of(place.map(|place| ValueRef::of(&table.entry_at(place, self.now))))
-        };
-        keys.iter().map(stored).collect()
+        keys.iter().map(|key| Operand::of(self.read_again(*key))).collect()
     }
 
     /// Lets `edit` change a sorted set, which is empty if the key does not exist.
