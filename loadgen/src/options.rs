@@ -23,6 +23,7 @@ pub(crate) use fail_if::{FailIf, Figure};
 pub(crate) use http_args::HttpArgs;
 pub(crate) use key_choice::KeyChoice;
 pub(crate) use operation_mix::{OperationKind, OperationMix};
+pub(crate) use redaction::redacted;
 pub(crate) use scenario_file::Scenario;
 pub(crate) use tls_args::TlsArgs;
 pub(crate) use units::{Rate, duration, format_count, format_micros, quantile, rate};

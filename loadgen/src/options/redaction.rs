@@ -1,7 +1,7 @@
 //! Hides the secrets in a command line.
 
 /// Hides the password of a URL or the value of an `Authorization` header, because reports end up in public logs.
-pub(super) fn redacted(argument: &str) -> String {
+pub(crate) fn redacted(argument: &str) -> String {
     const HEADER: &str = "authorization:";
     if let Some(at) = argument.to_ascii_lowercase().find(HEADER) {
         return format!("{} ***", &argument[..at + HEADER.len()]);

@@ -191,7 +191,8 @@ fn thousandths(text: &str) -> Option<u64> {
     }
     let scale = 10u128.pow(part.len() as u32);
     let part = if part.is_empty() { 0 } else { part.parse::<u128>().ok()? };
-    let exact = (whole.parse::<u128>().ok()? * scale + part) * u128::from(unit) * 1000;
+    let exact =
+        (u128::from(whole.parse::<u64>().ok()?) * scale + part).checked_mul(u128::from(unit) * 1000)?;
     u64::try_from(exact / scale).ok().filter(|_| exact.is_multiple_of(scale))
 }
 
@@ -211,7 +212,7 @@ mod tests {
         for (text, expected) in [("250", 250), ("200k", 200_000), ("1.5M", 1_500_000), ("100_000", 100_000)] {
             assert_eq!(count(text), Ok(expected), "{text}");
         }
-        for refused in ["", "k", "1.5", "-1", "1e6", "5 k", "99999999999999999999G"] {
+        for refused in ["", "k", "1.5", "-1", "1e6", "5 k", "99999999999999999999G", &"9".repeat(38)] {
             assert!(count(refused).is_err(), "{refused}");
         }
         for (text, milli) in [("200k", 200_000_000), ("0.5", 500), ("1000/s", 1_000_000), ("60/m", 1_000)] {

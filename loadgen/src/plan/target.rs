@@ -3,6 +3,7 @@
 use super::addresses::resolve;
 use super::http_request::HttpRequest;
 use super::http_url::parse_authority;
+use crate::options::redacted;
 use reactor::ExitError;
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -76,7 +77,8 @@ pub(super) struct Target<'a> {
 impl<'a> Target<'a> {
     /// `wants_tls` is the value of `--tls`.
     pub(super) fn parse(text: &'a str, wants_tls: bool) -> Result<Self, ExitError> {
-        let wrong = |why: &str| Err(ExitError::misuse(format!("{text:?} is not a valid target: {why}")));
+        let wrong =
+            |why: &str| Err(ExitError::misuse(format!("{:?} is not a valid target: {why}", redacted(text))));
         let Some((name, rest)) = text.split_once("://") else { return wrong(EXAMPLES) };
         let name = name.to_ascii_lowercase();
         let Some(scheme) = Scheme::parse(&name) else { return wrong(EXAMPLES) };
@@ -167,6 +169,12 @@ fn has_scheme(address: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn error_hides_the_password() {
+        let error = Target::parse("redis://me:100%@h", false).err().unwrap().sentence;
+        assert!(error.starts_with(r#""redis://me:***@h" is not a valid target"#), "{error}");
+    }
 
     #[test]
     fn common_target_spellings_are_parsed() {
