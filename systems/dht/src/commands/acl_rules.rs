@@ -45,7 +45,8 @@ fn check_name(CommandRule { is_grant, name }: &CommandRule) -> RuleResult {
 impl AccessControl {
     /// Defines a user by the rules of ACL SETUSER, replacing any user of that name.
     ///
-    /// # Errors Returns a message if the name or a rule is invalid. The message never contains a password.
+    /// # Errors
+    /// Returns a message if the name or a rule is invalid. The message never contains a password.
     pub fn define(&mut self, name: &str, rules: &[&str], settings: &Settings) -> Result<(), String> {
         let rules: Vec<&[u8]> = rules.iter().map(|rule| rule.as_bytes()).collect();
         let context = rule_context(settings.grants_all_channels);
@@ -55,7 +56,8 @@ impl AccessControl {
 
     /// Parses `text` as an ACL file, and defines the users that it lists.
     ///
-    /// # Errors If a line is invalid, no user is changed, and a message about the first such line is returned. The message never contains a
+    /// # Errors
+    /// If a line is invalid, no user is changed, and a message about the first such line is returned. The message never contains a
     /// password.
     pub fn define_all(&mut self, text: &str, settings: &Settings) -> Result<(), String> {
         let users = file::parse(text.as_bytes(), rule_context(settings.grants_all_channels))?;

@@ -38,7 +38,7 @@ pub(super) const FAMILY: Family = Family { group: "connection", categories: &["c
         "Turns invalidations for client-side caching on or off."),
     on_server("client|trackinginfo", 2, OPEN, |_| Ok(ServerCommand::Tracking(TrackingCommand::Info)), "Describes the tracking mode."),
     on_server("client|unblock", -3, ADMIN | OPEN, unblock, "Ends the blocking command of another client."),
-    on_server("client|unpause", 2, ADMIN | OPEN, |_| Ok(ServerCommand::Query(Query::Pause(None))), "Ends the pause of writes."),
+    on_server("client|unpause", 2, ADMIN | OPEN, |_| Ok(ServerCommand::Query(Query::Pause(None))), "Ends a CLIENT PAUSE."),
     on_server("echo", 2, LOADING | STALE | FAST, |args| Ok(ServerCommand::Echo(args.at(1))), "Returns its argument."),
     on_server("hello", -1, HANDSHAKE, hello, "Selects the protocol version, and can authenticate."),
     on_server("ping", -1, FAST, ping, "Returns PONG or its argument."),

@@ -100,7 +100,7 @@ pub(super) const REPLICATION: &[&str] = &[
     "TRANSFER [<node>]",
     "    Begin to make another member the leader.",
     "PROMOTE",
-    "    Stops following a Redis server even if the copy of its data is incomplete.",
+    "    Stop following a Redis server even if the copy of its data is incomplete.",
     "RECOVER",
     "    After a lost majority, start a new cluster with this node's data. This can",
     "    lose acknowledged writes.",

@@ -24,7 +24,7 @@ const STALL_MAX: Duration = Duration::from_secs(60);
 
 const TOO_MANY: Error = Error::new("ERR too many clients are reading an RDB file, try again later");
 const STALLED: &str = "it has stopped reading";
-const OVERFLOWED: &str = "keys changed faster than it read them, beyond the hard limit of the class replica in client-output-buffer-limit";
+const OVERFLOWED: &str = "keys changed faster than it read them, and its backlog exceeded the hard `replica` limit of client-output-buffer-limit";
 
 /// The exports that clients of this core are reading.
 #[derive(Debug, Default)]

@@ -109,7 +109,7 @@ impl Dht {
         {
             if length > length_max {
                 self.engine.stats.counters.unknown_commands += 1;
-                return Err(format!("a {name} may have {length_max} bytes").into());
+                return Err(format!("a {name} may have at most {length_max} bytes").into());
             }
         }
         let command = &COMMANDS[command];

@@ -44,7 +44,8 @@ fn describe(outcome: Result<(PythonInfo, Passed), ExitError>) -> Finding {
 
 fn sentence(facts: &PythonInfo, passed: Passed) -> String {
     let available = restrictions_of(facts.restrictions).join(", ");
-    let others = if facts.remarks.is_empty() { String::new() } else { format!("; not: {}", facts.remarks) };
+    let others =
+        if facts.remarks.is_empty() { String::new() } else { format!("; unavailable: {}", facts.remarks) };
     let pickler = if passed.has_cloudpickle {
         ""
     } else {

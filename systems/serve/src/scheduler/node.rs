@@ -111,8 +111,8 @@ impl NodeOptions {
             return Ok(());
         }
         Err(ExitError::misuse(
-            "--auth-file requires a token from clients, but anyone who reaches the link port could pose as a node without \
-             one: give all nodes the same --key-file, with 32 random bytes",
+            "--auth-file requires a token from clients, but anyone who reaches the link port could pose as a node, which \
+             needs no token: give all nodes the same --key-file, with 32 random bytes",
         ))
     }
 }

@@ -40,7 +40,7 @@ pub(super) struct Up {
     /// Number of workers. One additional node starts as the leader. Later, any worker can be elected leader
     #[arg(long, env = "RINGWISE_WORKERS", default_value_t = WORKERS, value_parser = clap::value_parser!(u16).range(1..=32))]
     workers: u16,
-    /// Port for the client page; 0 picks free ports for everything, shown in the READY line; none leaves only --tls-port
+    /// Port for the client page; 0 picks free ports for everything, shown in the READY line; with none, only --tls-port is opened
     #[arg(long, env = "RINGWISE_PORT", default_value = CLIENT_PORT)]
     port: MainPort,
     /// Port of the initial leader. The first worker uses this port plus 2, and further workers use consecutive ports
@@ -68,7 +68,7 @@ pub(super) struct Up {
 pub(super) struct ClientOptions {
     #[command(flatten)]
     common: Common,
-    /// Port for the page; 0 picks a free port, shown in the READY line; none leaves only --tls-port
+    /// Port for the page; 0 picks a free port, shown in the READY line; with none, only --tls-port is opened
     #[arg(long, env = "RINGWISE_PORT", default_value = CLIENT_PORT)]
     port: MainPort,
     /// The HTTP addresses of the nodes, which are tried in turn. If one begins with https://, all are dialled with TLS

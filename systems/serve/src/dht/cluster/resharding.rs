@@ -187,7 +187,8 @@ fn watch(nodes: &mut Nodes<'_>, id: u64) -> Result<Operation, ExitError> {
             Ok(ShardMap { last_operation: Some(last), .. }) if last.id == id => return Ok(last),
             Ok(ShardMap { last_operation: Some(last), .. }) if last.id > id => {
                 return Err(failed(
-                    "a later operation has hidden the outcome: see `dht cluster status`".to_owned(),
+                    "the outcome is unknown, because a later operation has ended: see `dht cluster status`"
+                        .to_owned(),
                 ));
             }
             Ok(map) => {

@@ -23,7 +23,7 @@ pub(in crate::scheduler) struct List {
     /// Show only jobs in this state: accepted, assigned, running, finished, failed, dead, cancelled, lost or skipped
     #[arg(long)]
     state: Option<String>,
-    /// Show only jobs with this name, in which * stands for any text
+    /// Show only jobs whose name matches this pattern; * matches any text
     #[arg(long)]
     name: Option<String>,
     /// Show only jobs whose last attempt was on this node

@@ -165,7 +165,7 @@ fn unreadable_database(database: u64, error: &str) -> ExitError {
 /// Returns the databases that have keys, from INFO lines such as `db0:keys=1,expires=0,avg_ttl=0`.
 fn databases(reply: Reply<'_>) -> Result<Vec<u64>, ExitError> {
     let Reply::Bulk(text) = reply else {
-        return Err(ExitError::unreadable(format!("INFO keyspace was answered {}", describe(reply))));
+        return Err(ExitError::unreadable(format!("unexpected reply to INFO keyspace: {}", describe(reply))));
     };
     let text = String::from_utf8_lossy(text);
     let number = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse().ok();
