@@ -40,9 +40,12 @@ class Authority:
         stem = self.folder / name.replace(" ", "-")
         return Pair(f"{stem}.crt", f"{stem}.key")
 
-    def self_signed(self, name, extension=f"subjectAltName={LOCAL_NAMES}"):
+    def self_signed(self, name, extension=f"subjectAltName={LOCAL_NAMES}", is_authority=True):
         pair = self._pair(name)
         new_key = ["-newkey", *EC, "-nodes", "-keyout", pair.key]
+        if not is_authority:
+            # The default configuration adds the extension basicConstraints.
+            new_key += ["-config", "/dev/null"]
         openssl("req", "-x509", *new_key, "-subj", f"/CN={name}", "-addext", extension, "-days", 365, "-out", pair.cert)
         return pair
 

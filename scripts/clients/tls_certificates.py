@@ -109,13 +109,15 @@ def test_only_valid_client_certificates_are_accepted():
     foreign, impostor = Authority("Foreign authority"), Authority()
     listed = AUTHORITY.self_signed("listed")
     pinned = foreign.issue("pinned")
+    leaf = foreign.self_signed("leaf", is_authority=False)
     bundle = AUTHORITY.folder / "bundle.crt"
-    bundle.write_bytes(Path(AUTHORITY.cert).read_bytes() + contents(listed)[0] + contents(pinned)[0])
-    valid = [AUTHORITY.issue("ann"), AUTHORITY.issue("version 1", names=None), listed, pinned]
+    bundle.write_bytes(b"".join(Path(each.cert).read_bytes() for each in [AUTHORITY, listed, pinned, leaf]))
+    valid = [AUTHORITY.issue("ann"), AUTHORITY.issue("version 1", names=None), listed, pinned, leaf]
     invalid = [None, EXPIRED, AUTHORITY.issue("expired version 1", names=None, days=0), foreign.issue("ann")]
     invalid += [impostor.issue("ann"), impostor.issue("version 1", names=None), foreign.self_signed("listed")]
     invalid.append(AUTHORITY.issue("signed by a client", names=None, issuer=valid[1]))
     invalid += [foreign.issue("admin", issuer=pinned), foreign.issue("admin 1", names=None, issuer=pinned)]
+    invalid.append(foreign.issue("signed by a leaf", issuer=leaf))
     time.sleep(1.1)
     with TlsServer(*SERVER.server_options(), "--tls-client-ca", bundle) as server:
         for version in ssl.TLSVersion.TLSv1_3, ssl.TLSVersion.TLSv1_2:
