@@ -78,7 +78,7 @@ def main() -> None:
             until(lambda at=address: b"rdb_bgsave_in_progress:0" in ask(at, "INFO"), "a snapshot", SECONDS_MAX)
 
         load += f"--no-preload --connections 100 --rate {arguments.rate} --duration {SECONDS_MAX}s".split()
-        print("| latency in ms | seconds | requests | p50 | p90 | p99 | p99.9 | max | share of loadgen in p99 |")
+        print("| latency in ms | seconds | requests | p50 | p90 | p99 | p99.9 | max | p99 added by loadgen |")
         before = measure("before", load, lambda: time.sleep(arguments.seconds))
         plan = cluster.sharding("REBALANCE", *([] if arguments.move_rate is None else ["RATE", arguments.move_rate]))
         during = measure("during the move", load, lambda: cluster.await_end(plan, SECONDS_MAX))

@@ -77,7 +77,7 @@ class Processes:
             self.processes[name] = subprocess.Popen([str(word) for word in command], stdout=log, stderr=log)
 
     def kill(self, name: object, number: int = signal.SIGKILL) -> int:
-        """Sends a signal to a process that must still be running, and returns its exit status."""
+        """Sends a signal to a process, and returns its exit status."""
         self.processes[name].send_signal(number)
         status = self.processes[name].wait(WAIT_SECONDS_MAX)
         del self.processes[name]

@@ -39,8 +39,8 @@ pub(crate) fn paths_to_hide(config: &TlsConfig) -> Vec<PathBuf> {
         folders.dedup();
         if !folders.iter().any(|folder| target.starts_with(folder)) {
             let warning = format!(
-                "running programs could read {} after a renewal replaces it: move it to a directory that has only \
-                 certificates and keys",
+                "a job or function that is already running could read {} after a renewal replaces it: move the key to a \
+                 directory that has only certificates and keys",
                 target.display()
             );
             logs::say(Level::Warn, &warning);

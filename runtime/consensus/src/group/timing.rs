@@ -7,8 +7,8 @@ use raft::{SnapshotStatus, StateRole};
 impl Group {
     /// Stretches heartbeat intervals and election timeouts by the factor `times`, so that an idle group causes fewer wakeups.
     ///
-    /// With a factor below four, the nodes need not all change the factor at the same time. The heartbeats of a leader
-    /// that has slowed down still arrive within the election timeout of a follower that still runs at normal speed.
+    /// With the default timing and a factor below four, the nodes need not all change the factor at the same time. The heartbeats of a
+    /// leader that has slowed down still arrive within the election timeout of a follower that still runs at normal speed.
     pub fn set_slowdown(&mut self, now: Instant, times: u32) {
         if times != self.time.slowdown {
             self.catch_up(now);

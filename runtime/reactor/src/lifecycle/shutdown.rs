@@ -21,7 +21,7 @@ const CHECK_DIVISOR: u32 = 8;
 const SEND_MAX: Duration = Duration::from_millis(500);
 /// How long a stopped core waits for log records to become durable.
 const SYNC_MAX: Duration = Duration::from_secs(5);
-/// How long to wait for cancelled requests to complete.
+/// How long to wait for cancelled network requests to complete. Disk requests are awaited without a limit.
 const CANCEL_MAX: Duration = Duration::from_millis(500);
 
 impl<M> CoreContext<M> {

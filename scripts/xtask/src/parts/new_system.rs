@@ -9,7 +9,7 @@ pub(super) fn check(root: &Path) -> Result<(), String> {
     let copy = root.join("target/new-system");
     let _ = std::fs::remove_dir_all(&copy);
     std::fs::create_dir_all(&copy).map_err(|error| format!("{}: {error}", copy.display()))?;
-    // Ignored files are left out, because other parts are writing them. tar keeps the modification times for cargo.
+    // Files that git ignores are not copied, because other tests are writing them. tar keeps the modification times for cargo.
     let script = r#"git ls-files -z --cached --others --exclude-standard |
         tar --create --null --ignore-failed-read --files-from - | tar --extract --directory "$0""#;
     run(with(program("sh"), |command| command.args(["-c", script]).arg(&copy).current_dir(root)))?;
@@ -21,7 +21,8 @@ pub(super) fn check(root: &Path) -> Result<(), String> {
         }))
     };
     in_copy(&["fmt", "--package", "tally", "--check"])?;
-    // A single package selects other features, so its dependencies are compiled again. That is faster unoptimized.
+    // Cargo recompiles the dependencies, because one package enables fewer features than the workspace. Without optimization, that takes
+    // less time.
     in_copy(&["test", "--quiet", "--package", "tally", "--config", "profile.dev.opt-level=0"])?;
     let program = "check --quiet --workspace --bin tally --no-default-features --features=serve/tally";
     in_copy(&program.split(' ').chain([LIBRARY_FEATURES]).collect::<Vec<_>>())?;

@@ -14,7 +14,7 @@
 //! The rewrite does not change the line numbers or the names in error messages. A cached closure must not carry any state
 //! from one run to the next, so it may capture only *constants*. A top-level variable is a constant if it meets two
 //! conditions. First, it holds a cached function or a field of the read-only table `redis`. Second, apart from its
-//! declaration, the variable appears only in calls. The analysis compares variables by name and ignores most scopes. In
+//! declaration, the variable is only ever called, as in `f(x)`. The analysis compares variables by name and ignores most scopes. In
 //! case of doubt, a function is not cached.
 
 mod lexer;
@@ -121,7 +121,7 @@ impl<'a> Script<'a> {
         functions
     }
 
-    /// Counts how often each name occurs other than in a call. Any such occurrence might declare or assign the variable, so
+    /// Counts how often each name occurs without being called. Any such occurrence might declare or assign the variable, so
     /// a count of 1 means that the name is declared once and otherwise only called.
     fn count_uses_other_than_calls(&self) -> BTreeMap<&'a [u8], usize> {
         let mut counts = BTreeMap::new();

@@ -71,7 +71,7 @@ pub(crate) enum Effect<'a> {
     InsertElement(u64, &'a [u8]),
     /// Removes this many elements that equal the given bytes, searching from the given end of the list.
     RemoveEqual(End, u64, &'a [u8]),
-    /// This element was popped from the given end of a job queue, and is now pending. The list itself does not change.
+    /// Marks an element that was popped from the given end of a job queue as pending. A separate effect records the pop.
     AddPendingJob(Consumer, End, &'a [u8]),
     RemovePendingJob(Consumer),
     OnSet(SetEffect<'a>),
@@ -94,9 +94,9 @@ pub(crate) enum Effect<'a> {
     DefinitionsVersion(DefinitionsVersion),
     /// Applies [encoded](users::encode) changes to the users. Such changes are logged only on a replicated node.
     ChangeUsers(&'a [u8]),
-    /// Replaces the archived [state of REPLICAOF](super::upstream).
+    /// Replaces the [state of REPLICAOF](super::upstream) with this serialized value.
     Upstream(&'a [u8]),
-    /// Installs an archived [ownership](super::ownership).
+    /// Replaces the shard's [slot ownership](super::ownership) with this serialized value.
     SetOwnership(&'a [u8]),
     /// Applies another shard's effects to the slots that are being imported. `total` is the number of bytes of effects that the import has
     /// received, including these.

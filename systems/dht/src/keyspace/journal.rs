@@ -37,7 +37,8 @@ pub(crate) struct Journal {
     pub(crate) are_removals_suspended: bool,
     /// The node is not the leader of its cluster.
     pub(crate) is_following: bool,
-    /// If set, not even a write removes an expired key or field, because only the leader or a Redis primary changes the data.
+    /// Set while this node follows a leader or a Redis primary, which decides when data expires. The node then never removes an expired key
+    /// or field by itself.
     pub(crate) keeps_expired: bool,
     /// The term in which this core executes writes, or 0 if it does not lead a cluster.
     pub(crate) term: u64,
@@ -233,7 +234,7 @@ impl Journal {
 
     /// Ends the current batch, and returns its number and its effects.
     pub(crate) fn take_batch(&mut self) -> (u64, Vec<u8>) {
-        /// The next batch starts with the capacity of this one, up to this many bytes.
+        /// The capacity of the next batch equals the length of this batch, up to this many bytes.
         const CAPACITY_MAX: usize = 64 * 1024;
         self.taken += 1;
         self.is_barrier = false;

@@ -113,7 +113,7 @@ impl Replica {
         self.publish_view(cx);
     }
 
-    /// Drops old entries from memory, but keeps those that a reachable follower still needs.
+    /// Drops old entries from memory, but keeps those that a reachable follower still needs, up to a size limit.
     pub(super) fn trim_log(&mut self) {
         let mut needed_after = self.transfers.iter().map(|transfer| transfer.index).min().unwrap_or(u64::MAX);
         if self.group.role() == Role::Leader {

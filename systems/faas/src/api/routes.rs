@@ -52,7 +52,7 @@ pub(super) fn http_server(config: &Config, role: Role) -> HttpServer<Endpoint> {
         Route::post("/execute_function", Endpoint::Execute).body(body),
         Route::post("/execute_functions", Endpoint::ExecuteBatch).body(body),
         Route::get("/status/{id}", Endpoint::TaskStatus).read_only(),
-        // Fetching a result changes state, because fetched results are evicted first. A read-only token is therefore
+        // Fetching a result changes state: fetched results are evicted before the others. A read-only token is therefore
         // not allowed to fetch results.
         Route::get("/result/{id}", Endpoint::TaskResult).read_only().for_readers(false),
         Route::get("/output/{id}", Endpoint::TaskOutput).read_only().for_readers(false),

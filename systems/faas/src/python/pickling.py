@@ -12,7 +12,7 @@ from typing import Any, Callable
 
 from .versions import OURS, other_maker
 
-PROTOCOL = 4  # The newest protocol that every supported Python 3 reads. Clients may be older than the worker.
+PROTOCOL = 4  # Python reads this protocol since 3.4. Clients may use an older Python than the worker.
 MESSAGE_MAX = 4096
 MEMBER = types.MemberDescriptorType
 GLOBAL_GENERATORS = ("random", "_inst"), ("numpy.random.mtrand", "_rand")
@@ -97,7 +97,7 @@ def guarded(plain: Callable[..., Any]) -> Callable[..., Any]:
         if maker:
             raise Unloadable(
                 f"it was pickled by value by another Python, {maker}, and this is Python {OURS}: "
-                f"use {OURS} where it is pickled, or a worker with that version (--python)"
+                f"run the client with {OURS}, or start a worker with the client's version (--python)"
             )
         return plain(*args)
 
@@ -197,7 +197,7 @@ def install_hint(error: BaseException) -> str:
         return ""
     place = name.partition(".")[0]
     if place in ("dill", "cloudpickle"):
-        return f": {sys.executable} needs the library that pickled it: pip install {place}"
+        return f": the data was pickled with {place}, which {sys.executable} lacks: pip install {place}"
     if place != name and place in sys.modules:
         return f": the worker's {place} differs from the client's; install the same version in {sys.executable}"
     return f": install it in the worker's Python, {sys.executable}, or add its directory to --pythonpath"

@@ -146,8 +146,8 @@ class Function(Generic[T]):
     def _check_bound(self) -> None:
         """Raises TypeError if this function is a class method that has not been bound to its class.
 
-        This happens if `@classmethod` is above `@client.function`, because `classmethod` calls `__get__` on the object
-        that it wraps only in Python 3.9 to 3.12.
+        This happens if `@classmethod` is above `@client.function` in Python 3.8, or in 3.13 and later. In those
+        versions, `classmethod` does not call `__get__` on the object that it wraps.
         """
         if self._is_member or not inspect.isfunction(self.function):
             return

@@ -51,7 +51,7 @@ def find(connection: Connection, task_id: str) -> dict[str, Any] | None:
 
 
 def follow_output(service: Service, task_id: str) -> Iterator[str]:
-    """Yields a task's output in pieces until the task ends. Each attempt's output starts from its beginning."""
+    """Yields a task's output in pieces until the task ends. After a retry, the new attempt's output follows."""
     offset = attempt = 0
     with contextlib.closing(Connection(service)) as connection:
         while True:
