@@ -305,8 +305,11 @@ fn remove(generations: &[Generation], data: &Path) {
         drop(fs::rename(path, path.with_extension(REMOVED)));
     }
     let entries = fs::read_dir(data).into_iter().flatten().flatten().map(|entry| entry.path());
-    let removed: Vec<_> =
-        entries.filter(|path| path.extension().is_some_and(|extension| extension == REMOVED)).collect();
+    let is_generation =
+        |path: &Path| path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"era-"));
+    let removed: Vec<_> = entries
+        .filter(|path| is_generation(path) && path.extension().is_some_and(|extension| extension == REMOVED))
+        .collect();
     if !removed.is_empty() {
         let _ = File::open(data).and_then(|directory| directory.sync_all());
         removed.iter().for_each(|path| drop(fs::remove_dir_all(path)));

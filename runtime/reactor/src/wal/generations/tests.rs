@@ -124,6 +124,18 @@ fn partly_removed_generation_does_not_prevent_startup() {
 }
 
 #[test]
+fn startup_finishes_a_removal_but_keeps_foreign_directories() {
+    let data = Data::new("foreign");
+    data.append(1, b"a");
+    let [ours, foreign] = ["era-0000-of-2.removed", "backup.removed"].map(|name| data.0.join(name));
+    for directory in [&ours, &foreign] {
+        fs::create_dir(directory).expect("cannot create the directory");
+    }
+    data.start(1, |_, _| ());
+    assert_eq!((ours.exists(), foreign.exists()), (false, true));
+}
+
+#[test]
 fn second_process_with_a_different_core_count_is_refused() {
     let data = Data::new("two");
     data.start(2, |_, _| {
