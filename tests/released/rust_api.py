@@ -32,7 +32,7 @@ def document(source, target, into, lints, *flags):
     metadata = json.loads(cargo("metadata", "--no-deps", "--format-version=1", stdout=subprocess.PIPE).stdout)
     environment = {**os.environ, "RUSTDOC": str(HERE / "rustdoc-json"), "CARGO_TARGET_DIR": str(target)}
     environment["RUSTDOCFLAGS"] = lints
-    # Cargo does not notice that RUSTDOC has changed. Without the HTML pages, it runs rustdoc again.
+    # Cargo does not notice that RUSTDOC has changed. Delete earlier output to make it run rustdoc again.
     shutil.rmtree(target / "doc", ignore_errors=True)
     shutil.rmtree(into, ignore_errors=True)
     cargo("doc", "--workspace", "--lib", "--no-deps", "--locked", "--quiet", *flags, env=environment)
@@ -40,12 +40,16 @@ def document(source, target, into, lints, *flags):
     for package in metadata["packages"]:
         for library in (each for each in package["targets"] if "lib" in each["kind"]):
             crate = json.loads((target / f"doc/{library['name']}.json").read_text())
-            choose_public_items(crate, is_service="systems" in package["manifest_path"].split("/")[-3])
+            choose_public_items(crate, is_service=package["manifest_path"].split("/")[-3] == "systems")
             (into / f"{library['name']}.json").write_text(json.dumps(crate))
 
 
 def choose_public_items(crate, is_service):
-    """The tool skips hidden items. Earlier names are hidden but promised, so they are uncovered; message types are hidden instead."""
+    """Chooses the items to compare. cargo-semver-checks skips items with `#[doc(hidden)]`.
+
+    The old names of renamed items must stay compatible, so they lose that attribute. A service's message types may
+    change, so they get it.
+    """
     for item in crate["index"].values():
         item["attrs"] = [attribute for attribute in item["attrs"] if attribute != HIDDEN]
         if is_service and item["name"] in MESSAGE_TYPES and "enum" in item["inner"]:
@@ -53,7 +57,7 @@ def choose_public_items(crate, is_service):
 
 
 def document_release():
-    """Returns the folder with the release's JSON. It is kept for each version of Rust, whose format differs."""
+    """Returns the folder with the release's JSON. It is cached per Rust version, because the JSON format varies."""
     version = subprocess.check_output(["rustc", "--version"], text=True).split()[1]
     folder = WORK / f"{RELEASE}-{version}"
     if not folder.exists():

@@ -4,7 +4,7 @@
 //! the input buffer until their turn. A request needs no allocation: heads are rewritten into per-connection buffers,
 //! and bodies are re-framed and forwarded as they arrive.
 //!
-//! Either side can disconnect at any moment. A request ends in one of three places: [`Proxy::finish_response`] when the
+//! Either side can disconnect at any moment. A forwarded request usually ends in one of three places: [`Proxy::finish_response`] when the
 //! response is complete, [`Proxy::fail_upstream`] when the replica's side fails, and [`Proxy::close_client`] when the
 //! client's side fails.
 //!

@@ -15,7 +15,7 @@ pub(super) struct BlobFiles {
 }
 
 impl BlobFiles {
-    /// Opens the store and removes any temporary file that an earlier process left behind.
+    /// Opens the store and removes this core's temporary file, which an earlier process may have left behind.
     pub(super) fn open(data: PathBuf, core: CoreId) -> Self {
         let folder = data.join("blobs");
         let draft = folder.join(format!("core-{}.draft", core.0));

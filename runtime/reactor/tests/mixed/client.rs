@@ -23,7 +23,7 @@ const DIALS: usize = 64;
 const LAST: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug)]
-#[allow(dead_code, reason = "printed when it cannot be explained")]
+#[allow(dead_code, reason = "only `Debug` reads some fields, when the test reports a slow response")]
 pub(crate) struct Slow {
     pub(crate) kind: char,
     pub(crate) asked: Instant,
@@ -42,9 +42,19 @@ pub(crate) struct Results {
 
 impl fmt::Display for Results {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} answers, {} over {:?}; longest", self.answers, self.slow.len(), crate::SLOW)?;
-        let names =
-            [(b'E', "at once"), (b'H', "over a core"), (b'T', "after a timer"), (b'L', "after the log")];
+        write!(
+            f,
+            "{} responses, {} slower than {:?}; maximum latencies",
+            self.answers,
+            self.slow.len(),
+            crate::SLOW
+        )?;
+        let names = [
+            (b'E', "immediate"),
+            (b'H', "via another core"),
+            (b'T', "after a timer"),
+            (b'L', "after the log"),
+        ];
         names.iter().try_for_each(|(kind, name)| {
             let longest = self.longest.get(kind).copied().unwrap_or_default();
             write!(f, ", {name} {:.1} ms", longest.as_secs_f64() * 1e3)

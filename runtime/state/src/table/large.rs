@@ -35,7 +35,7 @@ pub(super) enum Large {
     Indirect(Box<Indirect>),
 }
 
-const _: () = assert!(size_of::<Large>() == 2 * size_of::<usize>(), "each large entry pays for this size");
+const _: () = assert!(size_of::<Large>() == 2 * size_of::<usize>(), "`Large` must stay two words long");
 
 /// A large entry whose value is a blob or an object, and is therefore allocated separately from the key.
 #[derive(Debug)]

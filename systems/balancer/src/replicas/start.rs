@@ -53,7 +53,7 @@ impl ReplicaRegistry {
     fn check_next_port(&mut self, index: usize, tried: u16, now: Instant) {
         let Driver::Process { ports: (first, last), .. } = self.config.driver else { return };
         if tried >= PORTS_TRIED_MAX {
-            let why = format!("found no free port between {first} and {last}");
+            let why = format!("found no free port between {first} and {last} in {tried} tries");
             return self.on_start_failed(index, &why, now);
         }
         // A reload may have changed the range.

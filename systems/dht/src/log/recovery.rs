@@ -85,9 +85,9 @@ impl Recovery {
         }
     }
 
-    /// Reads a membership record. If an earlier record has already started a Raft group, that cluster has lost its majority and the
-    /// operator has replaced it with a new cluster. The new cluster keeps every entry of the old one, committed or not. A record whose node
-    /// number is 0 means that the node has left a shard in which it never held keys.
+    /// Reads a membership record. If the log already has a Raft group, this record replaces it. That happens when the operator recovers a
+    /// cluster that has lost its majority. The new cluster keeps every entry of the old one, committed or not. A record whose node number
+    /// is 0 means that the node has left a shard in which it never held keys.
     fn read_membership(&mut self, bytes: &[u8], store: &mut Box<Store>) {
         self.apply_all_entries(store);
         let earlier = self.replicated.take().and_then(|stored| stored.entries.placement);

@@ -28,7 +28,7 @@ impl Dht {
         self.patience() * PATIENCE_FACTOR
     }
 
-    /// Fails if a shard has been without a leader for longer than an election takes.
+    /// Fails if a shard has been without a leader for longer than two elections take.
     pub(super) fn check_shard(&self, shard: ShardId, now: Instant) -> Result {
         let routes = self.routes();
         let is_down = routes.leaderless_since(shard).is_some_and(|since| now.since(since) >= self.patience());

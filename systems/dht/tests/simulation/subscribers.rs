@@ -76,7 +76,7 @@ impl Subscriber {
     }
 }
 
-/// Checks that the latest writes before the received messages are visible.
+/// Checks that a reader sees the writes that preceded the most recently received messages.
 fn check_writes(simulation: &mut Simulation<Dht>, reader: &mut Connection, subscribers: &[Subscriber]) {
     for publisher in 0..PUBLISHERS {
         let seen = subscribers.iter().map(|subscriber| subscriber.seen[publisher]).max().unwrap_or(0);

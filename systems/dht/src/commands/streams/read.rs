@@ -229,8 +229,8 @@ impl<'r> Read<'r> {
         note_attempt(editor, group, consumer, now_ms, false);
         let stream = editor.stream();
         let members = stream.group(group).expect("the group was resolved");
-        let owner = members.consumer(consumer).expect("the consumer was just seen");
-        let start = source.after.next().expect("only new entries have the greatest ID");
+        let owner = members.consumer(consumer).expect("`note_attempt` has created the consumer");
+        let start = source.after.next().expect("`deliver_new` handles `Id::MAX`, which stands for `>`");
         let pending = members.pending_of(owner, start).take(self.count).map(|pending| pending.delivery);
         write_key(source.key, into);
         into.array(pending.clone().count());

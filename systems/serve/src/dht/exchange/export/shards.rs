@@ -127,7 +127,7 @@ impl<W: Write> Write for Joiner<W> {
                 Ok((true, _)) => self.preamble = None,
                 Ok((_, length)) if is_header && self.pending[..length] > self.header[..] => {
                     return Err(io::Error::other(
-                        "the first hash field with an expiry was set during the export; repeat it",
+                        "a hash field got an expiry during the export, which needs a newer RDB version; run the export again",
                     ));
                 }
                 Ok((_, length)) if self.is_first && !is_header => self.pass_on(length)?,
