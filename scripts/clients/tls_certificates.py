@@ -110,14 +110,15 @@ def test_only_valid_client_certificates_are_accepted():
     listed = AUTHORITY.self_signed("listed")
     pinned = foreign.issue("pinned")
     leaf = foreign.self_signed("leaf", is_authority=False)
+    restricted = foreign.self_signed("restricted", extension="keyUsage=critical,digitalSignature")
     bundle = AUTHORITY.folder / "bundle.crt"
-    bundle.write_bytes(b"".join(Path(each.cert).read_bytes() for each in [AUTHORITY, listed, pinned, leaf]))
+    bundle.write_bytes(b"".join(Path(each.cert).read_bytes() for each in [AUTHORITY, listed, pinned, leaf, restricted]))
     valid = [AUTHORITY.issue("ann"), AUTHORITY.issue("version 1", names=None), listed, pinned, leaf]
     invalid = [None, EXPIRED, AUTHORITY.issue("expired version 1", names=None, days=0), foreign.issue("ann")]
     invalid += [impostor.issue("ann"), impostor.issue("version 1", names=None), foreign.self_signed("listed")]
     invalid.append(AUTHORITY.issue("signed by a client", names=None, issuer=valid[1]))
     invalid += [foreign.issue("admin", issuer=pinned), foreign.issue("admin 1", names=None, issuer=pinned)]
-    invalid.append(foreign.issue("signed by a leaf", issuer=leaf))
+    invalid += [foreign.issue("admin 2", issuer=leaf), foreign.issue("admin 3", issuer=restricted)]
     time.sleep(1.1)
     with TlsServer(*SERVER.server_options(), "--tls-client-ca", bundle) as server:
         for version in ssl.TLSVersion.TLSv1_3, ssl.TLSVersion.TLSv1_2:
