@@ -6,8 +6,8 @@ use crate::measurement::{
     CounterReading, Environment, ErrorCounts, Statistics, listen_for_events, parse_events, relative_to_start,
     write_history,
 };
-use crate::options::EventSource;
 use crate::options::text_file::read_text;
+use crate::options::{EventSource, redacted};
 use crate::plan::{RunPlan, STATUS_UNREACHABLE, operations_hash};
 use crate::report::{Report, events_csv, run_json, text_table, warn, write_results};
 use reactor::ExitError;
@@ -56,7 +56,7 @@ pub(super) fn measure(plan: RunPlan) -> Result<Report, ExitError> {
     let environment = Environment::before(&args.git_commit);
     let metric = args.metric.as_deref();
     let before = CounterReading::read(&plan.load, metric).map_err(|why| match metric {
-        Some(metric) => ExitError::misuse(format!("--metric {metric}: {why}")),
+        Some(metric) => ExitError::misuse(format!("--metric {}: {why}", redacted(metric))),
         None => ExitError { status: STATUS_UNREACHABLE, sentence: why },
     })?;
     let (cores, busy) = match args.agents.is_empty() {

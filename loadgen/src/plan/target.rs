@@ -3,7 +3,6 @@
 use super::addresses::resolve;
 use super::http_request::HttpRequest;
 use super::http_url::parse_authority;
-use crate::options::redacted;
 use reactor::ExitError;
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -77,8 +76,8 @@ pub(super) struct Target<'a> {
 impl<'a> Target<'a> {
     /// `wants_tls` is the value of `--tls`.
     pub(super) fn parse(text: &'a str, wants_tls: bool) -> Result<Self, ExitError> {
-        let wrong =
-            |why: &str| Err(ExitError::misuse(format!("{:?} is not a valid target: {why}", redacted(text))));
+        // An invalid target is not quoted, because a password in it cannot be found reliably.
+        let wrong = |why: &str| Err(ExitError::misuse(format!("the target is invalid: {why}")));
         let Some((name, rest)) = text.split_once("://") else { return wrong(EXAMPLES) };
         let name = name.to_ascii_lowercase();
         let Some(scheme) = Scheme::parse(&name) else { return wrong(EXAMPLES) };
@@ -126,9 +125,9 @@ impl<'a> Target<'a> {
         match (self.path.trim_matches('/'), self.scheme) {
             ("", _) => Ok(None),
             (number, Scheme::Resp) if number.parse::<u32>().is_ok() => Ok(number.parse().ok()),
-            (other, _) => Err(ExitError::misuse(format!(
-                "{other:?} is not a valid database: only redis:// and resp:// take a number, as in redis://host/2"
-            ))),
+            _ => Err(ExitError::misuse(
+                "the target's path is not a valid database: only redis:// and resp:// take a number, as in redis://host/2",
+            )),
         }
     }
 }
@@ -144,7 +143,7 @@ fn with_port(host: &str, default: Option<u16>) -> Option<String> {
         _ if host.parse::<Ipv6Addr>().is_ok() => Some(format!("[{host}]:{}", default()?)),
         Some(("", _)) => None,
         Some((name, "")) => Some(format!("{name}:{}", default()?)),
-        Some((_, port)) if !port.ends_with(']') => Some(host.to_owned()),
+        Some((_, port)) if !port.ends_with(']') => port.parse::<u16>().ok().map(|_| host.to_owned()),
         _ if host.is_empty() => None,
         _ => Some(format!("{host}:{}", default()?)),
     }
@@ -172,8 +171,16 @@ mod tests {
 
     #[test]
     fn error_hides_the_password() {
-        let error = Target::parse("redis://me:100%@h", false).err().unwrap().sentence;
-        assert!(error.starts_with(r#""redis://me:***@h" is not a valid target"#), "{error}");
+        for text in [
+            "redis://me:secret%@h",
+            "redis://:secret#x@h",
+            "redis://me:secret/x@h",
+            "me:secret@h",
+            "redis://h/0?password=secret",
+        ] {
+            let error = Target::parse(text, false).and_then(|target| target.database()).unwrap_err();
+            assert!(!error.sentence.contains("secret"), "{}", error.sentence);
+        }
     }
 
     #[test]
