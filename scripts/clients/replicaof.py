@@ -105,6 +105,20 @@ def test_only_the_primary_expires_keys_and_promotion_applies_whole_transactions(
         until(lambda: ask(dht.resp, "DBSIZE") == 4, "the expiry")
 
 
+def test_expiry_of_a_watched_key_aborts_a_transaction_on_a_replica() -> None:
+    with Server() as dht, scripted_primary(dht.resp) as link, Wire(dht.resp) as client:
+
+        def watch_a_live_key() -> bool:
+            link.sendall(stream(f"SET soon 1 PXAT {int(time.time() * 1000) + 300}"))
+            time.sleep(0.1)
+            return bool(ask_all(client, [["UNWATCH"], ["WATCH", "soon"], ["EXISTS", "soon"]])[-1] == 1)
+
+        link.sendall(RDB_END)
+        until(watch_a_live_key, "a key that has not expired yet")
+        until(lambda: ask(dht.resp, "EXISTS", "soon") == 0, "the expiry")
+        assert ask_all(client, [["MULTI"], ["GET", "soon"], ["EXEC"]])[-1] is None
+
+
 def test_lost_link_and_failover_of_the_source_need_no_snapshot() -> None:
     with primary() as first, primary() as second, Server() as dht, Wire(first.resp) as source:
         follow(second.resp, first.resp)

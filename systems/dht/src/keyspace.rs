@@ -279,17 +279,18 @@ impl<'a> Keyspace<'a> {
     /// Starts watching a key on behalf of `self.client`.
     pub(crate) fn watch(&mut self, key: Key<'_>) {
         // The look-up removes the key if it has already expired. Otherwise its later removal would count as a change.
-        self.find(key);
+        let exists = self.exists(key);
         let client = self.client;
-        self.store(key).watches.add(client, key.database, key.name);
+        self.store(key).watches.add(client, key.database, key.name, exists);
     }
 
     /// Stops watching a key. Returns whether the key has changed, expired or moved to another shard since the client began to watch it.
     pub(crate) fn unwatch(&mut self, key: Key<'_>) -> bool {
         self.save(key);
-        self.find(key);
+        let exists = self.exists(key);
         let client = self.client;
-        self.store(key).watches.remove(client, key.database, key.name) || !self.serves(key.location.slot())
+        self.store(key).watches.remove(client, key.database, key.name, exists)
+            || !self.serves(key.location.slot())
     }
 
     /// Stores a whole value under a key. Every element is logged, instead of a reference to the source key, because during recovery the

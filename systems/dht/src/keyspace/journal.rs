@@ -194,6 +194,7 @@ impl Journal {
     pub(crate) fn fork(&self) -> Self {
         Self {
             is_enabled: self.is_enabled,
+            are_removals_suspended: self.are_removals_suspended,
             keeps_expired: self.keeps_expired,
             events: self.events.fork(),
             notifications: self.notifications,

@@ -8,6 +8,8 @@ pub(super) struct KeyWatch {
     client: u64,
     database: u8,
     has_changed: bool,
+    /// Whether the key existed when the watch began. A node that keeps expired keys signals no change when a key expires.
+    existed: bool,
 }
 
 #[derive(Debug, Default)]
@@ -21,15 +23,22 @@ impl Watches {
     }
 
     /// Begins a watch. The client must not be watching this key already.
-    pub(super) fn add(&mut self, client: u64, database: u8, key: &[u8]) {
-        self.0.entry(key.into()).or_default().push(KeyWatch { client, database, has_changed: false });
+    pub(super) fn add(&mut self, client: u64, database: u8, key: &[u8], existed: bool) {
+        self.0.entry(key.into()).or_default().push(KeyWatch {
+            client,
+            database,
+            has_changed: false,
+            existed,
+        });
     }
 
     /// Ends a watch, and returns whether the key has changed.
-    pub(super) fn remove(&mut self, client: u64, database: u8, key: &[u8]) -> bool {
+    pub(super) fn remove(&mut self, client: u64, database: u8, key: &[u8], exists: bool) -> bool {
         let Some(watches) = self.0.get_mut(key) else { return false };
         let index = watches.iter().position(|watch| watch.client == client && watch.database == database);
-        let has_changed = index.is_some_and(|index| watches.swap_remove(index).has_changed);
+        let has_changed = index
+            .map(|index| watches.swap_remove(index))
+            .is_some_and(|watch| watch.has_changed || (watch.existed && !exists));
         if watches.is_empty() {
             self.0.remove(key);
         }
