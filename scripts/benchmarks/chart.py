@@ -40,7 +40,7 @@ def draw(title: str, rows: dict[str, dict[str, Figure]]) -> str:
         return PLOT_LEFT + (PLOT_RIGHT - PLOT_LEFT) * (power - first) / (last - first)
 
     parts = [box(0, 0, WIDTH, bottom + 30, "#fff"), text(12, 24, title, 'font-size="16" font-weight="bold"')]
-    parts.append(text(12, 43, "Right of 1×, Ringwise is better. The lines are 95 % confidence intervals."))
+    parts.append(text(12, 43, "Above 1×, Ringwise is better. The lines are 95 % confidence intervals."))
     units = {unit if unit in COLOURS else OTHER for row in rows.values() for unit in row}
     for index, unit in enumerate(unit for unit in COLOURS if unit in units):
         x = PLOT_LEFT + 145 * index

@@ -82,7 +82,7 @@ def test_the_page_shows_and_operates_applications():
         click(browser, "#balancing-tab")
         shows(browser, "body", "maglev")
         click(browser, "#explain button")
-        shows(browser, "#explained", "In order: Server-")
+        shows(browser, "#explained", "Candidates in order: Server-")
         check_layout(browser, "balancing")
         assert not browser.wrong, browser.wrong
 

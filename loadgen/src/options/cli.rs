@@ -180,7 +180,7 @@ pub(crate) struct RunArgs {
     #[arg(long, alias = "no-load")]
     pub(crate) no_preload: bool,
 
-    /// Write run.json, *.hgrm, timeline.csv, errors.csv and reproduce.sh to this directory.
+    /// Write report.html, run.json, *.hgrm, timeline.csv, errors.csv and reproduce.sh to this directory.
     #[arg(short = 'o', long)]
     pub(crate) out: Option<PathBuf>,
 

@@ -87,11 +87,11 @@ fn summary(run: &Value, body: &mut String) {
     Percentiles::HEADINGS.iter().for_each(|name| *body += &format!("<th>{name}</th>"));
     *body += "</tr>\n";
     for (name, meaning) in [
-        ("service", "sent → read"),
-        ("response", "due → read"),
+        ("service", "request sent → response read"),
+        ("response", "request due → response read"),
         ("own_delay", "added by the generator"),
-        ("send_delay", "due → sent"),
-        ("read_delay", "received → read"),
+        ("send_delay", "request due → request sent"),
+        ("read_delay", "response received → response read"),
     ] {
         let latencies = &run["latency_us"];
         let times = latencies.get(name).unwrap_or(&latencies[released_name(name)]);
@@ -104,7 +104,12 @@ fn summary(run: &Value, body: &mut String) {
               generator's delays. It is a difference between percentiles, so it need not rise from p50 to max.</p>\n";
     let _ = writeln!(body, "<h2>Command</h2>\n<pre>{}</pre>", escaped(&unquoted(&run["command"])));
     let (seed, hash) = (unquoted(&run["seed"]), unquoted(&run["operations_hash"]));
-    let _ = writeln!(body, "<p>seed {}, operations hash {}</p>", escaped(&seed), escaped(&hash));
+    let _ = writeln!(
+        body,
+        "<p>Random seed: {}. Hash of the generated operations: {}.</p>",
+        escaped(&seed),
+        escaped(&hash)
+    );
 }
 
 fn errors(errors: &Value) -> String {

@@ -171,7 +171,7 @@ fn history(job: &Value, id: &str) -> String {
         let worker = event["worker"].as_str().map(|name| format!(" on {}", escape(name))).unwrap_or_default();
         let _ = write!(
             html,
-            "<li><b>{}</b> <small>entry {}, +{after} ms, attempt {}{worker}</small><br>{}</li>",
+            "<li><b>{}</b> <small>log entry {}, +{after} ms, attempt {}{worker}</small><br>{}</li>",
             escape(text(event, "what")),
             event["index"],
             event["attempt"],

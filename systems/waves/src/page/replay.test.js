@@ -58,7 +58,7 @@ test("a neighbour that is given up is waited for no longer", () => {
   const wave = { wave: "0.1", algorithm: "Echo", units: 3, links: [[0, 1], [0, 2]], got: [[0, 1, "out"], [1, 0, "back"], [2, 0, "gave_up"]] };
   const end = replay.at(wave, 3);
   assert.ok(end.units.get(0).is_done && !end.units.has(2));
-  assert.match(words.now(end, name).join(" "), /gets no reply from unit-3.*waits for nobody else and decides: 2 of 3 units/);
+  assert.match(words.now(end, name).join(" "), /gets no reply from unit-3.*expects no more answers and decides: 2 of 3 units/);
 });
 
 test("a wave has the network of its time", () => {

@@ -162,7 +162,7 @@
 
   const waves = kit.table($("waves"), [
     { name: "wave", of: (report) => report.wave },
-    { name: "algorithm", of: (report) => (report.algorithm === "Directed" ? "Finn one way (not a wave)" : report.algorithm) },
+    { name: "algorithm", of: (report) => (report.algorithm === "Directed" ? "Finn on one-way links (not a wave)" : report.algorithm) },
     { name: "purpose", of: (report) => report.purpose.toLowerCase() },
     { name: "units reached", of: (report) => report.units, show: kit.whole, number: true },
     { name: "total units", of: (report) => report.of, show: kit.whole, number: true },

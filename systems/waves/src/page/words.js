@@ -32,7 +32,7 @@ const words = (() => {
       : kind === "back" ? `${me} receives the answer from ${other}, which covers ${other} and its subtree.`
         : `${me} and ${other} have asked each other: their link is not part of the tree.`;
     if (!decides) return [first, unit.waits.size ? `It still waits for ${list(unit.waits, name)}.` : "It has answered already."];
-    const done = unit.received.some((each) => missed[each.kind]) ? "It waits for nobody else" : "It has heard from all its neighbours";
+    const done = unit.received.some((each) => missed[each.kind]) ? "It expects no more answers" : "It has heard from all its neighbours";
     const of = state.units.size < state.wave.units ? ` of ${state.wave.units}` : "";
     return [first, unit.parent === null
       ? `${done} and decides: ${state.units.size}${of} units took part.`
@@ -46,7 +46,7 @@ const words = (() => {
     const told = asked.length ? `It sends an update to ${list(asked, name)}` : "It sends nothing";
     if (kind === "start") return [`${me} starts: its Inc contains only itself.`, `${told}; a unit updates all its neighbours whenever its sets grow.`];
     const grown = [["Inc", news.inc], ["NInc", news.ninc]].filter(([, more]) => more.length)
-      .map(([set, more]) => `its ${set} grows by ${list(more, name)}`).join(", ");
+      .map(([set, more]) => `it adds ${list(more, name)} to its ${set}`).join(", ");
     const heard = missed[kind] ? `${me} ${missed[kind]} ${name(from)}` : `${me} has heard from ${name(from)}${is_first ? " for the first time" : ""}`;
     const then = decides ? " and decides: Inc and NInc are equal"
       : unit.waits.size ? ` and still waits for ${list(unit.waits, name)}` : unit.is_done ? "; it has decided" : "";

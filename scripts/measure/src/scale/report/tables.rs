@@ -87,11 +87,11 @@ pub(super) fn beside_published(findings: &Findings) -> Option<Table> {
             &[
                 ("clients", &|step| step.clients.to_string()),
                 ("operations/s", &|step| figure(step.per_second)),
-                ("published", &|step| or_dash(published::rate(step.clients))),
+                ("published operations/s", &|step| or_dash(published::rate(step.clients))),
                 ("seconds per phase", &phases),
-                ("published", &|_| "47 to 54".to_owned()),
+                ("published seconds", &|_| "47 to 54".to_owned()),
                 ("average ms", &|step| or_dash(slowest_ms(step, |kind| kind.average_us))),
-                ("published", &|_| "about 0.5".to_owned()),
+                ("published ms", &|_| "about 0.5".to_owned()),
             ],
         )
     })

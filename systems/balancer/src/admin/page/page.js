@@ -212,7 +212,7 @@ function show(data, app) {
   const at_ms = performance.now();
   const all = data.replicas.map((each) => ({ ...each, rate: rate(`${name}/${each.hostname}`, each.requests, at_ms) }));
   const healthy = all.filter((each) => each.state === "healthy").length;
-  kit.say("algorithm", `Algorithm: ${data.ring}, with keys from ${data.key}.`);
+  kit.say("algorithm", `Algorithm: ${data.ring}. Hash key: ${data.key}.`);
   kit.say("rate", kit.number(rate(name, traffic.requests, at_ms)));
   kit.say("rate-more", `${kit.whole(traffic.requests)} since the start`);
   kit.say("p50", latency(traffic.p50_us));
@@ -305,7 +305,7 @@ find("explain").addEventListener("submit", async (event) => {
     const data = await kit.ask("GET", of_app(`/explain?key=${encodeURIComponent(event.target.key.value)}`));
     const load = (each) => `${each.in_flight} ${each.bound === NO_BOUND ? "in flight" : `of ${each.bound}`}`;
     const order = data.candidates.map((each) => `${each.hostname} (${load(each)})`).join(", ");
-    kit.say("explained", `${data.chosen ?? "No replica"}: ${data.why}. In order: ${order}`);
+    kit.say("explained", `${data.chosen ?? "No replica"}: ${data.why}. Candidates in order: ${order}`);
   } catch (error) {
     kit.say("explained", error.message);
   }
