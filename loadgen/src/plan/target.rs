@@ -101,7 +101,13 @@ impl<'a> Target<'a> {
         };
         let addresses =
             hosts.split(',').map(|host| with_port(host, scheme.default_port(is_tls)).map(to_ascii)).collect();
-        let Some(addresses) = addresses else { return wrong(EXAMPLES) };
+        let Some(addresses): Option<Vec<String>> = addresses else { return wrong(EXAMPLES) };
+        // If a password contains `/`, `?` or `#`, the text before that character looks like an address with an invalid port.
+        let has_port =
+            |address: &String| address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        if credentials.is_none() && text.contains('@') && !addresses.iter().all(has_port) {
+            return wrong("in a password, write / as %2F, ? as %3F and # as %23");
+        }
         Ok(Self { scheme, is_tls, credentials, addresses, path })
     }
 
@@ -143,7 +149,7 @@ fn with_port(host: &str, default: Option<u16>) -> Option<String> {
         _ if host.parse::<Ipv6Addr>().is_ok() => Some(format!("[{host}]:{}", default()?)),
         Some(("", _)) => None,
         Some((name, "")) => Some(format!("{name}:{}", default()?)),
-        Some((_, port)) if !port.ends_with(']') => port.parse::<u16>().ok().map(|_| host.to_owned()),
+        Some((_, port)) if !port.ends_with(']') => Some(host.to_owned()),
         _ if host.is_empty() => None,
         _ => Some(format!("{host}:{}", default()?)),
     }
