@@ -125,8 +125,8 @@ def memory(bed: Testbed, server: Server) -> Sample:
 
 def valkey_benchmark(bed: Testbed, server: Server, depth: int) -> Sample:
     fill(bed, server)
-    # valkey-benchmark cannot be told to stop after a fraction of a second. It is therefore given a request count,
-    # chosen so that the run takes the desired time at a typical rate.
+    # valkey-benchmark does not support durations under a second. Pass a request count instead, which takes the
+    # desired time at a typical rate.
     count = math.ceil(bed.seconds * (100_000 if depth == 1 else 800_000))
     options = f"-p {server.port} -c 50 -P {depth} -n {count} -r {KEYS} --csv GET k000__rand_int__"
     assert ask(server.address, "EXISTS", f"k000{KEYS - 1:012}"), "loadgen and valkey-benchmark use different keys"
