@@ -7,6 +7,7 @@ that server is the only reference on a machine without micromamba.
 """
 
 import dataclasses
+import fcntl
 import pathlib
 import re
 import shutil
@@ -45,15 +46,24 @@ def references() -> tuple[list[Reference], list[str]]:
 
 
 def install(name: str, version: str) -> str:
+    """Installs a package from conda-forge unless it is installed already, and returns the path of its program.
+
+    Scripts run in parallel, and micromamba creates a program's file before it has written the contents. A lock
+    therefore serializes the callers, and a marker file distinguishes a complete installation from an interrupted one.
+    """
     prefix = SERVERS / f"{name}-{version}"
-    program = prefix / "bin" / name
-    if not program.exists():
-        if not shutil.which("micromamba"):
-            raise FileNotFoundError("micromamba is not in PATH")
-        shutil.rmtree(prefix, ignore_errors=True)
-        command = ["micromamba", "create", "-qy", "-p", str(prefix), "-c", "conda-forge", f"{name}={version}"]
-        subprocess.run(command, check=True, timeout=INSTALL_SECONDS_MAX)
-    return str(program)
+    complete = prefix / "installation-complete"
+    SERVERS.mkdir(parents=True, exist_ok=True)
+    with open(SERVERS / "lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not complete.exists():
+            if not shutil.which("micromamba"):
+                raise FileNotFoundError("micromamba is not in PATH")
+            shutil.rmtree(prefix, ignore_errors=True)
+            command = ["micromamba", "create", "-qy", "-p", str(prefix), "-c", "conda-forge", f"{name}={version}"]
+            subprocess.run(command, check=True, timeout=INSTALL_SECONDS_MAX)
+            complete.touch()
+    return str(prefix / "bin" / name)
 
 
 def version_of(program: str) -> tuple[int, ...]:
