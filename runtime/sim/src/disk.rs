@@ -95,7 +95,8 @@ impl Log {
         !self.busy && !self.failed && (self.next > self.claimed || !self.saving.is_empty() || self.fresh > 0)
     }
 
-    /// Returns the disk space used by this log and its snapshots, including pending writes.
+    /// Estimates the disk space used by this log and its snapshots, including pending writes. The oldest record and an unfinished snapshot
+    /// are not counted.
     pub(crate) fn bytes(&self) -> u64 {
         let first = self.records.front().map_or(self.next, |(position, _)| *position);
         let parts = |parts: &Vec<Box<[u8]>>| parts.iter().map(|part| part.len() as u64).sum::<u64>();

@@ -22,7 +22,7 @@ pub(crate) enum Timer {
     SnapshotCredit,
     /// Fires when the time for a shutdown is nearly over.
     LastSnapshot,
-    /// Continues the survey of the keys.
+    /// Continues the scan that collects key statistics for the status page.
     Survey,
     /// Produces the next requested parts of the running RDB exports.
     ExportStep,
@@ -45,17 +45,18 @@ pub(crate) enum Timer {
     Broadcast,
     /// Retries the requests that wait for a leader or a lease.
     Access,
-    /// Ends the pipes to a former leader.
+    /// Closes the pipes to a former leader. A pipe is a connection that forwards a client's requests.
     OutdatedPipes,
     /// Hashes the next keys for the checksum that is compared with those of the other nodes.
     CheckStep,
-    /// Ages the pending jobs of job queues, and requeues the jobs that earlier leaders popped.
+    /// Reviews the copies of jobs that were popped from job queues. A copy is dropped after its grace period, or requeued if an earlier
+    /// leader popped the job.
     JobReview,
     /// Wakes the core, so that it continues a migration of slots.
     Migration,
     /// After slots have been closed for a migration, checks whether the transactions that began before then have ended.
     SlotDrain,
-    /// Closes the accepted pipes that have not sent their token in time.
+    /// Closes incoming pipes on which the other node has not sent its authentication token in time.
     OpeningPipes,
 }
 

@@ -4,8 +4,8 @@
 //! receives large replies. With Sentinel, a third socket finds the master and then listens for failovers. The command socket alone would
 //! not reveal a failover: the old master keeps accepting writes, although it will later discard them.
 //!
-//! Every failure has the same remedy: close all sockets, fail the unanswered commands, and connect to the next host. Reconnecting also
-//! fixes a `NOSCRIPT` error, because each handshake loads the scripts. This module never retries a command.
+//! Almost every failure has the same remedy: close all sockets, fail the unanswered commands, and connect to the next host. Reconnecting
+//! also fixes a `NOSCRIPT` error, because each handshake loads the scripts. This module never retries a command.
 
 mod diagnosis;
 mod handshake;
@@ -130,7 +130,8 @@ impl Redis {
         matches!(self.state, State::Connected { .. })
     }
 
-    /// Returns whether the initial attempt to connect is over: either the client has connected at least once, or every host has failed.
+    /// Returns whether the initial attempt to connect is over: either the client has connected at least once, or it has failed more often
+    /// than there are hosts. It stays false if every host has rejected the configuration.
     pub(crate) fn has_tried(&self) -> bool {
         let Outage { failures, misconfigurations, .. } = self.outage;
         self.has_connected || (failures > self.url.hosts.len() && misconfigurations < self.url.hosts.len())

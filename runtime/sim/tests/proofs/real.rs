@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// The timeout for every wait on a real process.
+/// The timeout for reading from a socket of a real process.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(20);
 
-/// A closed connection is reset if its peer accepts none of the remaining output for this long. The timeout is short so that a test can
-/// wait for it to expire.
+/// After the service closes a connection, the reactor keeps sending the buffered output. It resets the connection if the peer accepts none
+/// of that output for this long. The timeout is short so that a test can wait for it to expire.
 pub(crate) const FLUSH: Duration = Duration::from_secs(2);
 
 /// A running server process, which is killed on drop.

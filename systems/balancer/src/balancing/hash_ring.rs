@@ -157,8 +157,8 @@ fn count_requests(pair: HashPair) -> [u64; SLOTS] {
     counts
 }
 
-/// The number of request ids that hash to each slot with [`HashPair::Sha256`]. The counts are precomputed, because hashing all
-/// 900,000 ids takes a second on CPUs without SHA instructions.
+/// The number of request ids that hash to each slot with [`HashPair::Sha256`]. Request ids have six digits, so there are 900,000 of them.
+/// The counts are precomputed, because hashing all ids takes a second on CPUs without SHA instructions.
 const SHA256_REQUESTS: [u16; SLOTS] = [
     1760, 1867, 1705, 1756, 1793, 1675, 1730, 1778, 1727, 1702, 1666, 1776, 1759, 1821, 1692, 1788, 1762,
     1821, 1857, 1755, 1738, 1811, 1759, 1750, 1852, 1780, 1782, 1802, 1723, 1736, 1767, 1751, 1731, 1659,

@@ -30,9 +30,9 @@ pub(crate) struct Operation {
 
 #[derive(Debug)]
 pub(super) enum Stage {
-    /// Before a deploy starts its new version, the current history is being saved with the new version's number reserved. This
-    /// matters if the first deploy fails: without a saved history, a restarted balancer would run the broken version, which is
-    /// still in the configuration.
+    /// The balancer is saving the version history, with a number reserved for the new version. The new version starts afterwards. Saving
+    /// first matters if the application's first deploy fails: without a saved history, a restarted balancer would run the broken version,
+    /// which is still in the configuration.
     Reserving { next: History },
     /// The candidate, which is the new version, is starting without traffic. Until `patient_until`, failed health checks do not
     /// fail the operation. Only static replicas get this grace period.

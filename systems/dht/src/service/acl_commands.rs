@@ -123,7 +123,7 @@ impl Dht {
         if !other_changes.is_empty() {
             if self.replication.is_some() {
                 return Err(
-                    "ERR requirepass applies to all nodes and other parameters to one: set them separately"
+                    "ERR requirepass applies to all nodes, so it must be set by a CONFIG SET of its own"
                         .into(),
                 );
             }
@@ -152,8 +152,8 @@ impl Dht {
         reply_to: ReplyTo,
     ) {
         let request = Request::internal(&COMMANDS[command], words, reply_to);
-        // The client's next request must wait for this change. If this command is part of an EXEC, the client would be unblocked as soon as
-        // the EXEC ends, so a barrier is needed as well.
+        // The client's next request must wait for this change. `submit` blocks the client, but if this command is part of an EXEC, the end
+        // of the EXEC unblocks it too early. The barrier holds the next request until all replies have arrived.
         session.is_at_barrier = true;
         self.submit(session, Transaction::for_command(&request, self.shard.core, self.engine.router(false)));
     }
@@ -168,7 +168,7 @@ impl Dht {
         let names: Vec<&str> = store.users.overridden().take(NAMES_MAX).map(|user| &*user.name).collect();
         if !names.is_empty() {
             warn(&format!(
-                "the cluster's stored users override the configuration of {}: change them with ACL SETUSER or ACL LOAD",
+                "the cluster's stored rules override the configuration of these users: {}; change the rules with ACL SETUSER or ACL LOAD",
                 names.join(", ")
             ));
         }

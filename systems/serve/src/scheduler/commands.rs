@@ -305,7 +305,7 @@ fn report_truncation(answer: &Value) {
 /// Prints a note to standard error if the response shows that the attempt has ended and none of its output is stored.
 fn report_missing(answer: &Value) {
     if answer["missing"] == true {
-        follow::note("the output of this attempt was not kept, so it may be truncated or missing here");
+        follow::note("the output of this attempt was not kept, so anything printed above may be incomplete");
     }
 }
 

@@ -47,7 +47,8 @@ impl Dialect {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Input<'a> {
     pub(super) bytes: &'a [u8],
-    /// The number of bytes by which the value may still grow through decompression and repeated field names.
+    /// The number of bytes that decoding may still add to the value. Compressed strings count against this limit, and so do the field names
+    /// that a stream stores once for several entries.
     pub(super) expansion_max: usize,
 }
 

@@ -90,7 +90,7 @@ impl Nemesis {
         Self { kinds, active: Vec::new(), leaving: None, spare: Vec::new() }
     }
 
-    /// Repairs the faults that are due, and injects another one. Half of the faults hit the leader.
+    /// Repairs the faults that are due, and injects another one. Half of the faults hit the leader, and the others hit a random member.
     pub(super) fn strike(&mut self, cluster: &mut Cluster<'_>) {
         self.repair_due(cluster);
         self.continue_removal(cluster);

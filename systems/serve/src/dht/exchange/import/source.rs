@@ -91,10 +91,10 @@ impl Contents {
                 Record::Command { words, position, role: Role::Logged } => {
                     self.has_logged_commands = true;
                     // An append-only file begins with SELECT. A file that begins with SET is probably an export from an earlier release
-                    // of dht, which wrote no markers.
+                    // of dht, which did not mark the beginning and the end of an export.
                     if position == 0 && words[0] == b"SET" {
                         report.note(format!(
-                            "{} has no markers, so commands missing at its end cannot be detected",
+                            "{} has no markers of its beginning and end, so the import cannot verify that it is complete",
                             file.name
                         ));
                     }
