@@ -168,7 +168,7 @@ def test_users_are_replicated_and_survive_failovers_and_restarts():
         cluster.add(4, through=follower)
         until(lambda: ask(cluster.addresses[4], "AUTH", "app", "apples") == b"OK", "the users of the new node")
         cluster.check_users()
-        assert "override the configuration of default, old" in cluster.log(follower).read_text()
+        assert "override the configuration of these users: default, old" in cluster.log(follower).read_text()
 
 
 def test_the_acl_file_of_a_cluster_revives_no_user_and_lost_access_can_be_restored():
