@@ -1,4 +1,4 @@
-"""Runs scenarios in which an operator starts, stops and wipes nodes of dht. The program is the first argument."""
+"""Runs scenarios in which an operator starts, stops and wipes nodes of dht. The first argument is dht's path."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ class Machine:
         return f"--key-file key --join {self.addresses[name]}"
 
     def start_three(self) -> None:
-        """Starts the nodes a, b and c. Node a first runs without replication, and stores the key `apples`."""
+        """Starts the nodes a, b and c. Before the cluster is formed, node `a` runs alone and stores `apples`."""
         self.start("a", "")
         self.client("a").set("apples", 5)
         stop(self.processes["a"])
@@ -90,7 +90,7 @@ class Machine:
         return self.run(f"cluster {words} --server {self.addresses[name]}", status)
 
     def expect_members(self, *names: str) -> dict[str, int]:
-        """Waits until these nodes form a healthy cluster, and returns their numbers."""
+        """Waits until these nodes form a healthy cluster, and returns their member numbers."""
         deadline = time.monotonic() + SECONDS_MAX
         while True:
             members = json.loads(self.cluster(names[0], f"status --json --wait {SECONDS_MAX}s"))["members"]

@@ -46,7 +46,7 @@ def ask(address: tuple[str, int], *words: object):
 
 
 class Processes:
-    """Servers with a directory and a log each. They are killed at the end, and their logs are kept after a failure."""
+    """Servers with a directory and a log each. They are killed on exit; their logs are kept if the test fails."""
 
     def __enter__(self):
         # Without a handler, SIGTERM would end the script at once and leave the servers running.

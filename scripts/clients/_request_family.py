@@ -15,7 +15,11 @@ class Family:
     # name and its arguments.
     type_name: bytes | None = None
     read: Callable | None = None
-    # The next four fields are added to the tables of the same names in _requests.py.
+    # The next four fields are added to the tables of the same names in _requests.py:
+    # - `preceded_by` maps a command to a request that is sent before it.
+    # - `forms` restricts the comparison of a command to reference servers that have the command given as the value.
+    # - `alone` lists commands that are never sent in a pipeline or a transaction.
+    # - `never_spoilt` lists commands whose requests are never corrupted at random.
     preceded_by: dict[str, list] = dataclasses.field(default_factory=dict)
     forms: dict[str, str] = dataclasses.field(default_factory=dict)
     alone: list[str] = dataclasses.field(default_factory=list)

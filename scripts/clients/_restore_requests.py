@@ -1,7 +1,7 @@
 """Generates RESTORE requests for compare_redis.py, with payloads in the encodings that every reference server accepts.
 
-By default, Redis does not validate the contents of a packed block, and an invalid block can crash it later. Invalid
-contents are therefore generated only for plain encodings.
+By default, Redis does not validate the contents of a packed encoding such as a ziplist, and invalid contents can crash
+Redis later. Invalid contents are therefore generated only for plain encodings, which store each element separately.
 """
 
 import functools
@@ -89,7 +89,7 @@ def restore(m):
     # Avoid times near the largest 64-bit integer, because they overflow in Redis.
     if times[0].startswith(b"92233720368547"):
         times[0] = b"0"
-    # The idle time stays 0, because OBJECT IDLETIME is compared.
+    # Never set an idle time above 0, because the servers' replies to OBJECT IDLETIME are compared.
     options = m.some(
         "REPLACE", "REPLACE", lambda: ["IDLETIME", m.one(b"0", b"-1", b"x")], lambda: ["FREQ", m.integer()]
     )

@@ -1,4 +1,4 @@
-"""Measures the CPU usage of an idle cluster, first without schedules and then with many.
+"""Measures the CPU usage of an idle scheduler cluster, first without schedules and then with many.
 
 With --due, all schedules are then made due at the same time, to measure how long the runs take to start and to end.
 

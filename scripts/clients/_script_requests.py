@@ -77,6 +77,6 @@ FAMILY = Family(
     # The script cache survives from one episode (a sequence of requests) to the next. Episodes alternate between two
     # dht processes, so Redis may have cached a script that the current dht lacks. Always load the script first.
     preceded_by={name: ["script|load", CALL] for name in ("evalsha", "evalsha_ro", "script|exists")},
-    # Redis 7.0 has other error messages.
+    # Compare only with servers that have WAITAOF. That excludes Redis 7.0, whose error messages are different.
     forms=dict.fromkeys(COMMANDS, "waitaof"),
 )

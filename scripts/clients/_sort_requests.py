@@ -4,7 +4,7 @@ import itertools
 
 from _request_family import Family
 
-# Only this family writes these keys, so their types are known.
+# Only this file's requests write these keys, so the keys' types are known.
 LIST, SET, SORTED_SET = b"sort:list", b"sort:set", b"sort:zset"
 NUMBERS = [b"1.5", b"-2", b"1e2", b"0x10", b" 3", b"", b"-0", b"inf", b"+4", b"007"]
 NOT_NUMBERS = [b"apple", b"Zebra", b"\xff", b"3 ", b"nan", b"1e999"]
@@ -55,7 +55,7 @@ def is_comparable(request, version):
     key, words = request.words[1], [word.upper() for word in request.words[2:]]
     patterns = [pattern for word, pattern in itertools.pairwise(words) if word == b"BY"]
     if version < (7, 2) and any(len(word) > 18 for word in words):
-        # Redis 7.0 overflows with the largest limits.
+        # A LIMIT argument near 2**63, which has 19 digits, causes an integer overflow in Redis 7.0.
         return False
     if any(b"*" not in pattern for pattern in patterns):
         return key in (LIST, SORTED_SET) or (key == SET and b"STORE" in words[:-1])
@@ -65,8 +65,8 @@ def is_comparable(request, version):
         # Elements with equal weights keep their order only if the key is a list and the request has no LIMIT. The
         # pattern `*` is excluded, because it can select values that contain NUL bytes.
         return key == LIST and b"LIMIT" not in words and b"*" not in patterns
-    # Without STORE, Redis compares strings only up to the first NUL byte. Only this family's own keys are known to
-    # contain no NUL bytes.
+    # Without STORE, Redis compares strings only up to the first NUL byte. Only the elements of these three keys are
+    # known to contain no NUL bytes.
     return key in (LIST, SET, SORTED_SET) or b"STORE" in words[:-1]
 
 

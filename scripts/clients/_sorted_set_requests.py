@@ -14,8 +14,8 @@ RARE_SCORES = [b"-0", b"1e19", b"1e23", b"5e-324", b"1.7976931348623157e308", b"
 RARE_SCORES += [b"4611686018427387905", b"12345.6789012", b"1e-7", b"1e309", b"1e-400", b"-nan", b"1\x002", b"\t1"]
 LARGE_SHARE = 0.3
 # The result of a lexicographical range is defined only if all scores are equal. In practice, Redis's result is also
-# deterministic for a set that is stored as a listpack. Each of the two keys below meets one of these conditions. The
-# generated requests add no members to these keys, so the conditions keep holding.
+# deterministic for a set that is stored as a listpack. `EQUAL_SCORES` meets the first condition, and `LISTPACK` the
+# second. Only `create` adds members to these keys, so the conditions keep holding.
 EQUAL_SCORES, LISTPACK = b"equal scores", b"listpack"
 
 

@@ -241,8 +241,8 @@ def is_comparable(request, version):
     return True
 
 
-# The commands that behave differently in Redis 7.0. Its replies have fewer fields and different help texts. It also has
-# different rules for a group's lag, for XSETID and for creating consumers.
+# The commands that behave differently in Redis 7.0. That version has fewer reply fields and different help texts. It
+# also has different rules for a group's lag, for XSETID and for creating consumers.
 CHANGED = [
     "xinfo|stream",
     "xinfo|groups",

@@ -1,4 +1,4 @@
-"""Tests that the access log has one line per request, whether or not the request succeeds, and survives rotation.
+"""Tests that the access log has one line per request, even for a failed one, and that rotation loses no line.
 
 `balancer_access_log.py BALANCER cost` instead measures the cost of logging with wrk. That takes two minutes and needs
 an idle machine.

@@ -186,7 +186,7 @@ def test_retry_after_survives_reloads_and_restarts():
 
 
 class InstantlyFailingAuthority(http.server.BaseHTTPRequestHandler):
-    """Reports the failed validation in its response to the request that starts it. Pebble only rarely does so."""
+    """An ACME server that reports a failure as soon as a validation is requested. Pebble is rarely that fast."""
 
     status = "pending"
 

@@ -330,7 +330,7 @@ def test_hot_upgrade_keeps_the_canary_and_the_output():
 def perform(site, step, name, versions):
     """Rolls back if `step` is "rollback". Otherwise, deploys a new release whose behaviour is `step`.
 
-    Updates `versions`, the stack of successfully deployed releases. Its last element must be the active release.
+    Updates `versions`, the stack of successfully deployed releases. Then checks that the top release is active.
     """
     site.configure(SHOP + "replicas = 2\n" + ('start-timeout = "1s"\n' if step == "hang" else ""))
     if step == "rollback":

@@ -3,9 +3,9 @@
 The certificates come from Pebble, a test ACME server. Chromium verifies them against a trust store that the test
 creates. If a directory is given as the second argument, a screenshot is saved there.
 
-By default, the balancer starts with certificates that are due for renewal, and Pebble is paused until the load runs.
-With `--full`, the balancer starts without certificates and gets them from Pebble. They are valid for one minute, and
-the test waits for their renewal.
+By default, the balancer starts with certificates that are due for renewal, and Pebble is paused until clients are
+sending requests. With `--full`, the balancer starts without certificates and gets them from Pebble. They are valid for
+one minute, and the test waits for their renewal.
 """
 
 import collections

@@ -51,7 +51,7 @@ HASHES = {
     b"hash:packed": dict(zip(ELEMENTS, reversed(ELEMENTS))),
     b"hash:table": {b"field %d" % number: b"%d" % number for number in range(1500)},
 }
-# With these settings, the first hash is one packed block, and lists have compressed nodes.
+# With these settings, Redis stores `hash:packed` as one listpack or ziplist, and compresses the inner nodes of lists.
 PACKING = {"hash_max_ziplist_value": 20_000, "list_compress_depth": 1}
 QUEUE_LENGTH = 3000
 

@@ -63,8 +63,8 @@ SCENARIOS = [
         "d: CLIENT UNPAUSE; a?; b?"
     ),
     "a: MULTI; a: INCR $x; d: CLIENT PAUSE 100000 WRITE; a& EXEC; b& SET $y 1; b!; d: CLIENT UNPAUSE; a?",
-    # A key that expires during the pause stays stored, and must count as missing. WAIT lets the time pass,
-    # and KEYS makes every core read the clock.
+    # A key that expires during the pause is not deleted yet, but commands must treat it as missing. WAIT lets the time
+    # pass, and KEYS makes every core read the clock.
     (
         "a: SADD $x m; a: ZADD $y 1 m; a: PEXPIRE $x 30; a: PEXPIRE $y 30; d: CLIENT PAUSE 100000 WRITE; a: WAIT 1 60; "
         "a: KEYS none; a: SUNION $x $y; a: SINTER $x $x; a: SDIFF $x $z; a: ZUNION 2 $x $y; a: ZINTERCARD 2 $x $y; "

@@ -37,7 +37,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 PROGRAMS = pathlib.Path(sys.argv[1]).resolve().parent
 # A debug build of the scheduler needs several seconds to start a cluster on a busy machine.
 SECONDS_MAX = 40
-# How long to wait, after a command has exited, for output that it causes in another program.
+# How long to wait, after a command has exited, for expected output that a background program prints in response.
 LATE_SECONDS_MAX = 10
 # Matches a command that a sentence mentions in backticks.
 MENTIONED = re.compile(r"`((?:balancer|dht|faas|loadgen|scheduler|waves) [a-z]+)( [^`]*)?`")
@@ -176,7 +176,7 @@ def innermost_command(command: str, arguments: str) -> str:
 
 
 def mentions(text: str) -> Iterator[str]:
-    """Yields errors in inline commands. Such a command is not run, but the command and its options must exist."""
+    """Checks the commands that sentences mention, without running them. Yields errors for unknown names or options."""
     for command, options in MENTIONED.findall(text):
         known = manual(command) + manual(innermost_command(command, options))
         missing = [each for each in re.findall(r" (--[a-z-]+)", options) if each not in known]
@@ -202,7 +202,7 @@ def run(path: pathlib.Path) -> list[str]:
     wrong = [f"{name}: {why}" for why in (*mentions(text), *stale_copies(text), *_links.broken(path))]
     with tempfile.TemporaryDirectory(prefix="ringwise-page-", ignore_cleanup_errors=True) as place:
         folder = pathlib.Path(place)
-        folder.chmod(0o755)  # Functions and jobs run as other users, who need access to this directory.
+        folder.chmod(0o755)  # faas functions and scheduler jobs run as other users, who need access.
         populate(folder, page.files)
         shell = Shell(folder)
         try:

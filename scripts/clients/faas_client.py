@@ -64,8 +64,8 @@ def environment():
     check(sys.executable, "-m", "venv", folder / "user")
     wheel = next((folder / "dist").glob("*.whl"))
     check(python(folder), *PIP, "install", "--prefer-binary", "--no-compile", wheel, "pytest", "numpy", "pandas")
-    # pip has compiled no bytecode. Importing compiles only the modules that are used. -I makes Python ignore
-    # PYTHONDONTWRITEBYTECODE.
+    # pip ran with --no-compile. Import the packages once, so that bytecode is written only for the modules that are
+    # used. -I makes Python ignore PYTHONDONTWRITEBYTECODE.
     check(python(folder), "-I", "-c", "import numpy.random, pandas, pytest, ringwise")
     if "--notebook" in sys.argv:
         check(python(folder), *PIP, "install", "nbconvert", "ipykernel", "scikit-learn")

@@ -63,7 +63,7 @@ def fibonacci(client):
 
 
 def slots_of(faas):
-    """Counts the processes that run tasks ("slots"). They are the children of the service's zygote processes."""
+    """Counts the processes that run tasks ("slots"). Each is forked from a template process, a "zygote"."""
 
     def count(pid):
         try:
@@ -121,7 +121,8 @@ def test_every_way_of_waiting_works_with_one_slot():
             result(client.submit(lambda: client.groups()))
         modules = [f"ringwise.{file.stem}" for file in SOURCE.glob("ringwise/[a-z]*.py")]
         assert result(client.submit(lambda: all(map(importlib.import_module, modules))))
-        # After many quick calls, the worker sends tasks to its slot in advance. The nested call fib(5) must still work.
+        # After many quick calls, the worker sends its slot more tasks before the current one ends. fib(5), which waits
+        # for nested tasks, must still finish.
         assert sum(fibonacci(client).map([1] * 100 + [5] + [1] * 100, timeout=WAIT_SECONDS_MAX)) == 205
         eventually(lambda: slots_of(faas) == 1)
 

@@ -367,7 +367,8 @@ def test_settings_survive_a_kill_and_values_stay_hidden() -> None:
 
 
 if __name__ == "__main__":
-    # The embedded store divides its limits among its cores, and the tests assume that there are at most two.
+    # With its built-in store, faas divides limits such as --tasks-max among its cores. The tests assume at most two
+    # cores.
     os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[:2])
     sys.argv = [argument for argument in sys.argv if argument != "--full"]
     run(sys.modules[__name__])

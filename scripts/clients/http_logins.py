@@ -116,8 +116,9 @@ def test_scheduler():
     with running("scheduler up --workers 1") as keys:
         check(address(keys["client"]), ["/api/v1/jobs"], ["POST /api/v1/jobs", "POST /send_payload"])
         check(addresses(keys["nodes"])[0], ["/api/v1/nodes"], ["POST /api/v1/jobs", "GET /stop"])
-        # If a local script sends a stale token, the nodes lock out 127.0.0.1. The web page also reaches the nodes from
-        # that address, but must keep working for other clients. The page counts failed logins separately.
+        # If a local script sends a stale token, the nodes lock out 127.0.0.1. The process that serves the web page also
+        # connects to the nodes from that address, but must keep working for clients at other addresses. That process
+        # keeps its own count of failed logins.
         page = address(keys["client"])
         for at in [*addresses(keys["nodes"]), address(keys["log"]), page]:
             statuses = [ask(at, "GET /api/v1/jobs", "stale").status for _ in range(FAILURES_MAX + 1)]

@@ -4,8 +4,8 @@ Other programs on the machine can inflate every figure, so by default the test o
 the known time.
 
 `loadgen_known_times.py LOADGEN quiet` is for an idle machine with one core each for loadgen and the server. In this
-mode, every run must get the verdict VALID and be accurate to 2 %, at up to 50,000 requests per second. Build both
-programs for this mode with `cargo build --release --bin loadgen --example known_times`.
+mode, loadgen's report must rate every run as VALID, and the percentiles must be accurate to 2 %, at up to 50,000
+requests per second. Build both programs for this mode with `cargo build --release --bin loadgen --example known_times`.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""Tests loadgen against common web servers. It must report no errors, and as many requests as the server has logged.
+"""Tests loadgen against common web servers. Its report must have no errors and match the server's request count.
 
 `loadgen_servers.py LOADGEN rates` also compares loadgen's throughput with that of wrk and hey on the same servers,
 which would reveal slow reconnects.

@@ -243,7 +243,7 @@ def check_import(path, loaded, data=b""):
     assert f"imported {len(imported)} keys" in summary and ";" not in summary, messages
     assert "does not contain" not in messages, messages
     # The number of skipped keys can exceed `unsupported`, because the import counts an array or a vector set even if
-    # later commands in the log empty it.
+    # later commands in the append-only file remove all its elements, and thereby the key.
     left_out = sum(map(int, re.findall(r"(\d+) (?:arrays|values of)", summary)))
     assert left_out >= unsupported and status == (5 if left_out else 0), messages
     wrong = {key: (imported.get(key), values.get(key)) for key in {*values, *imported}}

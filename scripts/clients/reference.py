@@ -65,8 +65,8 @@ SECONDS_MAX = 30
 class Serving:
     """How to start a program and read its metrics.
 
-    `ports` lists the fields of the READY line that hold the addresses of `/metrics`. `last` is the metric that appears
-    last after the start. Once it is present, the list of metrics is complete.
+    `ports` lists the fields of the READY line that hold the addresses of `/metrics`. Some metrics appear only a while
+    after startup, and `last` names the latest of them. Once that metric is present, the list of metrics is complete.
     """
 
     program: str
@@ -77,7 +77,8 @@ class Serving:
 
 STARTED = [
     Serving("dht", "serve --port 0", ["metrics"], "ringwise_dht_keys"),
-    # The balancer has one core, because the order of its metrics would otherwise depend on which core gets the request.
+    # Run the balancer on one core, because the order of its metrics would otherwise depend on which core gets the
+    # request.
     Serving(
         "balancer",
         f"serve --port 0 --admin-port 0 --config apps.toml --cores {min(os.sched_getaffinity(0))}",

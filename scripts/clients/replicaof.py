@@ -19,7 +19,7 @@ from redis_files import ask_all
 
 LIBRARY = "#!lua name=lib\nredis.register_function{function_name='one', callback=function() return 1 end}"
 WAIT_MS = WAIT_SECONDS_MAX * 1000
-# The start of a snapshot with the key `k`, and an end without a checksum.
+# The two parts of an RDB snapshot: the header followed by the key `k`, and the end marker with the checksum disabled.
 RDB_START, RDB_END = b"REDIS0009\x00\x01k\x01v", b"\xff" + bytes(8)
 
 
@@ -123,8 +123,8 @@ def test_lost_link_and_failover_of_the_source_need_no_snapshot() -> None:
     with primary() as first, primary() as second, Server() as dht, Wire(first.resp) as source:
         follow(second.resp, first.resp)
         ask_all(source, [["SELECT", 2], ["INCR", "n"], ["WAIT", 1, WAIT_MS]])
-        # `second` forwards the stream of `first` unchanged, and inserts no SELECT for a new replica. dht must therefore
-        # learn from the snapshot that database 2 is selected.
+        # `second` forwards the replication stream of `first` unchanged, and inserts no SELECT for a new replica. dht
+        # must therefore learn from the snapshot that database 2 is selected.
         follow(dht.resp, second.resp)
         source.ask("INCR", "n")
         ask(second.resp, "CLIENT", "KILL", "TYPE", "replica")
@@ -257,8 +257,8 @@ def test_new_leader_carries_on() -> None:
         until(lambda: through_any("REPLICAOF", "NO", "ONE") == b"OK", "the promotion")
         until(lambda: through_any("MGET", *(f"n{number}" for number in range(7))) == [b"500"] * 7, "the counters")
         until(lambda: through_any("SET", "a", 1) == b"OK", "a write")
-        # Restart the killed node, because a leader creates the second shard only after every member has reported its
-        # version.
+        # Restart the killed node, because a leader creates the second shard only after every member has reported which
+        # version of dht it runs.
         [killed] = set(cluster.members) - set(cluster.processes)
         cluster.start(killed)
         cluster.add(4, cluster.leader(), "--shard", "second")

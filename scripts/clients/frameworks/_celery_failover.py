@@ -23,7 +23,7 @@ app.conf.broker_transport_options = {
     "unacked_restore_interval": 1,
     "unacked_restore_throttle": 1,
 }
-# By default, a submission fails after three retries within about half a second.
+# Retry until the failover ends. By default, a submission fails after three retries within about half a second.
 app.conf.task_publish_retry_policy = {"max_retries": None, "interval_start": 0.1, "interval_max": 0.2}
 
 

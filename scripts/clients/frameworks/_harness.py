@@ -1,6 +1,7 @@
 """Helpers for the framework tests: the server's address, worker processes, and waiting for an outcome.
 
-`_beside.py` starts the server and passes its address in RESP. To check a test against Redis, set RESP by hand.
+`_beside.py` starts the server and passes its address in the environment variable RESP. To check a test against Redis,
+set RESP by hand.
 """
 
 import contextlib

@@ -36,7 +36,7 @@ if __name__ == "__main__":
 URL = f"redis://{os.environ['BROKER']}"
 
 app = Celery("celery_cutover", broker=URL, backend=f"{URL}/1")
-# Redis may stop while the producer reads a result.
+# Retry failed reads, because the test may stop Redis while the producer is reading a result.
 app.conf.result_backend_always_retry = True
 
 

@@ -12,7 +12,7 @@ WORKER = [sys.executable, "-m", "celery", "--app", "celery_jobs", "worker", "--c
 VISIBILITY_SECONDS = 3
 
 app = Celery("celery_jobs", broker=URL, backend=URL)
-# By default, Celery redelivers the job of a dead worker after an hour.
+# Shorten the visibility timeout. By default, Celery waits an hour before it redelivers a dead worker's job.
 app.conf.broker_transport_options = {"visibility_timeout": VISIBILITY_SECONDS, "unacked_mutex_expire": 1}
 
 

@@ -16,7 +16,8 @@ from dramatiq.results.backends import RedisBackend as ResultBackend
 
 WORKER = [sys.executable, "-m", "dramatiq", "dramatiq_jobs", "--processes", "1", "--threads", "4"]
 
-# By default, a worker counts as dead after a minute, and one request in a thousand looks for dead workers.
+# Detect dead workers quickly. By default, a worker counts as dead after a minute, and one request in a thousand looks
+# for dead workers.
 broker = RedisBroker(url=URL, heartbeat_timeout=5000, maintenance_chance=1_000_000)
 broker.add_middleware(results.Results(backend=ResultBackend(url=URL), store_results=True))
 dramatiq.set_broker(broker)

@@ -8,7 +8,8 @@ submits a job for each number on its standard input, and repeats a submission th
 the file $FINISHED, so the record of finished jobs does not depend on the server under test.
 
 No job may be lost. Celery and the open-source Sidekiq take a job with BRPOP, so a job would be lost if the leader died
-after the pop but before the reply. To prevent that, dht is started with --job-queues for their lists.
+after the pop but before the reply. To prevent that, dht is started with --job-queues for their lists. With that option,
+dht puts a popped job back if the worker may not have received it.
 """
 
 import argparse
