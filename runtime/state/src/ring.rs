@@ -9,7 +9,7 @@ use machine::{CoreId, NodeId};
 pub type Member = (NodeId, CoreId);
 
 /// The number of points per core. With 256 points, a core's share of the ring differs from an even share by about 1/16.
-/// The placement then limits each core's load further.
+/// When slots are assigned to cores, a cap on each core's load reduces that imbalance further.
 pub const POINTS_PER_CORE: usize = 256;
 
 /// A consistent-hash ring of cores.

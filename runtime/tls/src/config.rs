@@ -25,7 +25,7 @@ pub struct TlsConfig {
     /// The application protocols (ALPN) of listeners, in order of preference. If the list is not empty, a client that
     /// offers only other protocols is refused.
     pub protocols: Vec<String>,
-    /// The TLS versions that are allowed for accepted and outgoing connections.
+    /// The TLS versions that are allowed for incoming and outgoing connections.
     pub versions: TlsVersions,
     /// The maximum number of clients whose handshake is incomplete, divided evenly among the cores. At the limit, the client with the
     /// oldest incomplete handshake is disconnected to make room for a new client. The default is 10,000.
@@ -74,7 +74,7 @@ pub struct DialConfig {
     pub skips_resumption: bool,
 }
 
-/// The source of the certificates with which nodes authenticate each other. Links use TLS 1.3, and check no host names.
+/// The source of the certificates with which nodes authenticate each other. Links use TLS 1.3, and do not check host names.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum LinkConfig {

@@ -39,7 +39,7 @@ struct State {
 /// A file's inode, size and change time.
 type Stamp = (u64, u64, i64, i64);
 
-/// Returns the stamp of each file. It follows symbolic links, because certbot and Kubernetes renew a certificate by
+/// Returns the stamp of each file. Symbolic links are followed, because certbot and Kubernetes renew a certificate by
 /// replacing a link.
 fn stamps(config: &TlsConfig) -> Vec<Option<Stamp>> {
     let files = config.paths().into_iter().map(|path| path.metadata().ok());

@@ -51,8 +51,8 @@ fn describe_alert(alert: AlertDescription) -> String {
     }
 }
 
-/// Returns an unencrypted error reply if the first byte from a client shows that it has sent plain HTTP or RESP (the Redis protocol) to a
-/// TLS port.
+/// Returns an unencrypted error reply if the first byte received shows that the client has sent plain HTTP or RESP (the Redis protocol) to
+/// a TLS port.
 pub(crate) fn refusal_for_plain_client(first_byte: u8) -> Option<&'static [u8]> {
     const HTTP: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: 37\r\n\
                           Connection: close\r\n\r\nThis port requires TLS: use https://\n";

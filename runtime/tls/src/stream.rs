@@ -71,7 +71,7 @@ impl Endpoint for UnbufferedClientConnection {
 struct RustlsStream<E> {
     endpoint: E,
     status: Status,
-    /// The input that rustls has not consumed. Every call to rustls must receive it again.
+    /// The input that rustls has not consumed. These bytes must be passed to rustls again in the next call.
     incomplete: Vec<u8>,
     server_name: Option<Box<str>>,
     /// Whether this is a server that has received nothing yet.

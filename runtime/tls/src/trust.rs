@@ -102,14 +102,15 @@ impl Authorities {
 }
 
 /// Returns whether a listed certificate is an authority that has not expired. Any other listed certificate is accepted only when a peer
-/// presents that very certificate. Certificates that were signed with it are not trusted.
+/// presents that very certificate. Its signature on another certificate is not trusted.
 fn may_issue(listed: &X509Certificate<'_>) -> bool {
     let Ok(may_sign) = listed.key_usage().map(|usage| usage.map(|usage| usage.value.key_cert_sign())) else {
         return false;
     };
     let is_authority = listed.basic_constraints().is_ok_and(|constraints| match constraints {
         Some(constraints) => constraints.value.ca && may_sign != Some(false),
-        // Old root certificates lack this extension. Like OpenSSL, accept those of version 1 and those whose key usage allows signing.
+        // Old root certificates lack the basic constraints extension. Like OpenSSL, accept those of version 1 and those whose key usage
+        // allows signing.
         None => {
             listed.subject().as_raw() == listed.issuer().as_raw()
                 && may_sign.unwrap_or(listed.version() == X509Version::V1)

@@ -1,7 +1,7 @@
 //! Runs this crate's test service as a process, for tests with real HTTP clients.
 //!
 //! It prints its listen address on one line and serves until SIGTERM. With the argument `patient`, it uses the server's
-//! default limits instead of the short timeouts that the transcripts need.
+//! default limits instead of the short timeouts that the tests in `tests/http/transcripts` need.
 #![allow(dead_code, clippy::disallowed_methods, reason = "the modules are shared with the tests")]
 
 #[path = "../tests/http/real.rs"]

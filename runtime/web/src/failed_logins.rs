@@ -30,7 +30,7 @@ impl<K> Default for FailedLogins<K> {
 
 impl<K: Copy + Ord> FailedLogins<K> {
     /// If a source has failed at least `failures_max` times, returns how long it must wait before its next login.
-    /// Otherwise, returns `None`. If `failures_max` is 0, there is no limit.
+    /// Otherwise, returns `None`. A `failures_max` of 0 disables lockouts.
     #[must_use]
     pub fn lockout(&self, source: K, failures_max: u32, now: Instant) -> Option<Duration> {
         let window = self.0.get(&source)?;

@@ -9,8 +9,8 @@ use wire::http::RequestHead;
 
 /// Returns whether a request is addressed to this server. `names` lists the server's configured host names.
 ///
-/// Clients other than browsers may also use any name without a dot, such as a container's service name. This is safe,
-/// because such names resolve only on a local network and DNS rebinding requires a browser.
+/// Clients other than browsers may also use any name without a dot, such as a container's service name. That exception is safe, because
+/// dotless names resolve only on a local network and DNS rebinding requires a browser.
 #[must_use]
 pub fn is_own_host(head: &RequestHead<'_>, names: &[Box<str>]) -> bool {
     is_own_name(head.host, names)

@@ -21,7 +21,7 @@ pub struct Limits {
     /// takes longer gets status 408.
     pub head: Duration,
     /// The time allowed for receiving a request body. A slower request gets status 408. The deadline is extended by one
-    /// second for every `body_rate` bytes received. The value of this field is also the longest allowed pause between
+    /// second for every `body_rate` bytes received. `body` is also the longest allowed pause between
     /// two pieces of the body.
     pub body: Duration,
     /// The minimum transfer rate of a request body, in bytes per second.

@@ -1,4 +1,4 @@
-//! Detects requests that come from this machine. Such requests may be allowed to do things that otherwise need a token.
+//! Detects requests that come from this machine. A server may exempt local requests from needing a token.
 //!
 //! A proxy on this machine makes every request look local, so proxies are detected by the headers that they add. A
 //! client that forges those headers can only make its request look remote.

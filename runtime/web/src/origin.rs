@@ -5,7 +5,7 @@
 //!
 //! Over plain HTTP to a non-local address, however, browsers omit those headers for links and images, and the linking
 //! page can also suppress `Referer`. If a browser sends neither `Origin` nor `Sec-Fetch-Site`, the server therefore
-//! requires a `Referer` that points to this server. This has a side effect on a non-local HTTP address: a URL that is
+//! requires a `Referer` that points to this server. That requirement has a side effect on a non-local HTTP address: a URL that is
 //! typed into the address bar has no `Referer`, so the request is refused if its route may change state.
 
 use crate::host::is_from_browser;

@@ -47,7 +47,8 @@ const IS_HTTP10: u64 = 1 << 61;
 const ORIGIN_SHIFT: u32 = 53;
 const NODE_SHIFT: u32 = 37;
 
-/// A connection is closed after this many requests, so that its tickets fit into the bits below [`NODE_SHIFT`].
+/// A connection is closed after this many requests, so that a request's `ticket` (its number on the connection) fits into the bits below
+/// [`NODE_SHIFT`] in a packed id.
 pub(crate) const REQUESTS_MAX: u64 = 1 << (NODE_SHIFT - 1);
 
 impl ArchivedRequestId {

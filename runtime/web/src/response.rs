@@ -86,8 +86,8 @@ impl<'a> Response<'a> {
     /// be answered with a more suitable status, such as 400.
     ///
     /// # Errors
-    /// Fails if the status does not have three digits or a header name is not a token. Also fails if the media type or
-    /// a header value contains a control character, such as a newline.
+    /// Fails if the status does not have three digits or a header name is empty or contains an invalid character. Also fails if the media
+    /// type or a header value contains a control character, such as a newline.
     pub fn check(&self) -> Result<(), InvalidResponse> {
         if !(100..1000).contains(&self.status) {
             return Err(InvalidResponse::Status(self.status));
@@ -113,7 +113,7 @@ impl<'a> Response<'a> {
 pub enum InvalidResponse {
     /// This status does not have three digits.
     Status(u16),
-    /// This header name is not a token (RFC 9110, section 5.1).
+    /// This header name is empty or contains an invalid character (RFC 9110, section 5.1).
     HeaderName(Box<str>),
     /// The value of the header with this name contains a control character.
     HeaderValue(Box<str>),

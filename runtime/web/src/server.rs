@@ -27,7 +27,7 @@ use wire::websocket::Reason;
 /// The server's timer id. [`HttpServer::on_timer`] ignores all others.
 pub const TIMER: TimerId = TimerId(u64::from_be_bytes(*b"web face"));
 
-/// The server's ticket for collecting metrics. [`HttpServer::on_metrics`] ignores all others.
+/// The id that the server passes to `Context::collect_metrics`. [`HttpServer::on_metrics`] ignores all others.
 pub const TICKET: Ticket = Ticket(u64::from_be_bytes(*b"web face"));
 
 /// The maximum number of expired deadlines that one timer event handles. The rest are handled by the next event.
@@ -400,8 +400,8 @@ impl<R: Copy> HttpServer<R> {
         !core::mem::replace(&mut session.awaits_pong, true)
     }
 
-    /// Finishes handling an event. Closes the connection if it is done. Otherwise, resumes reading if possible, updates
-    /// the deadline and returns the session to the table.
+    /// Finishes handling an event. Closes the connection if its last response has been written. Otherwise, resumes reading if possible,
+    /// updates the deadline and puts the session back into `sessions`.
     pub(crate) fn finish_event(&mut self, mut session: Box<Session>, cx: &mut impl Context) {
         let conn = session.conn;
         if session.is_over() {

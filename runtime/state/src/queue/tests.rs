@@ -133,7 +133,7 @@ fn keys_are_removed_by_age_and_by_count() {
 struct Model {
     items: Vec<ModelItem>,
     arrivals: u64,
-    /// The priority and group of each line, in round-robin order.
+    /// The priority and group of each line, in round-robin order. A line consists of the ready items with the same priority and group.
     turns: Vec<(i8, u32)>,
 }
 

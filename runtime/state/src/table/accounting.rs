@@ -1,6 +1,7 @@
 //! The table's bookkeeping. Every change to a segment goes through this file, which keeps the entry counts, the memory
 //! totals, the expiry hints and the segment indexes correct. This file also splits full segments, merges sparse ones
-//! and releases the tables of empty slots.
+//! and releases the tables of empty slots. A segment holds up to 64 entries of one slot. Its expiry hint is the time at which it must next
+//! be checked for expired entries. The segment indexes list the segments from which random entries are drawn.
 
 use super::large::Large;
 use super::record::NEVER;

@@ -1,5 +1,5 @@
-//! Storage for the records of a segment, in chunks of a fixed size. Any segment can reuse a chunk that another segment
-//! has freed, and a segment can grow without copying its records.
+//! Storage for the records (encoded entries) of a hash table segment, in chunks of a fixed size. Any segment can reuse a chunk that another
+//! segment has freed, and a segment can grow without copying its records.
 //!
 //! One contiguous buffer per segment would waste more memory. Such buffers grow through a dozen of the allocator's size classes. In
 //! measurements, that left a fifth of all memory in free blocks that the allocator could not reuse.

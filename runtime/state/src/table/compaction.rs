@@ -23,8 +23,8 @@ const WASTE_SHARE: usize = 16;
 /// many bytes.
 const SURVEY_TURNOVER: usize = 128 << 10;
 
-/// The minimum work budget of one step of a pass. A step gets more only while the waste exceeds the threshold for starting a pass. One unit
-/// of work corresponds to visiting one block or copying about one KiB.
+/// The minimum work budget of one step of a pass. A step gets a larger budget only while the waste exceeds the threshold for starting a
+/// pass. One unit of work corresponds to visiting one block or copying about one KiB.
 const STEP_WORK_MIN: usize = 1024;
 
 /// The work budget of a step once the waste is twice its threshold. The budget grows linearly up to this value, so that compaction keeps up

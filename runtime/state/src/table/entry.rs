@@ -7,9 +7,9 @@ use core::fmt::Debug;
 use core::panic::{RefUnwindSafe, UnwindSafe};
 use machine::{Blob, WallTime};
 
-/// The average memory overhead of a small entry in bytes, when segments are two thirds full. The overhead consists of 5 bytes for the
-/// record header, 5 for the hash byte and offset that lookups use, 5 for the entry's share of the segment and slot table, 5 for
-/// unused space at the ends of chunks, and 2 for allocator overhead.
+/// The average memory overhead of a small entry in bytes, when the table's segments (groups of up to 64 entries) are two thirds full. The
+/// overhead consists of 5 bytes for the record header, 5 for the hash byte and offset that lookups use, 5 for the entry's share of the
+/// segment and slot table, 5 for unused space at the ends of chunks, and 2 for allocator overhead.
 pub const ENTRY_OVERHEAD: usize = 22;
 
 /// A value to be stored in a table.
@@ -140,7 +140,7 @@ impl<'a> Entry<'a> {
         self.object
     }
 
-    /// Returns the seconds since the last lookup or write, modulo 194 days. If the table tracks frequency, the result
+    /// Returns the seconds since the last lookup or write, modulo 2^24 (194 days). If the table tracks frequency, the result
     /// has a resolution of one minute and wraps after 45 days.
     #[must_use]
     pub fn idle_seconds(&self, now: WallTime) -> u32 {

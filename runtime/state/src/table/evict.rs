@@ -1,8 +1,8 @@
 //! Eviction: which entry is removed when memory is full.
 //!
 //! LRU and LFU are approximated as in Redis: the table samples a few random entries and evicts the least recently or least frequently used
-//! of them, so it needs no list in order of use. Finding the entry that expires first needs no sampling, because the expiry hints identify
-//! the segment that contains it.
+//! of them, so it needs no list in order of use. Finding the entry that expires first needs no sampling, because the segments (groups of up
+//! to 64 entries) are kept in order of their expiry hints. A segment's hint is a lower bound on the expiry times of its entries.
 
 use super::Table;
 use super::entry::Entry;

@@ -39,7 +39,7 @@ fn sampling_is_uniform_across_slots_of_different_sizes() {
         *seen.entry((slot, entry.key.to_vec())).or_default() += 1;
     }
     assert_eq!(seen.len(), 1_000);
-    // Each entry is expected 200 times, with a standard deviation of 14.
+    // Each entry should be drawn about 200 times, with a standard deviation of 14.
     assert!(seen.values().all(|times| (120..280).contains(times)), "{seen:?}");
 }
 

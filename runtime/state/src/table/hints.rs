@@ -1,4 +1,4 @@
-//! Expiry hints, which record when each segment must next be checked for expired entries.
+//! Expiry hints, which record when each segment (a group of up to 64 entries) must next be checked for expired entries.
 //!
 //! There is one hint per segment with expiring entries, not one per entry, so ten million expiring entries need only a
 //! few hundred thousand hints. Nearly all new deadlines are later than their segment's hint, so the hint rarely needs

@@ -1,6 +1,6 @@
-//! Large entries, which do not fit into a record and have their own allocation. A value of at least [`BLOB_MIN`] bytes
-//! is stored as a reference-counted blob. The record holds only an index into the segment's list of large entries. Free
-//! indexes are reused, so the list never needs more elements than a segment has records.
+//! Large entries, which have their own allocation because they do not fit into a record (the inline encoding of an entry). A value of at
+//! least [`BLOB_MIN`] bytes is stored as a reference-counted blob. The record holds only an index into the segment's list of large entries.
+//! Free indexes are reused, so the list never needs more elements than a segment has records.
 
 use super::content::Body;
 use super::entry::{Object, Value, View};

@@ -89,7 +89,7 @@ fn samples_of_a_sparse_table_are_uniform() {
             *seen.entry((slot, entry.key)).or_default() += 1;
         }
         assert_eq!(seen.len(), count);
-        // Each entry is expected 200 times, with a standard deviation of 14.
+        // Each entry should be drawn about 200 times, with a standard deviation of 14.
         assert!(seen.values().all(|times| (130..270).contains(times)), "{seen:?}");
     }
 }

@@ -114,8 +114,8 @@ pub struct Table {
 impl Table {
     /// Creates an empty table. It allocates nothing until the first insertion. From then on, each unused slot costs eight bytes.
     ///
-    /// The secret key of the hash function is drawn from the random generator `keys`. That generator must be seeded by the operating system
-    /// in production, and from the simulation's seed in a simulation.
+    /// The secret seed of the hash function is drawn from the random generator `keys`. That generator must be seeded by the operating
+    /// system in production, and from the simulation's seed in a simulation.
     #[must_use]
     pub fn new(keys: &mut Rng) -> Self {
         let [a, b, c, d] = core::array::from_fn(|_| keys.next_u64());

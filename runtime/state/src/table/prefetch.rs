@@ -2,9 +2,10 @@
 //!
 //! A lookup has about three cache misses, and each address depends on the previous load. The misses of one key therefore cannot overlap,
 //! but the CPU can keep about a dozen misses for different keys in flight. To exploit that, prefetching runs in three stages across the
-//! batch: slot tables, segments and records. Each stage reads only memory that the previous stage prefetched, so the stage itself rarely
-//! waits for memory. The stages use prefetch instructions because plain loads fill the CPU's reorder window after about eight keys. In
-//! measurements, plain loads removed only half of the stalls.
+//! batch. The stages fetch the table of each key's slot, then the key's segment within that table, and then the record that holds the
+//! entry. Each stage reads only memory that the previous stage prefetched, so the stage itself rarely waits for memory. The stages use
+//! prefetch instructions because plain loads fill the CPU's reorder window after about eight keys. In measurements, plain loads removed
+//! only half of the stalls.
 
 use super::segment::Segment;
 use super::{EntryLocation, Table, of_slot};

@@ -23,8 +23,8 @@ pub(super) const RECORD_MAX: usize = CHUNK / 2;
 const EXPIRES: u8 = 0x80;
 const OUTSIDE: u8 = 0x40;
 const LONG: u8 = 0x20;
-/// The mask for the remaining bits of the first byte. They hold the key's length in a record with the short (2-byte)
-/// header, and the type tag in a record with the long (4-byte) header.
+/// The mask for the remaining bits of the first byte. They hold the key's length in a record of the short form (2 bytes of flags and
+/// lengths), and the type tag in a record of the long form (4 bytes).
 const LENGTH: u8 = 0x1f;
 const SHORT_KEY_MAX: usize = 31;
 const SHORT_VALUE_MAX: usize = 255;

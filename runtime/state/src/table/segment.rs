@@ -1,11 +1,13 @@
 //! A segment holds up to 64 entries of one slot. The hashes of these entries all begin with the same bits.
 //!
-//! For each entry, the segment stores one byte of the hash, called the tag, and the offset of the entry's record in the
-//! segment's chunks. A lookup compares eight tags at a time, and reads a record only if its tag matches. A lookup
-//! therefore has two cache misses, one for the segment and one for the record. A small entry needs no allocation of its own.
+//! For each entry, the segment stores one byte of the hash, called the tag, and the offset of the entry's record. A record is the encoded
+//! entry, and is stored in one of the segment's fixed-size chunks of memory. A lookup compares eight tags at a time, and reads a record
+//! only if its tag matches. A lookup therefore has two cache misses, one for the segment and one for the record. A small entry needs no
+//! allocation of its own.
 //!
 //! A record leaves a hole when it is removed, or when it grows and is therefore rewritten after the last record. Once the holes add up to
-//! more bytes than are used in the last chunk, closing them would free that chunk. The segment is then compacted by rewriting its records.
+//! more bytes than are used in the last chunk, removing the holes would free that chunk. The segment is then compacted by rewriting its
+//! records.
 
 mod records;
 mod reshape;

@@ -4,10 +4,10 @@
 
 use super::relocation::SHARED_PAGE_BLOCK_MAX;
 
-/// Every entry that has its own allocation is longer than this many bytes.
+/// Blocks of up to this many bytes are counted in the smallest class.
 const BLOCK_MIN: usize = 128;
 
-/// The class for all memory that belongs to no other class, which is mostly chunks.
+/// The class for all memory that belongs to no other class, which is mostly the fixed-size chunks that store small entries.
 const STRUCTURE: usize = 0;
 
 /// The number of classes.

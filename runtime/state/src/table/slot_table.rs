@@ -17,7 +17,7 @@ use core::num::NonZeroU32;
 
 /// The directory is indexed by at most this many leading bits of a hash. The number of bits in use is called the directory's depth. The
 /// limit allows 2^24 segments, or about 750 million entries per slot. Beyond that, a full segment gets an overflow segment. The remaining
-/// eight hash bits are the tag used within a segment.
+/// eight hash bits are used to find an entry within its segment.
 const DEPTH_MAX: u8 = 24;
 
 /// Up to this depth, the directory is stored inline. That is enough for 32 segments, or about 1,400 entries.

@@ -25,7 +25,7 @@ pub(super) fn set(table: &mut Table, slot: Slot, key: &[u8], value: &[u8], expir
     table.set(slot, key, Value::Bytes(value), expiry, START)
 }
 
-/// Checks all cached totals, hints and indexes against the entries.
+/// Checks all cached totals, expiry hints and segment indexes against the entries.
 pub(super) fn audit(table: &Table) {
     let (mut len, mut expiring, mut bytes, mut hints) = (0, 0, 0, 0);
     let mut listed = [0; 2];

@@ -1,4 +1,5 @@
-//! Incremental operations on a table: expiry, scanning and clearing. Each call handles one or a few segments.
+//! Incremental operations on a table: expiry, scanning and clearing. Each call handles one or a few segments, which are groups of up to 64
+//! entries.
 //!
 //! The table itself records the progress of expiry and clearing. A scan's cursor is a hash value: all entries with a
 //! lower hash have been visited. An entry's hash never changes, so growth or removals between calls cannot make a scan
@@ -36,7 +37,7 @@ impl Table {
         self.take_expired(now, budget, |slot, key, _| on_expired(slot, key))
     }
 
-    /// Does the same as [`expire_some`](Self::expire_some), and also passes the value to `on_expired` if it is an object.
+    /// Does the same as [`expire_some`](Self::expire_some), and also passes each value that is an object to `on_expired`.
     pub fn take_expired(
         &mut self,
         now: WallTime,

@@ -1,5 +1,4 @@
-//! Requests over a blocking stream, for command-line programs. A service must not use this, because it would block its
-//! core.
+//! Requests over a blocking stream, for command-line programs. A service must not use this module, because a request would block the core.
 
 use super::config::ClientConfig;
 use super::decoder::ResponseDecoder;

@@ -1,7 +1,8 @@
 //! Assigns requests to connections, and enforces their deadlines.
 //!
-//! A connection carries one request at a time. It is reused only if the whole request was written and no extra bytes followed the response.
-//! A request waits only if its origin (scheme, host and port) has no idle connection and has reached `origin_connections_max`.
+//! A connection carries one request at a time. The connection is reused only if the whole request was written and no extra bytes followed
+//! the response. A request waits only if its origin (scheme, host and port) has no idle connection and has reached
+//! `origin_connections_max`.
 
 use super::config::ClientConfig;
 use super::decoder::ResponseDecoder;
@@ -17,8 +18,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// One timer event fails at most this many requests whose deadlines have passed. The next timer event handles the rest.
 const DUE_MAX: usize = 64;
 
-/// The last `requests_max / RESERVE_DIVISOR` requests below the limit are admitted only if they need not wait for a connection. Otherwise,
-/// the queues of a few slow origins could make the requests to all other origins fail.
+/// When there is room for at most `requests_max / RESERVE_DIVISOR` more requests, a request is admitted only if it need not wait for a
+/// connection. Otherwise, the queues of a few slow origins could make the requests to all other origins fail.
 const RESERVE_DIVISOR: usize = 4;
 
 /// The number of a request. Numbers increase in the order of sending.

@@ -44,7 +44,7 @@ impl<R> Default for Guard<R> {
 }
 
 impl<R: Copy> Guard<R> {
-    /// Checks a request for one of the service's routes. If tokens are configured, the client's user is irrelevant.
+    /// Checks a request for one of the service's routes. If tokens are configured, it does not matter which local user sent the request.
     pub(crate) fn check_route(
         &mut self,
         route: &Route<R>,

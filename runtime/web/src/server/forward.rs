@@ -83,7 +83,7 @@ pub(crate) fn forward(conn: ConnId, cx: &mut impl Context, call: impl FnOnce() -
 }
 
 impl<R: Copy> HttpServer<R> {
-    /// Takes a request's session out of the table. Returns `None` if the connection has ended. If another core owns the
+    /// Takes the state of a request's connection out of `sessions`. Returns `None` if the connection has ended. If another core owns the
     /// connection, forwards `call` to that core and returns `None`.
     pub(crate) fn take_or_forward(
         &mut self,

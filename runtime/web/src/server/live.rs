@@ -26,8 +26,8 @@ const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 #[derive(Debug, Default)]
 pub(crate) struct Live {
     topics: BTreeMap<u16, Vec<ConnId>>,
-    /// Requests for `/metrics` that arrived while metrics were being collected. They wait for the next collection, so
-    /// that they never get values from before their arrival.
+    /// Requests for `/metrics` that arrived while metrics were being collected. They wait for the next collection, so that no request gets
+    /// values that were collected before it arrived.
     next: Vec<RequestId>,
     /// Requests that the collection in progress will answer.
     current: Vec<RequestId>,
@@ -170,7 +170,7 @@ impl<R: Copy> HttpServer<R> {
         }
     }
 
-    /// Handles collected metrics. Returns whether the ticket was the server's.
+    /// Handles collected metrics. Returns whether `ticket` identifies a collection that this server requested.
     pub fn on_metrics(&mut self, ticket: Ticket, cores: &[Metrics], cx: &mut impl Context) -> bool {
         if ticket != TICKET {
             return false;

@@ -61,7 +61,7 @@ pub(crate) struct Session {
     pub(crate) node: NodeId,
     /// The client's address, if the service has provided it.
     pub(crate) from: Option<IpAddr>,
-    /// The peer's user, cached after the first lookup.
+    /// The local user who runs the client process, cached after the first lookup.
     user: Option<User>,
     pub(crate) reader: RequestReader,
     pub(crate) replies: ReplyQueue,
@@ -87,7 +87,7 @@ pub(crate) struct Session {
     pub(crate) awaits_pong: bool,
     /// Whether the client uses HTTP/1.0, which has no chunked encoding.
     pub(crate) is_http10: bool,
-    /// The number of consecutive events that the listener has missed.
+    /// The number of consecutive events that the client of an event stream has missed.
     pub(crate) missed: u32,
     pub(crate) is_paused: bool,
     /// Whether the connection was paused while some of its input was unconsumed. That input is delivered again when
@@ -131,12 +131,12 @@ impl Session {
         }
     }
 
-    /// Returns the user who runs the peer process.
+    /// Returns the user who runs the client process.
     pub(crate) fn user(&mut self, cx: &impl Context) -> User {
         *self.user.get_or_insert_with(|| cx.user(self.conn))
     }
 
-    /// Reserves a slot for a request's response.
+    /// Reserves a place in `replies` for a request's response.
     pub(crate) fn reserve(&mut self, form: ResponseForm) -> RequestId {
         let ticket = self.replies.reserve();
         let form = ResponseForm { keep_alive: form.keep_alive && ticket.0 < REQUESTS_MAX, ..form };

@@ -1,5 +1,5 @@
-//! The session table of a core. While the server handles an event for a session, it temporarily removes that session
-//! from the table.
+//! The session table of a core. A session is the state of one connection. While the server handles an event for a session, it temporarily
+//! removes that session from the table.
 
 use crate::server::session::Session;
 use machine::ConnId;

@@ -1,6 +1,6 @@
 //! Writes complete responses, error responses and streamed responses.
 //!
-//! A response is assembled in a reusable buffer, so it needs one copy and no allocation. It is sent together with the
+//! A response is assembled in a reusable buffer, so it needs one copy and no allocation. The response is sent together with the
 //! connection's other output of the same turn.
 
 use crate::asset::Asset;

@@ -147,7 +147,7 @@ fn responses_keep_the_order_of_requests() {
                 answered += 1;
             }
         }
-        // The pipeline may be full, so deliver the unread input again after each response.
+        // The server may have stopped reading at its limit of pipelined requests, so deliver the unread input again after each response.
         while answered < fixture.later.len() {
             answer_later(&mut fixture, answered);
             answered += 1;

@@ -68,7 +68,7 @@ impl Exchange {
 fn simulated() {
     for cores in [2, 3] {
         sim::seeds(10).cores(cores).faults(Faults::rough()).run::<Relay>(crate::listen(), |sim| {
-            // Later rounds reuse the slots of earlier connections, and some responses are for clients that have
+            // Later rounds reuse the table indexes of earlier connections, and some responses are for clients that have
             // disconnected.
             for round in 0..3 {
                 let clients: Vec<_> =
@@ -128,7 +128,7 @@ fn real() {
 fn other_node() {
     sim::seeds(5).nodes(2).run::<Relay>(crate::listen(), |sim| {
         let [asker, bystander] = [0, 1].map(|node| sim.connect(NodeId(node), 0));
-        // The bystander's first request has the same connection id and ticket as the asker's request on the other node.
+        // The bystander's first request has the same connection id and request number as the asker's request on the other node.
         // The bystander never sends the body, so its request stays unanswered.
         sim.send(bystander, get("/respond/own").replace("\r\n\r\n", "\r\nContent-Length: 1\r\n\r\n"));
         sim.run_for(Duration::from_secs(2));

@@ -1,4 +1,4 @@
-//! Writes and removes the records of a segment, and compacts the segment when it has too many holes.
+//! Writes and removes the records of a segment, and compacts the segment when old records have left too many holes in its memory.
 
 use super::{HOLE_BYTES_MIN, Segment};
 use crate::table::chunks::{CHUNK, Chunks};
@@ -51,7 +51,8 @@ impl Segment {
         moved
     }
 
-    /// Compacts the segment if that would free a chunk. Returns how many entries moved.
+    /// Compacts the segment if it is empty, or if its holes total at least `HOLE_BYTES_MIN` and removing them would free a chunk. Returns
+    /// how many entries moved.
     pub(super) fn maybe_compact(&mut self) -> usize {
         let hole_bytes = usize::from(self.hole_bytes);
         let is_due = hole_bytes >= HOLE_BYTES_MIN && hole_bytes >= self.chunks.end() || self.len == 0;

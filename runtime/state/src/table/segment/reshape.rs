@@ -4,7 +4,7 @@ use super::Segment;
 use crate::table::record::{self, Record};
 use crate::table::relocation::Relocator;
 
-/// The work units that are charged for visiting a segment, which usually misses the cache.
+/// How much of the relocator's work budget is charged for visiting a segment. A visit usually causes a cache miss.
 const VISIT_WORK: usize = 4;
 
 /// The position of a relocation within a segment.
