@@ -13,7 +13,7 @@ pub(crate) enum RuntimeTimer {
     /// Retry writing to a full disk.
     Disk,
     Redial,
-    /// Time out the oldest metrics collection.
+    /// Time out the oldest request to collect the metrics of all cores.
     Metrics,
     /// Check that the peers of cluster links are alive.
     Links,

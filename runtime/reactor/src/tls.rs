@@ -47,7 +47,7 @@ pub trait Provider: Debug + Send + Sync + RefUnwindSafe {
 }
 
 /// The TLS state of one connection. It performs no I/O. Instead, its methods append the TLS records for the peer to
-/// `records`. A method that fails may also append records, because the peer must then receive an alert. A stream must
+/// `records`. A method that fails may also append records, namely the alert that reports the failure to the peer. A stream must
 /// not be used after an error.
 pub trait Stream {
     /// Processes bytes from the peer, and appends the application data to `plaintext`. If the input ends in the middle

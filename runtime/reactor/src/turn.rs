@@ -2,8 +2,8 @@
 //! io_uring completions, and then executes the service's requests.
 //!
 //! Messages to other cores are sent before any output is written to sockets. Each socket write takes microseconds, and
-//! another core should not have to wait for fifty such writes. Each step of a turn does a limited amount of work, and
-//! leaves the rest for the next turn.
+//! a turn may have dozens of writes. Other cores should not have to wait that long for their messages. Each step of a turn does a limited
+//! amount of work, and leaves the rest for the next turn.
 
 mod pending_events;
 
@@ -161,7 +161,7 @@ impl<S: Service> Core<S> {
                 RuntimeTimer::Metrics => self.cx.finish_collections(),
                 RuntimeTimer::WorkThreads => self.cx.start_work_threads(),
                 RuntimeTimer::Links => self.cx.check_links(),
-                // This timer only wakes the core. `report` checks for delivery at the end of the turn.
+                // This timer only wakes the core. At the end of the turn, `report` checks whether a shutdown can proceed.
                 RuntimeTimer::Delivery => {}
                 RuntimeTimer::Connection(id) => self.cx.connection_timer_due(id),
             }
@@ -172,7 +172,7 @@ impl<S: Service> Core<S> {
     fn receive_messages(&mut self) -> bool {
         let is_busy = self.receive_deliveries(DELIVERIES_MAX);
         if is_busy && S::CAUSAL_DELIVERY {
-            // Causal delivery requires handling all waiting deliveries before any input. Backpressure between cores
+            // Causal delivery requires handling all waiting message batches before any input. Backpressure between cores
             // bounds their number.
             self.receive_deliveries(self.cx.channels.waiting());
         }
@@ -322,9 +322,9 @@ impl<S: Service> Core<S> {
     /// Submits requests and collects completions without sleeping.
     pub(crate) fn enter_ring(&mut self) {
         self.cx.stall_detector.skip_sleep();
-        // Enter the ring even if a few completions are ready. Some requests, such as polls of a busy pipe, always
-        // complete immediately. Many others complete only when the core enters the ring. They would starve if a single
-        // ready completion kept the core from entering it.
+        // Call `io_uring_enter` even if a few completions are ready. Some requests, such as polls of a busy pipe, always
+        // complete immediately. Many others complete only during that call, and would starve if a single ready completion made the core
+        // skip the call.
         if !self.cx.ring.has_enough() {
             self.cx.ring.enter(None);
         }

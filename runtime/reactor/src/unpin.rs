@@ -1,4 +1,4 @@
-//! Lets a thread that a core has spawned leave the CPU of that core.
+//! Unpins helper threads from the CPU of the core that spawned them.
 
 /// Resets this thread's CPU affinity to that of the main thread. A thread that a core spawns inherits the core's
 /// affinity, and would otherwise compete with the core for its CPU. If the reset fails, the thread keeps running on

@@ -125,7 +125,7 @@ impl Log {
         directory.remove_unfinished_snapshot();
         // Remove the damaged files whose records have been rewritten to other segments. The only evidence that a file
         // has been replaced is a notice (see `disk_format`) in the new segment, and that segment can be deleted after a
-        // later snapshot. The damaged files must therefore be removed first.
+        // later snapshot. The damaged files must therefore be removed while that segment still exists.
         found.broken.iter().try_for_each(|(name, _)| directory.remove(name))?;
         directory.file.sync_all()?;
         let mut spares = Vec::new();

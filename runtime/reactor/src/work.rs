@@ -19,7 +19,7 @@ const STACK_BYTES: usize = 8 << 20;
 /// If a pool thread cannot be started, for example because the limit on processes is reached, the core tries again after this interval.
 const START_RETRY_EVERY: Duration = Duration::from_millis(100);
 /// The amount that a pool thread adds to its nice value. Linux then gives that thread about a ninth of the scheduling
-/// weight of a core's thread. With the maximum of 19, a pool thread that shares its CPU with a busy core would hardly
+/// weight of a core's thread. With the maximum nice value of 19, a pool thread that shares its CPU with a busy core would hardly
 /// run.
 const NICE_INCREMENT: i32 = 10;
 

@@ -38,7 +38,7 @@ impl Service for Writer {
         input.consume(input.bytes().len());
     }
 
-    /// Keeps the connection open, because the client is still reading.
+    /// Does not close the half-closed connection, because the client is still reading.
     fn on_read_closed(&mut self, _: ConnId, _: &mut impl Context<Message = ()>) {}
 }
 

@@ -1,5 +1,6 @@
 //! Tests how many cores can run under a limit on locked memory. The usual 8 MiB must be enough for 24 cores. If the limit is too low, the
-//! system check in `reactor::doctor` and a real startup must report the same message, which must include a command that raises the limit.
+//! system check in `reactor::doctor` and a real startup must report the same message. That message must include a command that raises the
+//! limit.
 //!
 //! The kernel sums locked memory over all of a user's processes. Each case therefore runs in a new process. If the test runs as root, that
 //! process switches to an unused user ID, so that no other process counts against its limit.

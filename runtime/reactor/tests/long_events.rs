@@ -13,7 +13,8 @@ const WAIT_MAX: Duration = Duration::from_secs(20);
 /// while the handler is still running.
 const REQUESTS: usize = 300;
 
-/// Connects to a listener. It then acts as the other end of that connection, with blocking calls inside a single timer event.
+/// A service that dials a listener. The service also plays the accepting end of that connection, with blocking calls inside a single timer
+/// event.
 struct Stalling {
     listener: Arc<TcpListener>,
     conn: Option<ConnId>,

@@ -194,8 +194,9 @@ fn median_after_silence(mut ask: impl FnMut()) -> Duration {
     took[took.len() / 2]
 }
 
-/// A core must not sleep on the eventfd that io_uring signals for completions. If a completion is caused by another core's eventfd write,
-/// io_uring sends that signal only after an RCU grace period. A hop between cores would then take about 30 ms.
+/// One core wakes another by writing to an eventfd, which completes a read on the sleeping core's io_uring. An io_uring can announce its
+/// completions on a second eventfd, but it announces this read only after an RCU grace period. If cores slept on that second eventfd, a hop
+/// between cores would take about 30 ms.
 #[test]
 fn sleeping_core_is_woken_promptly_by_another_core() {
     let server = Running::start();

@@ -1,5 +1,5 @@
-//! Tests startup failures. In each case, one core fails to initialise, panics or hangs, while the other cores wait for it to finish
-//! recovery. The process must still exit, with a message and a status.
+//! Tests startup failures. In each case, one core fails to initialise, panics or hangs, while the other cores wait for it to finish reading
+//! the write-ahead logs. The process must still exit, with a message and a status.
 //!
 //! Each case runs in a new process, so that it has its own signals and limits.
 

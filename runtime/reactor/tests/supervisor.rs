@@ -527,7 +527,7 @@ fn slow_core() {
 
 fn adopted_is_reaped() {
     let (supervisor, mut client) = fork_one();
-    // The middle process exits, so its child, which has its own session, is reparented to the supervisor.
+    // The outer `sh -c` exits, so the inner one, which has its own session, is reparented to the supervisor.
     let script = "setsid sh -c 'setsid sh -c \"echo \\$\\$; exec sleep 1000\" & exit 0'; sleep 1000";
     let (mut updates, child, _) = start(&mut client, &shell(script));
     let orphan: u32 = updates.take(child, PipeKind::Output).line().parse().unwrap();

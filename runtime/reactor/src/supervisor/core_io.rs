@@ -28,8 +28,8 @@ impl<M> CoreContext<M> {
             self.children.is_room_polled = true;
             self.ring.poll_once(client.fd(), libc::POLLOUT, Tag::new(Op::Supervisor, WRITABLE, 0));
         }
-        // The client may have refused a request without sending it. The socket does not become readable for such a
-        // refusal, so report it now.
+        // `SupervisorClient` may have refused a request without sending it. The socket does not become readable in that case, so report the
+        // refusal now.
         self.take_child_updates();
     }
 

@@ -1,5 +1,5 @@
-//! The requests that the supervisor receives from one client, and that client's lease. A client is a core of the
-//! program. If the client does not renew its lease in time, the supervisor stops the children that depend on the lease.
+//! The requests that the supervisor receives from one client, and that client's lease. A client is a core of the server process. If the
+//! client does not renew its lease in time, the supervisor stops the children that depend on the lease.
 //!
 //! Requests are handled in order, and a burst of spawns can take longer than a lease lasts. Before a lease counts as
 //! expired, the inbox therefore reads ahead, in case a renewal waits behind other requests.

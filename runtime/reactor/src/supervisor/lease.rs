@@ -1,5 +1,5 @@
 //! Stops a child whose core has not renewed its [lease](machine::Context::lease_children). This is the supervisor's
-//! job, because the supervisor keeps running even while the program is frozen or stuck.
+//! job, because the supervisor keeps running even while the server process is frozen or stuck.
 
 use machine::Instant;
 use std::time::Duration;

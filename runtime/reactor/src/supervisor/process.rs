@@ -1,8 +1,8 @@
 //! The supervisor process. It runs a single poll(2) loop over a signalfd and the clients' sockets.
 //!
-//! A client is a core of the program, or the program's control socket. The supervisor never blocks on a client. Reports
-//! for a slow client are queued, and that client's requests are not read while its queue is long. Once all sockets have
-//! closed, the supervisor kills all its descendants.
+//! In this file, "the program" is the server that uses the supervisor. Each of its cores is a client, and so is its control socket, through
+//! which it registers new clients for a hot upgrade. The supervisor never blocks on a client. Reports for a slow client are queued, and
+//! that client's requests are not read while its queue is long. Once all sockets have closed, the supervisor kills all its descendants.
 
 use super::inbox::Inbox;
 use super::isolation::{remove_folder, remove_now};
@@ -73,8 +73,8 @@ struct OwnedChild {
     owners: Vec<usize>,
     /// The directory to remove when the child exits.
     folder: Option<PathBuf>,
-    /// The PID of the child's program, which leads a process group. If the child has a watcher (see `process_tree`),
-    /// this is not the PID of the supervisor's direct child.
+    /// The PID of the child's program, which leads a process group. A sandboxed child runs under an intermediate process, its *watcher*
+    /// (see `process_tree`). The supervisor's direct child is then the watcher.
     program: libc::pid_t,
     memory: Option<MemoryLimit>,
     lease: Option<ChildLease>,

@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::DirEntryExt as _;
 use std::time::Duration;
 
-/// The supervisor or a watcher stops trying to kill its remaining descendants after this long. The limit is needed
+/// How long a process keeps trying to kill its remaining descendants. The limit is needed
 /// because a process that is blocked on a failed disk cannot be killed.
 pub(super) const ENDING_MAX: Duration = Duration::from_secs(10);
 
@@ -73,8 +73,8 @@ pub(super) fn kill_children() {
     }
 }
 
-/// Finds this process's descendants in /proc. Unrelated processes can never become descendants, so the table remembers
-/// them and skips them in later scans. Reading them on every scan would cost a few percent of a CPU.
+/// Finds this process's descendants in /proc. An unrelated process can never become a descendant, so the table remembers it and skips it in
+/// later scans. Reading all processes on every scan would cost a few percent of a CPU.
 #[derive(Debug, Default)]
 pub(super) struct ProcessTable {
     /// The processes that are known not to be descendants, each with the inode of its /proc directory. If the inode

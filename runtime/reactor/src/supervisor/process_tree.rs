@@ -34,8 +34,8 @@ pub(super) fn end(watcher: libc::pid_t) {
     unsafe { libc::kill(watcher, END) };
 }
 
-/// Asks a watcher to send SIGTERM to its tree, unless it has done so before. The watcher then waits until every process
-/// of the tree has exited.
+/// Asks a watcher to send SIGTERM to its tree, and to wait until every process of the tree has exited. The watcher ignores repeated
+/// requests.
 pub(super) fn terminate(watcher: libc::pid_t) {
     // SAFETY: as in `end`.
     unsafe { libc::kill(watcher, TERMINATE) };

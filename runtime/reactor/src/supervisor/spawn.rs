@@ -48,8 +48,8 @@ impl ChildDefaults {
 pub(super) struct Child {
     /// The supervisor's direct child, whose exit is reported.
     pub(super) pid: libc::pid_t,
-    /// The PID of the child's program. It differs from `pid` if the program runs under the watcher of a [process
-    /// tree](process_tree).
+    /// The PID of the child's program. It differs from `pid` if the child is isolated. In that case, `pid` is the *watcher*, an
+    /// intermediate process at the root of the child's [process tree](process_tree).
     pub(super) program: libc::pid_t,
     pub(super) memory: Option<MemoryLimit>,
     /// Our ends of the child's pipes, in the order of [`PIPE_KINDS`](super::protocol::PIPE_KINDS).

@@ -11,7 +11,7 @@ pub(super) const BLOCK: usize = 4096;
 /// When a buffer is cleared, it keeps the memory of at most this many blocks for reuse.
 const KEPT_MAX: usize = 1024;
 
-/// Whether this file supports direct writes of our block size. Opening the file with `O_DIRECT` does not prove that:
+/// Whether this file supports direct writes of our block size. A successful open with `O_DIRECT` is no proof:
 /// the disk may need larger blocks, and a file system that journals data accepts the flag but still uses the page
 /// cache. Returns `None` if the kernel does not report the required alignment, which is the case before Linux 6.1 and
 /// on some file systems.

@@ -1,6 +1,6 @@
 //! The log's background work, done one step at a time. There are two tasks. The first is to prepare a *spare*, a file
-//! filled with zeros that takes over when the current segment is full. The second is to write snapshots. This work has
-//! its own queue, so a group of records never waits for it.
+//! filled with zeros that takes over when the current segment (log file) is full. The second is to write snapshots. This work has its own
+//! queue, so writes of log records are never queued behind it.
 
 use super::aligned_blocks::AlignedBlocks;
 use super::calls::Call;

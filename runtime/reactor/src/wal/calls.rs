@@ -26,7 +26,7 @@ pub enum Call<'a> {
     Wrote(&'a str, u64, bool),
     /// A sync of the file is submitted.
     Sync(&'a str),
-    /// The sync completed, so writes that completed before it are durable.
+    /// The sync completed, so all writes that had completed before its submission are durable.
     Synced(&'a str),
 }
 

@@ -1,15 +1,14 @@
 //! The directory of one core's log, and the creation and removal of its files.
 //!
-//! - `core-N-SERIAL.log` is a segment or a *spare*. A spare is a file that is ready to become the next segment. It has
-//!   been filled with zeros in advance, which the code calls *prewritten*. Writing records to it therefore changes no
-//!   file metadata that a sync would have to wait for.
+//! - `core-N-SERIAL.log` is a *segment*, which holds a part of the log's records, or a *spare*. A spare is a file that is ready to become
+//!   the next segment. It has been filled with zeros in advance, which the code calls *prewritten*. Writing records to it therefore changes
+//!   no file metadata that a sync would have to wait for.
 //! - `core-N.snapshot` is the last complete snapshot.
 //! - `core-N.snapshot.new` is a snapshot that is being written.
 //!
 //! A `.log` file is never renamed. Its header, and not its name, determines whether it is a segment and where it
-//! belongs in the log. The directory therefore does not change when a spare becomes a segment, or when a segment that a
-//! snapshot has replaced is reused as a spare. If the name mattered, each such change would need a sequence of renames
-//! and syncs that survives a power cut at every step.
+//! belongs in the log. The directory therefore does not change when a spare becomes a segment, or when an obsolete segment is reused as a
+//! spare. If the name mattered, each such change would need a sequence of renames and syncs that survives a power cut at every step.
 
 use super::aligned_blocks::{BLOCK, supports_direct_writes};
 use super::calls::{Call, Calls};
@@ -41,7 +40,7 @@ pub(super) struct LogDirectory {
     /// Set once the disk has refused a direct write.
     is_buffered: Cell<bool>,
     next_serial: u32,
-    /// Held while the log is open, because two writers would corrupt it.
+    /// This lock is held while the log is open, because two writers would corrupt the log.
     _lock: File,
 }
 
@@ -243,7 +242,7 @@ pub(super) fn has_snapshot(directory: &Path, core: u16) -> bool {
     directory.join(snapshot_name(core, false)).exists()
 }
 
-/// Returns an unpredictable salt.
+/// Returns an unpredictable salt for the checksums of records.
 pub(super) fn random_salt() -> u64 {
     let mut bytes = [0; 8];
     // SAFETY: `bytes` is valid for its length. If the call fails, the salt stays 0, which only removes the protection

@@ -1,8 +1,8 @@
 //! The disk format of logs and snapshots: a 64-byte header, followed by records that each have a length and a checksum.
 //!
-//! Recovery must distinguish two reasons for an invalid record. A *torn tail* is a last write that reached the disk
-//! only in part, which is normal after a power cut. Damage to records that were already durable must never be ignored.
-//! In addition, files are reused, so the end of the log may be followed by stale records.
+//! Recovery must distinguish two reasons for an invalid record. The first is a *torn tail*: the last write reached the disk only in part,
+//! which is normal after a power cut. The second is damage to records that were already durable, which must never be ignored. In addition,
+//! files are reused, so the end of the log may be followed by stale records.
 //!
 //! A record's checksum covers its position and the file's *salt*, a random number that clients cannot know. Neither
 //! stale data nor a client's payload can therefore pass as a record.
@@ -134,7 +134,7 @@ pub(super) enum Kind {
     /// Marks where the log was reopened. When this record was written, everything before it was already durable. The
     /// payload is the salt for later records.
     Reopened,
-    /// Ends a group. The payload is the position up to which the log was durable when this notice was written.
+    /// One of the three kinds of notice that the module's documentation describes.
     Notice,
     /// Ends a snapshot. Its payload is the position that the snapshot covers and the number of parts.
     SnapshotEnd,

@@ -76,7 +76,7 @@ enum Health {
     Full {
         is_waiting: bool,
     },
-    /// The segment was abandoned, and no spare segment is available yet to replace it.
+    /// The segment was abandoned, and no *spare* (a file that is prepared to become the next segment) is available yet.
     NoSpareSegment,
     Failed,
 }
@@ -141,7 +141,7 @@ impl GroupCommit {
         matches!(self.health, Health::Full { .. })
     }
 
-    /// Whether writing is blocked until a spare segment is available.
+    /// Whether writing is blocked until a spare segment replaces the abandoned one.
     pub(super) fn lacks_segment(&self) -> bool {
         self.health == Health::NoSpareSegment
     }

@@ -4,7 +4,7 @@
 use std::io;
 use std::os::fd::RawFd;
 
-/// The maximum size of one write in bytes. A larger group of records takes several writes and a separate sync.
+/// The maximum size of one write in bytes. A larger batch of records takes several writes and a separate sync.
 pub const WRITE_MAX: usize = 1024 * 1024;
 
 /// An operation for the disk. The bytes and the descriptor that it refers to stay valid until [`completed`](super::Log::completed) is

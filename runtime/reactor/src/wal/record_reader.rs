@@ -34,7 +34,7 @@ impl RecordReader {
     pub(super) fn record(&mut self, salt: u64, shift: u64, limit: u64) -> io::Result<Option<Kind>> {
         let rest = self.size - self.offset;
         let position = self.offset.wrapping_add(shift);
-        // Avoid reading past the limit, because that part of an abandoned segment may be unreadable.
+        // Avoid reading past the limit, because a failed write may have made that part of the file unreadable.
         if rest < PREFIX as u64 || position.saturating_add(PREFIX as u64) > limit {
             return Ok(None);
         }

@@ -1,6 +1,6 @@
-//! Recovery reads the last snapshot and then the later records, up to the first invalid one. An invalid record after
-//! the last durable group is a torn tail, which is normal after a power cut. An invalid record before that point means
-//! that the log is damaged, and recovery fails.
+//! Recovery reads the last snapshot and then the later records, up to the first invalid one. If that record was never durable, it is a
+//! *torn tail*: an incomplete last write, which is normal after a power cut. If it is known to have been durable, the log is damaged and
+//! recovery fails.
 
 use super::aligned_blocks::BLOCK;
 use super::disk_format::{
@@ -52,7 +52,7 @@ pub(super) struct FoundLog {
     pub(super) spares: Vec<String>,
     /// Files whose header cannot be read, and why.
     pub(super) broken: Vec<(String, ExitError)>,
-    /// The serial numbers of abandoned files that have been replaced.
+    /// The serial numbers of the files whose records were rewritten to another file after a failed write or sync.
     replaced: Vec<u32>,
     pub(super) replayed: Replayed,
 }
@@ -275,9 +275,9 @@ fn is_torn_at(path: &Path, length: u64, size: u64) -> io::Result<bool> {
     Ok(rest.iter().any(|byte| *byte != 0))
 }
 
-/// Fails if the invalid record at the offset `length` is damage and not a torn tail. Groups of records end with a *notice*, which holds the
-/// position up to which the log was durable at that time. This function searches the rest of the file for a notice that reports a durable
-/// position beyond the invalid record. Such a notice proves that the record had been durable.
+/// Fails if the invalid record at the offset `length` is damage and not a torn tail. Records are written in batches. A batch usually ends
+/// with a *notice*, which holds the position up to which the log was durable at that time. This function searches the rest of the file for
+/// a notice that reports a durable position beyond the invalid record. Such a notice proves that the record had been durable.
 fn refuse_if_was_durable(
     path: &Path,
     length: u64,

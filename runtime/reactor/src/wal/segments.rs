@@ -22,8 +22,8 @@ impl Segments {
         !self.spares.is_empty()
     }
 
-    /// Makes a spare the current segment. If the old segment was abandoned, the new one starts at the first record that
-    /// the failure may have damaged.
+    /// Makes a spare the current segment. If the old segment was abandoned after a failed write or sync (`is_given_up`), the new one starts
+    /// at the first record that the failure may have damaged.
     ///
     /// # Panics
     /// Panics if there is no spare.

@@ -26,8 +26,8 @@ pub(crate) struct Storage {
     has_refused: bool,
     /// Whether the warning about the missing data directory has been issued.
     is_missing_reported: bool,
-    /// The generations, which must be notified when this core commits its first snapshot. This is `None` if there are
-    /// no earlier generations to remove.
+    /// Logs that were written with a different number of cores or an older version are removed once every core has a new snapshot.
+    /// `Generations` must therefore be notified when this core commits its first snapshot. This is `None` if there are no such logs.
     pub(super) generations: Option<Arc<Generations>>,
     is_full_reported: bool,
     /// Why the last snapshot failed, if it did.
@@ -126,7 +126,7 @@ impl Storage {
 
     /// Returns the exit message for a service that has failed. `why` is the service's own reason. It can be misleading, because a missing
     /// data directory looks like a failed disk to the service. If the service tried to store data without a data directory, the message
-    /// therefore reports that first.
+    /// therefore reports the missing directory first.
     pub(crate) fn explain_failure(&self, why: &str) -> String {
         if self.is_missing_reported {
             format!("{} (the service then failed with: {why})", no_data())

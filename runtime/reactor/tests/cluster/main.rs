@@ -1,6 +1,6 @@
 //! Tests of the links (TCP connections) between cluster nodes, with each node in a real process. Messages must arrive in order and without
-//! gaps while a link is up. A failed link must be reported and must reconnect. A wrong key must be refused with a warning, and a network
-//! partition must be detected.
+//! gaps while a link is up. A failed link must be reported and must reconnect. A wrong cluster key must be refused with a warning, and a
+//! network partition must be detected.
 //!
 //! Each node is another run of this binary. The last test partitions network namespaces that are joined by a bridge, so
 //! it needs root and `ip` (Debian: iproute2).
@@ -139,8 +139,8 @@ fn outdated() {
     send(&mut new, [1, 2, 1]);
     cluster.wait(0, "the first message of the new link", |_| cluster.received(0, 1) == 2);
     send(&mut old, [1, 1, 2]);
-    // The test cannot observe when the node drops a message. So keep sending on the new link until the node has surely
-    // read the message on the old link.
+    // The test cannot observe when the node drops a message. So keep sending on the new link for long enough that the node must have read
+    // the old link's message.
     for number in 2..=40 {
         std::thread::sleep(Duration::from_millis(5));
         send(&mut new, [1, 2, number]);

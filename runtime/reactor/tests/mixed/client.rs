@@ -115,7 +115,7 @@ impl Client {
             }
             cx.set_timer(TICK, TICK_PERIOD);
         } else {
-            // Send a single request, so that nothing else wakes the server.
+            // Send a single request, so that no other request wakes the server and hides a lost wake-up.
             self.send_request(cx);
             cx.set_timer(TICK, Duration::from_millis(self.rng.between(1, PAUSE_MAX_MS)));
         }

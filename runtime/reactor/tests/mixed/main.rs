@@ -1,6 +1,6 @@
 //! A soak test that combines thousands of connections, messages between cores, timers, a log, a child process with endless output, and
-//! quiet periods in which the cores sleep. If a core misses a wake-up, a response is slow. The test fails on any slow response that a pause
-//! of the machine does not explain.
+//! quiet periods in which the cores sleep. If a core misses a wake-up, a response is slow. A slow response fails the test, unless the CPUs
+//! were unavailable for long enough to explain it.
 //!
 //! The test binary runs itself as the server, so that the supervisor is forked before any thread exists. For a full-length run:
 //! `RINGWISE_MIXED_SECONDS=600 RINGWISE_MIXED_CONNECTIONS=10000 cargo test --release -p reactor --test mixed`.

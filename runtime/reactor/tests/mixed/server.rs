@@ -14,7 +14,8 @@ use std::time::Duration;
 
 /// The size of a request or response: the request's kind, followed by bytes that the server echoes.
 pub(crate) const FRAME: usize = 16;
-/// The kinds of requests, as given by their first byte.
+/// The first byte of a request selects how the server responds: `E` at once, `H` through another core, `T` after a timer, and `L` after a
+/// log write.
 pub(crate) const KINDS: [u8; 4] = [b'E', b'H', b'T', b'L'];
 /// The delay before a `T` request is answered.
 pub(crate) const TIMER: Duration = Duration::from_millis(10);

@@ -1,4 +1,5 @@
-//! Runs each job on the core that owns the job's data, and returns the result to the future that awaits it.
+//! A *job* is a closure with which a handler accesses a table or a core's state. This module runs each job on the core that owns the data,
+//! and returns the result to the handler's future.
 
 use super::error::HttpError;
 use super::handle::{Caller, Change, Core, Job, Outcome, Store};
@@ -48,8 +49,8 @@ impl<S: 'static> Calls<S> {
         self.receive(from, parcel.open().expect("an app sends only envelopes"), cx);
     }
 
-    /// A job's result is held back until the data that the job read or wrote is durable. If such a result is ready, this method sends
-    /// it to the core that requested the job. Returns false if no result is ready.
+    /// A job's result is held back until the data that the job read or wrote is durable. This method takes one result whose data has become
+    /// durable, and sends it to the core that requested the job. Returns false if there is no such result.
     pub(super) fn release_durable(&mut self, cx: &mut impl Context) -> bool {
         let Some((caller, outcome)) = self.store.released() else { return false };
         self.send(caller.core, Envelope::Result(caller.call, outcome), cx);

@@ -21,7 +21,7 @@ use web::client::{ClientError, ClientRequest, ClientResponse};
 pub(super) type AnyValue = Box<dyn Any + Send>;
 pub(super) type Outcome = Result<AnyValue, HttpError>;
 
-/// This core's share of all tables. The map also holds back the results of jobs until the data on which they depend is durable.
+/// This core's share of all tables. The map also holds back the result of a `Job` until the data that the job read or wrote is durable.
 pub(super) type Store = DurableMap<(Caller, Outcome)>;
 
 /// Identifies the future that awaits a [`Job`].
@@ -263,7 +263,7 @@ impl<S> fmt::Debug for Core<S> {
     }
 }
 
-/// Releases a timer when it is dropped.
+/// A guard that cancels its timer on drop.
 struct Sleep<S> {
     core: Core<S>,
     key: SleepKey,

@@ -30,7 +30,7 @@ const CONTINUE_DELAY: Duration = Duration::from_micros(1);
 
 const WAKE_TIMER: TimerId = TimerId(0);
 const SHUTDOWN_TIMER: TimerId = TimerId(1);
-/// Expires when another thread has woken a task.
+/// Fires when another thread has woken a task, so that this core polls the task.
 const THREAD_TIMER: TimerId = TimerId(2);
 
 /// One core's instance of an [`App`]. Tests use it as the service type when they run the app in a [simulation](crate::guide::web#testing).

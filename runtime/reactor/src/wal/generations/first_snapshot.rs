@@ -1,7 +1,7 @@
 //! Gives a new data directory its initial contents, before the service starts.
 //!
-//! The contents are stored as the snapshot of generation 0, which has one core. The snapshot is written under a
-//! temporary name, and is renamed when it is complete.
+//! A *generation* is a subdirectory with the logs of a fixed number of cores. The initial contents are stored as the snapshot of generation
+//! 0, which has one core. The snapshot is written under a temporary name, and is renamed when it is complete.
 //!
 //! Cores create their logs before they serve clients. A directory without logs has therefore never served a client, and its initial
 //! contents may safely be written again.

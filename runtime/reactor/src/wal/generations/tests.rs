@@ -1,4 +1,5 @@
-//! Tests that reopen a node's logs with different numbers of cores.
+//! Tests that reopen a node's logs with different numbers of cores. Each change of the number starts a *generation*, which is a new
+//! directory of logs.
 
 use super::*;
 use crate::wal::DiskQueue;

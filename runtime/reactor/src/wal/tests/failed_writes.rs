@@ -16,7 +16,7 @@ struct Work<'a> {
     /// The positions of all records. `durable` is the number of them that are durable.
     positions: Vec<LogPosition>,
     durable: usize,
-    /// The file, offset and length of each write that the current group has issued so far.
+    /// The file, offset and length of each write so far of the current *group*, a batch of records that become durable together.
     writes: Vec<(i32, u64, usize)>,
     /// True from an injected failure until the next group is durable. No failure is injected during that time, because a second failure
     /// would stop the log permanently.

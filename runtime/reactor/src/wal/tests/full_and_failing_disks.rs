@@ -34,7 +34,7 @@ fn a_full_disk_is_reported_once_and_loses_nothing() {
     }
 }
 
-/// Performs the writes of the current group, but not the sync that follows them. Returns the offsets of the writes.
+/// Performs the writes of the current group (batch) of records, but not the sync that follows them. Returns the offsets of the writes.
 fn written(log: &mut Log) -> Vec<u64> {
     let mut offsets = Vec::new();
     while let Some(Operation::Write { offset, .. }) = log.next_operation(DiskQueue::Records) {

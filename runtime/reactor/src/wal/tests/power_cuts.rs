@@ -35,8 +35,8 @@ struct Work {
     snapshots: Vec<(LogPosition, usize)>,
     promises: Vec<Promise>,
     disk: Rng,
-    /// True from an injected failure until the next group is durable. No failure is injected during that time, because a second failure
-    /// would stop the log permanently.
+    /// True from an injected failure until the next batch of records is durable. No failure is injected during that time, because a second
+    /// failure would stop the log permanently.
     has_just_failed: bool,
     bug: Bug,
 }

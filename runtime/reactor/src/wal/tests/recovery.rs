@@ -174,7 +174,7 @@ fn stale_records_after_the_end_are_never_recovered() {
     drop(log);
     let path = directory.only_segment();
     let mut bytes = fs::read(&path).unwrap();
-    // The first record of the last group is lost, but the later ones reached the disk.
+    // The first record of the last write is lost, but the later ones reached the disk.
     let lost = durable..durable + PREFIX + record(3).len();
     bytes[lost].fill(0);
     fs::write(&path, &bytes).unwrap();
