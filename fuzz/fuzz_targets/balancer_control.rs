@@ -1,5 +1,6 @@
-//! Fuzzes the request bodies of `/add` and `/rm`. Each body must be accepted or refused without a panic. The body of an error response must
-//! be one line of JSON, and the names of added replicas must be valid host names.
+//! Fuzzes the request bodies of the balancer's `/add` and `/rm` endpoints, which add and remove replicas. Each body must be accepted or
+//! refused without a panic. The body of an error response must be one line of JSON, and the names of added replicas must be valid host
+//! names.
 #![no_main]
 
 use balancer::control::{self, ControlError, replica_names};

@@ -48,8 +48,8 @@ impl Cluster {
         cluster
     }
 
-    /// Carries out a group's pending effects. A log write does not become durable here. That happens in `step`, when the fuzz input selects
-    /// the action that calls `on_logged`.
+    /// Performs the log writes, sends and snapshots that the `Group` of node `at` has requested. A log write becomes durable only later, in
+    /// `step`, when the fuzz input selects the action that calls `on_logged`.
     fn work(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         if node.is_halted {
@@ -95,7 +95,7 @@ impl Cluster {
         self.work(at);
     }
 
-    /// Calls `act` on a group, unless its node has halted.
+    /// Calls `act` on the `Group` of node `at`, unless that node has halted.
     fn with(&mut self, at: usize, act: impl FnOnce(&mut Group, Instant)) {
         if !self.nodes[at].is_halted {
             act(&mut self.nodes[at].group, self.now);

@@ -19,7 +19,7 @@ fn read(bytes: &[u8]) -> Outcome<String, String> {
     pieces::text(read)
 }
 
-/// Checks that a list of tasks or reports encodes back to the same bytes. Each list has only one encoding.
+/// Checks that a list of tasks or of task results encodes back to the same bytes. Each list has only one encoding.
 fn check_round_trip(message: &Frame<'_>, bytes: &[u8]) {
     assert!(bytes.len() >= HEADER);
     let mut written = Vec::new();

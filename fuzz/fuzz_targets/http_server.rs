@@ -29,7 +29,7 @@ struct Session {
     cx: TestContext,
     left: Vec<u8>,
     asked: u64,
-    /// Requests to be answered later, with their number.
+    /// Requests to be answered later, each with its sequence number on the connection.
     later: Vec<(RequestId, u64)>,
     /// The request whose body is being streamed.
     parts: Option<(RequestId, u64)>,
@@ -148,7 +148,8 @@ fuzz_target!(|bytes: &[u8]| {
     let mut whole = Session::new();
     whole.receive(bytes);
     whole.check();
-    // Derive the split points from the HTTP bytes instead of reading them from a prefix, so that the files in the corpus remain plain HTTP.
+    // Derive the split points from the HTTP bytes instead of reading them from extra bytes at the start of the fuzz input, so that the
+    // files in the corpus remain plain HTTP.
     let mut session = Session::new();
     let mut rest = bytes;
     while let Some(first) = rest.first() {

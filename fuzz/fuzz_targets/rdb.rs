@@ -1,9 +1,8 @@
 //! Fuzzes the RDB reader, and the packed encodings in which dht stores the values that it has read.
 //!
-//! The first byte of the input selects an RDB version, and the next seven bytes select commands. The rest is the body of a DUMP
-//! payload. The body is parsed both as the contents of an RDB file and as a payload for RESTORE. If RESTORE accepts the payload,
-//! the selected commands modify the value. The modified value is then dumped and restored, and must be unchanged by that round
-//! trip.
+//! The first byte of the input selects an RDB version, and the next seven bytes select commands. The remaining bytes are parsed both as the
+//! contents of an RDB file and, with the version and a checksum appended, as a payload for RESTORE. If RESTORE accepts the payload, the
+//! selected commands modify the value. The modified value is then dumped and restored, and must be unchanged by that round trip.
 #![no_main]
 
 use dht::import::{Loaded, Loader, RdbReader, RdbRecord};

@@ -1,5 +1,5 @@
 //! Fuzzes the scheduler's log entries and snapshots, as read from disk or received from another node. Any entry that
-//! parses must round-trip, and a store must be able to apply it without a panic.
+//! parses must round-trip, and a `JobStore` must be able to apply it without a panic.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,8 +1,8 @@
 //! A web server with known response times, for checking the accuracy of a load generator: `known_times [CORE]`.
 //!
-//! Of every hundred requests, 80 are answered after 10 ms, 13 after 20 ms, 6 after 40 ms, and one is never answered. If
-//! a core is given, the server spins on that core instead of sleeping, because the wake-up latency would add to each
-//! response time. `scripts/clients/loadgen_known_times.py` uses this server.
+//! Of every hundred requests, 80 are answered after 10 ms, 13 after 20 ms, 6 after 40 ms, and one is never answered. If `CORE` is given,
+//! the server is pinned to that CPU and spins instead of sleeping, because the wake-up latency would add to each response time.
+//! `scripts/clients/loadgen_known_times.py` uses this server.
 
 use machine::{ConnId, Context, Input, Instant, ListenerId, Listening, Service, TimerId};
 use reactor::{ExitError, RuntimeConfig};

@@ -58,8 +58,8 @@ pub(super) struct ClusterNode {
     queue: VecDeque<QueuedRequest>,
     /// Why the last dial failed, if the node has no open connection.
     pub(super) dial_error: Option<ErrorKind>,
-    /// The last time that the node was unreachable, left a request unanswered for too long, or replied with `MOVED` or `CLUSTERDOWN`. Each
-    /// of these events makes the node *suspect*, which means that its slots may have moved to another node.
+    /// The last time that the node was unreachable, left a request unanswered for too long, lost a connection, or replied with `MOVED` or
+    /// `CLUSTERDOWN`. Each of these events makes the node *suspect*, which means that its slots may have moved to another node.
     pub(super) suspect_at: Instant,
     /// The indices of closed connections to this node. They are not dialled until `is_needed` returns true again.
     pub(super) parked: Vec<u32>,
@@ -77,8 +77,8 @@ impl ClusterNode {
         }
     }
 
-    /// Returns whether the node owns slots or has queued requests. A node loses its slots in a failover or when it is
-    /// drained.
+    /// Returns whether the node owns slots or has queued requests. A node loses its slots in a failover or when they are migrated to other
+    /// nodes.
     pub(super) fn is_needed(&self) -> bool {
         self.slots > 0 || !self.queue.is_empty()
     }

@@ -104,8 +104,8 @@ impl Connections {
         self.all.len() as u32
     }
 
-    /// Returns the number of requests that a closed loop keeps in flight. Connections to nodes that are added later do not increase this
-    /// number, so that the load stays the same when a cluster changes.
+    /// Returns the number of requests that a closed-loop run (a run without `--rate`) keeps in flight. Connections to nodes that are added
+    /// later do not increase this number, so that the load stays the same when a cluster changes.
     pub(super) fn capacity(&self) -> usize {
         self.initial_count * self.depth
     }
@@ -123,7 +123,7 @@ impl Connections {
         self.nodes[usize::from(node)].open > 0
     }
 
-    /// Sets the pipeline depth for the next stage.
+    /// Sets the pipeline depth for the next stage of the run, such as preloading the keys.
     pub(super) fn set_depth(&mut self, depth: usize) {
         self.depth = depth;
     }
@@ -212,8 +212,8 @@ impl Connections {
         self.queue_if_free(index);
     }
 
-    /// Records a sent request without changing the queue of free connections. This is used, for example, for the `ASKING` command that is
-    /// sent on a connection just before a redirected request.
+    /// Records a sent request without changing the queue of free connections. An example is the `ASKING` command, which is sent just before
+    /// a redirected request.
     pub(super) fn on_sent_before(&mut self, index: u32, request: Request) {
         self.all[index as usize].in_flight.push_back(request);
         self.in_flight += 1;

@@ -1,6 +1,6 @@
 //! Decides which connections to dial and when. The number of dials in flight is limited, so that the server's listen backlog does not
-//! overflow. An overflow delays a connection by a second, and that delay would be measured as server latency. If `--ramp` is given, the
-//! dials are also spaced out at that rate.
+//! overflow. After an overflow, TCP waits a second before it retries the handshake, and that delay would be measured as server latency. If
+//! `--ramp` is given, the dials are also spaced out at that rate.
 //!
 //! The kernel completes a handshake before the server accepts the connection. A completed handshake therefore does not show that the
 //! connection has left the backlog. For this reason, a dial that is made before the run stays in flight until the server has replied to a

@@ -48,8 +48,8 @@ struct Query {
 /// One node's view of the cluster.
 pub(super) struct FetchedMap {
     pub(super) ranges: Vec<SlotRange>,
-    /// The start time of the previous query. This map can reassign a slot only if the slot's current owner was marked as suspect after that
-    /// time.
+    /// The start time of the previous query. This map can reassign a slot only if the slot's current owner has become suspect since that
+    /// time. A node becomes suspect when, for example, it is unreachable or replies with `MOVED`.
     pub(super) suspects_after: Instant,
 }
 

@@ -71,7 +71,8 @@ impl Request {
         Self { due, ready: due, sent, operation, purpose: Purpose::Operation, measured, redirects: 0 }
     }
 
-    /// Creates a request for preloading or reading back. It is due immediately and is not measured.
+    /// Creates a request that writes a key before the run, or reads a key back after the run. The request is due immediately and is not
+    /// measured.
     pub(super) fn unmeasured(operation: Operation, now: Instant) -> Self {
         Self::new(operation, now, now, false)
     }

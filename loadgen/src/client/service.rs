@@ -1,6 +1,6 @@
 //! The client service of one core. This file receives the events and dispatches them.
 //!
-//! To avoid distorting the measurement, the client allocates nothing per request, uses one tick per core instead of a
+//! To avoid distorting the measurement, the client allocates nothing per request, uses one periodic timer per core instead of a
 //! timer per request, and reads the replies that have arrived before it sends new requests.
 
 mod cluster;
@@ -42,7 +42,7 @@ const END_TIMER: TimerId = TimerId(2);
 /// Fires when the next dial is due.
 const RAMP_TIMER: TimerId = TimerId(3);
 
-/// The status that Node.js and HAProxy send before they close an idle connection.
+/// The HTTP status that Node.js and HAProxy send before they close an idle connection.
 const REQUEST_TIMEOUT_STATUS: u16 = 408;
 
 #[derive(Debug)]
@@ -141,8 +141,8 @@ impl Service for Client {
     }
 
     fn on_ready(&mut self, cx: &mut impl Context<Message = Message>) {
-        // Allocating the connections took time. Restart the clocks, so that this time neither counts towards the ramp
-        // nor is reported as a stall.
+        // Allocating the connections took time. Restart the dialler and the stall detector, so that the dials do not begin behind the
+        // schedule of `--ramp`, and the delay is not reported as a stall.
         self.dialler = Dialler::new(&self.load, self.connections.count(), self.core, self.cores, cx.now());
         self.stalls = StallDetector::new(cx.now());
         cx.set_timer(TICK_TIMER, TICK);
@@ -246,9 +246,9 @@ impl Service for Client {
         match message {
             ArchivedMessage::StageFinished { connections } => {
                 match self.barrier.core_finished(connections.to_native()) {
-                    // The run must not start until the other machines are ready too. To wait for them, this core requests a configuration
-                    // reload. In an agent's run, the reload function blocks until the coordinator starts the run. The runtime then calls
-                    // `on_reload`.
+                    // With `--agents`, the run is spread over several machines, and must not start until all of them are ready. To wait for
+                    // them, this core requests a configuration reload. `loadgen agent` has installed a reload function that blocks until
+                    // the coordinating machine starts the run. The runtime then calls `on_reload`.
                     Some(Stage::Running) if self.load.core_range.is_some() => cx.reload_config(),
                     Some(stage) => self.begin_on_all_cores(stage, cx),
                     None => {}

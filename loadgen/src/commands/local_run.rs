@@ -41,8 +41,8 @@ pub(super) fn run_locally(
     Ok((clients.into_iter().map(|client| client.result).collect(), busy))
 }
 
-/// Returns the cores to run on, and whether to pin the workers. Except on an agent, a run uses no more cores than it has connections,
-/// because a core without a connection could not preload its keys.
+/// Returns the CPUs to run on, and whether to pin the worker threads to them. Except in `loadgen agent`, a run uses no more cores than it
+/// has connections, because a core without a connection could not preload its keys.
 ///
 /// Most web servers use few cores, and a loadgen worker that shares a core with the server can halve the server's
 /// throughput. If the target is a web server on this machine, loadgen therefore starts workers for only half of the

@@ -81,7 +81,7 @@ pub(super) fn measure(plan: RunPlan) -> Result<Report, ExitError> {
     Err(ExitError { status: STATUS_UNREACHABLE, sentence })
 }
 
-/// Writes the output files requested by the options, and prints the events.
+/// Writes the output files requested by the options, and prints the events that the user reported with `--events`.
 pub(super) fn write_files(report: &Report) -> Result<(), ExitError> {
     let args = &report.plan.args;
     let events = match &args.events {

@@ -17,7 +17,8 @@ use std::path::PathBuf;
 
 /// The exit status if the server's limit was not found, for example because the generator was the bottleneck or no rate met the objective.
 const STATUS_NOT_FOUND: u8 = 9;
-/// A trial whose result is `Trial::Unsure` is repeated at most this many times. The search then uses the result of the last attempt.
+/// A trial is one run at a fixed rate. If its result is `Trial::Unsure`, the trial is repeated at most this many times. The search then
+/// uses the result of the last attempt.
 const REPEATS_MAX: usize = 1;
 /// The first rate to try, in requests per second.
 const START_RATE: f64 = 1_000.0;

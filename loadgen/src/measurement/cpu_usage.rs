@@ -1,4 +1,4 @@
-//! Measures the utilization of the busiest worker.
+//! Measures the CPU utilization of loadgen's busiest worker thread.
 
 use machine::Metrics;
 use std::collections::BTreeMap;

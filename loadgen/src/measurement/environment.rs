@@ -1,5 +1,5 @@
 //! Describes the machine of a run, using /proc and /sys. The description has the machine's background load, and the
-//! properties that must match for two results to be comparable. Texts that cannot be read are `unknown`.
+//! properties that must match for two results to be comparable. A string field that cannot be read is set to `unknown`.
 
 use super::cpu_usage::TICKS_PER_SECOND;
 use serde::Serialize;

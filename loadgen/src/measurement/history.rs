@@ -18,7 +18,7 @@ pub(super) const NEVER: u64 = u64::MAX;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct HistoryEntry {
     pub(crate) key: u64,
-    /// The version that was written or read, or [`NO_VALUE`] if the key was missing.
+    /// The version number that identifies the value that was written or read, or [`NO_VALUE`] if the key was missing.
     pub(crate) version: u64,
     /// The call time in nanoseconds, on the core's clock.
     pub(crate) called: u64,

@@ -94,8 +94,8 @@ impl Latencies {
     }
 }
 
-/// A histogram as pairs of value and count. No precision is lost, so the coordinator can merge histograms from agents
-/// exactly as it would merge local ones.
+/// A histogram as pairs of value and count. No precision is lost, so histograms from other machines (`loadgen agent`) can be merged exactly
+/// like local ones.
 type Counts = Vec<(u64, u64)>;
 
 /// Older agents send a histogram of the generator delay at this index of their list of histograms. To keep the other indices compatible,

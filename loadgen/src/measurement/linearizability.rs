@@ -57,7 +57,7 @@ fn zone(of_version: &[HistoryEntry]) -> Result<Option<Zone>, String> {
     let reads = &of_version[usize::from(write.is_some())..];
     let (called, returned) = match (version, write) {
         (0, _) => (0, Some(0)),
-        // Every key is preloaded, so none can be missing.
+        // Every key is written with version 0 before the run, so none can be missing.
         (NO_VALUE, _) => return wrong(&of_version[0], "found nothing"),
         (_, None) => {
             return wrong(&of_version[0], &format!("saw version {version}, which was never written"));

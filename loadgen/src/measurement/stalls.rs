@@ -1,5 +1,5 @@
-//! Detects stalls by measuring how late each tick of a periodic timer is. A stall is a period in which the machine keeps a worker off its
-//! CPU.
+//! Detects stalls by measuring how late each tick of a periodic timer is. A stall is a period in which the machine keeps a loadgen thread
+//! off its CPU.
 
 use machine::Instant;
 use std::time::Duration;
@@ -10,7 +10,7 @@ pub(crate) const TICK: Duration = Duration::from_millis(1);
 /// of this length.
 const LATE_MAX: Duration = Duration::from_millis(1);
 /// A tick is also late when the core is busy, which is not a stall. To estimate how long the core was busy, the detector assumes that each
-/// request and each reply took this long, including system calls. This is twice the actual cost.
+/// request and each reply took this long, including system calls. The value is twice the actual cost.
 const WORK_MAX: Duration = Duration::from_micros(10);
 /// The additional processing time that is assumed for each KiB received.
 const WORK_MAX_KIB: Duration = Duration::from_micros(1);

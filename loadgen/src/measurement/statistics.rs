@@ -1,6 +1,6 @@
-//! The measurements of one core, which can be merged with the measurements of other cores. Recording a request does not allocate. Agents
-//! send the statistics to the coordinator as JSON, without the history. The field names in the JSON are fixed by version 1 of the agent
-//! protocol, which is why some fields have a `serde(rename)`.
+//! The measurements of one core, which can be merged with the measurements of other cores. Recording a request does not allocate. In a
+//! distributed run, each agent sends its statistics, except `history`, to the coordinating machine as JSON. The field names in the JSON are
+//! fixed by version 1 of the agent protocol, which is why some fields have a `serde(rename)`.
 
 use super::errors::{ErrorCounts, ErrorKind};
 use super::history::History;
@@ -27,7 +27,7 @@ pub(crate) struct Statistics {
     /// The number of bytes received, including replies to unmeasured requests.
     #[serde(default)]
     pub(crate) received: u64,
-    /// The value of `received` at the first tick of the measurement, or `None` if the measurement ended before that
+    /// The value of `received` at the first timer tick of the measurement, or `None` if the measurement ended before that
     /// tick.
     #[serde(default)]
     pub(crate) received_before: Option<u64>,
@@ -55,7 +55,7 @@ pub(crate) struct Statistics {
     pub(crate) connected: u64,
     /// The duration of the measurement, or `None` if the run never began.
     pub(crate) measured: Option<Duration>,
-    /// Requests that were due during the measurement, or `None` in a closed loop.
+    /// Requests that were due during the measurement, or `None` if the run has no `--rate`.
     pub(crate) offered: Option<u64>,
     /// The time for which this core was stalled during the measurement. Merging keeps the maximum.
     pub(crate) stalled: Duration,

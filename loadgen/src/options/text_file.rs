@@ -7,8 +7,8 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
-/// The maximum file size. It is well above the limit on the total size of all requests, so a file is this large only if it was given
-/// by mistake, such as `/dev/zero`.
+/// The maximum file size. It is well above the 16 MiB that the URLs, headers and bodies of an HTTP load may add up to, so a file is this
+/// large only if it was given by mistake, such as `/dev/zero`.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// The byte order mark of UTF-8.

@@ -37,7 +37,8 @@ fn whole_body(mut bytes: Vec<u8>, content_type: &str) -> Result<Vec<u8>, String>
     if content_type.contains("utf-16") || content_type.contains("application/octet-stream") {
         return Ok(bytes);
     }
-    // A binary file can happen to be valid UTF-16, but it rarely decodes to ASCII characters. Treat the file as text only if it does.
+    // A binary file can happen to be valid UTF-16, but it rarely decodes to ASCII characters. Treat the file as text only if the decoded
+    // result contains some ASCII.
     let is_text = |text: String| !is_binary(text.as_bytes()) && text.bytes().any(|byte| byte.is_ascii());
     if decode_utf16(&bytes).is_some_and(is_text) {
         return Err("the file is UTF-16 text, which few servers accept: save it as UTF-8, or send it unchanged with a \

@@ -121,7 +121,7 @@ impl HttpRequest {
     }
 
     /// Returns the URL weights and every head and body except the first. These bytes go into the hash that identifies a run's
-    /// operations, so that two loads get different hashes even if their first requests are the same.
+    /// operations, so that two loads get different hashes even if they differ only in later URLs or bodies.
     pub(crate) fn variants(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         let others = self.heads.iter().skip(1).chain(self.bodies.iter().skip(1));

@@ -58,8 +58,8 @@ pub(crate) fn record_transactions(
     let run = Run { plan, start: Instant::now(), schedule };
     let mut clients: Vec<_> = (0..args.connections as u32).map(|number| Client::new(number, &run)).collect();
 
-    // The recorded duration ends when the first client stops. The other clients may still be waiting for a timeout, and that time must not
-    // count as an outage.
+    // The recorded duration ends when the first client stops. The other clients may still be waiting for replies that will time out, and
+    // that wait must not count as an outage.
     let duration = in_parallel(&mut clients, Client::send_load).into_iter().min().unwrap_or_default();
     let key_count = run.schedule().generator.key_count();
     let next_key = AtomicU32::new(0);

@@ -1,8 +1,9 @@
 //! Sends each request to the cluster node that owns its key, and resends it after a redirect.
 //!
 //! If a node refuses connections, its requests fail immediately, so that the other nodes still get their load. A request for a busy or
-//! silent node waits in that node's queue. At a fixed rate, the queue does not affect the load on other nodes. In a closed loop, queued
-//! requests count as in flight, so a slow node throttles the load as it would throttle real clients.
+//! silent node waits in that node's queue. At a fixed rate, the queue does not affect the load on other nodes. In a closed loop (without
+//! `--rate`), the number of requests in flight is fixed. Queued requests count as in flight, so a slow node throttles the load as it would
+//! throttle real clients.
 
 use super::Client;
 use crate::client::cluster_routing::{QueuedRequest, REDIRECTS_MAX, Redirect};
@@ -134,7 +135,8 @@ impl Client {
     pub(super) fn discard_backlog(&mut self, now: Instant) {
         let Some(routing) = &mut self.routing else { return };
         for request in routing.truncate(self.connections.capacity()) {
-            // Reset `ready`, so that the time spent waiting for a connection does not count as a delay of the generator.
+            // The time between `ready` and `sent` counts as a delay of the generator. Make that time zero, because the request was waiting
+            // for a connection.
             self.record_failure(ErrorKind::Unsent, &Request { ready: now, sent: now, ..request }, now);
         }
     }

@@ -32,7 +32,7 @@ struct ClusterState {
     /// Whether the nodes answer CLUSTER SLOTS.
     has_map: bool,
     map_queries: u64,
-    /// The delay before each reply. It limits the rate of a closed loop, which keeps the simulation fast.
+    /// The delay before each reply. It limits the request rate of a run without `--rate`, which keeps the simulation fast.
     reply_delay: Duration,
 }
 
@@ -297,7 +297,7 @@ fn requests_for_a_silent_master_move_to_its_successor_before_the_timeout() {
     cluster.state.borrow_mut().silent = Some(0);
     cluster.move_slots(0, 3);
     let result = cluster.finish();
-    // Only the three requests that the old master has received are lost.
+    // The run sends 600 requests per second for six seconds. Only three are lost: one on each connection to the old master.
     assert_eq!((result.answered, result.errors.of(ErrorKind::Timeout)), (3597, 3));
     assert!(result.timeline.rows()[2].answered() > 590);
 }

@@ -122,8 +122,8 @@ impl Client {
         }
     }
 
-    /// Handles a graceful close by queueing the unanswered requests to be resent. The server has answered at least one
-    /// request on this connection, so each new connection makes progress and resending cannot go on forever.
+    /// Handles a graceful close by queueing the unanswered requests to be resent. If there are such requests, the server has answered an
+    /// earlier request on this connection, so each new connection makes progress and resending cannot go on forever.
     pub(super) fn on_graceful_close(&mut self, index: u32) {
         let unanswered = self.connections.on_close(index).1;
         // Set the redirect count to at least 1, so that the resent request keeps its original send time. The send time is updated only for

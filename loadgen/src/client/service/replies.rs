@@ -91,7 +91,8 @@ impl Client {
         self.result.record_failure(kind, times, request.measured);
     }
 
-    /// Counts the errors of a lost connection. If the connection had been established, it is reopened.
+    /// Counts the errors of a lost connection or a failed dial. A lost connection is reopened if the current stage still sends new
+    /// requests.
     ///
     /// The first request in flight fails with `kind`, and the other requests count as lost. However, if `kind` is a timeout, all requests
     /// count as timeouts.
@@ -163,7 +164,8 @@ impl Client {
     }
 }
 
-/// Returns the version of `key` that a reply contains, or `None` if the reply is invalid.
+/// Returns the version number that is embedded in the reply's value. Returns `NO_VALUE` if the key is missing, or `None` if the reply is
+/// invalid.
 fn version_in(reply: Reply<'_>, key: u64, sizes: &ValueSizes) -> Option<u64> {
     match reply {
         Reply::Value(value) if check_value(value, key, sizes) == ValueCheck::Right => value_version(value),

@@ -1,4 +1,5 @@
-//! Sends the requests of each stage on the connections that are free.
+//! Sends the requests of each stage of a run on the connections that are free. The keys are written before the measurement (preloading),
+//! and may be read back after it.
 
 use super::{Client, PACING_TIMER};
 use crate::client::message::Message;
@@ -9,7 +10,7 @@ use crate::options::OperationKind;
 use crate::plan::{NextRequest, Operation, Stage, value_size, write_key, write_value};
 use machine::{ConnId, Context, Instant};
 
-/// The maximum number of requests sent per event. The rest are sent in the next event loop turn, after pending replies
+/// The maximum number of requests that one call to `send_due` sends. The rest are sent in the next event loop turn, after pending replies
 /// are read.
 const BURST_MAX: usize = 1024;
 /// Preloading limits its requests in flight so that their values add up to at most this many bytes. One request is always allowed.

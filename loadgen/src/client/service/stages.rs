@@ -1,5 +1,5 @@
-//! Moves one core through the stages of a run. Event handlers end with a call to [`Client::advance`], which does the
-//! work that the current stage allows.
+//! Moves one core through the stages of a run: connecting, preloading the keys, running, draining the requests in flight, and reading the
+//! keys back. Event handlers end with a call to [`Client::advance`], which does the work that the current stage allows.
 
 use super::{Client, END_TIMER, PACING_TIMER, RAMP_TIMER, TICK_TIMER};
 use crate::client::dialler::{NextDial, dial};

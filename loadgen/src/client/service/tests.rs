@@ -177,7 +177,8 @@ fn a_fixed_rate_sends_each_request_when_it_is_due() {
 }
 
 /// The server stalls for 200 ms of every 2 s, so one request in ten is due during a stall. If the generator skipped the requests that it
-/// could not send during a stall (coordinated omission), it would see only one slow request in two hundred.
+/// could not send during a stall (coordinated omission), only one request on each of the ten connections would be slow. That is about one
+/// request in two hundred.
 #[test]
 fn server_stall_adds_to_the_response_time_of_every_request_due_during_it() {
     let load = Load { rate: per_second(1_000), duration: Some(seconds(20)), ..load() };

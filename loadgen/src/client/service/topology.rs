@@ -73,8 +73,8 @@ impl Client {
         self.connect_needed_nodes(cx);
         for request in queued {
             let node = self.node_for(&request);
-            // Reset `ready`, so that the time spent waiting for the slot's previous owner does not count as a delay of
-            // the generator.
+            // The time from `ready` until the request is sent counts as a delay of the generator. Reset `ready` to exclude the wait for the
+            // slot's previous owner.
             let request = Request { ready: cx.now(), ..request };
             if let Some(routing) = &mut self.routing {
                 routing.push(node, QueuedRequest { request, asking: false });

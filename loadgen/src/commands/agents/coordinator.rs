@@ -1,4 +1,4 @@
-//! Runs the load on agents and collects their results.
+//! The coordinator of a distributed run. It runs the load on agents (`loadgen agent` processes), and collects their results.
 
 use super::handshake::{handshake, read_key};
 use super::messages::{FromAgent, PREPARE_TIMEOUT, REPLY_TIMEOUT, ToAgent, receive, send};

@@ -1,5 +1,5 @@
-//! The handshake between a coordinator and an agent. If a key is configured, both sides prove that they have the key before they accept any
-//! other message. The connection is not encrypted.
+//! The handshake between a coordinator (`loadgen run --agents`) and an agent (`loadgen agent`). If a key is configured, both sides prove
+//! that they have the key before they accept any other message. The connection is not encrypted.
 
 use super::messages::REPLY_TIMEOUT;
 use crate::options::text_file::{decode_text, read_bytes};

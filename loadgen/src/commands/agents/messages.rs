@@ -1,5 +1,5 @@
-//! The messages between a coordinator and an agent, sent as length-prefixed JSON. The names in the JSON are fixed by version 1 of this
-//! protocol, which is why some variants have a `serde(rename)`.
+//! The messages between a coordinator (`loadgen run --agents`) and an agent (`loadgen agent`), sent as length-prefixed JSON. The names in
+//! the JSON are fixed by version 1 of this protocol, which is why some variants have a `serde(rename)`.
 
 use crate::measurement::Statistics;
 use serde::de::DeserializeOwned;

@@ -1,4 +1,4 @@
-//! The child process that an agent starts for each run. The child's standard output is one end of a socket pair, and
+//! The child process that `loadgen agent` starts for each run. The child's standard output is one end of a socket pair, and
 //! the agent holds the other end. Each process therefore reads end of file when the other process exits for any reason.
 
 use std::io::{self, Read};
@@ -56,7 +56,7 @@ pub(super) fn wait_for_end(mut socket: &UnixStream) -> io::Result<()> {
     io::copy(&mut socket, &mut io::sink()).map(drop)
 }
 
-/// Called in the child process. Starts a thread that exits the child when the agent stops the run or dies. If `has_begun` is set at that
+/// Called in the child process. Starts a thread that ends this process when the agent dies or stops the run. If `has_begun` is set at that
 /// time, the thread first requests a shutdown and gives the run `STOP_TIMEOUT` to send its result.
 pub(super) fn end_with_agent(has_begun: Arc<AtomicBool>) -> io::Result<()> {
     let mut socket = io::stdout().as_fd().try_clone_to_owned().map(UnixStream::from)?;

@@ -1,6 +1,7 @@
-//! Searches for the highest rate at which a trial succeeds. The rate is doubled until a trial fails, and then the interval between the
-//! highest successful rate and the lowest failed rate is bisected. Finally, the highest successful rate is tried several times, because
-//! the outcome of a single trial near the limit is random.
+//! Searches for the highest rate at which a trial succeeds. A trial is one run at a fixed rate, and succeeds if the server meets the
+//! latency objective. The rate is doubled until a trial fails, and then the interval between the highest successful rate and the lowest
+//! failed rate is bisected. Finally, the highest successful rate is tried several times, because the outcome of a single trial near the
+//! limit is random.
 
 const TRIALS_MAX: usize = 64;
 /// The bisection ends when the lowest failed rate is within this factor of the highest successful rate.

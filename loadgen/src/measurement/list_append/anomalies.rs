@@ -10,7 +10,7 @@ const EXAMPLES_PER_KIND_MAX: u64 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AnomalyKind {
-    /// An acknowledged append is missing from the final read.
+    /// An acknowledged append is missing when its list is read after the run.
     LostAppend,
     /// A read returned a value whose append had failed.
     AbortedRead,

@@ -14,8 +14,8 @@ pub(super) fn report_cycles(graph: &Graph, history: &[Transaction], anomalies: &
     }
 }
 
-/// Picks the dependency that points furthest back in time, and returns the shortest cycle through it. That dependency is the most likely
-/// to be the fault. The distance in time is measured between the calls of the `from` and `to` transactions.
+/// Returns the shortest cycle through the edge that most likely shows the server's bug. An edge means that `from` must come before `to`, so
+/// the chosen edge is the one whose `from` was sent the longest time after its `to`.
 ///
 /// Besides transactions, the graph has a node for each time at which a transaction returned. A path through such nodes is
 /// merged into one edge, so every edge in the result connects two transactions.
