@@ -22,8 +22,8 @@ use std::net::IpAddr;
 /// only by messages. The same code therefore runs on real cores and in a seeded simulation.
 ///
 /// Only [`start`](Self::start) and [`on_bytes`](Self::on_bytes) are required. Most other methods do nothing by default.
-/// The exceptions are handlers for events that the service itself requests, such as `on_timer`. By default, those
-/// handlers panic with a message that names the missing method.
+/// The exceptions are handlers for events that the service itself requests, such as `on_timer`. By default, most of those handlers panic
+/// with a message that names the missing method.
 #[allow(unused_variables, reason = "the parameter names document the methods for implementers")]
 pub trait Service: Sized + 'static {
     /// The service's configuration, which is the same on every core.
@@ -35,7 +35,7 @@ pub trait Service: Sized + 'static {
     /// Whether the cores of a node need causal delivery, which adds two guarantees:
     ///
     /// - All messages that a core sends in one turn (one iteration of its event loop) become visible to their receivers at the same moment.
-    ///   This is called publishing. It happens before the output that the turn wrote to connections is sent.
+    ///   This is called publishing. A core publishes its messages before it sends the turn's output to any connection.
     /// - Once a message has been published, its receiver handles it before any message or client input that arrives
     ///   later, and before any timer that becomes due later.
     ///

@@ -82,7 +82,7 @@ impl Timers {
         self.pending.is_empty()
     }
 
-    /// Removes stale entries and requeues postponed timers until the top of the heap is a current deadline.
+    /// Removes stale entries and requeues postponed timers until the top entry of the heap holds its timer's actual deadline.
     fn refresh_top(&mut self) {
         while let Some(&Reverse((at, timer))) = self.heap.peek() {
             match self.pending.get_mut(&timer) {

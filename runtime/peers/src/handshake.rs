@@ -12,7 +12,8 @@ use wire::link_tls::LinkTls;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Purpose {
     Messages = 0,
-    /// The dialler sends only its [stall message](crate::Peers::with_stall_message).
+    /// The dialler sends only its [stall message](crate::Peers::with_stall_message), which shows that it is alive while its core is stuck
+    /// in a long event.
     Stalls = 1,
 }
 

@@ -29,7 +29,7 @@ pub const REDIAL_TICKS: u64 = DIAL_TIMEOUT_TICKS as u64 + REDIAL_TICKS_MAX as u6
 pub const MESSAGE_MAX: usize = 8 << 20;
 
 /// A link is closed after this many ticks without input. The limit is in ticks, because ticks stop while a process is paused. With a limit
-/// on elapsed time, a node that resumes would close links whose input it has not read yet.
+/// on elapsed time, a node that resumes after a pause would close its links before reading the input that arrived meanwhile.
 const SILENT_TICKS_MAX: u32 = 20;
 /// After this many ticks without output, an empty message is sent to keep the link alive.
 const KEEP_ALIVE_TICKS: u32 = 5;
@@ -128,8 +128,9 @@ impl Peers {
         Self { stall_frame: Some([&(message.len() as u32).to_be_bytes(), message].concat().into()), ..self }
     }
 
-    /// Sets the TLS mode for new links. The default is `Off`. TLS must not be turned on or off once there are links. `Auto` acts like
-    /// `Optional` here: this component does not know the cluster's members, so it cannot detect when all of them use TLS.
+    /// Sets the TLS mode for new links. The default is `Off`. TLS must not be turned on or off once there are links. `Auto` normally makes
+    /// TLS mandatory once all members of the cluster use TLS. Here it acts like `Optional`, because this component does not know the
+    /// members.
     pub fn set_tls(&mut self, mode: LinkTls) {
         self.tls = mode;
     }

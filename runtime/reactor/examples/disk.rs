@@ -1,5 +1,5 @@
-//! Measures the cost of a group commit with different files, system calls and rings. It provides the figures in
-//! `runtime/decisions/log.md` and asserts nothing.
+//! Measures the cost of a group commit (one durable write of a group of log records) with different file modes, system calls and io_uring
+//! setups. This program provides the figures in `runtime/decisions/log.md` and asserts nothing.
 //!
 //! Each method writes 4 KiB groups at ascending offsets and waits until each group is durable, as a core's log does. A
 //! disk's speed varies over time, so every round runs all methods. Compare results only within a round.

@@ -117,8 +117,8 @@ struct Handshake {
     ours: Hello<'static>,
     /// The link's number, if this core dialled it.
     number: Option<u64>,
-    /// The peer's hello and link number. The accepting side keeps them until the peer's proof of the key arrives, and
-    /// the dialling side keeps the hello until the TLS handshake ends.
+    /// The peer's first handshake message (the hello) and its link number. The accepting side keeps them until the peer's proof of the key
+    /// arrives, and the dialling side keeps the hello until the TLS handshake ends.
     theirs: Option<(Hello<'static>, Option<u64>)>,
 }
 

@@ -33,7 +33,7 @@ pub struct RuntimeConfig<C> {
     pub listen: ListenAddresses,
     /// The data directory. If it is `None`, a service that appends a record gets `DiskFailed`.
     pub data: Option<PathBuf>,
-    /// The version of the records that the service appends.
+    /// The format version of the records that the service appends to its log.
     pub log_version: u32,
     /// Options for the write-ahead logs.
     pub wal_options: WalOptions,
@@ -140,10 +140,11 @@ pub struct Limits {
     /// The high-water mark for unsent bytes. Above it `writable_bytes` is 0, and a service with more to write should
     /// wait for `on_writable`.
     pub output_high: usize,
-    /// The low-water mark for unsent bytes. `on_writable` is called when the backlog falls below it.
+    /// The low-water mark for unsent bytes. `on_writable` is called when the unsent output falls below this mark after reaching
+    /// `output_high`.
     pub output_low: usize,
-    /// The maximum unconsumed input bytes on a connection. Exceeding it ends the connection with `BufferLimit`. A large
-    /// value that the service requested with `require` does not count.
+    /// The maximum unconsumed input bytes on a connection. Exceeding it ends the connection with `BufferLimit`. A large value for which the
+    /// service is waiting with `Input::require` does not count.
     pub input_max: usize,
     /// The high-water mark, in bytes, for messages queued for another core. Above it this core stops reading from
     /// sockets.

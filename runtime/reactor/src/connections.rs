@@ -167,7 +167,7 @@ impl Connections {
         self.table.iter().any(|(_, conn)| conn.can_send() && conn.has_sendable_output())
     }
 
-    /// Whether any connection still has unacknowledged output after the service has closed it.
+    /// Whether the service has closed any connection whose peer has not yet acknowledged all output.
     pub(crate) fn has_undelivered(&self) -> bool {
         self.table.iter().any(|(_, conn)| {
             matches!(conn.state, State::Flushing(_) | State::Lingering(_)) && !conn.progress().is_delivered

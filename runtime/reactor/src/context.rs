@@ -56,7 +56,8 @@ pub(crate) struct CoreContext<M> {
     pub(crate) counters: Counters,
     pub(crate) stall_detector: StallDetector,
     pub(crate) stall_heartbeats: StallHeartbeats,
-    /// While a call that another core has forwarded is being delivered to the service, this field holds the call.
+    /// A library component, such as the HTTP server, can forward a call to the core that owns a connection (see `machine::forward`). This
+    /// field holds such a call while it is being delivered.
     pub(crate) forwarded_call: Option<ForwardedCall>,
     pub(crate) message: PhantomData<fn(M)>,
 }
@@ -99,7 +100,7 @@ impl PendingEvent {
     }
 }
 
-/// Delivers one event to the service, and then reports to the service how long it took.
+/// Delivers one event to the service, and then reports to the service how long the event took.
 #[inline]
 pub(crate) fn deliver<S: Service>(
     service: &mut S,

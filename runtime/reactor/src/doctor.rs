@@ -96,8 +96,8 @@ pub(crate) fn refused(setup: CoreSetup) -> ExitError {
         .into()
 }
 
-/// Raises the soft limit on open files to the hard limit, and returns the new limit. Child processes keep the original
-/// limit.
+/// Raises the soft limit on open files to the hard limit, and returns the new limit. Child processes keep the original limit if the
+/// supervisor was forked before this call.
 ///
 /// # Errors
 /// Returns the error of setrlimit(2). The limit is then unchanged.

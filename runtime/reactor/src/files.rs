@@ -1,5 +1,5 @@
-//! Permissions and locking for the data directory. Only one process may use the directory at a time. Only the
-//! directory's owner may access it, because it holds clients' data.
+//! Permissions and locking for the data directory. Only one process may use the directory at a time. The directory holds clients' data, so
+//! only the user who owns it has access.
 
 use std::fs::{self, DirBuilder, DirEntry, OpenOptions, Permissions, TryLockError};
 use std::io;

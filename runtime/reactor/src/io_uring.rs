@@ -96,8 +96,8 @@ impl Ring {
         let entry = entry.user_data(tag.to_bits());
         loop {
             // SAFETY: callers keep buffers and addresses alive until the request completes. A connection's buffers
-            // belong to its entry in the connection table, which is not freed while a request is outstanding. Provided
-            // buffers and the log's buffers outlive the ring.
+            // belong to its entry in the connection table, which is not freed while a request is outstanding. The pool of receive buffers
+            // and the log's buffers outlive the ring.
             if unsafe { self.uring.submission().push(&entry) }.is_ok() {
                 return;
             }

@@ -233,9 +233,9 @@ where
     };
     let outcome = main_thread.run();
     let supervisor = config.supervisor.take();
-    // Dropping `config` closes the handover socket, so the previous process notices if this process has failed. The
-    // service's own configuration may hold sockets to the supervisor, and those are closed too. The supervisor does not
-    // exit while such a socket is open, so `supervisor.wait()` below would otherwise never return.
+    // In a hot upgrade, dropping `config` closes the socket to the previous process, so the previous process notices if this process has
+    // failed. The service's own configuration may hold sockets to the supervisor, and those are closed too. The supervisor does not exit
+    // while such a socket is open, so `supervisor.wait()` below would otherwise never return.
     drop(config);
     // Join all threads before returning an error, because the caller may go on to call `run` again.
     let ended: Vec<_> = threads.into_iter().map(JoinHandle::join).collect();

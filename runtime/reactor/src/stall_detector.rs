@@ -141,7 +141,7 @@ impl StallDetector {
         self.at
     }
 
-    /// Returns when the thread's run delay was last read, and its total at that time.
+    /// Returns the time and the value of the last reading of the run delay, which is the total time that the thread has waited for a CPU.
     pub(crate) fn run_delay(&self) -> (Instant, Duration) {
         self.run_delay.last_reading()
     }

@@ -2,9 +2,9 @@
 //!
 //! A core starts a watchdog thread when its service first registers a heartbeat. Whenever a turn delivers an event, the
 //! core stores the turn's start time in a shared variable. If the watchdog sees that a turn is taking too long, it
-//! sends the heartbeats. If it finds the core between turns, it parks, so it never wakes in an idle process. The
-//! watchdog writes to its own duplicates of the sockets, so it cannot write to a descriptor that the core has closed
-//! and reused.
+//! sends the heartbeats. If the core is between turns, the watchdog parks until the next event, so it causes no wake-ups in an idle
+//! process. The watchdog writes to its own duplicates of the sockets, so it cannot write to a descriptor that the core has closed and
+//! reused.
 //!
 //! Only the core has the TLS state of a connection, and a TLS record cannot be sent twice. The core therefore encrypts
 //! heartbeats in advance, enough for a stall of `STALL_MAX`. When the turn ends, the core replaces the heartbeats that
@@ -190,7 +190,8 @@ impl Heartbeat {
         self.supply.extend(missing.map_while(|_| connections.encode_for_socket(conn, &self.bytes)));
     }
 
-    /// Errors are ignored: a full socket needs no heartbeat, and the core notices a broken one itself.
+    /// Errors are ignored: if the socket is full, the peer still has earlier heartbeats to read. If the socket is broken, the core notices
+    /// that itself.
     fn send(&mut self) {
         let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
         let Some(next) = self.supply.front_mut() else { return };

@@ -128,7 +128,8 @@ impl ProcessSupervisor {
         let pairs: io::Result<Vec<_>> = (0..=cores).map(|_| packet_socket::pair(4 * MESSAGE_MAX)).collect();
         let (ours, theirs): (Vec<_>, Vec<_>) = pairs.map_err(cannot)?.into_iter().unzip();
         let defaults = spawn::ChildDefaults::of_this_process(isolation).map_err(cannot)?;
-        // The first reading sets the origin of the clock, which the supervisor must share in order to enforce leases.
+        // The first reading sets the clock's origin. Read it before the fork, so that the supervisor has the same origin when it enforces
+        // the deadlines of `Context::lease_children`.
         crate::timers::clock::instant();
         // SAFETY: the child runs `process::run` and never returns to the caller. The caller guarantees that there is no
         // other thread, so the child cannot inherit a held lock.
@@ -176,7 +177,8 @@ impl ProcessSupervisor {
         Ok(SharedSupervisor { process: self.process, generation: self.generation.wrapping_add(1), sockets })
     }
 
-    /// Registers another client socket. The supervisor never blocks, so its socket is only ever full briefly.
+    /// Passes the supervisor one more socket on which to accept requests. The supervisor never blocks, so the control socket is only ever
+    /// full briefly.
     fn add_client(&self, socket: &[OwnedFd]) -> io::Result<()> {
         for _ in 0..REQUEST_TRIES {
             match packet_socket::send(&self.own, &protocol::write_add_client(), socket) {

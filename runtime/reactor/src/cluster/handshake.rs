@@ -16,7 +16,7 @@ impl<M: Message> CoreContext<M> {
         let challenge = self.links.key().map(|_| {
             let mut challenge = [0; CHALLENGE];
             // SAFETY: the buffer is valid for `CHALLENGE` bytes. The entropy pool was initialised long ago, so the call
-            // fills it completely.
+            // fills the whole buffer.
             let filled = unsafe { libc::getrandom(challenge.as_mut_ptr().cast(), CHALLENGE, 0) };
             assert_eq!(filled, CHALLENGE as isize, "the challenge must be completely random");
             self.link_tls().mark(challenge)

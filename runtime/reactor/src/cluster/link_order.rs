@@ -44,7 +44,7 @@ impl LinkOrder {
 }
 
 /// Whether the next handshake should include a link number. A node that closes the connection during a numbered
-/// handshake may be running the first release, which refuses numbers. The next attempt then omits the number, and
+/// handshake may be running the first release of Ringwise, which refuses link numbers. The next attempt then omits the number, and
 /// further failed attempts alternate between numbered and unnumbered handshakes.
 pub(super) fn is_next_numbered(was_numbered: bool, was_up: bool, ended: DisconnectReason) -> bool {
     was_up || !was_numbered || !matches!(ended, DisconnectReason::Reset | DisconnectReason::Closed)

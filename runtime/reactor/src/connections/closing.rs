@@ -41,8 +41,8 @@ impl<M> CoreContext<M> {
     pub(super) fn linger(&mut self, id: ConnId) {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         let (State::Flushing(closing) | State::Lingering(closing)) = conn.state else { return };
-        // Send the FIN first, even if the client has sent its own. Without our FIN, the socket would be closed with a
-        // reset, which destroys data that the client has not read yet.
+        // Send the FIN first, even if the client has sent its own. Without our FIN, `kill` below would reset the connection, which destroys
+        // data that the client has not read yet.
         if conn.kind == Kind::Socket && conn.write_half != WriteHalf::Closed {
             conn.write_half = WriteHalf::Closed;
             shut_down_write(conn.raw());
@@ -57,7 +57,7 @@ impl<M> CoreContext<M> {
         self.update_receive(id);
     }
 
-    /// Discards `count` bytes of input if the connection is closing.
+    /// If the connection is closing, discards its buffered input and adds `count` to its total of discarded bytes.
     pub(super) fn drop_input(&mut self, id: ConnId, count: usize) {
         if let Some(conn) = self.connections.table.get_mut(id.0)
             && let State::Flushing(closing) | State::Lingering(closing) = &mut conn.state
@@ -112,8 +112,8 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// Ends a connection that `disconnect` has marked as failed, and returns the owner to notify, or `None` if the
-    /// owner has already closed it.
+    /// Ends a connection that `disconnect` has marked as failed. Returns the owner to notify, or `None` if the owner has already closed the
+    /// connection.
     pub(crate) fn take_disconnected(&mut self, id: ConnId) -> Option<Owner> {
         let owner = self.connections.table.get(id.0).filter(|conn| conn.is_known())?.owner;
         self.kill(id);

@@ -1,5 +1,5 @@
-//! Dials outgoing connections and resolves host names. Also adds accepted sockets and the pipes of child processes to
-//! the table of connections.
+//! Dials outgoing connections and resolves host names. Also adds the pipes of child processes, and the sockets that listeners have
+//! accepted, to the table of connections.
 //!
 //! A dial to a host name can have several attempts in flight, each with its own socket. The connection takes the socket
 //! of the first attempt that succeeds, and the others are cancelled.

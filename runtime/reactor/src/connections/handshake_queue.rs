@@ -24,7 +24,7 @@ pub(crate) struct Handshakes {
     links: VecDeque<ConnId>,
     prefers_link: bool,
     /// All other handshakes that can advance: those of dialled connections, and those of clients whose hello has been
-    /// answered. They run before `hellos`, so that new clients cannot starve them.
+    /// answered. This queue is served before `hellos`, so that new clients cannot starve these handshakes.
     queue: VecDeque<ConnId>,
     /// The accepted connections whose handshake is incomplete, keyed by order of arrival.
     accepted: BTreeMap<u64, ConnId>,

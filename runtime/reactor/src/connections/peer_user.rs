@@ -80,7 +80,7 @@ fn ask_kernel(at: SocketAddr, to: SocketAddr) -> io::Result<Option<u32>> {
         }
         request.extend(bytes);
     }
-    // Match any interface and any cookie.
+    // Match any interface and any socket cookie (the kernel's unique ID of a socket).
     request.extend([0; 4]);
     request.extend([u8::MAX; 8]);
     let protocol = Protocol::from(libc::NETLINK_SOCK_DIAG);

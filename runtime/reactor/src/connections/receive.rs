@@ -71,8 +71,8 @@ impl<M> CoreContext<M> {
         self.connections.received_at.unwrap_or(self.now.at)
     }
 
-    /// Runs after each receive completion. If the connection is dead, releases it. Otherwise, if the receive request
-    /// has ended, starts a new request.
+    /// Runs after each receive completion. If the connection is dead, releases it. Otherwise, if the receive request has ended and the
+    /// connection still wants input, starts a new request.
     fn after_receive(&mut self, id: ConnId, has_ended: bool) {
         if self.connections.table.get(id.0).is_none_or(super::Connection::is_dead) {
             self.release(id);
@@ -194,7 +194,7 @@ impl<S: Service> Core<S> {
         }
     }
 
-    /// Reports the peer's FIN once all its earlier input has been delivered.
+    /// Reports the peer's FIN to the connection's owner, once all earlier input has been delivered.
     pub(super) fn report_read_closed(&mut self, id: ConnId) {
         let Some(conn) = self.cx.connections.usable(id) else { return };
         let has_undelivered = match conn.delivery {
@@ -314,7 +314,7 @@ impl<S: Service> Core<S> {
             self.cx.update_receive(id);
         }
         if has_trailing_input {
-            // Deliver the input that follows the large value now, because no further input may arrive to trigger it.
+            // Deliver the input that follows the large value now, because no further input may arrive to trigger a delivery.
             self.deliver_buffered(id);
         }
     }

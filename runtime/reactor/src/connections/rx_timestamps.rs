@@ -5,8 +5,8 @@
 //! are enabled, dialled connections therefore use multishot `recvmsg`, whose buffers start with a header and the
 //! control message.
 //!
-//! The timestamp comes from the wall clock, which can jump. To convert it to monotonic time, its age is computed and
-//! subtracted from the current monotonic time. If the age is implausible, the data counts as having just arrived.
+//! The timestamp comes from the wall clock, which can jump. This module converts the timestamp by subtracting its age from the current
+//! monotonic time. If the age is implausible, the data counts as having just arrived.
 
 use super::socket::enable_option;
 use ::io_uring::types::RecvMsgOut;

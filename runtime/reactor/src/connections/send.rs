@@ -17,7 +17,7 @@ use std::os::fd::RawFd;
 const SENDS_PER_CLOCK_READING: usize = 8;
 /// The number of sends in one batch when receive timestamps are disabled. One system call submits the whole batch.
 const SENDS_PER_CALL: usize = 1024;
-/// In one turn, at most this many chunks of a connection's output are encrypted and sent, which is about 1.5 MB. The
+/// In one turn, at most this many chunks of a connection's output are encrypted and sent. At about 48 KiB per chunk, that is 1.5 MB. The
 /// rest waits for a later turn.
 const ENCRYPTED_SENDS_MAX: usize = 32;
 

@@ -83,7 +83,7 @@ impl<M> CoreContext<M> {
         true
     }
 
-    /// Adds input to a handshake. Empty input stands for the peer's FIN.
+    /// Adds input to a handshake. The caller passes empty `bytes` when the peer's FIN has arrived.
     pub(super) fn queue_handshake_input(&mut self, id: ConnId, bytes: &[u8]) {
         let Some(handshake) = self.connections.usable(id).and_then(Connection::handshake) else { return };
         handshake.input.extend_from_slice(bytes);

@@ -1,8 +1,8 @@
 //! The TLS state of a connection.
 //!
-//! A connection's output buffer always holds the bytes for the socket. With TLS, the owner's writes wait in a second
-//! buffer, and are encrypted when the connection is flushed. Small writes in the same turn therefore share a record, and
-//! a large value is encrypted only as fast as the peer reads it.
+//! A connection's output buffer always holds the bytes for the socket. With TLS, the writes of the connection's owner (the service or a
+//! link between nodes) wait in a second buffer, and are encrypted when the connection is flushed. Small writes in the same turn therefore
+//! share a TLS record, and a large value is encrypted only as fast as the peer reads it.
 
 use super::output_buffer::OutputBuffer;
 use crate::tls::Stream;

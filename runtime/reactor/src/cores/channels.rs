@@ -30,7 +30,8 @@ pub(crate) struct CoreDelivery {
     pub(crate) from: Peer,
     /// If the messages come from another node, the number that identifies the link over which they arrived.
     pub(crate) link: Option<u64>,
-    /// Forwarded calls, which are delivered before the messages.
+    /// Calls that a library component, such as the HTTP server, has forwarded to the core that owns a connection (see `machine::forward`).
+    /// They are delivered before the messages.
     pub(crate) calls: Vec<ForwardedCall>,
     pub(crate) batch: Batch,
     /// The blobs attached to the messages, in order.

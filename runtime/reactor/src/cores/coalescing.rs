@@ -4,8 +4,8 @@
 //! send at a high rate, the core therefore sleeps for a short delay, and then handles all requests that have arrived.
 //! Neither input nor other cores wake it during the delay.
 //!
-//! The delay is a third of the time that clients take between a reply and their next request. There is no delay if the
-//! request rate is low. There is also no delay if there are only a few clients and each waits for its reply.
+//! The delay is a third of the time that clients take between a reply and their next request, but at most `DELAY_MAX`. There is no delay if
+//! the request rate is low. There is also no delay if there are only a few clients and each waits for its reply.
 
 use machine::Instant;
 use std::time::Duration;

@@ -136,8 +136,8 @@ fn open_descriptors() -> BTreeSet<RawFd> {
 }
 
 /// Serialises core setup among the threads of this process and the processes of this user. During its setup, a core
-/// locks three times as much memory as it does afterwards. Without this lock, sixty processes that started at once
-/// would exceed the limit on locked memory.
+/// locks three times as much memory as it does afterwards. Without this lock, many processes that start at once could together exceed the
+/// limit on locked memory.
 struct SetupLock {
     _process: MutexGuard<'static, ()>,
     _user: Option<UnixListener>,

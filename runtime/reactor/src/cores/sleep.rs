@@ -4,9 +4,9 @@
 //! it by writing an eventfd that the ring reads.
 //!
 //! The core must not sleep in any other ring, such as one of the glommio executor's rings. The core's own ring would
-//! then have to signal its completions through a second eventfd. If a completion was itself caused by an eventfd write,
-//! the kernel defers that signal by an RCU grace period (16 to 30 ms, measured). Other cores wake this core with an
-//! eventfd write, so every such wake-up would be late by that much.
+//! then have to signal its completions through a second eventfd. If a completion was itself caused by an eventfd write, the kernel defers
+//! the write to the second eventfd by an RCU grace period (16 to 30 ms, measured). Other cores wake this core with an eventfd write, so
+//! every such wake-up would be late by that much.
 //!
 //! This loop is the only task that the glommio executor runs, so the task rarely needs to yield. After a plain yield,
 //! glommio has been seen to put the thread to sleep even though the task was runnable. The task therefore always yields
@@ -64,7 +64,8 @@ pub(crate) async fn run<S: Service>(core: &mut Core<S>, spin: Duration, mut cont
     }
 }
 
-/// Blocks in the ring for `delay`, or until a timer is due. Other cores do not wake this one meanwhile.
+/// Blocks in the ring for `delay`, or until a timer is due. Meanwhile input accumulates, so that the next turn can handle it in one batch.
+/// A large batch ends the wait early, but messages from other cores do not.
 fn collect_input<S: Service>(core: &mut Core<S>, delay: Duration) {
     let span = core.next_timer().map_or(delay, |due| due.min(delay));
     if span.is_zero() {

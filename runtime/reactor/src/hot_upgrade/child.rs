@@ -15,8 +15,8 @@ use std::os::fd::{AsRawFd, FromRawFd as _, OwnedFd};
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-/// After the state has been sent, the new process must start serving within this time, or the upgrade fails. The old
-/// process keeps serving in the meantime, and the new process misses any resulting changes of the state.
+/// After the state has been sent, the new process must start serving within this time, or the upgrade fails. The wait is limited because
+/// the old process keeps serving in the meantime, so the state that it has sent gets more and more out of date.
 const SERVING_MAX: Duration = Duration::from_secs(30);
 /// The interval between checks that the new process is still alive.
 const CHECK_EVERY: Duration = Duration::from_millis(50);

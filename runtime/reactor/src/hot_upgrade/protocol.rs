@@ -36,8 +36,8 @@ pub(super) enum Message {
     ListenAddress(SocketAddr, SocketAddr),
     /// From the old process: carries the descriptor of a listening socket for the preceding `ListenAddress`.
     ListenSocket,
-    /// From the old process: the supervisor's PID, and the generation number of the new process. That number keeps the
-    /// IDs of the new process's children distinct from those of the old process's children.
+    /// From the old process: the supervisor's PID, and the number of processes that have used this supervisor before the new one. That
+    /// number keeps the IDs of the new process's children distinct from those of the old process's children.
     Supervisor(i32, u16),
     /// From the old process: carries the descriptor of a socket to the supervisor.
     SupervisorSocket,

@@ -6,7 +6,7 @@ pub(crate) enum Op {
     /// Reads the eventfd that other threads write to wake this core.
     Wake = 1,
     Accept,
-    /// Receives into a provided buffer.
+    /// Receives into a buffer from the core's pool of receive buffers.
     Receive,
     /// Receives into the connection's own buffer.
     ReceiveLarge,
@@ -77,7 +77,7 @@ pub(crate) struct Completion {
     pub(crate) tag: Tag,
     /// The call's return value, or the negated error number.
     pub(crate) result: i32,
-    /// The provided buffer that holds the data. It must be returned to the pool.
+    /// The ID of the receive buffer that holds the data. The buffer must be returned to the pool.
     pub(crate) buffer: Option<u16>,
     /// Whether the request remains active and will complete again.
     pub(crate) more: bool,

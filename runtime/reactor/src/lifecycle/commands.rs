@@ -41,7 +41,7 @@ pub(crate) enum CoreCommand {
     FireTimer(TimerId),
     /// A connection that another core accepted on a shared address and passed to this core.
     Accepted(SocketAddr, OwnedFd),
-    /// A connection that the service of another core has moved to this core, with its peer's address.
+    /// A connection that the service has moved here from another core, and the connection's remote address.
     Moved(Address, OwnedFd),
 }
 
@@ -50,7 +50,7 @@ pub(crate) enum CoreCommand {
 pub(crate) enum Requester {
     /// A connection that is being dialled, with its local address, if any, and its deadline.
     Dial(ConnId, Option<SocketAddr>, Instant),
-    /// The service, with its ticket.
+    /// The service, with the ticket that it passed to `Context::resolve`.
     Service(Ticket),
 }
 

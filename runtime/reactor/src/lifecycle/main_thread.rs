@@ -64,8 +64,8 @@ pub(crate) struct MainThread<'a, C> {
     pub(crate) generations: Option<&'a Generations>,
     /// A channel to each core for reloaded configurations.
     pub(crate) configs: Vec<Sender<C>>,
-    /// Connections that the main thread accepted for a `StandIn` while the cores recovered their logs. They are passed to the cores once
-    /// all cores have started.
+    /// While the cores recover their logs, a `StandIn` can answer clients on the main thread. These are its connections, which are passed
+    /// to the cores once all cores have started.
     pub(crate) early_connections: Vec<EarlyConnection>,
 }
 

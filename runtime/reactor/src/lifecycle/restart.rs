@@ -1,8 +1,8 @@
 //! Restarts the program in place, by executing it again with the same process id, arguments and environment.
 //!
-//! `exec` is called on the main thread, so that the new program does not inherit the CPU affinity of a pinned core. The
-//! handled signals stay blocked, so a signal that arrives during the restart stays pending until the new program can
-//! handle it.
+//! `exec` is called on the main thread, so that the new program does not inherit the CPU affinity of a pinned core. The signals that the
+//! runtime handles stay blocked across `exec`, so a signal that arrives during the restart stays pending until the new program can handle
+//! it.
 
 use super::fatal::ExitError;
 use super::signals;
@@ -18,7 +18,8 @@ const PROGRAM: &str = "/proc/self/exe";
 const PROCESS_NAME: &str = "/proc/self/comm";
 
 pub(crate) struct Restarter {
-    /// The descriptors that were open before the cores started. Arguments such as `/dev/fd/3` may refer to them.
+    /// The descriptors that were open before the cores started. A restart does not mark them close-on-exec, because arguments such as
+    /// `/dev/fd/3` may refer to them.
     initial_descriptors: Vec<RawFd>,
 }
 

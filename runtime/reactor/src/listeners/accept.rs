@@ -168,7 +168,8 @@ impl<M> CoreContext<M> {
         self.runtime_timers.set(RuntimeTimer::Accept, None);
     }
 
-    /// Returns another core that shares this listener and has significantly fewer connections, if there is one.
+    /// Compares up to `COMPARED_MAX` cores that share this listener. Returns the least busy of them if that core has fewer connections than
+    /// this core, by a margin of more than `IMBALANCE_MAX`.
     fn less_busy_core(&mut self, listener: u32) -> Option<CoreId> {
         let shared_by = &self.listeners.all[listener as usize].shared_by;
         let cores = self.channels.handles();

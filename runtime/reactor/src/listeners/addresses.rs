@@ -180,8 +180,8 @@ impl ListenAddresses {
         Ok(())
     }
 
-    /// Starts listening at reserved addresses before the cores do, so that a `StandIn` can answer clients. Returns
-    /// duplicates of the listening TCP and Unix sockets. The cores use the same sockets later.
+    /// Starts listening at reserved addresses before the cores do, so that a `StandIn` can answer clients on the main thread while the
+    /// cores recover their logs. Returns duplicates of the listening TCP and Unix sockets. The cores use the same sockets later.
     ///
     /// An address whose sockets were inherited in a hot upgrade is skipped, because the previous process is still
     /// serving it. A TLS port starts listening, but its socket is not returned, so its clients wait in the backlog

@@ -36,7 +36,7 @@ impl<M> CoreContext<M> {
         self.finish_collections();
     }
 
-    /// For each collection that is complete or has timed out, queues an event that delivers the result to the service.
+    /// For each `collect_metrics` request that is complete or has timed out, queues an event that delivers the result to the service.
     pub(crate) fn finish_collections(&mut self) {
         while let Some((ticket, cores)) = self.collections.take_finished(self.now.at) {
             self.pending.push_back(PendingEvent::Metrics(ticket, cores));

@@ -53,7 +53,7 @@ impl TscClock {
         Self { is_trusted, turn: begin, since: begin, rate: 0 }
     }
 
-    /// Starts a turn. `now` is the kernel's clock.
+    /// Starts a turn. `now` is a fresh reading of the kernel's clock.
     #[inline]
     pub(super) fn begin(&mut self, now: Instant) {
         if !self.is_trusted {

@@ -65,8 +65,8 @@ impl SupervisorClient {
         self.socket.as_raw_fd()
     }
 
-    /// Returns a new, unique child ID. It consists of the core (16 bits), the supervisor generation (16 bits) and a
-    /// counter.
+    /// Returns a new, unique child ID. It consists of the core (16 bits), the number of hot upgrades since the supervisor started (16 bits)
+    /// and a counter.
     pub fn next_child(&mut self) -> ChildId {
         self.spawned += 1;
         ChildId(u64::from(self.core.0) << 48 | u64::from(self.generation) << 32 | self.spawned)
@@ -121,8 +121,8 @@ impl SupervisorClient {
         }
     }
 
-    /// Renews the lease of this client's children. The renewal is queued ahead of all unsent requests. If an earlier
-    /// renewal is still unsent, the new one replaces it.
+    /// Renews this client's lease. Without another renewal, the supervisor terminates the children that depend on the lease at `until`. The
+    /// renewal is queued ahead of all unsent requests. If an earlier renewal is still unsent, the new one replaces it.
     pub(super) fn lease(&mut self, until: machine::Instant) {
         if self.unsent.front().is_some_and(|(_, bytes)| protocol::is_lease(bytes)) {
             self.unsent[0].1 = protocol::write_lease(until);
