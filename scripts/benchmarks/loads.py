@@ -1,4 +1,4 @@
-"""The loads. A load is a function that runs a client once against one server, and returns the measured sample.
+"""The benchmark loads. Each is a function that runs a client once against one server, and returns the measurement.
 
 If any request fails, the load raises an error.
 """
@@ -74,12 +74,12 @@ def rates(count: float, seconds: float, cpu_seconds: float) -> Sample:
 
 
 def run_loadgen(bed: Testbed, url: str, options: list[str], timer: CpuTimer | None = None) -> tuple[dict, Readings]:
-    # A client that spins would take CPU time from the servers that share its CPUs.
+    # Pass `--spin 0s`, because a busy-waiting client would take CPU time from the servers that share its CPUs.
     common = f"run {url} --json --seed {bed.seed} --no-preload --spin 0s --cores {','.join(map(str, CLIENT_CPUS))}"
     output, readings = run_client(bed, [bed.tools["loadgen"], *common.split(), *options], timer)
     report = json.loads(output)
-    # A stall at the end of a run leaves requests unsent. They do not count as failures here, because the percentiles
-    # already include the time that they have waited.
+    # A stall at the end of a run leaves requests unsent. These requests do not count as failures here, because their
+    # waiting time is already included in the latency percentiles.
     assert set(report["errors"]) <= {"unsent"}, f"requests to {url} have failed: {report['errors']}"
     return report, readings
 
@@ -103,7 +103,7 @@ def verdict(report: dict) -> Sample:
 
 
 def throughput(bed: Testbed, server: Server, options: str = "", has_tls: bool = False, length: float = 1) -> Sample:
-    """Runs loadgen in a closed loop, for `length` times the usual duration."""
+    """Runs loadgen in a closed loop, for `length * bed.seconds` seconds."""
     fill(bed, server)
     options += " --no-rx-timestamps" + " --tls-insecure" * has_tls
     report, readings = run_loadgen(bed, server.url(has_tls), timed_options(bed, options, length), CpuTimer(server))

@@ -47,7 +47,7 @@ BUSY_SAMPLE_SECONDS = 0.5
 BUSY_SHARE_MAX = 0.1
 FAILURES = (AssertionError, OSError, Closed, subprocess.SubprocessError)
 # These errors occur if another version of a client prints its report in an unexpected format. They fail only the
-# current set-up, and the run continues with the other set-ups.
+# current set-up (a group of servers under comparison), and the run continues with the other set-ups.
 PARSE_ERRORS = (ValueError, LookupError, TypeError, AttributeError, ArithmeticError)
 
 
@@ -164,7 +164,7 @@ def prepare(setups: list[rows.Setup], arguments: argparse.Namespace) -> tuple[di
     # These variables would change the default configuration of our programs.
     for name in [name for name in os.environ if name.startswith("RINGWISE_")]:
         del os.environ[name]
-    # The logs belong on a disk, and /tmp is often in memory.
+    # The servers' write-ahead logs go into temporary directories and must be on a disk, but /tmp is often in memory.
     tempfile.tempdir = os.environ.get("TMPDIR") or str(tools.WORK)
     os.makedirs(tempfile.tempdir, exist_ok=True)
     return paths, run

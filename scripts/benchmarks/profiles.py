@@ -1,4 +1,4 @@
-"""Samples the call stacks of our program with perf while the load of a row runs."""
+"""Samples the call stacks of our program with perf while one benchmark (a `Row`) runs."""
 
 import re
 import subprocess

@@ -1,8 +1,8 @@
-"""Turns the samples of a row into ratios with confidence intervals.
+"""Turns a benchmark's samples into ratios between our program and its peers (similar programs, such as Redis).
 
 The speed of a machine drifts, so our program is only compared with a peer's measurement from the same round. This gives
-one ratio per round. The result is the geometric mean of these ratios, and its interval is Student's 95 % interval for
-the mean of their logarithms. No round is discarded.
+one ratio per round. The result is the geometric mean of these ratios, and its confidence interval is Student's 95 %
+interval for the mean of their logarithms. No round is discarded.
 """
 
 import functools
@@ -34,8 +34,8 @@ class Figure(NamedTuple):
     ratio: float
     low: float
     high: float
-    # The number of invalid measurements of all contestants. A losing peer counts too, because it might have been the
-    # best peer without the disturbance.
+    # The number of invalid measurements of our program and all peers. A losing peer counts too, because it might have
+    # been the best peer without the disturbance.
     invalid: int
     # The ratio within each round.
     rounds: list[float]
@@ -94,7 +94,7 @@ def change(before: list[float], after: list[float], comparisons: int) -> tuple[f
 
 
 def beside(samples: dict[str, list[Sample]], peer: str, unit: str) -> Figure:
-    """Compares our program with `peer`. `samples` maps each contestant to its samples, and our program comes first."""
+    """Compares our program with `peer`. `samples` maps each program to its samples, and our program comes first."""
     ours = next(iter(samples))
     own, theirs = ([sample[unit] for sample in samples[name]] for name in (ours, peer))
     ratios = [b / a if unit in LOWER_IS_BETTER else a / b for a, b in zip(own, theirs, strict=True)]

@@ -1,4 +1,8 @@
-"""Saves, prints and compares runs, and generates the documentation from the recorded run."""
+"""Saves, prints and compares benchmark runs, and generates the documentation from the recorded run.
+
+A row is one benchmark, which compares our program with its peers (similar programs, such as Redis). To record a run is
+to publish its results in the repository, under FOLDER.
+"""
 
 import dataclasses
 import json

@@ -1,7 +1,8 @@
 """The list of all measurements.
 
-A set-up is a group of servers that are compared with each other: our program and its peers. These servers are called
-contestants. A row is one benchmark, which applies the same load to each contestant of a set-up in turn.
+A set-up is a group of servers that are compared with each other: our program and its peers (similar programs, such as
+Redis). These servers are called contestants. A row is one benchmark, which applies the same load to each contestant of
+a set-up in turn.
 """
 
 import dataclasses
@@ -148,7 +149,7 @@ def matching(pattern: str) -> list[str]:
 def select(patterns: list[str], peers: list[str], has_extras: bool) -> list[Setup]:
     """Returns the set-ups, reduced to the chosen rows and peers.
 
-    If `patterns` is empty, all headline rows are chosen, and with `has_extras` also the extra rows. If `peers` is
+    If `patterns` is empty, all rows are chosen, but rows with `is_extra` only if `has_extras` is true. If `peers` is
     empty, all peers are chosen.
     """
     if unknown := set(peers) - set(PEERS):

@@ -1,4 +1,4 @@
-"""Configures and starts the contestants, which are our programs and the peers with which they are compared.
+"""Configures and starts the contestants of the benchmarks: our programs and their peers, such as Redis and nginx.
 
 The functions `store`, `three_nodes`, `proxy` and `task_service` each start the contestant `name` on a testbed.
 

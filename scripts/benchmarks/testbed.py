@@ -1,4 +1,4 @@
-"""Runs the processes of one set-up for one round, and reads their CPU time."""
+"""Runs the servers and clients for one round of a benchmark, and reads their CPU time."""
 
 import contextlib
 import dataclasses
@@ -22,14 +22,14 @@ from ratios import INVALID, Sample
 # Load generators, and the web server behind the proxies, use the upper half of the CPUs.
 CLIENT_CPUS = CPUS[len(CPUS) // 2 :]
 LOG_BYTES_MAX = 2000
-# While one contestant is measured, the others should be idle. If their combined CPU use exceeds this share of one CPU,
+# While one server is measured, the others should be idle. If their combined CPU use exceeds this share of one CPU,
 # the measurement is marked invalid.
 IDLE_SHARE_MAX = 0.2
 
 
 @dataclasses.dataclass
 class Server:
-    """A running contestant. The CPU time of `processes` and their descendants counts as its cost."""
+    """A running server under test. The CPU time of `processes` and their descendants counts as its cost."""
 
     processes: list[subprocess.Popen]
     port: int
@@ -113,7 +113,7 @@ class Testbed(contextlib.ExitStack):
 
     @functools.cached_property
     def certificate(self) -> Pair:
-        self.authority = Authority()  # The files are deleted with this object.
+        self.authority = Authority()  # Keep a reference, because freeing the Authority deletes its files.
         return self.authority.self_signed("localhost")
 
     def spawn(self, command: list, cpus: list[int], **options) -> subprocess.Popen:

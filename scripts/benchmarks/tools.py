@@ -1,4 +1,7 @@
-"""Builds our programs, and finds or installs the peers and their clients. Everything is installed under target/."""
+"""Builds our programs, and finds or installs the benchmark clients and the peers (similar programs, such as Redis).
+
+Everything is installed under target/.
+"""
 
 import os
 import re

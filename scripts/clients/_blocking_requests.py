@@ -34,8 +34,9 @@ SORTED_SET_COMMANDS = {"bzpopmin": pop, "bzpopmax": pop, "bzmpop": lambda m: [ti
 def is_comparable(request, version):
     """Returns false if the request could block for a long time.
 
-    A deliberately corrupted request may have any word in the place of its timeout, so only the timeouts listed above
-    are accepted. Redis 7.0 does not detect a timeout that overflows, so it gets only the first four invalid timeouts.
+    Some generated requests are corrupted on purpose, and may then have any word in the place of the timeout. Only the
+    timeouts listed above are therefore accepted. Redis 7.0 does not detect a timeout that overflows, so it gets only
+    the first four invalid timeouts.
     """
     if request.name not in LIST_COMMANDS | SORTED_SET_COMMANDS or len(request.words) < 2:
         return True

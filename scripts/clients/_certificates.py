@@ -44,7 +44,7 @@ class Authority:
         pair = self._pair(name)
         new_key = ["-newkey", *EC, "-nodes", "-keyout", pair.key]
         if not is_authority:
-            # The default configuration adds the extension basicConstraints.
+            # Skip openssl's default configuration, whose basicConstraints would mark the certificate as an authority.
             new_key += ["-config", "/dev/null"]
         openssl("req", "-x509", *new_key, "-subj", f"/CN={name}", "-addext", extension, "-days", 365, "-out", pair.cert)
         return pair

@@ -2,8 +2,8 @@
 `loadgen check` verifies.
 
 By default, both libraries resend a command after a lost connection, so an append may run twice. Each library is
-therefore used in two ways. In the first, it keeps its default retries, and each transaction runs in an idempotent
-script. In the second, resending is turned off, and the transactions consist of plain commands.
+therefore used in two ways. In the first, the library keeps its default retries, and each transaction runs in an
+idempotent script. In the second, resending is turned off, and the transactions consist of plain commands.
 """
 
 import collections
@@ -30,7 +30,8 @@ HERE = Path(__file__).resolve().parent
 NODE_MODULES = os.environ.get("NODE_PATH", str(HERE.parents[1] / "target/node/node_modules"))
 TIMEOUT_SECONDS = 2
 PAUSE_SECONDS = 0.005
-# This many hash tags are in use at a time. Each has two lists, and gets about TRANSACTIONS_PER_TAG transactions.
+# This many hash tags (the `{...}` part of a key, which selects its slot) are in use at a time. Each tag is shared by
+# two lists, and gets about TRANSACTIONS_PER_TAG transactions.
 TAGS = 32
 TRANSACTIONS_PER_TAG = 60
 # This script makes a transaction idempotent. ARGV[1] is the transaction's ID, and ARGV[2] holds its commands. The first

@@ -14,7 +14,7 @@ DIGESTS += [b"EAF06C6480B2CD11", b"eaf06c6480b2cd1", b"z" * 16, b""]
 # Values just below and above the largest expiry time of a field, in milliseconds and in seconds.
 FIELD_EXPIRY_EDGES = [b"%d" % edge for edge in (2**46 - 1, 2**46, 2**46 // 1000, 2**46 // 1000 + 1, 2**48)]
 # The element counts of large collections. Some are near the limits up to which a collection is stored in packed form,
-# and others are large enough to need several chunks.
+# and others are so large that dht splits the collection into several chunks.
 LARGE_SIZES = [60, 127, 128, 129, 300, 513, 1500]
 LARGE_SHARE = 0.15
 

@@ -152,8 +152,8 @@ def latencies(port: int, request: str, seconds: float) -> Iterator[float]:
 
 
 def report_pauses(name: str, port: int, action: str, request: str, seconds: float) -> None:
-    # The redis-cli that sends `action` shares a CPU with the client that measures latency. To keep redis-cli from
-    # disturbing the measurement, it is started in advance and with a low priority.
+    # The redis-cli that sends `action` shares a CPU with the client that measures latency. Start redis-cli in advance
+    # and with a low priority, so that it does not disturb the measurement.
     command = ["nice", "-n", "19", "redis-cli", "-p", str(port)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True, bufsize=1) as client:
         time.sleep(0.5)

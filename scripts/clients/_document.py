@@ -21,7 +21,8 @@ COPY = re.compile(r"^<!-- copy of (\S+) -->\n```.*\n((?s:.*?))^```$", re.MULTILI
 # A comment is separated from its command by at least two spaces.
 COMMENT = re.compile(r" {2,}# .*$")
 SHOWN_FILE = re.compile(r"cat ([\w-][\w./-]*)$")
-# A plain number must match exactly. Other words with digits, such as times or names, may differ.
+# When actual output is compared with the page, a plain number must match exactly. Other words with digits, such as
+# times or names, may differ.
 NUMBER = re.compile(r"\W*\d+\W*$")
 WITH_DIGIT = re.compile(r"\w*\d\w*")
 

@@ -12,7 +12,7 @@ READS = {
     b"zset": ["ZRANGE", 0, -1, "WITHSCORES"],
     b"stream": ["XRANGE", "-", "+"],
 }
-# These options get a reply, and do not make Redis treat the connection as a replica.
+# These REPLCONF options get a reply, and do not make Redis treat the connection as a replica.
 OPTIONS = [["capa", "eof"], ["capa", "other"], ["rdb-filter-only", "functions"], ["rdb-filter-only", "other"]]
 
 
@@ -44,8 +44,8 @@ FAMILY = Family(
     {
         "dump": lambda maker: [maker.key()],
         "replconf": replconf,
-        # Only invalid requests are generated, because a valid one would begin a transfer. Transfers are tested in
-        # redis_exports.py.
+        # Only invalid requests are generated, because a valid one would begin a transfer of all data. Transfers are
+        # tested in redis_exports.py.
         "sync": lambda maker: [maker.key()],
         "psync": lambda maker: maker.one([], ["?"]),
     },

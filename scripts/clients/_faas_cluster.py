@@ -36,14 +36,14 @@ def fetch(address, path):
 
 
 class Process(contextlib.AbstractContextManager):
-    """A program that logs to `<name>.log` in `folder`. `keys` has the fields of its latest READY line."""
+    """A program that logs to `<name>.log` in `folder`. `keys` has the fields of the READY line printed at startup."""
 
     def __init__(self, folder, name, *command, **variables):
         self.name = name
         self.log = Path(folder, f"{name}.log")
         self.command = [str(word) for word in command]
         inherited = {name: value for name, value in os.environ.items() if not name.startswith("RINGWISE_")}
-        # A killed process leaves its temporary files behind, so they go into `folder`, to be deleted with it.
+        # A killed process leaves its temporary files behind, so put them into `folder`, which is deleted later.
         self.env = {**inherited, "TMPDIR": str(folder), **variables}
         self.start()
 

@@ -153,5 +153,5 @@ def main():
 
 
 if __name__ == "__main__":
-    # At a normal exit, an interrupted client would wait for the cluster, which is gone.
+    # Skip Python's exit handlers, in which an interrupted client would wait for the cluster that has been stopped.
     os._exit(main())

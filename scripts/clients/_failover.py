@@ -60,7 +60,7 @@ class Valkey(Processes):
         self.spawn(node, command + ([] if node == self.primary else ["--replicaof", *self.addresses[self.primary]]))
 
     def leader(self, among: list[int]) -> int:
-        """Waits until the Sentinels of `among` agree that one machine of `among` is primary. Returns that machine."""
+        """Waits until the Sentinels on the machines in `among` agree on a primary in `among`. Returns the primary."""
 
         def find() -> int | None:
             words = ["SENTINEL", "get-master-addr-by-name", "mymaster"]

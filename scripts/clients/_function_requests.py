@@ -67,7 +67,7 @@ FAMILY = Family(
         "fcall": ["function|load", b"REPLACE", WRITING],
         "fcall_ro": ["function|load", b"REPLACE", READING],
     },
-    # Redis 7.0 has other error messages.
+    # Redis 7.0 has different error messages, so compare only with servers that have WAITAOF (7.2 or later).
     forms=dict.fromkeys(COMMANDS, "waitaof"),
     allowed=[
         (

@@ -6,7 +6,7 @@ A HyperLogLog is stored as a string. Its bytes are therefore compared along with
 
 from _request_family import Family
 
-# A HyperLogLog becomes dense at about 1,700 elements.
+# A HyperLogLog switches from the sparse (run-length) encoding to the dense encoding at about 1,700 elements.
 SIZES = [0, 1, 5, 5, 60, 400, 1600, 1700, 5000]
 STALE_SPARSE_HEADER = b"HYLL\x01" + b"\x00" * 10 + b"\x80"
 
@@ -40,6 +40,7 @@ def pfadd(m):
 
 def is_comparable(request, _):
     # Redis reads the subcommand as a C string, and quotes an unknown subcommand in its error without truncating it.
+    # PFDEBUG is therefore compared only if its subcommand is a short word of letters.
     return request.name != "pfdebug" or all(word.isalpha() and len(word) < 100 for word in request.words[1:2])
 
 

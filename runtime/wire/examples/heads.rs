@@ -24,7 +24,7 @@ const BROWSER: &[u8] = b"GET /search?q=ring HTTP/1.1\r\nHost: example.org\r\n\
     Referer: http://example.org/\r\nConnection: keep-alive\r\nCookie: session=0123456789abcdef\r\n\
     Upgrade-Insecure-Requests: 1\r\n\r\n";
 
-/// The size of the header array for bare httparse, which matches the reader's limit.
+/// The size of the header array for bare httparse, which matches our parser's default limit on headers.
 const FIELDS_MAX: usize = 100;
 
 fn main() {

@@ -4,7 +4,7 @@
 //! fragmented input costs no more than whole frames. Every frame gets a reply, even if the request is malformed. Only a
 //! length above the limit closes the connection.
 //!
-//! The protocol cannot distinguish a stored value of `SUCCESS`, `NONE` or `FAILURE …` from the reply with that text.
+//! The protocol cannot distinguish a stored value of `SUCCESS`, `NONE` or `FAILURE …` from the status reply with the same text.
 //! RESP has no such ambiguity.
 
 use crate::Outcome;

@@ -3,7 +3,7 @@
 //!
 //! Like a message between cores, a link message consists of an archive (the message as serialized by rkyv) and an
 //! optional blob. The process at the other end might run another version or another system, or might not be a node at
-//! all. A link therefore starts with a magic number, the system name and the version, and a mismatch produces a
+//! all. A link therefore starts with a magic number, the system name (such as `dht`) and the version. A mismatch produces a
 //! [`Refusal`] that explains the problem.
 //!
 //! A hello consists of `RWLK`, the version (2 bytes), the node (2 bytes), the core (2 bytes), the length of the system

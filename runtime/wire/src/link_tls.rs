@@ -1,10 +1,10 @@
 //! Decides whether a link between two nodes switches to mutual TLS after both nodes have sent their
 //! [proofs](crate::cluster_auth) that they know the cluster key.
 //!
-//! A node offers TLS by starting its challenge with a fixed marker. A flag in the hello would not work, because older
-//! releases refuse unknown flags, whereas they accept any challenge. Both proofs cover both challenges, so an attacker
-//! who removed an offer in transit would make the proofs fail. If both ends have offered TLS, the dialler (the end that
-//! opened the connection) begins the TLS handshake right after its proof.
+//! Each node's first message, the hello, contains a random challenge. A node offers TLS by starting its challenge with a fixed marker. A
+//! flag in the hello would not work, because older releases refuse unknown flags, whereas they accept any challenge. Both proofs cover both
+//! challenges, so an attacker who removed an offer in transit would make the proofs fail. If both ends have offered TLS, the dialler (the
+//! end that opened the connection) begins the TLS handshake right after its proof.
 
 use crate::link::{Challenge, Hello};
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ pub enum LinkTls {
     Off,
     /// The node offers TLS, but also accepts plain (unencrypted) links.
     Optional,
-    /// The node accepts plain links until it has had an encrypted link with every other member.
+    /// The node accepts plain links unless its latest links with all other cluster members were encrypted.
     #[default]
     Auto,
     /// The node refuses plain links.

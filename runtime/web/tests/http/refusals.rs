@@ -1,9 +1,9 @@
 //! Sends every request in the table of malformed requests to a real server, both whole and byte by byte.
 //!
-//! The server must respond with the row's status and close the connection without further input. When a request is sent
-//! in pieces, a second client completes a request of its own after each piece. The test waits for the second client's response before it
-//! sends the next piece, so the pieces arrive in separate turns of the event loop. It also checks that other clients are served while a
-//! request is incomplete.
+//! The server must respond with the status given in the request's row, and close the connection without waiting for more input. When a
+//! request is sent in pieces, a second client completes a request of its own after each piece. The test waits for the second client's
+//! response before it sends the next piece, so the pieces arrive in separate turns of the event loop. The second client also shows that
+//! other clients are served while a request is incomplete.
 
 use crate::real::{DEADLINE, Server};
 use crate::rows::rows;

@@ -1,5 +1,5 @@
-//! A service that receives requests on one core and answers them on the next. Every response repeats the tag from its
-//! request's path.
+//! A service that receives requests on one core and answers them on the next core. In the request path `/{how}/{tag}`, `how` selects the
+//! kind of response, and `tag` is a text to put into the response.
 
 use machine::{
     Archived, ConnId, Context, CoreId, DisconnectReason, Input, NodeId, Opened, Peer, Service, TimerId,

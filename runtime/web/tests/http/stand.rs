@@ -19,7 +19,7 @@ pub(crate) struct Config {
     pub(crate) limits: web::Limits,
 }
 
-/// Returns small limits and short timeouts, which a transcript can reach quickly.
+/// Returns small limits and short timeouts, which a test can reach quickly.
 pub(crate) fn limits() -> web::Limits {
     web::Limits {
         head: Duration::from_millis(800),
@@ -67,7 +67,7 @@ enum To {
 const TOPIC: u16 = 1;
 
 /// A message between cores. `Ask` carries a request id to another core, which sends the id back in `Answer`. `Event`
-/// carries an event for all listeners.
+/// carries an event for all clients of `/events`.
 #[derive(rkyv::Archive, rkyv::Serialize)]
 pub(crate) enum Message {
     Ask(u64, u64),

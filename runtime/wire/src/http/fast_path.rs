@@ -2,7 +2,7 @@
 //! path.
 //!
 //! `httparse` is more lenient than this crate. It accepts a bare line feed as a line ending, `#` and bytes above 0x7f
-//! in a target, and any number of empty lines before a head, so those cases are checked again here. This path never
+//! in a target, and any number of empty lines before a head, so this module checks for those cases itself. This path never
 //! reports an error. If it cannot accept a head, it returns `None`, and the strict parser in `progress` then determines
 //! whether the head is invalid, unusual or incomplete.
 

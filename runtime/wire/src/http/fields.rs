@@ -9,7 +9,8 @@ use super::text::has_token;
 use smallvec::SmallVec;
 use std::fmt;
 
-/// The number of fields stored without an allocation. The fast path leaves heads with more fields to the strict parser.
+/// The number of fields stored without an allocation. A head with more fields is parsed by the slower `progress` module instead of
+/// `fast_path`.
 pub(super) const SPANS_INLINE: usize = 24;
 
 /// The hop-by-hop headers (RFC 9110 sections 7.6.1, 7.8, 10.1.4 and 11.7, RFC 7540 section 3.2.1). Content-Length is
@@ -66,7 +67,7 @@ impl Span {
     }
 }
 
-/// A parsed header field. The name is a token, and the value has no control bytes or surrounding whitespace.
+/// A parsed header field. The name is a token, and the value has no surrounding whitespace and no control bytes except tabs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Field<'a> {
     name: &'a [u8],

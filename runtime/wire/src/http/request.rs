@@ -39,9 +39,9 @@ pub struct RequestHead<'a> {
     /// empty string if the Host header was empty.
     pub host: Option<&'a str>,
     /// The protocols that the client offers in its Upgrade header. This is `None` unless the Connection header lists
-    /// `upgrade` and the version is HTTP/1.1 (RFC 9110 section 7.8). The protocol changes only after a 101 response. An
-    /// offer that includes `h2c` is ignored, because that upgrade is obsolete (RFC 9113 section 3.1) and would bypass
-    /// all of a proxy's checks.
+    /// `upgrade` and the version is HTTP/1.1 (RFC 9110 section 7.8). The protocol changes only after a 101 response. An offer that includes
+    /// `h2c` (HTTP/2 without TLS) is ignored, because that upgrade is obsolete (RFC 9113 section 3.1) and would bypass all of a proxy's
+    /// checks.
     pub upgrade: Option<&'a [u8]>,
 }
 
@@ -161,7 +161,7 @@ impl RequestReader {
         self.resume(bytes)
     }
 
-    /// Runs the strict parser, either to continue an incomplete head or to start on a head that the fast path did not
+    /// Runs the incremental parser (`Progress`), either to continue an incomplete head or to start on a head that the fast path did not
     /// accept.
     #[inline(never)]
     fn resume<'a>(&mut self, bytes: &'a [u8]) -> Outcome<RequestHead<'a>, ParseError> {
@@ -171,7 +171,7 @@ impl RequestReader {
     }
 }
 
-/// Splits a head that the strict parser has accepted. Returns `None` if the target is not UTF-8.
+/// Splits a head that the incremental parser has accepted. Returns `None` if the target is not UTF-8.
 fn split(text: &[u8]) -> Option<RequestParts<'_>> {
     let line_end = memchr::memchr(b'\r', text)?;
     let mut words = std::str::from_utf8(&text[..line_end]).ok()?.split(' ');

@@ -1,7 +1,7 @@
 //! Parses response heads, from a status line such as `HTTP/1.1 200 OK` to the empty line.
 //!
 //! The framing of a response also depends on the request (RFC 9112 section 6.3). For example, a response to HEAD never
-//! has a body. Each call therefore takes the kind of request as an argument.
+//! has a body. `ResponseReader::next` therefore takes the kind of request as an argument.
 
 use super::Version;
 use super::error::ParseError;
@@ -140,7 +140,7 @@ impl ResponseReader {
     }
 }
 
-/// Splits a head that the strict parser has accepted. It never returns `None` for such a head.
+/// Splits a head that the incremental parser (`Progress`) has accepted. Never returns `None` for such a head.
 fn split(text: &[u8]) -> Option<ResponseParts<'_>> {
     let line_end = memchr::memchr(b'\r', text)?;
     let (start, rest) = text[..line_end].split_first_chunk::<12>()?;

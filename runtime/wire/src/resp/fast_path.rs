@@ -38,7 +38,7 @@ impl<'a> Plain<'a> {
             THREE => 3,
             _ => return None,
         };
-        // As in the other parsers, the second byte of a line ending is skipped without being checked.
+        // As in `Reader`, the line ending after the command name (bytes 11 and 12) is skipped without being checked.
         if head[13] != b'$' || words > limits.arguments_max || limits.bulk_max < 3 {
             return None;
         }
@@ -60,7 +60,7 @@ impl<'a> Plain<'a> {
 ///
 /// Returns `None` unless the request is complete, is an array of at least one word, fits into `words`, and has no word
 /// of 1,000 bytes or more. The [`Reader`](super::Reader) handles all other input. Input from unauthenticated clients
-/// must also go to the `Reader`.
+/// must also go to the `Reader`, because this function does not check the stricter limits for those clients.
 #[inline]
 #[must_use]
 pub fn split_short<'a>(bytes: &'a [u8], limits: &Limits, words: &mut [&'a [u8]]) -> Option<(usize, usize)> {

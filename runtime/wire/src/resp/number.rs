@@ -5,7 +5,7 @@
 
 use memchr::memchr;
 
-/// A number with at most this many digits cannot overflow an `i64` (10^18 < 2^63), so the fast loop needs no overflow
+/// A number with at most this many digits cannot overflow an `i64` (10^18 < 2^63), so the loop in `number_line` needs no overflow
 /// check.
 const DIGITS_SAFE: usize = 18;
 

@@ -6,9 +6,8 @@
 //! fragmented. The saved progress is boxed and exists only while a request is incomplete, so an idle connection needs
 //! only an eight-byte pointer for it.
 //!
-//! The reader stores eight bytes for each argument, and each argument takes at least six bytes of input, so memory use
-//! is proportional to the input. An argument is recorded only after it has arrived, so announcing a large count
-//! allocates nothing.
+//! The reader stores eight bytes for each argument, and each argument in an array takes at least six bytes of input, so memory use is
+//! proportional to the input. An argument is recorded only after it has arrived, so announcing a large count allocates nothing.
 
 mod inline;
 

@@ -62,8 +62,8 @@ pub(crate) fn drive(reader: &mut Reader, bytes: &[u8], ends: &[usize], patient: 
 const CUT_EVERYWHERE: usize = 400;
 
 /// Checks that splitting the input does not change the result, and returns that result. The input is split into two
-/// pieces at many positions, and into single bytes. Short input is also split into three pieces. Each split is tested
-/// with both values of the `patient` argument of `drive`.
+/// pieces at many positions, and into single bytes. Short input is also split into three pieces. `read` takes the `ends` and `patient`
+/// arguments of `drive`, and each split is tested with both values of `patient`.
 pub(crate) fn check_cuts(
     name: &str,
     length: usize,

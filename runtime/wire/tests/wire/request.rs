@@ -189,7 +189,7 @@ fn arguments_are_ranges_of_the_input() {
 
 #[test]
 fn million_arguments_in_small_pieces_are_parsed_in_linear_time() {
-    // If each call started from the beginning, this would take 10^11 steps and the test would time out.
+    // If each call parsed the input from the beginning, the total work would be quadratic and the test would time out.
     const COUNT: usize = 1_000_000;
     let mut input = format!("*{COUNT}\r\n").into_bytes();
     (0..COUNT).for_each(|_| input.extend_from_slice(b"$1\r\nx\r\n"));

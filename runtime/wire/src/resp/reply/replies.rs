@@ -1,8 +1,8 @@
 //! The client's parser, which finds the end of a possibly nested reply in fragmented input.
 //!
 //! For an incomplete list, the parser remembers its position and the number of missing elements at each nesting level.
-//! Each element is therefore scanned once, and no memory is allocated for elements that are only announced. Attributes
-//! (`|`) are parsed and dropped. Streamed strings and lists (`$?`, `*?`), which Redis never sends, are errors.
+//! Each element is therefore scanned once, and no memory is allocated for elements that are only announced. Attributes (`|`, the optional
+//! metadata of RESP3) are parsed and dropped. Streamed strings and lists (`$?`, `*?`), which Redis never sends, are errors.
 
 use super::{Many, Reply, ReplyFault, ReplyLimits, UNLIMITED};
 use crate::Outcome;

@@ -1,6 +1,6 @@
 //! Combines the head and body parsers into one reader of whole messages, for the fragmentation tests.
 //!
-//! This file depends only on `pieces`, so that fuzzers can include the two files with `#[path]`.
+//! This file imports no test module other than `pieces.rs`, so that fuzzers can include the two files with `#[path]`.
 #![allow(dead_code, reason = "fuzzers use some of it")]
 
 use crate::pieces::Reader;
