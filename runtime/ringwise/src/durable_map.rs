@@ -3,10 +3,10 @@
 //! The number of cores may change between runs. Each such change starts a new *generation* of logs, so a key's history may be spread over
 //! several logs. The runtime replays the generations oldest first, and a key has one owner in each generation, so the key's changes arrive
 //! in order. However, a snapshot has no entry for a removed key, while an earlier generation may still contain that key's value. To keep
-//! such keys from reappearing, every snapshot begins with an operation that clears the keys of the core that wrote it.
+//! such keys from reappearing, every snapshot begins with an operation that clears all keys that the snapshot's core owns.
 //!
 //! Earlier generations are removed once every core has a snapshot. A service cannot tell whether any earlier generation exists. To make
-//! sure that they are removed, every core writes a snapshot after startup whenever it has recovered any data.
+//! sure that none remains, every core writes a snapshot after startup whenever it has recovered any data.
 
 mod compaction;
 mod record;
@@ -67,7 +67,7 @@ pub struct DurableMap<T> {
     /// The position and size of each record that is not yet durable.
     pending_records: VecDeque<(LogPosition, usize)>,
     pending_bytes: usize,
-    /// Each waiter with the value that `last_write` had when it began to wait.
+    /// The values passed to `wait`, each paired with `last_write` as of that call.
     waiters: VecDeque<(Option<LogPosition>, T)>,
     /// The position after the last change since startup. `None` sorts before every position.
     last_write: Option<LogPosition>,
@@ -217,8 +217,8 @@ impl<T> DurableMap<T> {
         self.recovery = result.map_or_else(Recovery::Failed, |()| Recovery::FoundData);
     }
 
-    /// Completes the recovery. Call this before the first write. [Fails](Context::fail) the program if the log contains records that no
-    /// `DurableMap` wrote, or that have a newer format.
+    /// Completes the recovery. Call this before the first write. The program [exits with an error](Context::fail) if a record in the log
+    /// has a newer format or was not written by a `DurableMap`.
     pub fn on_ready(&mut self, cx: &mut impl Context) {
         match &self.recovery {
             Recovery::Failed(why) => return cx.fail(why),
@@ -228,8 +228,8 @@ impl<T> DurableMap<T> {
         self.recovery = Recovery::Complete;
     }
 
-    /// Handles a storage event, which may [release](Self::released) waiters. [Fails](Context::fail) the program if the
-    /// disk has failed.
+    /// Handles a storage event, which may [release](Self::released) waiters. The program [exits with an error](Context::fail) if the disk
+    /// has failed.
     pub fn on_storage(&mut self, event: StorageEvent, cx: &mut impl Context) {
         match event {
             StorageEvent::LogDurable(upto) => {

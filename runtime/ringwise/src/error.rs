@@ -5,7 +5,7 @@ use std::fmt;
 /// The return type of `main`. The `?` operator converts any error or string into an [`Error`].
 pub type Result<T = ()> = std::result::Result<T, Error>;
 
-/// A fatal error with a human-readable message. If it is made from another error, the message includes that error's
+/// A fatal error with a human-readable message. When another error is converted to this type, the message includes that error's chain of
 /// sources.
 ///
 /// ```

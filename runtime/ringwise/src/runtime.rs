@@ -77,7 +77,7 @@ impl<C: Clone + Send> Runtime<C> {
         Self { metrics: Some(at), ..self }
     }
 
-    /// Sets the certificates for [`listen_tls`](crate::Context::listen_tls) and for dials with TLS. See the
+    /// Sets the certificates for [`listen_tls`](crate::Context::listen_tls) and for outgoing connections (dials) with TLS. See the
     /// [guide](crate::guide::tls). By default, dials trust the operating system's certificate authorities.
     #[cfg(feature = "tls")]
     #[must_use]

@@ -12,7 +12,7 @@ const KEYS: usize = 32;
 const WRITE: TimerId = TimerId(1);
 const MIB: usize = 1024 * 1024;
 
-/// The serial number of each key's value.
+/// For each key, the serial number of the write that stored its value, or `None` if the key is absent.
 type Contents = [Option<u64>; KEYS];
 
 struct Write {
@@ -203,8 +203,8 @@ fn recovery_matches_the_model_under_faults_and_changing_core_counts() {
             cores = sim.workload().between(1, 4) as u16;
             power_cycle(sim, cores);
         }
-        // Every core writes a snapshot after a restart, even if it is idle. The logs of earlier core counts are then removed, so the next
-        // recovery reads only the live data.
+        // Every core writes a snapshot after a restart, even if it is idle. The logs that were written with other numbers of cores are then
+        // removed, so the next recovery reads only the live data.
         model.lock().unwrap().is_writing = false;
         sim.stop_faults();
         sim.run_until(|sim| sim.metrics(NODE).number("store_snapshots_total") == i64::from(cores));

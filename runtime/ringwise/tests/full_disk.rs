@@ -1,5 +1,5 @@
-//! Tests that services survive a full disk, large bursts of requests and `kill -9`. The real server is the example from
-//! the persistence guide. The full disk is a small tmpfs in a mount namespace.
+//! Tests that services survive a full disk, large bursts of requests and `kill -9`. Most checks run the key-value example from the
+//! persistence guide as a real process. The full disk is a small tmpfs in a mount namespace.
 
 #[path = "../examples/key_value.rs"]
 mod key_value;

@@ -77,7 +77,7 @@ fn is_mode(mode: &str) -> bool {
     std::env::args().nth(1).is_some_and(|given| given == mode)
 }
 
-/// Requests an upgrade of this process while it is still starting, unless it is itself the result of an upgrade.
+/// Requests an upgrade while this process is still starting. Does nothing in a process that was itself started by an upgrade.
 fn signal_first_process() {
     if std::env::var("TEST_PROCESS") == Ok(std::os::unix::process::parent_id().to_string()) {
         signal("-USR2", std::process::id());

@@ -28,8 +28,8 @@ struct Plan {
     cancel_after: Option<Duration>,
 }
 
-/// Sends the requests of a plan. It also serves one request on each accepted connection, and responds with that request's
-/// path.
+/// A service that sends the requests of a `Plan`. The service also serves one request on each accepted connection, and responds with that
+/// request's path.
 struct Caller {
     requests: Vec<ClientRequest>,
     http: HttpClient<usize>,

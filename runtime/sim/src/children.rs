@@ -110,7 +110,7 @@ impl Stage {
     }
 }
 
-/// A child of a node.
+/// A child process of a node.
 #[derive(Default)]
 pub(crate) struct Child {
     pub(crate) core: CoreId,

@@ -24,9 +24,9 @@ use std::net::{IpAddr, SocketAddr};
 pub(crate) struct MessageBytes {
     pub(crate) batch: Batch,
     pub(crate) blob: Option<Blob>,
-    /// A forwarded call, which takes the place of the message.
+    /// An operation on a connection, forwarded to the core that owns the connection. If this is set, `batch` is empty.
     pub(crate) call: Option<ForwardedCall>,
-    /// A parcel, which takes the place of the message.
+    /// A parcel that is sent instead of a serialized message.
     pub(crate) parcel: Option<Parcel>,
     /// Whether the parcel was sent with `send_parcel_lazily`, so that it need not wake the receiving core.
     pub(crate) is_lazy: bool,
@@ -104,7 +104,7 @@ pub(crate) struct Ends {
 /// A core's state for one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Conn {
-    /// `None` while the dial is in progress.
+    /// `None` while an outgoing connection (a dial) is still being established.
     pub(crate) ends: Option<Ends>,
     /// The connection attempts to the addresses of a host name, while a dial to that name is in progress.
     pub(crate) race: Option<AddressRace>,
@@ -169,8 +169,8 @@ pub(crate) struct SimContext<M> {
     pub(crate) pending_work: usize,
     /// Received messages, by sending core.
     pub(crate) inbox: Vec<VecDeque<MessageBytes>>,
-    /// The sender of each message in `inbox`, in the order in which the messages were published. This is used only if the service sets
-    /// `Service::CAUSAL_DELIVERY`.
+    /// The sender of each message in `inbox`, in the order in which the messages were added to `inbox`. This is used only if the service
+    /// sets `Service::CAUSAL_DELIVERY`.
     pub(crate) published: VecDeque<CoreId>,
     pub(crate) sends: Vec<(NodeId, CoreId, MessageBytes)>,
     pub(crate) from_links: BTreeMap<NodeId, VecDeque<FromLink>>,
@@ -186,7 +186,7 @@ pub(crate) struct SimContext<M> {
     pub(crate) draining: bool,
     /// The number of messages sent during the current event.
     pub(crate) fanout: usize,
-    /// The call from another core that the current event delivers.
+    /// The forwarded operation (see `MessageBytes::call`) that the current event delivers, if any.
     pub(crate) forwarded_call: Option<ForwardedCall>,
     message_type: core::marker::PhantomData<fn() -> M>,
 }

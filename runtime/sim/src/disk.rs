@@ -109,7 +109,7 @@ impl Log {
         self.submitted = self.next;
     }
 
-    /// Records that the disk is full. Returns `true` if that has not been reported yet.
+    /// Marks the disk as full. Returns `true` if that has not been reported yet.
     pub(crate) fn full(&mut self) -> bool {
         !core::mem::replace(&mut self.reported_full, true)
     }

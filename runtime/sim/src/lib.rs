@@ -7,8 +7,9 @@
 //! the runtime's guarantees, to show that a test detects such a violation. [`transcript`] runs a file of `> sent` and `< expected` lines
 //! against either a simulation or a real process.
 //!
-//! The simulator must give exactly the guarantees of the real runtime. Stronger guarantees would hide bugs, and weaker ones would report
-//! bugs that cannot happen. The tests in `tests/` therefore run the same test service in the simulator and on the real runtime.
+//! The simulator must give exactly the guarantees of the real runtime. Stronger guarantees would hide bugs, and weaker ones would make
+//! tests report bugs that cannot happen. The tests in `tests/` therefore run the same test service in the simulator and on the real
+//! runtime.
 //!
 //! This crate is independent of any service and uses no real sockets, clocks, threads or files. The exceptions are
 //! [`transcript::run_real`] and the environment variables that [`seeds()`] reads.

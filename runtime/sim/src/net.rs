@@ -21,8 +21,8 @@ pub(crate) enum Owner {
     Closed,
     /// The end has no owner.
     Nobody,
-    /// The end belongs to a core that has not been notified yet, so input is buffered. This happens when a child prints
-    /// before its start is reported to the service.
+    /// The service's end of a pipe, until the start of the child process is reported to the service. Anything that the child prints
+    /// meanwhile is buffered.
     Coming,
 }
 
@@ -121,7 +121,7 @@ pub(crate) fn ip_of(node: NodeId) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, high, low))
 }
 
-/// Returns whether a dial from node `from` to `dialled` reaches the listener that `node` has bound to `bound`.
+/// Returns whether a connection attempt from node `from` to `dialled` reaches the listener that `node` has bound to `bound`.
 pub(crate) fn reaches(from: NodeId, dialled: &Address, node: NodeId, bound: &Address) -> bool {
     match (dialled, bound) {
         (Address::Ip(to), Address::Ip(at)) if to.port() == at.port() => {

@@ -7,7 +7,7 @@ use core::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Client(pub(crate) usize);
 
-/// A mock server that a simulated service can dial.
+/// A mock server to which a simulated service can connect.
 #[allow(unused_variables, reason = "the parameter names document the methods for implementors")]
 pub trait Server: 'static {
     /// Called when a service has connected.

@@ -130,7 +130,7 @@ impl Default for Limits {
 pub struct Faults {
     /// The minimum and maximum one-way delay of a packet between hosts.
     pub delay: (Duration, Duration),
-    /// The probability that a packet or a read is shortened to a few bytes.
+    /// The probability that a packet or a read carries only a few of the available bytes. The remaining bytes follow later.
     pub cut: u64,
     /// The probability that a packet, and all packets after it, are delayed by up to `stall_max`.
     pub stall: u64,
@@ -138,7 +138,7 @@ pub struct Faults {
     pub stall_max: Duration,
     /// The probability, per packet, that the connection is reset.
     pub reset: u64,
-    /// The probability that a dial fails as refused or unreachable.
+    /// The probability that a dial (an outgoing connection attempt) fails as refused or unreachable.
     pub refuse: u64,
     /// The probability that a dial gets no answer and times out.
     pub lose_dial: u64,
@@ -273,7 +273,7 @@ impl Faults {
 /// relies on is broken. Each field is a probability in parts per thousand.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BrokenGuarantees {
-    /// The probability that a commit is reported as durable although a power cut would lose it.
+    /// The probability that a write to the log is reported as durable although a power cut would lose the data.
     pub unsynced: u64,
     /// The probability that a core accepts partly written records when it recovers from a power cut. The lost bytes of those records are
     /// zero.

@@ -62,7 +62,7 @@ pub struct Simulation<S: Service> {
     servers: Vec<(Address, Option<Box<dyn Server>>)>,
     /// The IP addresses of each host name.
     names: BTreeMap<Box<str>, Vec<IpAddr>>,
-    /// Addresses at which dials get no answer.
+    /// Addresses at which connection attempts get no answer.
     unresponsive: BTreeSet<IpAddr>,
     tls: tls::TlsSettings,
     scripts: Option<ScriptFor>,
@@ -127,12 +127,12 @@ struct Node<S: Service> {
     /// The time at which the last queued blob store request completes.
     blobs_busy_until: Instant,
     disk_full: bool,
-    /// The end of the current injected disk-full fault.
+    /// An injected fault keeps the disk full until this time.
     full_until: Instant,
     /// The deadline for a graceful shutdown.
     drain_by: Instant,
     pids: u32,
-    /// The lanes between the node's cores, indexed by `from * cores + to`.
+    /// The message queues between the node's cores, indexed by `from * cores + to`.
     lanes: Vec<Lane>,
     children_spawned: Vec<u64>,
     pool: ThreadPool,

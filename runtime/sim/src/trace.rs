@@ -1,5 +1,5 @@
-//! The trace of a run. All steps are hashed so that two runs can be compared, and the last steps are kept for failure
-//! reports. Steps are only formatted when a report is requested.
+//! The trace of a run, which is a sequence of steps such as delivered events and actions of clients. All steps are hashed so that two runs
+//! can be compared, and the last steps are kept for failure reports. Steps are only formatted when a report is requested.
 
 use core::fmt::Write as _;
 use machine::{CoreId, Instant, NodeId};

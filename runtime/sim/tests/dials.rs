@@ -1,4 +1,4 @@
-//! Tests that a dial to a host name tries every address of the host.
+//! Tests that an outgoing connection (a dial) to a host name tries the host's addresses until one of them accepts.
 
 use machine::{Address, ConnId, Context, CoreId, Dial, DisconnectReason, Input, NodeId, Service};
 use sim::{Client, Faults, Say};

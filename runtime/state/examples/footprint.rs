@@ -1,4 +1,4 @@
-//! Measures the memory footprint of a table. It fills all slots with keys of one size, and prints the resident memory
+//! Measures the memory footprint of a table. The program inserts keys of one size, and prints the resident memory
 //! per key, the memory per key that the table itself counts, and the time taken.
 //!
 //! `cargo run --profile profiling -p state --example footprint -- KEYS KEY_LEN VALUE_LEN [expiring|bounded]`

@@ -13,7 +13,7 @@
 //! 4. When `j` cores join and none leave, each new core gets at least `16,384 / n` slots (rounded down) and at most
 //!    `bound(n)`. At most `j · bound(n)` slots therefore move. A new core gets more than its even share only if rule 5
 //!    requires that.
-//! 5. No remaining core exceeds `bound(n)`, unless every core that joined is already full. The bound always holds if the previous
+//! 5. No remaining core exceeds `bound(n)`, unless all new cores have reached that bound. The bound always holds if the previous
 //!    placement was within its bound, a single core joins, and `n` is at most [`CERTAIN_MEMBERS_MAX`]. With more members, shares
 //!    are so small that rounding matters: the existing cores can have more excess slots in total than the new core is allowed to
 //!    own. Rule 2 forbids moving those slots to any other core, so some cores then stay above the bound.
@@ -39,7 +39,8 @@ const LOAD_HUNDREDTHS_MAX: usize = 105;
 /// The hash seed for a slot's position on the ring. It must never change.
 const SLOT_SEED: u64 = 0;
 
-/// Returns the most slots that one of `members` cores may own: 1.05 times its even share, rounded up.
+/// Returns the most slots that one of `members` cores may own: 1.05 times its even share, rounded up. A core with this many slots is
+/// *full*.
 #[must_use]
 pub const fn bound(members: usize) -> usize {
     (Slot::COUNT * LOAD_HUNDREDTHS_MAX).div_ceil(100 * members)
@@ -263,9 +264,10 @@ impl Plan {
         }
     }
 
-    /// Repeatedly moves a slot from the fullest existing core (the donor) to the emptiest joining core (the joiner). Among the donor's
-    /// slots, the chosen slot has the shortest distance along the ring to the joiner's next point. Slots are moved until every joiner has
-    /// an even share. After that, more slots are moved only while an existing core exceeds the bound and a joiner is still below it.
+    /// Repeatedly moves a slot from the fullest existing core (the donor) to the emptiest joining core (the joiner). Each core has several
+    /// points on the ring, and the donor gives up the slot that most closely precedes a point of the joiner. Slots are moved until every
+    /// joiner has an even share. After that, more slots are moved only while an existing core exceeds the bound and a joiner is still below
+    /// it.
     fn fill_joiners(&mut self, joined: &[Member]) {
         let share = Slot::COUNT / self.members.len();
         let mut donors: BinaryHeap<(usize, Reverse<usize>)> = (0..self.members.len())

@@ -119,8 +119,9 @@ fn long_histories_of_joins_and_leaves_follow_the_rules() {
     }
 }
 
-/// Checks rule 5 in `placement.rs`. A join lowers the bound, so cores that were full must give slots away. In the worst case, as many cores
-/// as possible were full, and the one joining core must have room for all the slots that they give away.
+/// Checks rule 5 in `placement.rs`. A join lowers `bound`, the most slots that a core may own, so cores that were at the bound (full) must
+/// give slots away. In the worst case, as many cores as possible were full, and the one joining core must have room for all the slots that
+/// they give away.
 #[test]
 fn single_join_preserves_the_bound_up_to_certain_members_max() {
     let suffices = |before: usize| {

@@ -25,7 +25,7 @@ use std::ops::Bound;
 /// stores `None`.
 ///
 /// # Errors
-/// When the disk fills up, the operations in progress wait for room. Later writes fail with status 507. A read fails with 507 only if it
+/// When the disk fills up, the operations in progress wait for room. New writes fail with HTTP status 507. A read fails with 507 only if it
 /// covers a key whose write is still waiting for room. A write also fails if it is [too large or the disk is
 /// overloaded](crate::StoreError). An operation fails with status 500 if a value cannot be converted to or from JSON.
 #[derive(Debug)]

@@ -11,8 +11,8 @@ use std::ops::Bound;
 use std::time::Duration;
 
 pub(super) const TIMER: TimerId = TimerId(u64::from_be_bytes(*b"map save"));
-/// A snapshot begins when `stored_bytes` exceeds twice `live_bytes` plus this margin. The margin keeps a small map from writing snapshots
-/// continuously.
+/// A snapshot begins when `stored_bytes` (written since the previous snapshot began) exceeds twice `live_bytes` (the size of the current
+/// entries) plus this margin. The margin keeps a small map from writing snapshots continuously.
 const SLACK_BYTES: usize = 4 * 1024 * 1024;
 /// One step of a snapshot writes whole entries until it has written this many bytes.
 const STEP_BYTES: usize = 256 * 1024;

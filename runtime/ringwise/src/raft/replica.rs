@@ -83,8 +83,8 @@ pub struct Replica<M: StateMachine, R> {
     recovery_error: Option<String>,
     writes: Pending<R>,
     reads: Pending<(R, Vec<u8>)>,
-    /// The number of reads that the Raft group has not confirmed yet. A read that has timed out still counts, because the group still holds
-    /// it.
+    /// The number of reads for which the Raft group has not yet reported `ReadReady`. A read that has timed out still counts, because the
+    /// group still holds it.
     unconfirmed_reads: usize,
     outcomes: Vec<(R, Outcome<M::Output>)>,
     /// The end of the log, which is unknown until this process has appended a record.
@@ -209,7 +209,7 @@ impl<M: StateMachine, R> Replica<M, R> {
         wake(cx);
     }
 
-    /// Handles a message from another replica. It stops the node if the message shows that a disk has lost durable data.
+    /// Handles a message from another replica. Stops this node if the message shows that some node's disk has lost durable data.
     pub fn on_message(&mut self, from: Peer, message: &ArchivedMessage, cx: &mut impl Context) {
         let (Stage::Running, Peer::Node(node, _)) = (self.stage, from) else { return };
         match self.group.on_message(cx.now(), node, &message.0) {

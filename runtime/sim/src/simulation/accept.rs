@@ -116,8 +116,8 @@ impl<S: Service> Simulation<S> {
         })
     }
 
-    /// Returns whether a dial from `from` to `to` gets no answer. A cut in either direction is enough for that, because the TCP handshake
-    /// needs both directions.
+    /// Returns whether a connection attempt from `from` to `to` gets no answer, because `to` has no power or the network between the nodes
+    /// is cut. A cut in one direction is enough, because the TCP handshake needs both directions.
     fn is_unreachable(&self, from: NodeId, to: NodeId) -> bool {
         self.node(to).is_powered_off || self.links.is_cut(from, to)
     }

@@ -35,8 +35,8 @@ impl<S: Service> Simulation<S> {
         self.schedule_on(node, self.time + delay, NodeEvent::ChildStarts(child));
     }
 
-    /// Creates the process for a command. The script is chosen when the child starts rather than when the service calls
-    /// `spawn`, so that a test can call `children` after creating the simulation.
+    /// Creates the process for a command. Its behaviour (a `ChildScript`) is chosen when the child starts rather than when the service
+    /// calls `spawn`, so that a test can call `children` after creating the simulation.
     fn script(&mut self, command: &Command) -> Result<Box<dyn Process>, Box<str>> {
         let script = match &mut self.scripts {
             Some(script) => script(command, &mut self.rngs.children),
@@ -86,8 +86,8 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Terminates a child whose lease (see `Context::lease_children`) has expired, and kills it after its grace period. This also happens
-    /// while the node is paused, because the real supervisor is a separate process.
+    /// Sends SIGTERM to a child whose lease (see `Context::lease_children`) has expired, and SIGKILL after the child's grace period. The
+    /// signals are sent even while the node is paused, because the real supervisor is a separate process.
     pub(super) fn check_child_lease(&mut self, node: NodeId, child: ChildId) {
         let found = &mut self.nodes[usize::from(node.0)];
         let Some(leased) = found.children.get_mut(&child) else { return };

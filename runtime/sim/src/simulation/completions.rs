@@ -223,7 +223,7 @@ impl<S: Service> Simulation<S> {
             (core::mem::take(&mut found.need), found.received_at, found.sent_at);
         let held = need >= machine::blob::BLOB_MIN || (need > 0 && hold);
         let ids = (conn.0.to_bits(), kept.len() as u64);
-        // Sometimes deliver only the requested bytes, and the rest in a separate call.
+        // Sometimes deliver only the bytes that the service requested with `Input::require`, and the rest in a separate call.
         let split = if held && self.rngs.faults.below(2) == 0 { need } else { kept.len() };
         let (mut rest, need) = if held {
             let blob = Blob::from(kept[..split].to_vec());

@@ -82,7 +82,7 @@ impl<S: Service> Simulation<S> {
         let context = &mut self.core_mut(node, core).context;
         let Some(found) = context.conn(conn) else { return };
         if reason == DisconnectReason::Untrusted {
-            // As in the reactor, a refused handshake ends the dial, even if the host has other addresses.
+            // As in the reactor, a refused TLS handshake ends the dial, even if the host has other addresses.
             found.race = None;
         }
         if let Some(race) = &mut found.race {

@@ -57,7 +57,7 @@ pub(super) enum NodeEvent {
     Fails(String),
     /// The process ends because its service has called `restart`.
     Restarts,
-    /// The connection request of a dial arrives at this address.
+    /// The connection request of a dial (a service's outgoing connection) arrives at this address.
     DialArrives(CoreId, ConnId, Address),
     /// A dial fails.
     DialFails(CoreId, ConnId, DisconnectReason),
@@ -75,7 +75,7 @@ pub(super) enum NodeEvent {
     WorkEnds(CoreId, Ticket, Work),
     /// The service learns that its blocking work was refused.
     WorkRefused(CoreId, Ticket, Parcel),
-    /// A commit of the core's log completes.
+    /// A commit (one write of the core's log to the disk) completes.
     Commit(CoreId),
     /// A commit that found the disk full is retried.
     Retry(CoreId),

@@ -117,8 +117,8 @@ impl<S: Service> Simulation<S> {
     }
 
     /// Blocks all traffic from `from` to `to`, and also in the opposite direction if `both` is set. Both nodes see the
-    /// link go down within a few seconds. Connections between their services stay open but deliver nothing until
-    /// the link is repaired, and dials time out.
+    /// link go down within a few seconds. Until the link is repaired, new connections between the two nodes time out. Existing connections
+    /// between their services stay open, but deliver nothing in a blocked direction.
     pub fn cut_link(&mut self, from: NodeId, to: NodeId, both: bool) {
         let what = if both { "link cut" } else { "link cut one way" };
         self.note(None, what, u64::from(from.0), u64::from(to.0));

@@ -8,7 +8,7 @@ use machine::{CoreId, NodeId, Service, Ticket, distinct_addresses};
 use std::net::IpAddr;
 
 impl<S: Service> Simulation<S> {
-    /// Sets the addresses of a host name for lookups and dials. By default, only the names of nodes resolve.
+    /// Sets the addresses of a host name for lookups and outgoing connections. By default, only the names of nodes resolve.
     pub fn set_addresses(&mut self, host: &str, addresses: Vec<IpAddr>) {
         self.names.insert(host.into(), distinct_addresses(addresses));
     }

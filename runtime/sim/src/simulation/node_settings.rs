@@ -18,8 +18,8 @@ impl<S: Service> Simulation<S> {
     /// of cores are kept until all cores have committed a snapshot. Until then, every core replays those logs at each start.
     ///
     /// # Panics
-    /// If `cores` is 0, or if the call changes the number of cores of a node that has already run while
-    /// [`all_logs`](crate::Setup::all_logs) is off.
+    /// If `cores` is 0. Unless [`all_logs`](crate::Setup::all_logs) is on, the call also panics if it changes the number of cores of a node
+    /// that has already run.
     pub fn set_cores(&mut self, node: NodeId, cores: u16) {
         assert!(cores > 0, "a node needs at least one core");
         let found = self.node(node);

@@ -127,7 +127,7 @@ impl<S: Service> Simulation<S> {
         self.down(node, true);
     }
 
-    /// Kills the node's process. Its connections are closed, and writes already submitted to the kernel may survive.
+    /// Kills the node's process. Its open connections are reset, and disk writes already submitted to the kernel may survive.
     pub fn kill(&mut self, node: NodeId) {
         self.down(node, false);
     }
@@ -291,7 +291,7 @@ impl<S: Service> Simulation<S> {
             && (of.drain_by <= self.time || !self.is_sending(node))
     }
 
-    /// Returns whether a closed connection of the node still has undelivered output.
+    /// Returns whether output is still undelivered on any connection that the node's service has closed.
     fn is_sending(&self, node: NodeId) -> bool {
         let mut ends = self.wires.iter().flat_map(|(_, wire)| wire.ends.iter().zip(&wire.flows));
         ends.any(|(end, flow)| *end == Owner::Lingering(node) && !flow.progress(0).is_delivered)

@@ -1,6 +1,7 @@
-//! Commits of the log. Each core runs one commit at a time. A commit makes durable all records that were appended
-//! before it began. If the disk is full, the service receives one `DiskFull` event and the commit is retried. If the disk fails, the
-//! service receives one `DiskFailed` event, and nothing more is stored until the node restarts.
+//! Writes the cores' logs to the simulated disk. One such write is called a commit, and each core runs one commit at a time. When a commit
+//! ends, all records that were appended before the commit began are durable. If the disk is full, the service receives one `DiskFull` event
+//! and the commit is retried. If the disk fails, the service receives one `DiskFailed` event, and nothing more is stored until the node
+//! restarts.
 
 use super::Simulation;
 use super::events::NodeEvent;

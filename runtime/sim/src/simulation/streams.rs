@@ -40,7 +40,7 @@ impl<S: Service> Simulation<S> {
             let room = wire.window.saturating_sub(flow.in_window());
             let whole = room.min(flow.waiting.len()).min(PACKET_MAX);
             let owner = wire.ends[side];
-            // Pipes are never reset.
+            // The `reset` fault does not apply to the pipes of child processes.
             let is_pipe = wire.ends.iter().any(|end| matches!(end, Owner::Child(..)));
             if whole == 0 {
                 return;
@@ -213,7 +213,7 @@ impl<S: Service> Simulation<S> {
     }
 
     /// Checks the progress of a graceful close. The close completes once the peer has received all output. If the peer accepts no bytes for
-    /// the duration of the flush timeout, the connection is reset.
+    /// the duration of `Limits::flush`, the connection is reset.
     pub(super) fn check_closing(&mut self, key: Key, side: usize) {
         let Some(wire) = self.wires.get_mut(key) else { return };
         if !matches!(wire.ends[side], Owner::Lingering(_)) {

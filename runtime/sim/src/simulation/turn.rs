@@ -15,8 +15,8 @@ const STEP_MAX: u64 = 256;
 impl<S: Service> Simulation<S> {
     pub(super) fn turn(&mut self, node: NodeId, core: CoreId) {
         self.begin_turn(node, core);
-        // With `Service::CAUSAL_DELIVERY`, messages that cores have already published must be handled before any timer or input. Without
-        // that setting, `published` is empty.
+        // With `Service::CAUSAL_DELIVERY`, the messages that are already in this core's inbox must be handled before any timer or input.
+        // `published` lists their senders in order, and is empty without causal delivery.
         while let Some(from) = self.core_mut(node, core).context.published.pop_front() {
             self.receive_from_core(node, core, from);
         }
@@ -117,7 +117,7 @@ impl<S: Service> Simulation<S> {
         let queues = &mut self.core_mut(node, core).context.from_links;
         let Some(items) = queues.get_mut(&from) else { return };
         let item = items.pop_front();
-        // Remove an empty queue. Every turn visits all queues, which would be slow with one queue for each of hundreds of nodes.
+        // Remove an empty queue. Every turn visits all queues, so keeping empty ones would slow down a simulation with hundreds of nodes.
         if items.is_empty() {
             queues.remove(&from);
         }

@@ -40,7 +40,7 @@ impl Target for Real<'_> {
     }
 
     fn finish(&mut self, conn: usize) {
-        // This fails only if the connection is already closed, which `ended` detects.
+        // This fails only if the connection is already closed, which a transcript can detect with the directive `ended`.
         let _ = self.stream(conn).shutdown(Shutdown::Write);
     }
 

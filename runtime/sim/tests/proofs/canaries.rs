@@ -1,5 +1,5 @@
-//! Checks that the other tests can fail. Each check, called a canary, breaks one guarantee and runs a test that relies
-//! on that guarantee. The test must then fail within the given number of seeds.
+//! Checks that the other tests can fail. Each check, called a canary, deliberately breaks one guarantee, such as the order of messages, and
+//! runs a test that relies on that guarantee. The test must then fail within the given number of seeds.
 
 use crate::{conform, echo_log, forward, trial};
 use libtest_mimic::Trial;

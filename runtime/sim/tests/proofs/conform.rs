@@ -1,5 +1,6 @@
-//! Conformance tests. Each guarantee of the runtime is checked by a transcript in `promises/`. Every transcript runs against the service in
-//! `probe.rs`, both in the simulator (with and without faults, for many seeds) and on the reactor.
+//! Conformance tests. Each guarantee of the runtime is checked by a transcript (a file of requests and expected replies) in `promises/`.
+//! Every transcript runs against the service in `probe.rs`, both in the simulator (with and without faults, for many seeds) and on the
+//! reactor.
 
 use crate::probe::{Addresses, Probe};
 use crate::real::{DEADLINE, Scratch, Server};
@@ -85,8 +86,9 @@ fn real(name: &str) {
 }
 
 pub(crate) fn serve(data: Option<PathBuf>) -> ! {
-    // The probe needs an address that refuses connections, and uses this listener's port on another loopback address. While the listener is
-    // open, no other test can bind that port on the wildcard address and accept the probe's dials.
+    // The probe needs an address that refuses connections. Reserve a port on 127.0.0.1, and give the probe the same port on 127.0.0.9,
+    // where nothing listens. While `held` is open, no other test can bind that port on the wildcard address and accept the probe's
+    // connections.
     let held = std::net::TcpListener::bind("127.0.0.1:0").expect("bind failed");
     let nobody = ([127, 0, 0, 9], held.local_addr().expect("local_addr failed").port()).into();
     let config = |at: &[_]| Addresses { control: at[0], data: at[1], nobody };

@@ -19,7 +19,7 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
     listen: SocketAddr,
-    /// Whether a reply waits for the commit. It is false only in the test in `canaries.rs` that must detect early
+    /// Whether a reply waits until its line is durable. Only `canaries.rs` sets this to false, to check that `power_cuts` detects early
     /// replies.
     waits: bool,
 }
@@ -292,7 +292,7 @@ fn killed_real() {
         for _ in 0..round * 40 + 1 {
             acknowledged.insert(read_reply(&mut reader));
         }
-        // Dropping the server kills it while most lines are still unanswered.
+        // Dropping the server kills it before the test has read all replies.
     }
     let recovered = read_all_files(&scratch.0);
     for line in &acknowledged {

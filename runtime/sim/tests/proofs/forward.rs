@@ -108,7 +108,8 @@ fn at(port: u16) -> SocketAddr {
 
 pub(crate) fn setup(faults: Faults) -> Setup<Config> {
     // If the forwarder respects backpressure, the output queued on a connection never exceeds the high watermark (256 KiB) plus twice
-    // `READ_SLACK`. With that sum as the limit, a forwarder that queues more loses its connection and fails the test.
+    // `READ_SLACK`: once for the read that crosses the watermark, and once for input that still arrives after `pause`. With that sum as the
+    // limit, a forwarder that queues more loses its connection and fails the test.
     let limits = Limits { output_max: (256 << 10) + 2 * machine::READ_SLACK, ..Limits::default() };
     let listen = SocketAddr::from(([127, 0, 0, 1], 1));
     Setup { limits, ..Setup::new(Config { listen, to: at(2) }).faults(faults) }

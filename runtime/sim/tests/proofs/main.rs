@@ -1,8 +1,8 @@
-//! Checks that the simulator and the reactor give a service the same guarantees. Each guarantee has a transcript in `promises/`, which runs
-//! against the service in `probe.rs`. Three small services stress the hardest cases: `forward` for backpressure in both directions, `pipe`
-//! for a child that prints endlessly, and `echo_log` for a full disk.
+//! Checks that the simulator and the reactor give a service the same guarantees. Each guarantee has a transcript (a file of requests and
+//! expected replies) in `promises/`, which runs against the service in `probe.rs`. Three small services stress the hardest cases: `forward`
+//! for backpressure in both directions, `pipe` for a child that prints endlessly, and `echo_log` for a full disk.
 //!
-//! Each test runs in the simulator for many seeds, and also against a real process. That process is this test binary,
+//! The services run in the simulator for many seeds, and also in a real process. That process is this test binary,
 //! started with the arguments `serve NAME`. The binary has its own `main` because the process supervisor must be forked
 //! before any thread starts.
 #![allow(

@@ -1,4 +1,4 @@
-//! Tests what happens on a real socket when the probe service closes a connection whose client reads slowly or not at all.
+//! Tests what happens on a real socket when the service in `probe.rs` closes a connection whose client reads slowly or not at all.
 //! `tests/closing.rs` covers the simulator.
 
 use crate::real::{DEADLINE, FLUSH, Scratch, Server};
@@ -12,8 +12,8 @@ const BYTES: usize = 1_500_000;
 /// The size of each read. `PAUSE` is the delay between reads.
 const READ: usize = 8_000;
 const PAUSE: Duration = Duration::from_millis(25);
-/// Reading everything must take more than twice the flush timeout. The test then shows that the timeout does not disconnect a reader that
-/// is still making progress.
+/// After the close, the server resets the connection if the client accepts no output for the duration of `FLUSH`. Reading everything must
+/// take more than twice that long, so that the test shows that a slow but steady reader stays connected.
 const _: () = assert!(BYTES / READ * PAUSE.as_millis() as usize > 2 * FLUSH.as_millis() as usize);
 
 pub(crate) fn trials() -> Vec<Trial> {
