@@ -32,7 +32,7 @@ enum Delay {
     Stalls { period: Duration, silent: Duration },
 }
 
-/// Starts a server that answers every read with a null.
+/// Starts a server that answers every GET with a null reply.
 fn serve(delay: Delay) -> (SocketAddr, Replies) {
     let replies = Replies::default();
     let (written, started) = (replies.clone(), Instant::now());
@@ -250,7 +250,7 @@ fn a_sweep_ends_at_the_first_interrupt_in_any_run() {
     let mut runs = 0;
     let mut ended_early = None;
     for line in lines.lines().map(Result::unwrap) {
-        // Each run begins with its command line.
+        // The sweep prints the command line of each run when that run starts.
         runs += u32::from(line.starts_with("loadgen run "));
         if runs == 3 && line.starts_with("loadgen run ") {
             signal(&child, "-INT");

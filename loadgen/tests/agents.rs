@@ -1,5 +1,5 @@
-//! Checks that several agents generate the same operations, connections and rate as one process with the same number of
-//! cores.
+//! Checks that several agents generate the same operations, connections and rate as one process with the same number of cores. An *agent*
+//! is a `loadgen agent` process, which generates a share of the load for the *coordinator*, `loadgen run --agents`.
 
 mod support;
 

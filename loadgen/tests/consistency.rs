@@ -78,8 +78,8 @@ fn a_server_that_answers_from_an_old_copy_is_not_linearizable() {
     assert!(output.contains("key 0: version "), "{output}");
 }
 
-/// Performs two runs. In the second run, the store loses half a second of writes. During both runs, the test sends an
-/// event to loadgen by UDP.
+/// Performs two runs. In the second run, the store loses half a second of writes. During both runs, the test reports a disturbance to the
+/// UDP address of `--events`. That option makes loadgen read back every key and count the lost writes.
 #[test]
 fn lost_acknowledged_writes_are_counted() {
     for forgets in [false, true] {

@@ -51,7 +51,7 @@ impl OwnKeys {
         self.taken(0)
     }
 
-    /// Returns the key that was taken `ago` steps before the most recent one.
+    /// Returns the key that `take` returned `ago` calls before its most recent call.
     fn taken(&self, ago: u64) -> u64 {
         self.core + (self.next + 2 * self.count - 1 - ago) % self.count * self.cores
     }

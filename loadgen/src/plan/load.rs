@@ -22,10 +22,10 @@ pub(crate) struct Load {
     pub(crate) pipeline: u32,
     /// Whether each connection is closed after one request.
     pub(crate) reconnect: bool,
-    /// The request rate across all cores, or `None` for a closed loop.
+    /// The request rate across all cores, or `None` for a closed loop, which sends a request whenever a connection is free.
     pub(crate) rate: Option<Rate>,
     pub(crate) arrival: Arrival,
-    /// New connections per second across all cores. If `None`, only the number of dials in flight is limited.
+    /// New connections per second across all cores. If `None`, only the number of concurrent connection attempts is limited.
     pub(crate) ramp: Option<Rate>,
     pub(crate) warm_up: Duration,
     /// If `None`, the run lasts until `requests` have been sent.
@@ -37,7 +37,7 @@ pub(crate) struct Load {
     pub(crate) key_choice: KeyChoice,
     pub(crate) value_sizes: ValueSizes,
     pub(crate) mix: OperationMix,
-    /// For a cluster, the index in `targets` of each slot's owner.
+    /// For a cluster, maps each slot to the server that owns it, given as an index into `targets`.
     pub(crate) slot_owners: Option<Arc<[u16]>>,
     /// The addresses of cluster nodes that announce host names.
     pub(crate) node_names: Arc<BTreeMap<String, IpAddr>>,

@@ -12,7 +12,8 @@ use super::load::Load;
 use crate::options::{Arrival, Rate};
 use machine::{Instant, Rng, Seed};
 
-/// Nanoseconds per second, times 1000. Dividing it by [`Rate::milli`] gives the interval in nanoseconds.
+/// The number of nanoseconds in 1,000 seconds. [`Rate::milli`] is the number of requests in 1,000 seconds, so dividing this constant by it
+/// gives the interval between requests in nanoseconds.
 const MILLI_NANOS: u128 = 1_000_000_000_000;
 
 #[derive(Clone, Debug)]

@@ -15,8 +15,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long an idle worker on a dedicated core spins before it sleeps. Spinning avoids the latency of waking up, which matters only at high
-/// request rates. At those rates, the interval between requests is shorter than `SPIN`, so the worker never sleeps.
+/// How long an idle worker thread on a dedicated CPU spins before it sleeps. Spinning avoids the latency of waking up, which matters only
+/// at high request rates. At those rates, the interval between requests is shorter than `SPIN`, so the worker never sleeps.
 const SPIN: Duration = Duration::from_millis(1);
 /// The duration of a run for which neither a duration nor a number of requests is given.
 const DURATION: Duration = Duration::from_secs(10);
@@ -24,7 +24,7 @@ const DURATION: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub(crate) struct RunPlan {
     pub(crate) load: Load,
-    /// The kernel's CPU numbers. If this is empty, the default cores are used.
+    /// The CPUs on which to generate the load, as the kernel numbers them. If this is empty, the default cores are used.
     pub(crate) cores: Vec<usize>,
     pub(crate) spin: Duration,
     /// The parsed arguments, for the settings that are not part of `load`.
@@ -108,7 +108,7 @@ impl RunPlan {
         Ok(Self {
             load,
             cores: args.cores.clone().unwrap_or_default(),
-            // Without `--cores`, a worker may share its core with the server, so the worker sleeps instead of spinning.
+            // Without `--cores`, a worker may share its CPU with the server, so the worker sleeps instead of spinning.
             spin: args.spin.unwrap_or(if args.cores.is_some() { SPIN } else { Duration::ZERO }),
             args,
         })

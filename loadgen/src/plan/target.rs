@@ -76,7 +76,7 @@ pub(super) struct Target<'a> {
 impl<'a> Target<'a> {
     /// `wants_tls` is the value of `--tls`.
     pub(super) fn parse(text: &'a str, wants_tls: bool) -> Result<Self, ExitError> {
-        // An invalid target is not quoted, because a password in it cannot be found reliably.
+        // Error messages omit the target, because a password in an invalid target cannot be reliably found and hidden.
         let wrong = |why: &str| Err(ExitError::misuse(format!("the target is invalid: {why}")));
         let Some((name, rest)) = text.split_once("://") else { return wrong(EXAMPLES) };
         let name = name.to_ascii_lowercase();

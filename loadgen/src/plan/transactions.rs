@@ -16,7 +16,7 @@ pub(crate) enum Step {
 }
 
 impl Step {
-    /// Returns a read without a result.
+    /// Creates a `Read` step whose result is not filled in yet.
     pub(crate) fn read(key: u32) -> Self {
         Self::Read { key, values: Box::default() }
     }

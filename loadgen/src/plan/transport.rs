@@ -55,8 +55,8 @@ impl Transport {
     }
 
     /// Returns the name that the server's certificate must have, or `None` without TLS. An address that is discovered during the run has no
-    /// recorded host name. In that case, this returns the host name of a known address with the same IP address, or else the IP address
-    /// itself.
+    /// recorded host name. For such an address, the result is the host name of another server with the same IP address, or else the IP
+    /// address itself.
     pub(crate) fn server_name(&self, server: SocketAddr) -> Option<Box<str>> {
         self.credentials.as_ref()?;
         let same_machine =

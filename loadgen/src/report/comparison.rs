@@ -174,7 +174,7 @@ mod tests {
         let alarm = |pair: &u64| {
             let mut rng = seed.derive("pair", *pair).stream("made");
             let (a, b) = (random_run(&mut rng, 1.0), random_run(&mut rng, factor));
-            // Precision does not matter here, and a coarser scale makes the test much faster.
+            // Round the latencies. Precision does not matter here, and having fewer distinct values makes the test much faster.
             let [a, b] = [a, b].map(|side| side.iter().map(rounded).collect::<Vec<_>>());
             let found = differences(&[a], &[b], 200, &mut rng);
             found.iter().any(|found| found.from > 1.0 || found.to < 1.0)

@@ -99,7 +99,7 @@ fn read_encoded(deserializer: &mut Deserializer, text: &str, unit: u64) -> Resul
     Ok(ours)
 }
 
-/// The digits of RFC 4648 section 4.
+/// The base64 alphabet of RFC 4648 section 4.
 const BASE64: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
 fn decode_base64(text: &str) -> Option<Vec<u8>> {

@@ -69,7 +69,8 @@ fn errors_csv(report: &Report) -> String {
     text
 }
 
-/// Returns one line per event, with its time, its description and how the server recovered.
+/// Returns one line per event, with its time, its description and how the server recovered. An event is a disturbance that the user has
+/// reported, such as a killed node.
 pub(crate) fn events_csv(events: &[Event], report: &Report) -> String {
     // One tuple for each second, including the warm-up: the second's index, the number of answered requests and the
     // number of errors.

@@ -23,7 +23,7 @@ pub(crate) struct Report {
     pub(crate) history: Vec<HistoryEntry>,
     /// Present if every key was read back after the run.
     pub(crate) writes: Option<WriteCounts>,
-    /// The events received by UDP.
+    /// The disturbances of the server, such as a killed node, that the user reported by UDP during the run.
     pub(crate) events: Vec<Event>,
 }
 

@@ -22,8 +22,8 @@ const CHANGE_MAX: f64 = 0.10;
 /// noisy, and a single late request would invalidate the run.
 const SLOWER_MIN: f64 = 5.0;
 /// A run at a fixed rate is invalid if a worker was busy for more than this fraction of the time, because the worker
-/// may have been the bottleneck. The limit applies only if the read delay (the time from receiving a reply to reading
-/// it) is unknown, or if too many requests remained unsent.
+/// may have been the bottleneck. The limit applies only if too many requests remained unsent, or if the *read delay* is unknown. The read
+/// delay is the time from when the kernel receives a reply until the worker reads it.
 const BUSY_MAX: f64 = 0.85;
 /// Replaces `BUSY_MAX` in a closed loop. The limit applies only if the read delay is unknown. If a worker is never
 /// idle, replies wait before it reads them, and that wait inflates the measured times.
@@ -144,8 +144,8 @@ fn changed_figures(load: &Load, stats: &Statistics, stalled: f64) -> Vec<String>
         }
     }
     if changed.is_empty() {
-        // If requests wait for a connection, their response times are so long that the read delay looks negligible. The
-        // service time excludes that wait, so compare the read delay with the service time too.
+        // If requests wait for a connection, their response times are so long that the read delay looks negligible. The service time starts
+        // when a request is sent and thus excludes that wait, so compare the read delay with the service time too.
         let (service, by) = (at(&times.service, 0.5), at(&times.read_delay, 0.5));
         changed.extend(describe("p50 of the service time", service, by, FIGURES[0].2));
     }

@@ -1,4 +1,4 @@
-//! The public interface of a Raft group on one node: its inputs, queries and effects.
+//! The public interface of a Raft group on one node: its inputs, its queries, and its effects (actions that the caller must perform).
 //!
 //! [`step`] enforces the central ordering rule: a node sends a vote or an acknowledgement only after it has made the
 //! vote or the entries durable.
@@ -126,7 +126,8 @@ pub enum Effect {
 pub struct Group {
     pub(crate) me: NodeId,
     pub(crate) id: MemberId,
-    /// The stored identity and the state of member replacement. It is `None` in a group that was made by [`Group::new`].
+    /// This node's stored identity (its member ID and cluster), and the state for replacing members that have lost their disks. The field
+    /// is `None` in a group that was made by [`Group::new`].
     pub(crate) membership: Option<Membership>,
     pub(crate) config: Config,
     pub(crate) seed: Seed,
@@ -216,8 +217,8 @@ impl Group {
             panic!("records must be replayed before the group starts")
         };
         store.replay(Record::read(record)?)?;
-        // Refuse a stored identity in a group made by `new`. That group would ignore the identity, and the node would vote as another
-        // member.
+        // A group made by `new` must refuse the records of a group made by `with_identity`. Otherwise the node would ignore its stored
+        // member ID and vote under a different ID.
         if store.identity.is_some() && self.membership.is_none() {
             Err(Unreadable::Malformed)
         } else {
@@ -258,8 +259,8 @@ impl Group {
             election_tick: election,
             heartbeat_tick: TICKS_PER_HEARTBEAT as usize,
             min_election_tick: election,
-            // `reseed_election_timeout` picks the election timeout, and the library requires it to be below this bound. A reluctant node
-            // has the longest timeout, a little over 6 times `election`.
+            // `reseed_election_timeout` picks the election timeout, and the library requires it to be below this bound. A node with
+            // `Config::is_reluctant` has the longest timeout, a little over 6 times `election`.
             max_election_tick: 8 * election,
             applied,
             max_size_per_msg: self.config.message_max as u64,

@@ -21,7 +21,7 @@ pub(crate) struct Identity {
 pub(crate) struct Cluster {
     /// The cluster's initial voters, ordered by node number.
     pub(crate) founders: Vec<MemberId>,
-    /// A random number that the first founder generates. It is needed for clusters whose data was written by a release
+    /// A random number that the first node in `founders` generates. It is needed for clusters whose data was written by a release
     /// that did not store identities. The member IDs of such a cluster have no random part, so two different clusters
     /// can have equal `founders`, and only the token distinguishes them. In such a cluster, every node except the first
     /// founder stores 0 here until it receives the token.

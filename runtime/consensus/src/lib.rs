@@ -2,9 +2,9 @@
 //! entries in the same order.
 //!
 //! A [`Group`] is one node's instance of the log. A group is owned by one core and does no I/O: the caller passes in
-//! events and carries out the returned effects. It wraps TiKV's `raft` crate (see `runtime/decisions/consensus.md`) and
-//! adds the parts that the library leaves to its users: persisting state before sending messages, linearizable reads,
-//! snapshot transfer in parts, membership changes and timers.
+//! events and carries out the returned actions, called *effects*. The group wraps TiKV's `raft` crate (see
+//! `runtime/decisions/consensus.md`) and adds the parts that the library leaves to its users: persisting state before sending messages,
+//! linearizable reads, snapshot transfer in parts, membership changes and timers.
 //!
 //! # How to drive it
 //!
@@ -43,9 +43,9 @@
 //! a timer that is set to the current time.
 //!
 //! [`Group::new`] trusts its caller to pass the same members on every node and never to lose a disk. If an operator
-//! configures the members, use [`Group::with_identity`] instead. A group with an identity refuses data from another
-//! cluster, as well as a changed node list. It also lets a node rejoin after losing its disk. [`Group::set_roster`]
-//! adds nodes to such a group and removes nodes from it.
+//! configures the members, use [`Group::with_identity`] instead. Such a group stores the identity of its cluster, and refuses data from
+//! another cluster, as well as a changed node list. It also lets a node rejoin after losing its disk. [`Group::set_roster`] adds nodes to
+//! such a group and removes nodes from it.
 //!
 //! A service whose state does not fit into one buffer starts its group from a [`Replay`], and streams its snapshots itself
 //! (see [`SnapshotPosition`]). [`Group::enable_leases`] lets the leader serve reads without contacting the other nodes.

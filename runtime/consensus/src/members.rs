@@ -6,8 +6,8 @@ use raft::eraftpb::{ConfChange, ConfChangeType, ConfState};
 use rkyv::{Archive, Deserialize, Serialize};
 
 /// The Raft library's ID of a member. The low 16 bits are the node's number plus one, and the other bits are its incarnation: a
-/// random number that is generated whenever the node starts with an empty disk. Groups without an identity use
-/// incarnation 0.
+/// random number that is generated whenever the node starts with an empty disk. Groups that do not store their member ID, such as those
+/// made by `Group::new`, use incarnation 0.
 pub(crate) type MemberId = u64;
 
 const NODE_BITS: u32 = 16;

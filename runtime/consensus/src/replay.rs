@@ -8,7 +8,8 @@ use machine::NodeId;
 
 /// The state of a group while its records are read. [`Group::resume`](crate::Group::resume) starts a group from it.
 ///
-/// The default is the state of a node that joins an existing group. That node has no members until it gets its first snapshot.
+/// The default is the state of a node that joins an existing group. That node does not know the group's members until it gets its first
+/// snapshot.
 #[derive(Debug, Default)]
 pub struct Replay {
     pub(crate) store: Store,

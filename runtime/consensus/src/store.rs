@@ -16,10 +16,11 @@ use std::sync::Arc;
 /// The in-memory part of a group's log.
 #[derive(Debug, Default)]
 pub(crate) struct Store {
-    /// The last identity that was replayed. The group takes it at startup.
+    /// The node's member ID and cluster, as found in the replayed records. The group moves the value out at startup.
     pub(crate) identity: Option<Identity>,
     pub(crate) hard: Hard,
-    /// The last restored snapshot, or the initial members. At startup, all entries up to `base.index` count as applied.
+    /// The position and members of the last restored snapshot. Without a snapshot, it holds index 0 and the initial members. At startup,
+    /// all entries up to `base.index` count as applied.
     pub(crate) base: Meta,
     /// The index and term of the last entry that was dropped from memory.
     trimmed: (u64, u64),

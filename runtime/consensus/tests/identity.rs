@@ -29,7 +29,7 @@ impl Network {
         network
     }
 
-    /// Returns a cluster of nodes 1 to 3 whose disks have no identity.
+    /// Returns a cluster of nodes 1 to 3 made by `Group::new`, so their disks store neither a member ID nor a cluster ID.
     fn without_identity(seed: u64) -> Self {
         let mut network = Self { starts: seed << 32, ..Self::default() };
         for node in nodes(&[1, 2, 3]) {
@@ -166,7 +166,7 @@ fn disk_of_another_cluster_with_the_same_list_is_refused() {
 #[test]
 fn wiped_node_waits_for_a_majority_and_then_votes_again() {
     let mut network = Network::founded(1);
-    // Wipe each node in turn, so that no founder is left at the end.
+    // Wipe each node in turn, so that none of the original disks is left at the end.
     for (wiped, down) in [(1, 2), (2, 3), (3, 1)] {
         network.groups.remove(&down);
         network.disks.remove(&wiped);

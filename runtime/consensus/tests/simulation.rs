@@ -146,8 +146,8 @@ fn reluctant_node_transfers_leadership_once_another_node_can_lead() {
         let mut world = Simulation::<ReplicatedList>::new(seed, Setup::new(settings(3, Bug::None)).nodes(3));
         world.run_for(Duration::from_secs(5));
         assert!(!world.shard(NodeId(2), CORE).leads);
-        // After the restart, only node 0 and the reluctant node 2 are running. If the reluctant node wins the election,
-        // it must transfer leadership.
+        // After the restart, only nodes 0 and 2 are running. Node 2 is configured to avoid leadership (`is_reluctant`), so if it wins the
+        // election, it must transfer leadership.
         for node in [0, 1] {
             world.kill(NodeId(node));
         }

@@ -1,4 +1,4 @@
-//! Adds `to_native` to archived ids and times, so that they are converted in the same way as archived numbers.
+//! Adds `to_native` to rkyv's archived forms of ids and times, so that they are converted in the same way as archived numbers.
 
 use crate::message::FromArchived;
 use crate::{blob_store, id, reply_queue, time};

@@ -81,8 +81,8 @@ impl<T, R: Send + 'static> BlockingWork<T, R> {
         Self { pending_max, ..self }
     }
 
-    /// Sets the ticket of this instance's `on_work_done` events. The default is `Ticket(0)`. A service with several
-    /// instances must give each instance its own ticket, and pass each event to the instance with the matching ticket.
+    /// Sets the ticket, a number that identifies this instance in its `on_work_done` events. The default is `Ticket(0)`. A service with
+    /// several instances must give each instance its own ticket, and pass each event to the instance with the matching ticket.
     #[must_use]
     pub fn ticket(self, ticket: Ticket) -> Self {
         Self { ticket, ..self }

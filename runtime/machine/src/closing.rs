@@ -65,7 +65,7 @@ fn time_to_read(bytes: u64) -> Duration {
     Duration::from_millis(bytes.min(UNREAD_MAX) * 1000 / READ_RATE_MIN)
 }
 
-/// The state of a closed connection that may still have output to send.
+/// The state of a connection that the service has closed, while the socket stays open to send the remaining output.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Closing {
     reader: Reader,

@@ -62,7 +62,7 @@ pub trait Context {
     /// Returns this core's seed. Derive all random numbers from it, so that simulations are reproducible.
     fn seed(&self) -> Seed;
 
-    /// Copies `bytes` to the connection's output buffer. If more than `output_max` bytes are buffered, the connection
+    /// Copies `bytes` to the connection's output buffer. If the buffered bytes exceed the runtime's setting `output_max`, the connection
     /// ends with [`BufferLimit`].
     ///
     /// [`BufferLimit`]: crate::DisconnectReason::BufferLimit
@@ -270,9 +270,9 @@ pub trait Context {
     }
 
     /// Like [`send_parcel`](Self::send_parcel), for a parcel that need not be handled promptly. If the service sets
-    /// `Service::CAUSAL_DELIVERY`, a sleeping receiver is not woken until `LAZY_BYTES_MAX` bytes are queued for it. The
-    /// receiver still handles the parcel before any later input, message or timer. The parcel's size must not be 0, or
-    /// the queue could grow without ever reaching that limit.
+    /// `Service::CAUSAL_DELIVERY`, a sleeping receiver is not woken until `LAZY_BYTES_MAX` bytes are queued for it. The receiver still
+    /// handles the parcel before any later input, message or timer. The parcel's size must not be 0, or the queue could grow without ever
+    /// reaching `LAZY_BYTES_MAX`.
     #[doc(hidden)]
     fn send_parcel_lazily(&mut self, core: CoreId, parcel: Parcel) {
         self.send_parcel(core, parcel);
@@ -288,7 +288,8 @@ pub trait Context {
         None
     }
 
-    /// Forwards a call to the core that owns `call.conn`. Library components, such as the HTTP server, use this method.
+    /// Lets a library component, such as the HTTP server, forward a call to its own instance on the core that owns `call.conn`. The call
+    /// arrives there as an `on_timer` event.
     #[doc(hidden)]
     fn forward_call(&mut self, call: ForwardedCall) {
         let _ = call;
@@ -380,8 +381,8 @@ pub trait Context {
         Waker::noop().clone()
     }
 
-    /// Reports refused work by delivering `result` to `on_work_done`. The default implementation sends the result through the thread pool.
-    /// The reactor and the simulator deliver it directly, and do not count the request as pending work.
+    /// Delivers `result` to `on_work_done`, to report that blocking work was refused because of overload. The default implementation sends
+    /// the result through the thread pool. The reactor and the simulator deliver it directly, and do not count the request as pending work.
     #[doc(hidden)]
     fn refuse_work(&mut self, ticket: Ticket, result: Parcel) {
         self.run_blocking(ticket, Work::new(|| result));

@@ -16,7 +16,7 @@ pub enum Address {
     Ip(SocketAddr),
     /// The path of a unix stream socket.
     Unix(Box<str>),
-    /// A host name and a TCP port. The name is resolved for each dial, and cannot be used for listening.
+    /// A host name and a TCP port. The name is resolved for each outgoing connection, and cannot be used for listening.
     Name(Box<str>, u16),
 }
 
@@ -96,7 +96,7 @@ pub enum DisconnectReason {
     Unreachable,
     /// The dial's deadline passed, or the kernel timed the connection out.
     TimedOut,
-    /// The buffered output exceeded `output_max`, because the peer reads too slowly.
+    /// The buffered output exceeded the runtime's setting `output_max`, because the peer reads too slowly.
     BufferLimit,
     /// TLS has failed. The usual causes are that one side rejected a certificate, or that TLS is not configured.
     Untrusted,
@@ -214,7 +214,7 @@ pub enum Limit {
     Processes(u64),
     /// Runs an untrusted program in a sandbox.
     ///
-    /// The child starts in a new directory inside `dir`, which is also its `TMPDIR` and is removed when the child
+    /// The child starts in a new directory inside `Command::dir`. The new directory is also its `TMPDIR`, and is removed when the child
     /// exits. The child cannot see the paths that the process supervisor was configured to hide. Where the system
     /// supports it, the files of other users are hidden too. All of the child's descendants are killed at most a second
     /// after the child exits, even those that left its process group. [`Signal::Kill`] kills them immediately.

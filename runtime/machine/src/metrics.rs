@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, Default)]
 pub struct Metrics {
     entries: Vec<Entry>,
-    /// The count and sum of all values since startup, for each histogram that holds only recent values.
+    /// For each histogram that `recent_histogram` has added, the count and sum of all values since startup.
     totals: BTreeMap<Cow<'static, str>, Totals>,
 }
 

@@ -1,5 +1,5 @@
 //! Aliases and adapters that provide the API of earlier releases on top of the current API, so that existing services
-//! keep working. Do not add new features here.
+//! keep working. If an item's documentation is just a name, that name is the item's current equivalent. Do not add new features here.
 
 use crate::blob::Blob;
 use crate::closing::Progress;
@@ -47,7 +47,7 @@ pub mod chance {
 pub mod spent {
     pub use crate::timing::{Event, EventTiming as Spent};
 }
-/// `Service::on_reload` and `Service::on_shutdown`.
+/// The former module of `Order`.
 pub mod order {
     pub use super::Order;
 }
@@ -152,7 +152,7 @@ pub enum Close {
     Now,
 }
 
-/// `Service::on_reload` and `Service::on_shutdown`.
+/// The former representation of the events `Service::on_reload` and `Service::on_shutdown`.
 #[derive(Debug)]
 pub enum Order<'a, Config> {
     /// The configuration was reloaded.

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 /// Sends the replies of each connection of a core in request order.
 ///
-/// Reserve a slot when a request arrives, and fill it when the reply is ready. The service must pass its
-/// `on_read_closed` and `on_shutdown` events to the methods of this type that have the same names, so that a connection
-/// is closed only after its last reply.
+/// Reserve a slot in the connection's reply queue when a request arrives, and fill the slot when the reply is ready. The service must pass
+/// its `on_read_closed` and `on_shutdown` events to the methods of this type that have the same names, so that a connection is closed only
+/// after its last reply.
 #[derive(Debug, Default)]
 pub struct Replies {
     /// The connections that have unanswered requests.
@@ -43,7 +43,8 @@ impl Replies {
         self.open.get(&conn).map_or(0, |open| open.queue.len())
     }
 
-    /// Reserves a slot for the reply to a new request. The ticket and the connection's id can be sent to other cores.
+    /// Reserves a slot for the reply to a new request, and returns a ticket that identifies the slot. The ticket and the connection's id
+    /// can be sent to other cores.
     pub fn reserve(&mut self, conn: ConnId) -> Ticket {
         let (next, close_when_idle) = (self.next, self.is_shutting_down);
         let open = self.open.entry(conn);

@@ -5,8 +5,8 @@
 //! resampled percentiles estimates the error.
 //!
 //! Latency varies more between runs than between the seconds of one run, for example because of memory layout or
-//! temperature. If a side has several runs, each percentile is therefore also computed separately for each run. The side's error is the
-//! larger of the bootstrap estimate and the standard error of these per-run values.
+//! temperature. Each of the two compared *sides*, A and B, may therefore consist of several runs, and each percentile is also computed
+//! separately for each run. The side's error is the larger of the bootstrap estimate and the standard error of these per-run values.
 //!
 //! With few seconds, the bootstrap underestimates the spread. The interval is therefore widened with Student's t
 //! quantile. The number of blocks determines the degrees of freedom. A test on generated pairs of runs checks that the
@@ -30,7 +30,8 @@ const QUANTILES: [f64; 3] = [0.5, 0.9, 0.99];
 #[derive(Clone, Debug)]
 struct Seconds {
     /// Row `n` has one count for each latency in the [`Scale`]: the number of requests in the first `n` seconds that had
-    /// this latency. Counts wrap around to save memory, so only the difference between two nearby rows is meaningful.
+    /// this latency. To save memory, the counts have only 32 bits and may wrap around, so only the difference between two nearby rows is
+    /// meaningful.
     rows: Vec<Vec<u32>>,
 }
 

@@ -36,10 +36,10 @@ pub(crate) struct Membership {
     /// Whether the service has called `set_roster`. If it has, the cluster exists, and this node must not found a new one.
     has_roster: bool,
     identity: Identity,
-    /// The short form of `identity.cluster`, cached because every message needs it.
+    /// The ID of `identity.cluster`, cached because every message needs it.
     cluster_id: Option<ClusterId>,
-    /// A random number. It becomes [`Cluster::token`] if this node founds a cluster, or if this node is the first
-    /// founder and its data was written without an identity.
+    /// A random number that becomes [`Cluster::token`] if this node founds a cluster. If the data is from a release that did not store
+    /// identities, the existing cluster takes its token from the founder with the lowest node number.
     token: u64,
     durability: Durability,
     /// The contents of the last `Hello` from each configured node that is reachable.
@@ -164,7 +164,8 @@ impl Membership {
 }
 
 impl Group {
-    /// Creates a group that stores its identity with its records and replaces lost disks automatically.
+    /// Creates a group that stores the node's identity (its member ID and cluster) with its records. A node that has lost its disk rejoins
+    /// such a group automatically.
     ///
     /// `nodes` lists the founders in any order, and the list must stay the same for the life of the cluster. A new
     /// cluster forms when all founders are running with empty disks. Once the cluster exists, a node that starts with

@@ -29,7 +29,7 @@ struct Request {
     retry_at: Instant,
 }
 
-/// The leader's member ID, its term, and whether it can answer. A new leader cannot answer until it has committed an
+/// The leader's member ID, its term, and whether it can answer a read index request. A new leader cannot answer until it has committed an
 /// entry.
 pub(crate) type LeaderView = (u64, u64, bool);
 

@@ -1,4 +1,4 @@
-//! Adds nodes to a group that has an identity, and removes nodes from it.
+//! Adds nodes to a group made by `Group::with_identity` or `Group::with_founders`, and removes nodes from it.
 //!
 //! The founding nodes identify the cluster for its whole life. The current set of nodes is called the roster. The
 //! service decides on the roster, replicates that decision in its own log entries, and passes the roster to the group.

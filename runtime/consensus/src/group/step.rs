@@ -1,4 +1,4 @@
-//! Drives the Raft library: runs its ticks and turns each `Ready` into records and effects in a safe order.
+//! Drives the Raft library: runs its ticks, and turns each batch of its output (a `Ready`) into log records and `Effect`s in a safe order.
 //!
 //! Votes and acknowledgements are held back until their records are durable. A leader sends its entries immediately,
 //! but counts itself towards the majority for an entry only once that entry is durable on its own disk.
@@ -27,7 +27,7 @@ pub(crate) struct Reported {
     pub(crate) applied: u64,
     role: Option<(Role, Option<NodeId>, u64)>,
     leads: Option<u64>,
-    /// Whether the library has started to send the offered snapshot to a follower.
+    /// Whether the library has started to send the snapshot from `offer_snapshot` to a follower.
     is_offer_used: bool,
 }
 

@@ -67,7 +67,7 @@ impl Group {
     }
 
     /// Returns the time at which [`on_timer`](Self::on_timer) must be called if nothing else happens. Call `next_wake`
-    /// after taking the effects.
+    /// after each call of `effects`.
     #[must_use]
     pub fn next_wake(&self) -> Instant {
         let never = Instant::from_nanos(u64::MAX);

@@ -1,8 +1,8 @@
 //! Writes metrics in Prometheus's text format 0.0.4.
 //!
 //! The format requires that all series of a metric are adjacent, so the series of all cores are grouped by metric name,
-//! whatever their labels. Prometheus also expects times in seconds, whereas services count in integers, so a duration
-//! is exported twice: in its original unit and in seconds.
+//! whatever their labels. Prometheus also expects times in seconds, whereas services count whole milliseconds, microseconds or nanoseconds.
+//! A duration is therefore exported twice: in its original unit and in seconds.
 
 use super::{Entry, Metrics, Totals, Value};
 use core::fmt::Write as _;
@@ -34,8 +34,8 @@ struct Series<'a> {
 }
 
 impl Metrics {
-    /// Returns the metrics of all cores in Prometheus's text format 0.0.4. Each series has the label `core`, and a distribution
-    /// becomes a summary.
+    /// Returns the metrics of all cores in Prometheus's text format 0.0.4. Each series has the label `core`, and a histogram is exported as
+    /// a Prometheus summary.
     ///
     /// A metric whose unit is `_ms`, `_us` or `_ns` is also exported in seconds: for example, `wait_us_total` is also
     /// exported as `wait_seconds_total`, unless a metric of that name already exists.
