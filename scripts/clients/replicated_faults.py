@@ -29,7 +29,8 @@ from _server import unshared
 MACHINES = range(1, 6)
 # The number of each kind of fault in the short run and in the full run. Each join is followed by a removal later.
 COUNTS = {"kills": (6, 200), "partitions": (4, 100), "pauses": (2, 50), "full_disks": (1, 10), "joins": (1, 20)}
-# Small segments make snapshots frequent, and let a full disk take effect soon.
+# These small limits make snapshots frequent. A node also notices a full disk soon, because it often needs a new log
+# segment.
 OPTIONS = ["--log-segment", "256kb", "--snapshot-after", "1mb", "--replication-backlog", "1mb"]
 DISK_SIZE = "256m"
 FILLER = b"x" * 300_000
@@ -217,7 +218,7 @@ def check_nodes(cluster: Cluster) -> None:
     cluster.settle()
 
     def have_same_data() -> bool:
-        # A follower may lag briefly, or refuse the reads while it does.
+        # A follower may briefly lag behind the leader, and may refuse reads during that time.
         with contextlib.suppress(redis.RedisError):
             return len(set(map(local_contents, cluster.addresses.values()))) == 1
         return False

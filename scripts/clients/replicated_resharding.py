@@ -21,8 +21,9 @@ from _shards import ShardedCluster
 from replicated_faults import OPTIONS, Campaign, check_nodes
 
 MACHINES = range(1, 10)
-# These keys never change. They exist only so that the cluster has data to move. An operation is limited to SLOW_RATE
-# bytes per second until all its faults have been injected. At that rate, moving a third of these keys takes 17 s.
+# These keys never change. They exist only so that the cluster has data to move. Each operation (a rebalance or a drain)
+# is limited to SLOW_RATE bytes per second until the script has injected all faults for that operation. At that rate,
+# moving a third of these keys takes 17 s.
 BALLAST = {f"ballast:{number}": b"%01000d" % number for number in range(300)}
 SLOW_RATE = 6000
 
@@ -30,7 +31,8 @@ SLOW_RATE = 6000
 class Resharding(Campaign):
     """Injects faults while slots move.
 
-    Each fault hits the shard in `victim`, which is the source of the current move, its target, or the coordinator.
+    Each fault hits the shard in `victim`. That shard sends the slots that are moving, receives them, or coordinates the
+    move.
     """
 
     def __init__(self, cluster: ShardedCluster, history: History, seed: int, faults: int):

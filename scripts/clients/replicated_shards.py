@@ -57,7 +57,7 @@ def expect_log(machine: Machine, name: str, text: str) -> None:
 
 
 def operate(machine: Machine, name: str, words: str) -> Any:
-    """Runs an operation to its end, and returns its plan."""
+    """Runs a rebalance or a drain to its end, and returns its plan of slot moves."""
     plan = sharding(machine, name, f"{words} CONFIRM")
     until(lambda: (sharding(machine, name, "STATUS")["last_operation"] or {}).get("id") == plan["id"], words)
     return plan

@@ -36,7 +36,7 @@ OPENING_PIPES_MAX = 1024
 
 
 class Relayed(Cluster):
-    """A cluster whose nodes advertise the addresses of a relay, so that the relay sees all traffic between them.
+    """A cluster whose nodes advertise the addresses of a TCP proxy (`relay`), which sees all their traffic.
 
     That traffic consists of links, which carry the nodes' own messages, and pipes, over which a follower forwards the
     requests of its clients to the leader.

@@ -142,7 +142,8 @@ def a_first_node_without_its_key_creates_no_second_cluster(machine: Machine) -> 
     machine.kill("a")
     shutil.rmtree(machine.folder / "a")
     machine.start("a", f"--key-file new-key --port {port} --frame-port 0 --metrics-port 0")
-    # `dht cluster status` waits before it fails. That wait is longer than the node would need to create a cluster.
+    # `dht cluster status` fails only after waiting longer than the node would need to create a cluster. The failure
+    # therefore shows that the node creates none.
     machine.cluster("a", "status", status=1)
     assert "creates no cluster while a node with a different cluster key" in (machine.folder / "a.log").read_text()
 

@@ -1,4 +1,4 @@
-"""Tests scaling runs on EC2, with the real `aws` command against moto's mock server.
+"""Tests `measure scale` on EC2, with the real `aws` command against moto's mock server.
 
 It covers API failures, and checks that no instance is ever left running. The script runs in a network namespace that
 has only loopback, and rewrites every address in moto's responses to a loopback address, so it cannot reach a real

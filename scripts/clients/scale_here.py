@@ -1,4 +1,4 @@
-"""Tests scaling runs on this machine, with nodes in network namespaces, and opens the report in Chromium.
+"""Tests `measure scale` on this machine, with nodes in network namespaces, and opens the report in Chromium.
 
 The script runs in its own PID and network namespaces, so that it can detect leftover processes. It also generates
 results from a known scalability curve, and checks that the report finds the parameters of that curve. An optional
@@ -66,7 +66,7 @@ def running():
 
 
 def spaces():
-    """Returns the network namespaces whose names match those of a scaling run.
+    """Returns the network namespaces whose names match those that `measure scale` creates.
 
     Other namespaces are ignored, because other test scripts may be creating them at the same time.
     """

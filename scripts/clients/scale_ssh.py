@@ -1,4 +1,4 @@
-"""Tests scaling runs over ssh, on four hosts in network namespaces that each run an sshd with its default limits.
+"""Tests `measure scale` over ssh on four hosts. Each is a network namespace that runs sshd with its default limits.
 
 The scenario kills and restarts a node, which the report must show. No files or processes may be left behind, whether
 the run finishes or is killed.

@@ -67,8 +67,8 @@ def cron_job_has_its_directory_and_no_limits(cluster, folder):
 
 
 def grace_covers_a_process_that_outlives_its_shell(cluster, folder):
-    # When a job has finished, its descendants normally get one second to exit. This cleanup takes longer, so it
-    # completes only if the grace period applies to the child.
+    # When a job has finished, its descendants normally get one second to exit. This child's SIGTERM handler takes
+    # longer, so it completes only if the job's `--grace` period also applies to the child.
     child = 'trap "sleep 1.2; touch cleaned; exit" TERM; touch ready; while :; do sleep 0.1; done'
     job = shell(cluster, f"setsid sh -c '{child}' & wait", "--grace", "1m", "--directory", folder)
     until((folder / "ready").exists, "the job's start")

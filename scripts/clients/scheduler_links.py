@@ -24,7 +24,7 @@ OLD = [sys.argv[2], "node"] if sys.argv[2:] else [*NEW, "--tls-links", "off"]
 
 
 class Nodes(Processes):
-    """Three nodes whose links go through a relay."""
+    """Three nodes whose links go through a TCP proxy (`relay`), which records the traffic."""
 
     def __enter__(self):
         super().__enter__()

@@ -88,8 +88,8 @@ def main():
         os.chmod(starter, 0o755)
         sys.argv[1] = starter
         began = time.monotonic()
-        # Five workers give a cluster of seven voters, which keeps its majority while three nodes are down. Without a
-        # majority, the remaining workers would lose their leases.
+        # The cluster has two nodes besides the five workers, and all seven vote. It therefore keeps its majority while
+        # three nodes are down. Without a majority, the remaining workers would lose their leases.
         with Scheduler(workers=5, data=os.path.join(folder, "data")) as scheduler:
             night(scheduler, programs(words))
         print(f"{JOBS} jobs, each with one result, in {time.monotonic() - began:.0f} s")

@@ -1,4 +1,4 @@
-"""Tests the scheduler's client page in Chromium.
+"""Tests the scheduler's web interface in Chromium.
 
 If a directory is given as the second argument, screenshots at the widths of a laptop and a phone are saved there.
 """

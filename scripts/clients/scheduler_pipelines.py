@@ -1,4 +1,4 @@
-"""Tests dependencies, runs, arrays and lists with real processes.
+"""Tests the scheduler's job dependencies, pipeline runs, job arrays and `list` command with real processes.
 
     scheduler_pipelines.py SCHEDULER
     scheduler_pipelines.py SCHEDULER --measure [--full] [SIZE...]

@@ -147,7 +147,8 @@ def test_three_nodes_grow_to_five_and_shrink_under_load_and_kills() -> None:
             machines.start("node-5")
             machines.start("node-1")
             wait_for_members(page, 5)
-            # node-1 is the only node in the client page's --nodes option. The page must keep working without that node.
+            # `page` is the address of `scheduler client`, whose --nodes option lists only node-1. That process must
+            # keep working after node-1 is removed.
             assert output("nodes", "remove", "node-1", "--server", page) == "node-1 was removed."
             machines.assert_exits("node-1", 2, REMOVED)
             assert_refused(2, REMOVED, *machines.words["node-1"])

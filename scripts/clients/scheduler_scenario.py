@@ -29,7 +29,7 @@ JOBS = {
 
 
 def write_pipeline(cluster):
-    """Writes the definitions and their input, and returns the input's SHA-256."""
+    """Writes the job definitions and the pipeline's input file, and returns the input's SHA-256."""
     with (cluster.home / "pipeline.toml").open("w") as file:
         for name, (command, after, outputs) in JOBS.items():
             gate = f"touch ~/{name}.done; until [ -e ~/{name}.open ]; do sleep 0.05; done"

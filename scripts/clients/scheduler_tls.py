@@ -1,4 +1,4 @@
-"""Tests TLS for the scheduler's nodes, client page and commands, and checks that jobs cannot read keys.
+"""Tests TLS for the scheduler's nodes, web interface and commands, and checks that jobs cannot read private keys.
 
 Usage: scheduler_tls.py PATH-OF-SCHEDULER
 """

@@ -18,8 +18,8 @@ from _shards import CLUSTER_PORT, ShardedCluster, pipeline
 
 SOURCE, TARGET, TARGET_REPLICA = 1, 2, 3
 IS_FULL = "--full" in sys.argv
-# Rate limits for a drain, in bytes per second. At the rate STALLED, the slot with the {t} keys does not finish moving
-# during a test.
+# Rate limits for a drain, which moves all slots off a shard, in bytes per second. The keys with the hash tag {t} share
+# one slot. At the rate STALLED, that slot does not finish moving during a test.
 STALLED = 1
 UNLIMITED = 0
 YEAR_2100_MS = 4102444800000
@@ -98,8 +98,8 @@ def test_all_types_arrive_with_the_changes_during_the_move_and_survive_a_restart
         begin_stalled_drain(shards)
         assert pipeline(target, "DBSIZE", "KEYS *", "RANDOMKEY", "FLUSHALL") == [0, [], None, b"OK"]
 
-        # The new replica receives the unfinished import as part of a snapshot. The replica runs on one core, so that
-        # its number of cores differs from that of the target's leader.
+        # The new replica gets a snapshot that includes the data of the partly moved slot. The replica runs on one core,
+        # so that its number of cores differs from that of the target's leader.
         shards.launch(TARGET_REPLICA, "b", "--cores", min(os.sched_getaffinity(0)))
         await_import(shards, TARGET_REPLICA)
         assert decoded(source.ask("EVAL", FILL, 0, 1601, 1700)) is None
@@ -167,8 +167,8 @@ def test_watches_caches_and_waiters_notice_a_move_but_subscribers_do_not() -> No
 def test_a_job_that_is_pending_during_the_move_is_delivered_again() -> None:
     with two_shards("--job-queues", "*") as shards, shards.connect(SOURCE) as wire:
         begin_stalled_drain(shards)
-        # The source keeps a pending copy of the popped job, and would drop that copy after a grace period. CLIENT PAUSE
-        # prevents that.
+        # With --job-queues, the source keeps a copy of the popped job for a while, in case the job must be delivered
+        # again. CLIENT PAUSE keeps the source from dropping the copy before the slot has moved.
         pipeline(wire, "RPUSH {t}jobs job", "BLPOP {t}jobs 0", "CLIENT PAUSE 600000 WRITE")
         drain(shards, UNLIMITED)
         until(lambda: shards.ask(TARGET, "LRANGE", "{t}jobs", 0, -1) == [b"job"], "the requeued job")

@@ -104,7 +104,7 @@ def test_records_of_every_size():
 def test_truncated_or_forged_record_is_not_executed():
     with TlsServer(*SERVER) as server, connect_tls(server.tls, TLS_13) as bystander:
         request = b"SET key value\r\n"
-        # A record adds a header of 5 bytes, a content type, and a tag of 16 bytes.
+        # A record adds a header of 5 bytes, a content type of 1 byte, and a tag of 16 bytes: 22 bytes in all.
         for position, is_forged in itertools.product(range(3, len(request) + 22), [False, True]):
             with ManualClient(server.tls, TLS_13) as client:
                 client.handshake()

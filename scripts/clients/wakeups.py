@@ -54,9 +54,9 @@ def test_a_request_to_an_idle_server_makes_no_extra_system_calls():
                 assert client.recv(64) == b"$-1\r\n"
         groups = calls_by_request(log.read_text().splitlines())
     assert len(groups) == REQUESTS - 1, len(groups)
-    # The stall detector reads the kernel's scheduling statistics every 100 ms and after a slow event. On a busy
-    # machine, many requests therefore include a pread64. Require that at least a quarter of them do not, which shows
-    # that the read is not part of every request.
+    # To detect stalls, the server reads the kernel's scheduling statistics every 100 ms and after a slow event. On a
+    # busy machine, many requests therefore include a pread64. Require that at least a quarter of them do not, which
+    # shows that the read is not part of every request.
     assert sum("pread64" not in calls for calls in groups) >= len(groups) / 4, groups
     groups = [[call for call in calls if call != "pread64"] for calls in groups]
     # A core wakes another by writing an eventfd.
@@ -66,7 +66,7 @@ def test_a_request_to_an_idle_server_makes_no_extra_system_calls():
     assert statistics.median(alone) == 2, alone
     if len(server.cores) > 1:
         # If a request crosses cores, each of the two cores makes one call to sleep and one call to wake the other core.
-        # One more call sends the reply.
+        # One more call sends the reply, which makes five. The check allows one extra call.
         assert statistics.median(map(len, crossing)) <= 6, crossing
         assert statistics.median(calls.count("write") for calls in crossing) == 2, crossing
 

@@ -1,8 +1,8 @@
 """Tests the waves page in Chromium, as a teacher would use it.
 
-The test runs the echo algorithm on a network of eight units, and steps forwards and backwards through its messages with
-buttons and keys. The page's URL must reopen the same step, and a saved file must play after the service has stopped. No
-element may overlap another or be clipped on a phone, a laptop or a wide screen, in either theme.
+The test runs the echo algorithm on a network of eight units (its nodes), and steps forwards and backwards through its
+messages with buttons and keys. The page's URL must reopen the same step, and a saved file must play after the service
+has stopped. No element may overlap another or be clipped on a phone, a laptop or a wide screen, in either theme.
 
 An optional second argument names a directory for screenshots.
 """

@@ -1,4 +1,4 @@
-"""Tests `waves` over TLS, in one process and with a process for each unit.
+"""Tests `waves` over TLS, in one process and with a process for each unit (a node of its network).
 
 If a directory is given as the second argument, a screenshot of the page is saved there.
 """
@@ -37,7 +37,7 @@ def open_socket(at, **options):
 
 
 def count_units(at):
-    """Runs an echo, and returns how many units took part."""
+    """Runs the echo algorithm, and returns how many units took part."""
     with open_socket(at) as client:
         client.send('{"route":"echo"}')
         return len(names(message(client)["payload"]))

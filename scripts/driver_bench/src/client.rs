@@ -1,4 +1,5 @@
-//! The closed-loop client, which is the same for all variants.
+//! The benchmark's client, which is the same for every variant of the server's io_uring settings. Each connection sends its next batch of
+//! requests when the previous batch has been answered.
 
 use crate::pool::Pool;
 use crate::ring::{INDEX_MASK, RECEIVE, Ring, SEND};

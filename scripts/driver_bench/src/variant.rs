@@ -4,13 +4,13 @@
 /// How data is received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Receive {
-    /// One multishot request per connection, with one buffer per completion.
+    /// One multishot receive operation per connection, with one buffer per completion.
     Multishot,
     /// Multishot, and one completion may fill several buffers.
     Bundle,
     /// Multishot, and successive completions share a buffer until it is full.
     Incremental,
-    /// One request per receive.
+    /// A new receive operation is submitted after each completion.
     OneShot,
 }
 

@@ -1,6 +1,6 @@
 //! Measures the reactor's own channels with a service on two cores. One core sends requests, and the other core echoes
-//! them. The reactor sends all messages from one turn of its event loop as one batch. When many messages are in flight, this variant
-//! therefore uses batches even if the workload does not ask for them.
+//! them. The reactor sends all messages from one turn of its event loop as one batch. When many messages are in flight, they are therefore
+//! batched even if `Workload::batch` is 1.
 
 use crate::message::{ArchivedMessage, Message};
 use crate::workload::{Asker, Outcome, Workload};
@@ -64,7 +64,7 @@ pub(crate) fn run(workload: Workload, spin: Duration) -> Outcome {
     let mut config = reactor::RuntimeConfig::new("hopper", workload);
     config.cores = vec![workload.asker, workload.answerer];
     config.spin = spin;
-    // Suppress warnings about slow steps. In this benchmark, slow steps are caused by other programs on the machine,
+    // Suppress warnings about slow steps of the event loop. In this benchmark, such delays are caused by other programs on the machine,
     // and the measured round trips already include them.
     config.warn = |_| {};
     let shards = reactor::run::<Hopper>(config).unwrap_or_else(|fatal| {

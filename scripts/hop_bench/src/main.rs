@@ -1,8 +1,8 @@
 //! Measures round trips between two cores over the reactor's channels (lanes) and over other channels.
 //!
-//! Every variant carries the same 64-byte request in the reactor's message format (an envelope), and uses the same closed loop. Requests
-//! are serialized with rkyv and read in place. A receiver that polls is fast but occupies a whole core. The name of each variant therefore
-//! includes how its receiver waits, and only variants that wait in the same way are comparable.
+//! Each kind of channel is called a variant. Every variant carries the same 64-byte request in the reactor's message format (an envelope),
+//! and uses the same closed loop. Requests are serialized with rkyv and read in place. A receiver that polls is fast but occupies a whole
+//! core. The name of each variant therefore includes how its receiver waits, and only variants that wait in the same way are comparable.
 //!
 //! `hop_bench --cores A,B --seconds S --rounds N` prints a line of JSON for each variant, load and round.
 

@@ -1,4 +1,4 @@
-//! The messages: one or more 64-byte records in an rkyv archive, inside the reactor's envelope.
+//! The messages: one or more 64-byte records in an rkyv archive, framed like the reactor's messages between cores.
 
 use machine::message::{Batch, Message as _};
 use rkyv::{Archive, Serialize};

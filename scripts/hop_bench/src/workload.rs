@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 /// Longer round trips are recorded as this value.
 const ROUND_TRIP_MAX_NS: u64 = 60_000_000_000;
 
-/// The capacity of a channel in envelopes. It exceeds the number of envelopes in flight under any load.
+/// The capacity of a channel in envelopes, each of which carries `Workload::batch` messages. The capacity exceeds the number of envelopes
+/// in flight under any load.
 pub(crate) const CHANNEL_MAX: usize = 4096;
 
 /// The parameters of one measurement.
@@ -32,7 +33,7 @@ pub(crate) struct Asker {
     round_trips: Histogram<u64>,
 }
 
-/// The results as a JSON object. The caller adds the variant's name and the round number to that object.
+/// The results as a JSON object. The caller adds the channel's name and the round number to that object.
 pub(crate) type Outcome = Value;
 
 impl Asker {

@@ -1,9 +1,9 @@
 //! `scripts/balancer`: two experiments on the balancer.
 //!
 //! `spread` sends 10,000 concurrent requests through the balancer and charts their distribution over the replicas. The experiment is
-//! repeated for each hash ring and for each replica count from two to six. `kills` kills or suspends replicas under a steady load, and
-//! measures failed requests and the time until a replacement responds. Each replica puts its ID in its responses, so neither experiment has
-//! to trust the balancer's own account of which replica served a request.
+//! repeated for each of the balancer's hashing schemes (rings) and for each replica count from two to six. `kills` kills or suspends
+//! replicas under a steady load, and measures failed requests and the time until a replacement responds. Each replica puts its ID in its
+//! responses, so neither experiment has to trust the balancer's own account of which replica served a request.
 
 pub(crate) mod chart;
 mod kills;

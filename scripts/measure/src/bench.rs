@@ -1,5 +1,6 @@
-//! Implements two parts of `scripts/bench`: running the stall experiment, and regenerating the tables in docs/benchmarks.md from the
-//! figures that bench-results/shown.toml selects. The comparisons between servers are implemented in scripts/benchmarks.
+//! Implements two parts of `scripts/bench`. The stall experiment compares the latencies that loadgen and redis-benchmark report for a
+//! server that stalls. The other part regenerates the tables in docs/benchmarks.md from the figures that bench-results/shown.toml selects.
+//! The comparisons between servers are implemented in scripts/benchmarks.
 
 mod stall;
 

@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// After a replacement has become healthy, the experiment pauses before it injects the next failure. The pause is
-/// `PAUSE_MIN` plus up to `PAUSE_EXTRA_MAX`. The pause varies so that failures fall at different points between two
-/// heartbeats.
+/// `PAUSE_MIN` plus up to `PAUSE_EXTRA_MAX`. The pause varies so that failures fall at different points between two of the balancer's
+/// health checks.
 const PAUSE_MIN: Duration = Duration::from_millis(150);
 const PAUSE_EXTRA_MAX: Duration = Duration::from_millis(250);
 

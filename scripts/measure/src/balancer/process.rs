@@ -29,8 +29,8 @@ impl Balancer {
         command.arg(program).args(["serve", "--port", "0", "--admin-port", "0", "--log-level", "error"]);
         command.args(["--replicas", &replicas.to_string()]).args(options);
         let (mut process, http) = Process::start_ours(program, &mut command, "http=")?;
-        // The supervisor stops the replicas even if the balancer is killed. This timeout makes `Process` try SIGTERM first, which lets the
-        // replicas shut down cleanly.
+        // The supervisor stops the replicas even if the balancer is killed. However, a non-zero timeout makes `Process` try SIGTERM before
+        // SIGKILL, which lets the replicas shut down cleanly.
         process.shutdown_timeout = WAIT_MAX;
         let admin = process.address("admin=")?;
         let balancer = Self { process, http, admin, killer: Killer::start()? };

@@ -1,5 +1,5 @@
 //! Sends 10,000 concurrent requests through the balancer and counts the requests that each replica answers. This is
-//! repeated for each hash ring and for each replica count from two to six.
+//! repeated for each of the balancer's hashing schemes (rings) and for each replica count from two to six.
 //!
 //! All connections are opened first. A request is then written to each connection, and only after that are responses
 //! read. All requests are therefore sent before any client has read its response.

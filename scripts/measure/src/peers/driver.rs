@@ -63,7 +63,7 @@ fn rows(lines: &[Value]) -> Vec<Vec<String>> {
             let all = lines.iter().filter(|line| line["way"] == way && load(line) == *of);
             all.map(|line| number(line, "requests_per_processor_second")).collect::<Vec<f64>>()
         };
-        // Each round has one line per variant, so the two lists are aligned by round.
+        // For this load, each round has one result per variant, so the two lists are aligned by round.
         let mut ratios: Vec<f64> =
             all(way).iter().zip(all(BASELINE)).map(|(own, baseline)| own / baseline).collect();
         ratios.sort_by(f64::total_cmp);

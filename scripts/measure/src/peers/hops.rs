@@ -76,7 +76,7 @@ struct SingleConnection {
     hops_per_request: f64,
 }
 
-/// The server, its slot map, and encoded reads grouped by the owner of their key.
+/// The server, its slot map, and the encoded GET requests, grouped by the core that owns the key.
 struct Bench {
     server: Server,
     owners: Owners,

@@ -1,4 +1,5 @@
-//! Compares our services with their peers at low request rates: latency, CPU time per request, and the cost of idling.
+//! Compares our services with similar third-party servers (their peers) at low request rates: latency, CPU time per request, and the cost
+//! of idling.
 //!
 //! A server under load never sleeps, so the other benchmarks do not show the cost of waking up. At one request per second, collecting
 //! samples takes a long time. To save time, several services are measured concurrently at low rates, with their requests staggered. At high

@@ -77,7 +77,7 @@ impl Sample {
 #[derive(Debug)]
 pub(crate) struct Clients {
     pub(crate) loadgen: PathBuf,
-    /// The directory of the minimal servers and `lg`.
+    /// The directory that contains the `lg` binary.
     pub(crate) bare: Option<PathBuf>,
     /// The core on which the clients run.
     pub(crate) core: String,

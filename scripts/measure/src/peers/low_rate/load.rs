@@ -28,7 +28,7 @@ pub(super) enum Connection {
 }
 
 impl Client {
-    /// Sends the request for `turn` and reads the complete response.
+    /// Sends the request at index `turn`, modulo the number of requests, and reads the complete response.
     pub(super) fn ask(&mut self, turn: usize) -> Result<(), String> {
         let request = &self.requests[turn % self.requests.len()];
         match &mut self.connection {

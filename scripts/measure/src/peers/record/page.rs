@@ -31,8 +31,8 @@ struct Run {
 }
 
 /// One figure to show. The four fields are the figure's description, the name of its column, the selector for the row of our program, and
-/// the selectors for the rows of the peers. A selector lists cells that the row must contain, separated by vertical bars, as in
-/// `50 | redis-server`. The last cell of a peer's selector is also shown as the peer's name.
+/// the selectors for the rows of the programs with which ours is compared (`peers`). A selector lists cells that the row must contain,
+/// separated by vertical bars, as in `50 | redis-server`. The last cell of a peer's selector is also shown as the peer's name.
 type Figure = (String, String, String, Vec<String>);
 
 /// Regenerates the tables.
