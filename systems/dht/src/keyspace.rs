@@ -341,8 +341,8 @@ impl<'a> Keyspace<'a> {
         None
     }
 
-    /// Like `expire`, but leaves the key in the table while removals are suspended, for example during CLIENT PAUSE. Only reads may do
-    /// this. A write must remove the expired key, because it may create a new key with the same name.
+    /// Like `expire`, but leaves the key in the table while removals are suspended, for example during CLIENT PAUSE. Only reads may use
+    /// this method. A write must remove the expired key, because it may create a new key with the same name.
     #[cold]
     fn expire_on_read(&mut self, key: Key<'_>, place: Place) -> Option<Place> {
         if self.journal.are_removals_suspended { None } else { self.expire(key, place) }

@@ -20,14 +20,15 @@ use twox_hash::XxHash3_64;
 /// The pause between steps. With this pause, a core checks about 100,000 keys per second.
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The ticket of the work in which a pool thread hashes large values.
+/// Identifies the `run_blocking` call in which a pool thread hashes large values.
 pub(crate) const CHECK_WORK: Ticket = Ticket(1);
 
 #[derive(Debug, Default)]
 pub(super) struct CheckSteps {
     /// The timer is set, or a pool thread is working.
     is_waiting: bool,
-    /// The cutoff time that identifies a check, and the sum of hashes that a pool thread has computed for that check.
+    /// A check's `cutoff`, and the sum of hashes that a pool thread has computed for that check. The cutoff is the time by which the check
+    /// must finish, and also serves as its id.
     from_pool: Option<(WallTime, u64)>,
 }
 

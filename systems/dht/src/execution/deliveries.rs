@@ -35,8 +35,8 @@ impl Deliveries {
         self.expects_reply = true;
     }
 
-    /// If the command or transaction that has just ended has sent an event to other shards, returns the buffer in which its replies must
-    /// wait.
+    /// If the command or transaction that has just ended has sent an event to other shards, returns the buffer in which the replies must
+    /// wait for that event's delivery.
     #[inline]
     pub(super) fn reply_buffer(&mut self, home: CoreId) -> Option<&mut Buffer> {
         let event = core::mem::take(&mut self.expects_reply).then(|| self.events.back_mut())??;

@@ -1,9 +1,9 @@
 //! Sends directives from core 0 to the other cores. A directive is an instruction from the replica, for example to apply the effects of a
 //! log entry. Effects on keys go only to the cores that own those keys, so that one write does not wake every core of a follower.
 //!
-//! A log entry also carries a time, which advances the clock of each core that receives the entry. The other cores miss that time, so it is
-//! sent to them just before the next directive that goes to all cores. Every core therefore has the latest time before it starts to lead or
-//! gets a new lease for reads.
+//! A log entry also carries a time, which advances the clock of each core that receives the entry. The remaining cores are sent the latest
+//! time separately, just before the next directive that goes to all cores. Every core therefore has the latest time before it starts to
+//! lead or gets a new lease for reads.
 
 use super::Engine;
 use crate::execution::outbox::Shipment;

@@ -48,8 +48,8 @@ impl HeldReplies {
 }
 
 impl Engine {
-    /// Ends the execution of a command or a transaction, and returns whether its reply must wait. If a node that is not replicated is
-    /// refusing writes, the replies to reads do not wait for the log.
+    /// Ends the execution of a command or a transaction, and returns whether its reply must wait. On an unreplicated node, the replies to
+    /// reads do not wait for the log while the log is refusing writes.
     #[inline]
     pub(super) fn end_execution(&mut self) -> bool {
         self.locks.is_paused |= self.journal.bytes() >= TURN_EFFECTS_MAX;

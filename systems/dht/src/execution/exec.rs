@@ -18,8 +18,8 @@ pub(super) const EXEC_REPLY_MAX: usize = 1 << 30;
 const SHORT_REPLY_MAX: usize = 64;
 
 impl Engine {
-    /// Executes the queued data commands of a client that watches no key. All their keys must be on this core and unlocked. The commands
-    /// need no `Transaction` and no locks, because nothing else runs on this core meanwhile.
+    /// Executes the queued data commands of a client that watches no key. All keys of those commands must be on this core and unlocked. The
+    /// commands need no `Transaction` and no locks, because nothing else runs on this core meanwhile.
     ///
     /// Returns whether the reply must be [held](Self::hold) until the log is durable.
     pub(crate) fn execute_queued(

@@ -24,8 +24,8 @@ const STEP_BYTES: usize = 64 * 1024;
 /// The maximum number of backlog bytes in one part. Sending a part is cheap for this core, but the client's core must compute the part's
 /// checksum.
 const PART_BYTES: usize = 512 * 1024;
-/// A core's backlog is limited to its share of the hard output limit for replicas, but may always hold this many bytes. The value must be
-/// high enough that the scan alone, without concurrent writes, never fills the backlog.
+/// A core's backlog is limited to its share of the hard `client-output-buffer-limit` for the client class `replica`, but may always hold
+/// this many bytes. The value must be high enough that the scan alone, without concurrent writes, never fills the backlog.
 const BACKLOG_LIMIT_MIN: usize = 8 * 1024 * 1024;
 /// The interval at which requests are retried while a transaction has borrowed the store.
 const RETRY_INTERVAL: Duration = Duration::from_micros(250);

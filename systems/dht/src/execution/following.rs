@@ -37,7 +37,7 @@ pub(super) struct Following {
     /// or decided to ignore the setting.
     is_starting: bool,
     must_unblock_clients: bool,
-    /// This field and the following ones are used only on core 0. The receiver handles the connection to the primary, and is created when
+    /// This field and those below it are used only on core 0. The receiver handles the connection to the primary, and is created when
     /// it is first needed.
     receiver: Option<Box<Receiver>>,
     configured: Option<Primary>,
@@ -114,8 +114,8 @@ impl Engine {
         self.following.check(command.flags | if needs_data { READONLY } else { 0 })
     }
 
-    /// Decides whether a transaction may write while this node is a replica. A replica refuses changes to the data, but allows changes to
-    /// the ACL users.
+    /// Decides whether a transaction may write while this node follows a Redis primary. The node then refuses changes to the data, but
+    /// allows changes to the ACL users.
     #[cold]
     pub(super) fn admit_on_replica(&self, transaction: &mut Transaction) {
         let mut is_refused = false;
@@ -222,8 +222,8 @@ impl Engine {
     }
 
     /// As soon as the shard's leader is known, decides whether to follow the primary that the configuration specifies. If another node
-    /// leads, the setting is ignored for good. Keeping it until this node leads would be dangerous: after any later election, the primary's
-    /// data could replace the shard's data.
+    /// leads, the setting is ignored for good. Keeping the setting until this node leads would be dangerous: after any later election, the
+    /// primary's data could replace the shard's data.
     fn order_configured_primary(&mut self, receiver: &mut Receiver) {
         let view = self.replicated.as_ref().map(|replicated| &replicated.view);
         let has_other_leader = view.is_some_and(|view| view.leader.is_some() && !view.is_leader());

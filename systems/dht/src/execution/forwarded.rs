@@ -11,8 +11,8 @@ use smallvec::SmallVec;
 use state::table::{EntryLocation, PREFETCH_MAX, Warming};
 
 impl Engine {
-    /// Forwards a single-key request to the core that owns the key, or queues it if its slot is locked on this core. The caller must
-    /// already have reserved a place for the reply in the client's queue of replies, unless the client has disconnected.
+    /// Forwards a single-key request to the core that owns the key, or queues the request if its slot is locked on this core. The caller
+    /// must already have reserved a place for the reply in the client's queue of replies, unless the client has disconnected.
     #[inline]
     pub(crate) fn forward(&mut self, request: &Request<'_>) {
         let owner = self.cluster.core_of(request.slot);

@@ -15,7 +15,7 @@ pub enum MoveStage {
     Prepared,
     /// The source admits no new requests for the slots.
     Closed,
-    /// The source has logged the release, and the target has not confirmed it.
+    /// The source has logged that it gives up the slots, and the target has not yet confirmed taking them over.
     Released,
 }
 

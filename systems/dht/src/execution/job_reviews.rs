@@ -1,5 +1,6 @@
-//! The leader's periodic review of the pending jobs of [job queues](crate::keyspace::pending_jobs). A core without pending jobs sets no
-//! timer.
+//! The leader's periodic review of the pending jobs of [job queues](crate::keyspace::pending_jobs). A pending job is a copy of a popped
+//! list element that may not have reached its client yet. A review requeues the jobs that earlier leaders popped. It also increments the
+//! age counters of the other jobs, and drops the copies that have become too old. A core without pending jobs sets no timer.
 
 use super::Engine;
 use crate::keyspace::Keyspace;
@@ -12,9 +13,9 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct JobReviews {
     has_timer: bool,
-    /// The term in which the timer was last set.
+    /// The Raft term in which the timer was last set.
     term: u64,
-    /// The number of the journal's last batch at the previous call of `age_jobs`. Jobs do not age again until that batch is durable.
+    /// The number of the journal's last batch at the previous call of `age_jobs`. The next call waits until that batch is durable.
     batch: u64,
 }
 
@@ -33,7 +34,7 @@ impl Engine {
         }
     }
 
-    /// Like expiry, a review must not happen on a follower, during a handover or during CLIENT PAUSE.
+    /// Like expiry, a review must not happen on a follower, during a leadership handover or during CLIENT PAUSE.
     fn may_review_jobs(&self) -> bool {
         !self.journal.are_removals_suspended && !matches!(self.log_state, LogState::Refusing(_))
     }
@@ -43,7 +44,7 @@ impl Engine {
         if self.store.is_none() || !self.may_review_jobs() {
             return;
         }
-        // Jobs do not age while the log is stalled, because their replies may still be held back.
+        // Do not increment the age counters while the log is stalled, because the replies that deliver the jobs may still be held back.
         let has_progressed = self.journal.is_durable(self.job_reviews.batch);
         let mut keyspace = Keyspace::new(self.store.as_mut_slice(), &mut self.journal, self.now);
         keyspace.requeue_jobs(|slot| self.locks.is_unheld(slot));

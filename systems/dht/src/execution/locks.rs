@@ -3,7 +3,7 @@
 //! A transaction locks its cores in ascending order. On each core it joins the queues of all its slots in one step. A transaction therefore
 //! waits only for transactions that reached this core earlier. Those transactions go on to lock only higher-numbered cores, so there can be
 //! no deadlock. A lock on the whole store waits in a separate queue, the *gate*, until all earlier locks are released. All later locks
-//! queue behind it at the gate.
+//! queue at the gate, behind the lock on the whole store.
 //!
 //! Slots are locked instead of keys because a slot number needs no copying, hashing or comparing of keys. Two unrelated keys share a slot
 //! with a probability of 1 in 16,384. Keys with the same hash tag always share a slot, but such keys are normally used together anyway.
@@ -22,7 +22,7 @@ pub(crate) enum Access {
     Store,
 }
 
-/// The locks of a core. Each lock holds a waiter of type `T` until the lock is granted.
+/// The locks of a core. Each lock stores its requester, the `waiter` of type `T`, until the lock is granted.
 ///
 /// The number of locks is bounded, because every lock belongs to a request and each connection has a limit on outstanding requests.
 #[derive(Debug)]

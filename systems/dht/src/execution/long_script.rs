@@ -115,7 +115,7 @@ impl Engine {
         cx.cancel_timer(Timer::LongScript.id());
         self.announce(LongScriptEvent::Ended);
         if let LogState::Refusing(error) = self.log_state {
-            // The log is refusing writes, although it may have accepted them when the script began. The script's writes must not be
+            // The log is refusing writes, although it may have been accepting writes when the script began. The script's writes must not be
             // acknowledged.
             collected.transaction.admission.log = Some(error.into());
             if journal.changes > 0 {

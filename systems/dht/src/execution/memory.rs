@@ -12,7 +12,7 @@ use machine::{CoreId, ShardInfo};
 
 /// A core publishes its memory use when the amount has changed by `1 / PUBLISH_STEPS` of the core's equal share of the limit.
 const PUBLISH_STEPS: u64 = 256;
-/// The bytes that a write may need besides its arguments.
+/// The memory that a write may need in addition to the size of its arguments, in bytes.
 const WRITE_OVERHEAD: u64 = 64;
 /// Once the node exceeds its limit by `1 / EXCESS_SHARE` of the limit, every core evicts keys for its own writes, even if it has few
 /// evictable keys.

@@ -52,7 +52,7 @@ pub(super) struct Migration {
     outgoing: VecDeque<Outgoing>,
     lost_links: BTreeSet<ShardId>,
     awaits_stores: bool,
-    /// The epoch of the last shard map for which `reconcile` has completed.
+    /// The version (`epoch`) of the last shard map for which `reconcile` has completed.
     reconciled: Option<u64>,
 }
 
@@ -92,8 +92,8 @@ impl Migration {
 }
 
 /// Makes this shard's logged slot ownership agree with the map, except for the slots that are still moving. The ownership and the map
-/// disagree only in a new shard, or after `dht cluster recover` has lost a part of the log. Returns false if the step must be repeated with
-/// all stores.
+/// disagree only in a new shard, or after `dht cluster recover` has restored a shard from an incomplete log. Returns false if the step must
+/// be repeated with all stores.
 fn reconcile(step: &mut Step<'_>) -> bool {
     let map = step.map;
     let slots_of = |id| map.shard(id).map(|shard| shard.slots.clone()).unwrap_or_default();
@@ -160,8 +160,8 @@ impl Engine {
     }
 
     /// Runs a step if this core's store is available. It must be called at the end of every turn. It must also be called whenever a
-    /// transaction returns the store. Otherwise a busy core might never run a step, because it lends the store again before the turn ends.
-    /// After the call, the caller must deliver the shipments that this core has sent to itself.
+    /// transaction returns the store. Without those extra calls, a busy core might never run a step, because the core lends the store again
+    /// before the turn ends. After the call, the caller must deliver the messages that this core has addressed to itself in `outbox`.
     #[inline]
     pub(crate) fn continue_migration(&mut self, cx: &mut impl DhtContext) {
         if self.migration.is_some() && self.store.is_some() {

@@ -31,17 +31,18 @@ pub(crate) enum Shipment {
     Requests(Buffer),
     /// Encoded [replies](crate::execution::replies) for clients of the receiver.
     Replies(Buffer),
-    /// The receiver is the transaction's next stop.
+    /// The receiver is the next core on the transaction's route.
     Transaction(Box<Transaction>),
     Release(Box<Release>),
-    /// The receiver begins [strict order](super::transaction::Order) for this transaction, and passes it on to the next core.
+    /// The receiver begins [strict order](super::transaction::Order) for this transaction: it suspends pipelining, and passes the
+    /// transaction on to the next core.
     BeginStrictOrder(Box<Transaction>),
     /// A transaction that needed strict order has been executed.
     EndStrictOrder,
     /// The command of one of the receiver's clients has blocked.
     Blocked(ConnId, Arc<Waiter>),
-    /// The slot of a blocked command has moved to another shard. The command has not been executed. The sender has taken the waiter's
-    /// token, so no core can serve the waiter any more.
+    /// The slot of a blocked command has moved to another shard. The command has not been executed. The sender has ended the wait by taking
+    /// `Waiter::token`, so no core can serve the waiter any more.
     Displaced(ConnId, Arc<Waiter>),
     /// A wait has ended, so the receiver can remove the waiter from the queues of its own keys.
     WaitEnded(Arc<Waiter>),
@@ -154,7 +155,7 @@ pub(crate) enum ExportPart {
         chunks: Vec<Chunk>,
         remaining: Remaining,
     },
-    /// The sender's backlog has exceeded its limit.
+    /// The keys that the sender has copied but not yet sent have exceeded their size limit.
     Overflowed,
 }
 

@@ -1,8 +1,8 @@
 //! This core's view of the slots that its shard serves. The view stays available while the store is lent to a transaction.
 //!
 //! A request is admitted on the client's core, and only while its slot is [served](SlotState::Served). A leader finishes all admitted
-//! requests before it releases a slot. The executing core checks the slot again, because a follower drops a slot as soon as it applies the
-//! release, without waiting for admitted requests.
+//! requests before it releases a slot to another shard. The executing core checks the slot again, because a follower drops a slot as soon
+//! as it applies the release, without waiting for admitted requests.
 
 use super::Engine;
 use crate::commands::request::{self, Request};
@@ -60,8 +60,8 @@ impl Engine {
         !self.ownership.closed.is_empty() || self.has_arriving_slots()
     }
 
-    /// Whether another shard may have released slots that this shard has not activated yet. The keys of such slots belong to no shard at
-    /// the moment, so flushing every shard would not remove them.
+    /// Whether another shard may have released slots that this shard has not begun to serve yet. The keys of such slots belong to no shard
+    /// at the moment, so flushing every shard would not remove them.
     pub(crate) fn has_arriving_slots(&self) -> bool {
         self.arriving_slots().is_some()
     }
@@ -113,7 +113,7 @@ impl Engine {
     }
 
     /// Returns the slots that this shard does not serve. A shard that was added to an existing cluster serves no slots until it has logged
-    /// its first ownership.
+    /// its first `Ownership`.
     pub(super) fn absent_slots(&self, ownership: &Ownership) -> SlotRanges {
         match self
             .topology()

@@ -7,8 +7,8 @@
 //! The `MGET` runs as a transaction that visits the cores of its keys. The anomaly is possible only if the pipeline's core sent the earlier
 //! write after that transaction began. Messages between cores are delivered in causal order, so a write that was sent before the
 //! transaction began reaches its core before the transaction does. For each slot, this module tracks the last pipelined write, and records
-//! a time by which all earlier requests of that pipeline had been sent. A transaction that began before that time starts again in [strict
-//! order](crate::execution::transaction::Order).
+//! a time by which all earlier requests of that pipeline had been sent. A transaction that began before that time starts again in
+//! [strict order](crate::execution::transaction::Order), which suspends pipelining on all cores.
 
 use crate::commands::request::Request;
 use machine::Instant;
@@ -16,7 +16,7 @@ use state::Slot;
 use std::collections::VecDeque;
 
 /// The pipelined writes of one turn form a generation. Times are kept for only this many generations. A transaction that began before all
-/// of them is assumed to conflict on every slot.
+/// of them is assumed to conflict with a pipelined write on every slot.
 const GENERATIONS_MAX: usize = 1024;
 const NOT_SENT_YET: Instant = Instant::from_nanos(u64::MAX);
 

@@ -1,4 +1,5 @@
-//! Sends [events](crate::keyspace::events) to the cores that have receivers for them, and keeps the directory of topics up to date.
+//! Sends [events](crate::keyspace::events) such as published messages to the cores that have receivers for them. Also updates each core's
+//! directory, which counts the subscribers of every channel and pattern.
 //!
 //! Events leave a core in the order in which they were produced, and after the replies of their commands. With `sync` durability, if a
 //! reply must wait for the log, the events of its command wait too.

@@ -1,4 +1,5 @@
-//! This core's side of [replication](crate::replication): its role, its lease, and the directives that it carries out.
+//! This core's side of [replication](crate::replication): its role, its lease, and the directives (instructions from the replica on core 0)
+//! that it carries out.
 //!
 //! A follower applies each record on all cores in parallel. A read that visits several cores could see a record on one core but not on
 //! another. Such a read therefore runs in [strict order](super::transaction::Order), and core 0 sends no directives, and hence no new
@@ -25,8 +26,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// Each log entry carries its leader's time. On a follower, each entry advances the clock that commands see, so that this clock never goes
-/// back after a failover. However, an entry can move it at most this far ahead of the machine's own clock. Without the limit, one leader
-/// with a date in the future would stop expiry in the whole cluster until that date.
+/// back after a failover. However, an entry can move that clock at most this far ahead of the machine's own clock. Without the limit, one
+/// leader with a date in the future would stop expiry in the whole cluster until that date.
 const CLOCK_LEAD_MAX: Duration = Duration::from_secs(600);
 
 /// The state of one core of a replicated node.
@@ -219,7 +220,7 @@ impl Engine {
             .sum()
     }
 
-    /// Handles a new view. Returns whether this node has stopped being the leader.
+    /// Handles a new `View`, which reports the current leader and term. Returns whether this node has stopped being the leader.
     pub(crate) fn on_view(&mut self, view: View, cx: &mut impl DhtContext) -> bool {
         let Some(state) = &self.replicated else { return false };
         let is_deposed = state.view.is_leader() && !(view.is_leader() && view.term == state.view.term);

@@ -10,7 +10,7 @@ const HEADER: usize = 31;
 /// The kind of an entry, which determines how the client's core handles it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// The reply to the request that the header's ticket identifies.
+    /// The reply to one request. The header's `ticket` identifies the place that was reserved in the client's reply queue.
     Reply,
     /// The start of the reply to an EXEC that contains commands about the connection or the server. It needs no ticket, because none of the
     /// client's later requests is read until the EXEC has ended.
@@ -33,7 +33,7 @@ pub(crate) struct Header {
     pub(crate) is_write: bool,
 }
 
-/// A decoded entry, whose bytes are between two marks of its buffer.
+/// A decoded entry, whose bytes are between the positions `start` and `end` of its buffer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Entry {
     pub(crate) header: Header,

@@ -34,7 +34,7 @@ const CALL_COST: u64 = 100;
 const BYTES_PER_INSTRUCTION: usize = 8;
 /// After a script has ended, the `call_reply` buffer is shrunk to at most this many bytes.
 const REPLY_CAPACITY_MAX: usize = 64 * 1024;
-/// The maximum number of denials that one script or transaction adds to the ACL LOG and to the counters.
+/// The maximum number of permission denials that one script or transaction adds to the ACL LOG and to the counters.
 const DENIALS_MAX: usize = 128;
 
 const UNKNOWN_COMMAND: Error = Error::new("ERR Unknown Redis command called from script");

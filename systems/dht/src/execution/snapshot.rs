@@ -37,7 +37,8 @@ pub(super) struct SnapshotCopy {
     /// The journal's change counter at the start of the latest snapshot, and at the start of the last committed snapshot.
     changes_at_start: u64,
     changes_saved: u64,
-    /// Whether a snapshot has been committed for this core's own log. Only the sequencer writes records, so that log is empty.
+    /// Whether a snapshot has been committed for this core's own log. The runtime gives every core a log, but only the sequencer on core 0
+    /// writes records, so the other logs are empty.
     has_own_snapshot: bool,
     keys: u64,
     keys_ahead: u64,

@@ -50,8 +50,8 @@ impl Engine {
         if self.replicated.is_some() {
             transaction.generation.get_or_insert_with(|| self.migration_work.generation.clone());
         }
-        // On a follower, a transaction with several stops could see a log entry applied on one core but not on another. It therefore uses
-        // strict order, during which the follower applies no entries.
+        // On a follower, a transaction with several stops could see a log entry applied on one core but not on another. The transaction
+        // therefore uses `Order::Strict`, during which the follower applies no entries.
         if self.journal.is_following
             && transaction.order != Order::Strict
             && transaction.next_stop == 0
@@ -104,7 +104,7 @@ impl Engine {
         }
     }
 
-    /// Queues `wake`, a transaction that serves waiters, for the lock on the awaited key, ahead of all other requests for that key. The
+    /// `wake` is a transaction that serves the waiters of a key. Requests the lock on that key for `wake`, ahead of all other requests. The
     /// caller must then release its own lock on the key, and call [`run_granted`](Self::run_granted).
     pub(super) fn hand_over(&mut self, wake: Box<Transaction>) {
         match &wake.stops[0].loans[..] {
@@ -161,7 +161,8 @@ impl Engine {
         Some(transaction)
     }
 
-    /// Releases a transaction's locks on the cores that it has already visited, and sends the transaction to core 0 to begin strict order.
+    /// Releases a transaction's locks on the cores that it has already visited, and sends the transaction to core 0 to start again with
+    /// `Order::Strict`, which suspends pipelining.
     #[cold]
     fn restart(&mut self, mut transaction: Box<Transaction>) {
         self.release_passed_stops(&mut transaction);

@@ -1,4 +1,4 @@
-//! Runs [surveys of the keys](crate::stats::key_survey) for the status page.
+//! Runs [surveys of the keys](crate::stats::key_survey) for the status page. A survey is a background scan that collects key statistics.
 
 use super::Engine;
 use crate::commands::request::{self, Request};

@@ -81,8 +81,8 @@ pub(crate) struct Transaction {
     pub(super) now: WallTime,
     /// The transaction has borrowed a key with a change that was not durable yet.
     pub(super) saw_pending_write: bool,
-    /// On a replicated node, a reference to `MigrationWork::generation` of the core on which the transaction began. The reference count
-    /// shows that core whether the transaction is still running.
+    /// On a replicated node, a reference to `MigrationWork::generation` of the core on which the transaction began. That core uses the
+    /// reference count to detect whether the transaction is still running.
     pub(super) generation: Option<Arc<()>>,
 }
 
@@ -106,7 +106,7 @@ pub(super) enum Purpose {
     BeginExport(ExportId),
     /// Applies changes from a Redis primary.
     PrimaryBatch(Box<Batch>),
-    /// Begins a checksum with this cutoff.
+    /// Begins a checksum of the data, for comparison with other nodes. The checksum must be complete by this time.
     BeginCheck(WallTime),
     /// Lends all stores to a step of the [migration](super::migration).
     Migration,
@@ -197,9 +197,10 @@ pub(crate) enum Retry {
     /// The script must first be added to all stores.
     NewScript,
     UndeclaredKey,
-    /// The script has not begun, because the waiters that the previous script has woken must be served first.
+    /// The script has not begun, because the previous script has woken waiters, which must be served first.
     AfterWaiters,
-    /// The script has exceeded its budget, or needs a command that cannot be rolled back. Its last attempt runs on a pool thread.
+    /// The script has exceeded its budget of Lua instructions, or needs a command that cannot be rolled back. Its last attempt runs on a
+    /// pool thread.
     OnThread,
 }
 
@@ -236,7 +237,8 @@ impl UndeclaredKeys {
 impl Transaction {
     /// Whether the client's further requests must wait until this transaction has been executed. Otherwise they could overtake the
     /// transaction at a later stop or in a script's second attempt. They could also overtake the messages that the transaction publishes.
-    /// Finally, they may depend on a connection command in the transaction, such as SELECT, or on a user that the transaction changes.
+    /// Finally, the further requests may depend on a connection command in the transaction, such as SELECT, or on a user that the
+    /// transaction changes.
     pub(crate) fn blocks_client(&self) -> bool {
         self.stops.len() > 1
             || self.has_server_commands

@@ -17,7 +17,7 @@ impl Keyspace<'_> {
         self.store(key).waiters.signal(key.database, key.name);
     }
 
-    /// Records that a transaction will serve the waiters of a key. Returns false if such a transaction is already on its way.
+    /// Records that a transaction will serve the waiters of a key. Returns false if such a transaction has already been started.
     pub(crate) fn begin_waking(&mut self, key: Key<'_>) -> bool {
         let Some(queue) = self.store(key).waiters.queues.get_mut(key.name) else { return false };
         let is_new = queue.waking & 1 << key.database == 0;
@@ -25,7 +25,7 @@ impl Keyspace<'_> {
         is_new
     }
 
-    /// Marks a key as ready, because the transaction that serves its waiters has arrived.
+    /// Marks a key as ready, because the transaction that serves its waiters has collected its keys and is now executing.
     pub(crate) fn end_waking(&mut self, key: Key<'_>) {
         if let Some(queue) = self.store(key).waiters.queues.get_mut(key.name) {
             queue.waking &= !(1 << key.database);

@@ -16,7 +16,7 @@ pub(crate) type HashValue = fn(u64, ValueRef<'_>) -> u64;
 #[derive(Debug)]
 pub(crate) struct Checksum {
     /// Keys that expire before this time are left out, because the leader may remove them before its scan reaches them. The time also
-    /// identifies the check.
+    /// serves as an id, so that nodes compare only checksums that belong together.
     pub(crate) cutoff: WallTime,
     hash: HashValue,
     pub(crate) sum: u64,

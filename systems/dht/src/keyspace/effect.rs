@@ -25,7 +25,8 @@ use streams::StreamEffect;
 /// The size in bytes of a bitmap with one bit for each slot.
 const BITMAP_BYTES: usize = Slot::COUNT / 8;
 
-/// Identifies the connection that has popped a job. The value is unique across all leaders.
+/// Identifies the connection that has popped an element from a job queue (a list that matches `--job-queues`). The value is unique across
+/// all leaders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Consumer {
     pub(super) term: u64,
@@ -71,7 +72,8 @@ pub(crate) enum Effect<'a> {
     InsertElement(u64, &'a [u8]),
     /// Removes this many elements that equal the given bytes, searching from the given end of the list.
     RemoveEqual(End, u64, &'a [u8]),
-    /// Marks an element that was popped from the given end of a job queue as pending. A separate effect records the pop.
+    /// Marks an element that was popped from the given end of a job queue as pending, which means that its client may not have received it
+    /// yet. A separate effect records the pop.
     AddPendingJob(Consumer, End, &'a [u8]),
     RemovePendingJob(Consumer),
     OnSet(SetEffect<'a>),

@@ -84,7 +84,8 @@ pub(crate) struct Addressed {
 
 #[derive(Debug, Default)]
 pub(crate) struct Events {
-    /// The directory of topics. It is shared with the journal of a script that runs on a pool thread.
+    /// The subscriber counts of all topics (channels, patterns and MONITOR). The directory is shared with the journal of a script that runs
+    /// on a pool thread.
     pub(crate) directory: Arc<Directory>,
     /// If set, PUBSUB reports only the subscribers of this core.
     pub(crate) reported_core: Option<CoreId>,

@@ -1,8 +1,8 @@
 //! A [snapshot](super::snapshot) output for exports, which a client reads as an RDB file.
 //!
-//! Small keys are encoded when they are copied, and wait in a backlog until the client's connection can take more output. The scan pauses
-//! while the connection is full. The backlog therefore grows mainly through keys that had to be copied early, because a command changed
-//! them before the scan reached them.
+//! Small keys are encoded when they are copied, and wait in a backlog until the client's connection can take more output. The scan that
+//! copies the keys pauses while the connection's output buffer is full. The backlog therefore grows mainly through keys that had to be
+//! copied early, because a command changed them before the scan reached them.
 
 use crate::config::DATABASES;
 use crate::keyspace::snapshot::{Output, SharedValue};

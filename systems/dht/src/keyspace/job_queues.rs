@@ -12,8 +12,8 @@ use crate::protocol::glob_pattern;
 use crate::values::list::End;
 use state::Slot;
 
-/// A pending job is removed once `age_jobs` has been called this many times since the pop. The pop might not be committed until the second
-/// call, so its reply can be held back that long. The client then has ten more intervals, each from one call to the next, in which to
+/// A pending job is removed once `age_jobs` has been called this many times since the pop. The calls are about a second apart. The pop
+/// might not be committed until the second call, so its reply can be held back that long. That leaves the client about ten seconds to
 /// receive the job.
 const AGE_MAX: u8 = 12;
 
@@ -56,7 +56,7 @@ impl Keyspace<'_> {
         Some(job)
     }
 
-    /// Ages the jobs that this leader has popped, and removes those whose grace period is over.
+    /// Increments the `age` of each pending job that this leader has popped, and removes the jobs whose grace period is over.
     pub(crate) fn age_jobs(&mut self) {
         let term = self.journal.term;
         let expired = self.stores[0].pending_jobs.select(|consumer, job| {

@@ -40,7 +40,7 @@ pub(crate) struct Journal {
     /// Set while this node follows a leader or a Redis primary, which decides when data expires. The node then never removes an expired key
     /// or field by itself.
     pub(crate) keeps_expired: bool,
-    /// The term in which this core executes writes, or 0 if it does not lead a cluster.
+    /// The Raft term in which this core executes writes, or 0 if it does not lead a cluster.
     pub(crate) term: u64,
     /// The patterns of `--job-queues`.
     pub(crate) job_queues: Vec<String>,
@@ -186,7 +186,7 @@ impl Journal {
         self.effects.truncate(to.bytes);
         self.changes = to.changes;
         self.events.rewind(to.events);
-        // Slots may still depend on this batch, so it must be sent even if it is now empty.
+        // `batch_of_slot` may still refer to this batch, so the batch must be sent even if it is now empty.
         self.is_barrier |= !self.batch_of_slot.is_empty();
     }
 

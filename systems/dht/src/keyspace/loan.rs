@@ -41,7 +41,8 @@ impl Loan {
 }
 
 impl Store {
-    /// Moves a key's entries, watches, waiters, pending jobs and trackers into its loan. The data do not change, so nothing is logged.
+    /// Moves a key's entries, watches, waiters, pending jobs and list of CLIENT TRACKING clients into its loan. The data do not change, so
+    /// nothing is logged.
     pub(crate) fn lend(&mut self, loan: &mut Loan) {
         let location = self.locate(loan.slot, &loan.key);
         for database in self.databases.numbers() {
@@ -70,7 +71,7 @@ impl Store {
 
     /// Moves the contents of a loan into this store, which either borrows the key or gets it back. A snapshot in progress ignores borrowed
     /// keys. A key that comes back may have been created during the loan, after the snapshot began, and the snapshot must not include it.
-    /// `preserve` is therefore called before the key is attached.
+    /// `preserve` is therefore called while the key is still absent, which makes the snapshot skip the key.
     pub(crate) fn accept(&mut self, loan: &mut Loan) {
         let location = self.locate(loan.slot, &loan.key);
         for (database, entry) in loan.entries.drain(..) {

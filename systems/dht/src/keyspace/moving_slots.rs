@@ -1,7 +1,7 @@
 //! Adds slots to a store and removes them, as its [ownership](super::ownership) changes.
 //!
-//! Keys that are being imported live in a second store, the staging store, where no command, expiry or eviction reaches them. Both stores
-//! use the same hash function, so a slot moves between them without any of its keys being copied.
+//! Keys that are being imported from another shard are kept in a second store, the staging store, where no command, expiry or eviction
+//! reaches them. Both stores use the same hash function, so a slot moves between them without any of its keys being copied.
 
 use super::Keyspace;
 use crate::config::DATABASES;

@@ -67,8 +67,9 @@ impl Keyspace<'_> {
         result
     }
 
-    /// Lets `remove` delete a key or fields that have expired. This is not a change by the current client, so NOLOOP does not hide it. If
-    /// the key is a copy from another core, no event is published here, because the key's owner will publish it.
+    /// Lets `remove` delete a key or fields that have expired. This is not a change by the current client, so the client gets an
+    /// invalidation even if it uses CLIENT TRACKING with NOLOOP. If the key is a copy from another core, no event is published here,
+    /// because the core that owns the key will publish the event.
     pub(super) fn as_expiry<R>(&mut self, key: Key<'_>, remove: impl FnOnce(&mut Self) -> R) -> R {
         let writer = self.journal.invalidations.writer.take();
         let result = if self.has_copies && !self.owns(key.name) {

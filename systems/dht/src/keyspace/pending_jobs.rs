@@ -94,8 +94,8 @@ impl PendingJobs {
             .for_each(|(_, pending)| self.bytes -= pending.bytes);
     }
 
-    /// Adds the jobs of another shard. Each job gets a `Consumer` with the Raft term 0. No client of this shard has that term, so no client
-    /// can confirm such a job by accident.
+    /// Adds the jobs of another shard. Each job gets a `Consumer` with the Raft term 0. No client of this shard has that term, so no
+    /// client's next pop is mistaken for a confirmation that it has received one of these jobs.
     pub(super) fn inherit(&mut self, other: Self) {
         for (key, pending) in other.keys {
             for (client, job) in (0..).zip(pending.jobs.into_values()) {

@@ -8,7 +8,8 @@ use scripting::{Flags, Interpreter, Library, Script, Sha};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The version of a shard's [definitions](super::definitions). It stays zero until the cluster has a second shard.
+/// The version of a shard's [definitions](super::definitions): its users, function libraries and loaded scripts. The version stays zero
+/// until the cluster has a second shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DefinitionsVersion {
     /// The sequence number of the last change to the users or libraries. It is 0 on a shard that has not received the users and libraries

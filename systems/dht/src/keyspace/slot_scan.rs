@@ -8,13 +8,14 @@ use state::{Entry, Slot};
 /// slot must be scanned again from its start.
 const WHOLE_SLOT_MAX: usize = 1000;
 
-/// A cursor omits this many low bits of the position within the slot. These bits are 0 unless a slot has millions of segments.
+/// A cursor omits this many low bits of the position within the slot. A position is the first hash of a segment of the slot's table, so
+/// these bits are 0 unless the slot has millions of segments.
 const OMITTED_BITS: u32 = 8;
 const SLOT_AT: u32 = 32 - OMITTED_BITS;
 const TABLE_AT: u32 = SLOT_AT + 14;
 const TABLE_MASK: u64 = (1 << 14) - 1;
 /// This bit is set in every encoded `SlotCursor`, to distinguish it from the [cursor of an unsharded node](super::scan::Cursor). All
-/// cursors stay below 2^53.
+/// cursors stay below 2^53, so clients that store a cursor as a double represent it exactly.
 const MARK: u64 = 1 << 52;
 
 /// A position in the keys of a sharded cluster.

@@ -222,7 +222,7 @@ impl<O: Output> Snapshot<O> {
         let length_max = self.output.bytes() + bytes_max;
         let mut seen = 0;
         while seen < entries_max && self.output.bytes() < length_max && !self.has_scanned_all() {
-            // Each segment costs a cache miss, even one with few entries.
+            // Count one extra for each segment of the table, because even a segment with few entries costs a cache miss.
             seen += 1 + self.copy_segment(databases);
         }
     }

@@ -203,7 +203,7 @@ impl Store {
         self.databases.table(0).aim(slot, key)
     }
 
-    /// Lets the snapshots in progress copy a key before it changes.
+    /// Before a key changes, gives every unfinished snapshot the chance to copy it.
     #[inline]
     pub(super) fn preserve(&mut self, database: u8, location: EntryLocation) {
         if (self.snapshot.is_some()

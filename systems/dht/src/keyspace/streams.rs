@@ -67,7 +67,7 @@ impl StreamEditor<'_, '_> {
         self.record(StreamEffect::RemoveGroup(group))
     }
 
-    /// Sets the times of a consumer, which is created if it does not exist.
+    /// Sets the activity times of a consumer, which is created if it does not exist.
     pub(crate) fn set_consumer(&mut self, group: &[u8], consumer: &[u8], activity: Activity) -> Option<()> {
         self.stream.edit_group(group, |group| group.set_consumer(consumer, activity))?;
         self.record(StreamEffect::Consumer { group, consumer, activity })

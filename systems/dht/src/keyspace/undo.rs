@@ -1,9 +1,9 @@
 //! Rolls back the changes of a script that has to start again elsewhere, or that has reached its time limit.
 //!
-//! Each key is saved before its first change. Saving a large collection is cheap, because the copy shares its chunks. A long string has no
-//! chunks, so when part of it changes, only the overwritten bytes are saved. Likewise, ZADD on a large sorted set saves only the earlier
-//! scores, because changing a set that shares its chunks with a saved copy would duplicate a path of the set's tree and a segment of its
-//! map.
+//! Each key is saved before its first change. Saving a large collection is cheap, because the copy shares the original's chunks of memory.
+//! A long string has no chunks, so when part of it changes, only the overwritten bytes are saved. Likewise, ZADD on a large sorted set
+//! saves only the earlier scores. If the whole set were saved, ZADD would have to duplicate the shared parts that it changes: a path in the
+//! set's tree and a segment of its hash map.
 
 use super::{Key, Keyspace};
 use crate::keyspace::saved_keys::{Name, Part, Saved};

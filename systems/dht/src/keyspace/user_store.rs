@@ -30,7 +30,7 @@ pub(crate) struct UserStore {
     /// The context in which new ACL rules are parsed. The engine sets this field.
     pub(crate) context: RuleContext,
     /// If the last change was an ACL SETUSER from a cluster client, this is a hash of the command's arguments. Such a client sends the
-    /// request to every core or node, and the hash lets the repeats be ignored.
+    /// request to every core or node, and the hash is used to recognize and ignore the repeats.
     pub(crate) last_request: Option<u64>,
 }
 

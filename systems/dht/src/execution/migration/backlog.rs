@@ -1,4 +1,5 @@
-//! The source's queue of effects for a batch of slots. An effect stays in the queue until the target has committed it.
+//! The effects that the source shard of a slot move has queued for a batch of slots. An effect stays in the queue until the target shard
+//! has committed it.
 
 use super::protocol::Part;
 use crate::keyspace::effect::{Effect, Scope};
@@ -93,7 +94,7 @@ impl Backlog {
         self.received == self.sent
     }
 
-    /// Returns the next part to send, unless the window is full.
+    /// Returns the next part to send, unless `WINDOW_BYTES` bytes are still unacknowledged.
     pub(super) fn next_part(&mut self) -> Option<Part> {
         let chunk = self.unsent.front().filter(|_| self.sent - self.received < WINDOW_BYTES)?;
         let end = chunk.len().min(self.partly_sent + PART_BYTES_MAX);
@@ -109,7 +110,7 @@ impl Backlog {
     }
 
     /// Records that the target has acknowledged the first `received` bytes. The chunks that lie entirely within those bytes are committed
-    /// there, so they are freed.
+    /// on the target, so they are freed.
     pub(super) fn acknowledge(&mut self, received: u64) {
         self.received = received.clamp(self.received, self.sent);
         while let Some(chunk) =

@@ -1,4 +1,4 @@
-//! The work that each core of a leader does for a move, on instructions from core 0.
+//! The work that each core of a leader does while slots move between shards, on instructions from core 0.
 
 use super::shipment::{Instruction, MigrationShipment, Report};
 use crate::execution::{AT_HOME, Engine};
@@ -14,7 +14,7 @@ use std::sync::{Arc, Weak};
 
 /// The maximum number of entries that one `Copy` examines.
 const COPY_ENTRIES_MAX: usize = 512;
-/// While slots are closing, a core checks at this interval whether its earlier transactions have ended.
+/// After `Close` has stopped new requests for the moving slots, a core checks at this interval whether its earlier transactions have ended.
 const DRAIN_INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ pub(in crate::execution) struct MigrationWork {
     /// reference counts of earlier generations show whether older transactions are still running.
     pub(in crate::execution) generation: Arc<()>,
     earlier_generations: Vec<Weak<()>>,
-    /// The attempt for which this core has received `Close` but has not reported `Drained` yet.
+    /// The number of the transfer attempt for which this core has received `Close` but has not reported `Drained` yet.
     draining: Option<u64>,
 }
 

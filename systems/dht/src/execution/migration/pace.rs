@@ -1,4 +1,4 @@
-//! The rate limit of a move.
+//! Limits the rate at which keys are copied when slots move to another shard.
 
 use core::time::Duration;
 use machine::Instant;

@@ -1,8 +1,9 @@
-//! The messages between the leaders of a move's source and target.
+//! The messages between the leaders of two shards while slots move from one shard (the source) to the other (the target).
 //!
-//! The source numbers its attempts to move a batch of slots. Each attempt begins with an offer. The target accepts the offer by creating an
-//! import with a new number, and every later message about the outcome carries that number. A delayed message therefore cannot affect a
-//! later attempt.
+//! The source numbers its attempts to move a batch of slots. Each attempt begins with an offer. The target accepts the offer by logging an
+//! *import*, its record of the incoming batch. Each import has a new number, and every later message about the outcome carries that number.
+//! A delayed message therefore cannot affect a later attempt. Once the data has been sent, the source *releases* the slots (stops serving
+//! them), and the target *activates* them (starts serving them).
 
 use crate::keyspace::ownership::SlotRelease;
 use crate::shard_map::slot_ranges::SlotRanges;

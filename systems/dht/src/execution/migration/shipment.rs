@@ -11,7 +11,7 @@ pub(crate) enum MigrationShipment {
         attempt: u64,
         report: Report,
     },
-    /// The stores of all cores, on their way from the last stop of their transaction to core 0.
+    /// The stores of all cores, on their way to core 0 from the core on which a transaction has collected them.
     Stores(Collected),
     StoresReturned(Collected),
 }
@@ -24,7 +24,7 @@ pub(crate) enum Instruction {
     Copy { attempt: u64, bytes: usize },
     /// Admit no further requests for these slots, and report `Drained`.
     Close { attempt: u64, slots: SlotRanges },
-    /// Free the copy, and undo `Close`.
+    /// Free the snapshot that `Copy` reads, and undo `Close`.
     End { attempt: u64 },
 }
 
@@ -35,7 +35,7 @@ pub(crate) enum Report {
         keys: u64,
         is_last: bool,
     },
-    /// All transactions that the core began before `Close` have ended. Single-key requests that it admitted before `Close` may still be
-    /// waiting for locks. That is safe, because the transaction that releases the slots cannot overtake them.
+    /// All transactions that the core began before `Close` have ended. Single-key requests that the core admitted before `Close` may still
+    /// be waiting for locks. That is safe, because the transaction that hands the slots over to the other shard cannot overtake them.
     Drained,
 }

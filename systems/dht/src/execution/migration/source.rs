@@ -1,4 +1,7 @@
-//! The source of a move. It [transfers](super::transfer) one batch of slots after another, and reports to the coordinator.
+//! The sending shard's side of a slot move. This shard, the source, [transfers](super::transfer) one batch of slots after another, and
+//! reports its progress to the coordinator shard. The target shard receives each batch as a numbered *import*. The source then *closes* the
+//! slots to new requests and *releases* them, that is, logs that it no longer serves them. Finally, the target *activates* the slots and
+//! starts serving them.
 
 use super::pace::Pace;
 use super::protocol::{Offer, Refusal, ToSource, ToTarget};
@@ -215,7 +218,7 @@ impl Source {
     }
 
     /// If the target has not confirmed the previous batch yet, sends the release of that batch. Otherwise begins the next batch or ends the
-    /// move. It is called only when every logged release is committed.
+    /// move. This method is called only when every logged release is committed.
     fn continue_move(&mut self, order: &Move, is_cancelled: bool, step: &mut Step<'_>) {
         if let Some(release) = &step.ownership().release {
             if step.has_link(release.target) && !replace(&mut self.has_sent_release, true) {

@@ -1,4 +1,5 @@
-//! The operations that the source and the target use during one step on core 0.
+//! The operations that the source shard and the target shard of a slot move use during a step. A step is one round of work on the move, and
+//! runs on core 0 of the shard's leader.
 
 use super::protocol::Message;
 use super::shipment::Instruction;
@@ -67,7 +68,7 @@ impl<'a> Step<'a> {
         self.stores.as_deref().map_or_else(|| self.engine.store().expect(AT_HOME), |stores| &stores[0])
     }
 
-    /// Returns the latest ownership, which may not be committed yet.
+    /// Returns the latest record of which slots this shard serves. The record may not be committed yet.
     pub(super) fn ownership(&self) -> &Ownership {
         &self.store().ownership
     }

@@ -1,4 +1,6 @@
-//! The target of a move. It logs the effects of a batch of slots, and activates the slots when the source has released them.
+//! The receiving shard's side of a slot move. This shard, the target, logs the effects of a batch of slots as an *import*. When it has
+//! nearly all the data, it marks the import as *prepared*. The source shard may then *release* the slots (stop serving them), after which
+//! the target *activates* them (starts serving them).
 //!
 //! The target never discards an import by itself, because the source may already have released the import's slots. When the transfer breaks
 //! off for any reason, the target asks the source for the outcome.
@@ -223,7 +225,7 @@ fn check_memory(memory: u64, step: &Step<'_>) -> Result<(), Refusal> {
     step.engine.check_memory(memory).map_err(|_| Refusal::NoMemory)
 }
 
-/// Logs effects of the current import, and applies them to the staging stores.
+/// Logs effects of the current import, and applies them to the staging stores, which hold the imported keys until the slots are activated.
 fn import(effects: &[u8], step: &mut Step<'_>) -> Result<(), Refusal> {
     if !is_importable(effects, &step.ownership().import.as_ref().expect("there is an import").slots) {
         return Err(Refusal::InvalidData);

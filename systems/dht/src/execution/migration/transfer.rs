@@ -1,4 +1,6 @@
-//! One attempt of the source to send a batch of slots: first a snapshot, and then the tail, which is the effects since that snapshot.
+//! One attempt of a source shard to send a batch of slots to a target shard. The source first sends a snapshot, and then the *tail*, which
+//! is the effects since that snapshot. The target reports that it is *prepared* once it has nearly all the data. The source then *releases*
+//! the slots, that is, gives up its ownership of them.
 //!
 //! The source logs nothing about an attempt until it releases the slots, so a new leader simply starts another attempt.
 
@@ -40,7 +42,7 @@ pub(super) struct Transfer {
     pub(super) attempt: u64,
     pub(super) move_id: u64,
     pub(super) target: ShardId,
-    /// The number that the target has assigned to the import. It is `None` until the target has accepted the offer.
+    /// The number that the target has assigned to this transfer. It is `None` until the target has accepted the offer.
     pub(super) import: Option<u64>,
     slots: SlotRanges,
     stage: Stage,

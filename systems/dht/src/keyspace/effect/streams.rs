@@ -25,7 +25,7 @@ pub(crate) enum StreamEffect<'a> {
     /// An entry is removed, which may raise the maximal deleted ID.
     Delete(Id),
     Counters(Counters),
-    /// Sets the position of a group, and creates the group if it does not exist.
+    /// Sets the position of a consumer group, and creates the group if it does not exist.
     Group {
         group: &'a [u8],
         position: Position,
