@@ -1,8 +1,10 @@
-//! Sends published messages and [definitions](crate::keyspace::definitions) from core 0 of this shard's leader to the other shards.
+//! Sends published messages and [definitions](crate::keyspace::definitions) (users, function libraries and scripts) from core 0 of this
+//! shard's leader to the other shards.
 //!
 //! A command queues an [`Outbound`] event, which reaches core 0 when the command's writes are committed. The command's reply is held until
 //! every linked shard has acknowledged the event. The client's next request therefore cannot overtake the event, even if another shard
-//! executes that request, and a client cannot publish faster than the links between the shards deliver its messages.
+//! executes that request. Holding the reply also means that a client cannot publish faster than the links between the shards deliver its
+//! messages.
 //!
 //! As in Redis Cluster, every published message goes to every shard. The other shards therefore need not learn about a new subscription,
 //! and the subscription takes effect at once.
@@ -24,13 +26,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use stream::{Message, Stream, acknowledgement};
 
-/// Replies stop waiting for a shard once its oldest unacknowledged message is this old.
+/// Replies stop waiting for a shard that has left a message unacknowledged for this long.
 const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(crate) struct Broadcaster {
     peers: BTreeMap<ShardId, Peer>,
-    /// The coordinator shard and its successor, according to the shard map.
+    /// The *coordinator*, which is the only shard that changes users and libraries, and its *successor*, to which it is handing over that
+    /// role. Both come from the shard map.
     roles: Option<(ShardId, Option<ShardId>)>,
     is_coordinator: bool,
     /// The encoded messages that were published in this turn. They are sent to the other shards as one batch.

@@ -1,4 +1,5 @@
-//! The clients of this core: their connections, the order of their replies, authentication and limits.
+//! The clients of this core: their connections, the order of their replies, authentication and limits. The state of one connection is
+//! called a *session*.
 
 pub(crate) mod client_info;
 mod client_limits;
@@ -57,7 +58,8 @@ pub(crate) enum Port {
     Resp,
     /// This core's own RESP port.
     Core,
-    /// The port for cluster clients. On this port, a replicated node redirects clients instead of forwarding their requests.
+    /// The port for clients that use the Redis Cluster protocol. On this port, a replicated node redirects clients instead of forwarding
+    /// their requests.
     ClusterClient,
     FramedText,
 }
@@ -180,7 +182,7 @@ impl Clients {
         self.release(session, cx);
     }
 
-    /// Returns whether another request may be read. Discards the input of a closing client, and pauses a blocked one.
+    /// Returns whether another request may be read. Discards the input of a closing client, and pauses a client that has to wait.
     #[inline]
     pub(crate) fn may_read(
         &self,
@@ -204,7 +206,7 @@ impl Clients {
         !has_to_wait
     }
 
-    /// Whether reading must stop because too much is outstanding for this client.
+    /// Whether reading from this client must stop, for example because it has too many unanswered requests or unsent replies.
     #[inline]
     pub(crate) fn is_blocked(&self, session: &Session) -> bool {
         session.is_blocked(&self.limits) || self.writer.is_full() || self.is_held_up(session)
@@ -255,7 +257,7 @@ impl Clients {
         self.writer.keep_order(session, start);
     }
 
-    /// Completes a reply that was reserved earlier, unless the client has disconnected.
+    /// Writes a reply into its reserved place in the reply queue, unless the client has disconnected.
     pub(crate) fn reply_late(
         &mut self,
         to: ReplyTo,
@@ -284,7 +286,7 @@ impl Clients {
         self.sessions.conns(predicate)
     }
 
-    /// Removes and returns the tracking state of a client that has disconnected.
+    /// Removes and returns the CLIENT TRACKING state of a client that has disconnected.
     #[inline]
     pub(crate) fn take_abandoned_tracking(&mut self) -> Option<(ConnId, Box<Tracking>)> {
         self.sessions.abandoned_tracking.pop()
@@ -381,7 +383,8 @@ impl Clients {
         self.sessions.put_back(session);
     }
 
-    /// If this core's client load has changed significantly, returns the new load, which the caller sends to the other cores.
+    /// If this core's number of clients or bytes of unsent replies have changed significantly, returns both numbers, which the caller sends
+    /// to the other cores.
     #[inline]
     pub(crate) fn take_changed_load(&mut self) -> Option<ClientLoad> {
         let (clients, waiting) = (self.sessions.len(), self.sessions.waiting_bytes());

@@ -27,7 +27,7 @@ pub(crate) struct Cluster {
     pub(crate) own_slots: SlotSet,
     /// The owning core of each slot. This table is smaller than `placement`, and its entries can be prefetched.
     cores: Box<[CoreId]>,
-    /// Static nodes that share the keys; empty when this node has all of them.
+    /// The *static nodes*: a fixed list from the configuration, among which the keys are divided. It is empty if this node has all keys.
     nodes: Vec<Node>,
     cache: ReplyCache,
     /// Present on a replicated node that answers CLUSTER.

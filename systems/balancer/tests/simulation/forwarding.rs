@@ -137,7 +137,8 @@ fn trailers_pass_in_both_directions() {
 
 #[test]
 fn malformed_first_chunk_gives_502_if_it_arrives_promptly() {
-    // Many servers send the head separately. The proxy waits only briefly for the first chunk.
+    // Many servers send the response head before the first chunk. The proxy holds the head back only briefly. If the malformed chunk
+    // arrives later, the client has already received status 200.
     for (pause, status) in [(0, 502), (2, 502), (100, 200)] {
         let (mut sim, _) = simulation(1, config(), OK);
         sim.unserve(&replica_at());

@@ -1,4 +1,6 @@
-//! Tests that a disconnected client frees its replica, and that a half-closed client still gets its response.
+//! Tests that a disconnected client frees its replica, and that a half-closed client still gets its response. Both kinds of client send a
+//! FIN. To distinguish them, the proxy *probes* the client by writing harmless bytes: a `100 Continue`, or a leading `0` of the next chunk
+//! size.
 
 use super::take_head;
 use balancer::Balancer;
@@ -124,7 +126,7 @@ fn half_closed_client_gets_all_pipelined_responses() {
     for_seeds(10, |seed| {
         let (mut sim, _) = simulation(seed, 256);
         let client = sim.connect(NODE, 0);
-        // The last request is larger than the input that the proxy buffers before it pauses the connection.
+        // The last request is so large that the proxy stops buffering input and pauses the connection.
         let mut text = "GET /slow HTTP/1.1\r\nHost: a\r\n\r\n".repeat(3);
         text +=
             &format!("POST /slow HTTP/1.1\r\nHost: a\r\nContent-Length: 40000\r\n\r\n{}", "a".repeat(40_000));

@@ -1,4 +1,5 @@
-//! Simulation tests of the balancer. They share one binary, because each binary would compile the simulation again.
+//! Simulation tests of the balancer. They share one binary, because separate binaries would each compile the simulator's generic code
+//! again.
 
 mod applications;
 mod docker;

@@ -100,7 +100,7 @@ fn responses(mut input: &[u8]) -> Option<Vec<(u16, String)>> {
     Some(found)
 }
 
-/// Runs clients that pipeline requests. Returns the trace hash, or a description of the first violation.
+/// Runs clients that pipeline requests. Returns the hash of the simulation's event trace, or a description of the first violation.
 fn run(
     seed: u64,
     cores: u16,

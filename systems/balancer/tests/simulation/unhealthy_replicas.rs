@@ -1,4 +1,4 @@
-//! Tests how unhealthy replicas are treated. Failed health checks only stop new requests to a replica. The replica is
+//! Tests how unhealthy replicas are treated. At first, a replica that fails its health checks merely gets no new requests. The replica is
 //! restarted much later, and gets its stop signal before it is killed.
 
 use super::{ADMIN, TRAFFIC, at, fetch, send_request, take_head};

@@ -26,7 +26,7 @@ pub(crate) fn register<R: IntoLuaMulti>(
     library.raw_set(name, lua.create_function(move |lua, arguments| function(Call { lua, arguments }))?)
 }
 
-/// Like [`register`], for a function that builds its results on the stack.
+/// Like [`register`], for a function that builds its results directly on the Lua stack.
 pub(crate) fn register_on_stack(
     lua: &Lua,
     library: &Table,

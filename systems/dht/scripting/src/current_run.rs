@@ -1,5 +1,5 @@
-//! The state of the run (one execution of a script or function) that is in progress on this thread: its host, its settings
-//! and its use of time, memory and stack.
+//! The state of the run (one execution of a script or function) that is in progress on this thread: its `Host` (the interface to the
+//! server), its settings and its use of time, memory and stack.
 //!
 //! Native functions outlive a run, so they cannot borrow the host. Instead, [`enter`] lends the host to a thread-local variable.
 
@@ -81,8 +81,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Records an interruption, and returns the error that unwinds the script. The sandbox raises the error again whenever the script
-    /// catches it.
+    /// Records an interruption, and returns the error that unwinds the script. Whenever the script catches the error,
+    /// `environment/sandbox.lua` raises it again.
     pub(crate) fn interrupt(&mut self, lua: &Lua, _: Interrupt) -> Error {
         if self.progress.interrupted.is_none() {
             self.progress.interrupted = Some(self.location(lua));

@@ -1,7 +1,7 @@
 //! Gives errors the values and texts that they have in Redis.
 //!
-//! mlua raises the error of a native function as an opaque object. The sandbox therefore passes every caught error through [`translate`],
-//! which turns it into the string or the table `{err=...}` that Redis raises.
+//! mlua raises the error of a native function as an opaque object. The sandbox (`environment/sandbox.lua`) therefore passes every caught
+//! error through [`translate`], which turns the object into the string or the table `{err=...}` that Redis raises.
 
 use crate::current_run;
 use crate::location::{Location, is_called_by_script, strip_sandbox_prefix};

@@ -22,7 +22,7 @@ pub trait Host {
     /// Logs a message for `redis.log`. The level is between 0 (debug) and 3 (warning).
     fn log(&mut self, level: u8, text: &[u8]);
 
-    /// Returns the seed for `math.random`. A run requests it at most once, and only if the script needs random numbers.
+    /// Returns the seed for `math.random`. Each execution of a script calls this at most once, and only if it needs random numbers.
     fn random_seed(&mut self) -> u64;
 }
 

@@ -17,7 +17,7 @@ const MEMORY_MAX_DEFAULT: usize = 1024 * 1024 * 1024;
 /// this limit is lower because loading blocks a core.
 const LOAD_TICKS_MAX: u32 = 1000;
 
-/// The Lua states of one thread: one for scripts and one for functions. Each is created at its first use.
+/// The Lua states of one thread: one for scripts (`EVAL`) and one for functions (`FCALL`). Each is created at its first use.
 #[derive(Debug)]
 pub struct Interpreter {
     memory_max: usize,
@@ -34,8 +34,8 @@ struct Scripts {
 
 #[derive(Debug)]
 struct Libraries {
-    /// The compiled libraries by name. One name can have several entries. For example, the caller may load a library and
-    /// then reject it because its name is already in use.
+    /// The compiled libraries by name. One name can have several entries. For example, a new library is compiled before the caller can
+    /// reject it for having the name of an existing library.
     compiled: BTreeMap<Box<str>, Vec<CompiledLibrary>>,
     /// The number of loads until the next sweep, which removes the compiled code of libraries that no longer exist.
     loads_until_sweep: usize,

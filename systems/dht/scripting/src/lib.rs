@@ -9,8 +9,8 @@
 //! - An interrupted script executes no further command, and leaves the interpreter usable.
 //!
 //! The [`Interpreter`] keeps compiled code in two Lua states, one for scripts and one for functions (see the module `state`). The
-//! modules `environment` and `libraries` define each state's globals. Native functions are created once, and find the current run
-//! through `current_run`. Frequent value conversions use the module `stack` instead of mlua. `stack` is the only module with
+//! modules `environment` and `libraries` define each state's globals. Native functions are created once, and find the state of the running
+//! script through `current_run`. Frequent value conversions use the module `stack` instead of mlua. `stack` is the only module with
 //! `unsafe` code.
 
 #![deny(unsafe_code)]

@@ -16,7 +16,7 @@ pub(crate) use json::SharedSettings;
 
 use mlua::{Lua, Result, Table};
 
-/// Returns the table of each library with its global name. The state must have been [prepared](crate::stack::install).
+/// Returns the table of each library with its global name. The Lua state must have been [prepared](crate::stack::install).
 pub(crate) fn create(lua: &Lua, settings: &SharedSettings) -> Result<Vec<(&'static str, Table)>> {
     Ok(vec![
         ("cjson", json::create(lua, settings)?),

@@ -1,7 +1,7 @@
 //! Finds the line of a script at which an error happened.
 //!
-//! Some standard functions are wrapped by Lua code of the sandbox. The sandbox's stack frames are skipped, so that errors
-//! report the script's line.
+//! Some standard functions are wrapped by the sandbox, which is our own Lua code in `environment/sandbox.lua`. The sandbox's stack frames
+//! are skipped, so that errors report the script's line.
 
 use mlua::Lua;
 use std::borrow::Cow;

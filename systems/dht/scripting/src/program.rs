@@ -101,7 +101,7 @@ pub struct Function {
     pub flags: Flags,
 }
 
-/// The code that a run executes.
+/// The code that `Interpreter::run` executes.
 #[derive(Clone, Copy, Debug)]
 pub enum Program<'a> {
     /// A script.
@@ -110,7 +110,7 @@ pub enum Program<'a> {
     Function(&'a Arc<Library>, usize),
 }
 
-/// The reason why a run has no regular reply.
+/// The reason why a script or function produced no regular reply.
 #[derive(Debug)]
 pub enum Failure {
     /// The complete text of the error reply, such as `ERR user_script:1: boom script: <sha>, on @user_script:1.`.

@@ -64,7 +64,7 @@ fn line_end(source: &[u8]) -> Option<usize> {
     (source[end] == b'\n').then_some(end)
 }
 
-/// Splits the first line into words. A shebang has the quoting rules of an inline command.
+/// Splits the first line into words. A shebang has the quoting rules of Redis's inline commands.
 fn split(source: &[u8]) -> Option<Request<'_>> {
     match Reader::new(Limits::default()).next(source) {
         Outcome::Done { value, .. } => Some(value),

@@ -4,7 +4,7 @@
 //! use this module instead. mlua still owns the state, and still turns the errors and panics of native functions into Lua errors.
 //!
 //! Lua reports an error with `longjmp`, which must not skip a Rust destructor. Any operation that creates a value can fail, either at the
-//! memory limit or in a finalizer. Two rules keep that safe:
+//! memory limit or in a finalizer. Two rules make these failures safe:
 //!
 //! - Reading uses only operations that neither fail nor run the garbage collector.
 //! - A [`Builder`] only records [`Step`]s. [`execute`] performs them within `lua_pcall`, and owns no value that has a
@@ -45,8 +45,7 @@ pub(crate) fn install(lua: &Lua) -> Result<()> {
             ffi::lua_pushcfunction(state, execute);
             ffi::lua_rawsetp(state, ffi::LUA_REGISTRYINDEX, execute_key());
             // If an error handler fails, `lua_pcall` creates this message, at a point where it cannot catch errors any
-            // more. Lua interns strings, so keeping the string in the registry means that creating it needs no allocation
-            // and cannot fail.
+            // more. Keep the string in the registry. Lua interns strings, so creating the message then needs no allocation and cannot fail.
             ffi::lua_pushstring(state, c"error in error handling".as_ptr());
             ffi::luaL_ref(state, ffi::LUA_REGISTRYINDEX);
         })

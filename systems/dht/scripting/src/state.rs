@@ -32,7 +32,7 @@ const GARBAGE_BYTES_MIN: usize = 8 * 1024 * 1024;
 /// allocating a kilobyte.
 const COLLECTOR_STEPS_PER_COMPILATION: usize = 3;
 
-/// The arguments of a run.
+/// The arguments for one execution of a script or function.
 pub(crate) struct Call<'a> {
     /// The digest of the script or the name of the function.
     pub(crate) name: &'a [u8],
@@ -44,7 +44,7 @@ pub(crate) struct Call<'a> {
 
 #[derive(Debug)]
 pub(crate) struct State {
-    /// The function `run` of the sandbox.
+    /// The function `run` of `environment/sandbox.lua`, through which all code is called.
     entry: RegistryKey,
     lua: Lua,
     json_settings: SharedSettings,
@@ -114,7 +114,7 @@ impl State {
         self.lua.expire_registry_values();
     }
 
-    /// Runs the code of a library for at most `ticks_max` ticks, and returns the functions that it registers.
+    /// Runs the code of a library for at most `ticks_max` calls of `Host::tick`, and returns the functions that it registers.
     pub(crate) fn register(
         &mut self,
         code: &Compiled,

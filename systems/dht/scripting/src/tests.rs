@@ -14,7 +14,7 @@ const REPLY_MAX: usize = 1024 * 1024;
 struct FakeHost {
     reply: Vec<u8>,
     ticks: usize,
-    /// The host interrupts the script at the tick with this number. Later ticks succeed again.
+    /// The host interrupts the script at the call of `tick` with this number. Later calls succeed again.
     last_tick: Option<usize>,
     seeds: u64,
     log: Vec<(u8, String)>,

@@ -4,8 +4,8 @@ use crate::acl::user::WORD_MAX;
 use crate::protocol::errors::Error;
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// The part of a request that the user is not allowed to use. If a user's selectors refuse a request for different reasons, the reason
-/// that comes last in this enum is reported.
+/// The part of a request that the user is not allowed to use. A user can have several sets of permissions (selectors). If they refuse a
+/// request for different reasons, the reason that comes last in this enum is reported.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
     Auth,

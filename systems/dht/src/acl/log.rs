@@ -1,4 +1,4 @@
-//! ACL LOG: the recent denials of a node. Core 0 keeps the log for all cores.
+//! ACL LOG: the requests and logins that a node has recently denied. Core 0 keeps the log for all cores.
 
 use crate::acl::denial::Denial;
 use crate::protocol::reply::write_field;

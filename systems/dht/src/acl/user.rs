@@ -1,4 +1,4 @@
-//! A user: its passwords and selectors, and the rules of ACL SETUSER that change them.
+//! A user: its passwords and selectors (sets of allowed commands, keys and channels), and the rules of ACL SETUSER that change them.
 
 use crate::acl::selector::{RuleContext, RuleResult, Selector, has_separator};
 use crate::protocol::errors::shown;

@@ -1,7 +1,8 @@
-//! The queue of work on the [definitions](crate::keyspace::definitions). Each job is a transaction on all stores, and only one job runs at
-//! a time.
+//! The queue of work on the [definitions](crate::keyspace::definitions), which are the users, function libraries and scripts that all
+//! shards share. Each job is a transaction on all stores, and only one job runs at a time.
 //!
-//! The queue is bounded: an update is acknowledged only when its job is done, and the sending shard limits its unacknowledged bytes.
+//! The queue is bounded: another shard's update is acknowledged only when its job is done, and the sending shard limits its unacknowledged
+//! bytes.
 
 use crate::shard_map::ShardId;
 use core::time::Duration;

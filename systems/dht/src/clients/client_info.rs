@@ -56,7 +56,7 @@ impl ClientInfo {
         now.since(self.connected_at).as_secs() >= filter.age_min_s
     }
 
-    /// Whether the filter selects this client. If the client that sent the command must be skipped, the caller has to check that.
+    /// Whether the filter selects this client. The caller must handle SKIPME, which excludes the client that sent the command.
     pub(crate) fn matches(&self, filter: &ClientFilter) -> bool {
         let is_text =
             |wanted: &Option<String>, text: String| wanted.as_ref().is_none_or(|wanted| *wanted == text);

@@ -1,4 +1,5 @@
-//! Enforces `maxclients`. Also tracks the client load of the other cores, which both `maxclients` and `maxmemory-clients` need.
+//! Enforces `maxclients`. Also tracks the *load* of the other cores: their number of clients, for `maxclients`, and the bytes of replies
+//! that are waiting to be sent, for `maxmemory-clients`.
 //!
 //! Both limits apply to the whole node, but each core has its own clients. Querying the other cores for every decision
 //! would cost a round trip, so each core broadcasts its numbers whenever they have changed significantly.
@@ -8,7 +9,7 @@ use crate::message::ClientLoad;
 use core::time::Duration;
 use machine::{ConnId, Context, CoreId, ShardInfo};
 
-/// The interval between checks for idle and stuck clients. A client can exceed its timeout by this long.
+/// The interval between checks for clients that are idle or do not read their replies. A client can exceed its timeout by this long.
 pub(super) const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A core broadcasts its load when its client count or its waiting bytes have changed by `limit / cores / STEPS`, where `limit` is

@@ -1,5 +1,5 @@
-//! Flow control for the requests of one client that other cores execute: how many may be in flight, and which replies must arrive before
-//! the next write to the client's connection.
+//! Flow control for forwarding one client's requests to other cores: how many requests may be in flight, and which replies must arrive
+//! before the next write to the client's connection.
 //!
 //! The length of a reply is not known when its request is forwarded. So the number of outstanding requests starts small, grows with
 //! each reply, and shrinks when a reply is long.
@@ -11,7 +11,8 @@ use crate::commands::row::{COPIES, Command, FAST, READONLY};
 const WINDOW_FIRST: usize = 64;
 /// A command such as LRANGE or HGETALL narrows the window to this size, because its reply can be as long as a whole collection.
 const WINDOW_SLOW: usize = 16;
-/// The window is sized so that the outstanding replies total about this many bytes. Blobs are shared with the table, so they do not count.
+/// The window is sized so that the outstanding replies total about this many bytes. Blobs do not count, because they share their memory
+/// with the stored values.
 const WINDOW_BYTES: usize = 8 * 1024 * 1024;
 
 #[derive(Debug)]

@@ -52,8 +52,9 @@ impl Session {
 }
 
 impl Clients {
-    /// Gives each session the new rules of its user, and returns the sessions whose user has changed. If a client's user was deleted, or if
-    /// the client has lost access to a subscribed channel, the client is closed after its outstanding replies have been sent.
+    /// Gives each session the new rules of its user, and returns the connections whose user was modified or deleted. If a client's user was
+    /// deleted, or if the client has lost access to a subscribed channel, the client is closed after its outstanding replies have been
+    /// sent.
     ///
     /// `were_outdated` means that the previous user table was stale, so a client may have logged in with a password that had already been
     /// removed. In that case, all clients whose password is no longer valid are closed too.

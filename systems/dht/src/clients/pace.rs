@@ -24,7 +24,7 @@ pub(super) struct Pace {
     /// The total bytes that the client has accepted, and the time at which that total last changed. This is set only while the client
     /// cannot make progress without reading its replies.
     stuck: Option<(u64, Instant)>,
-    /// The time since which the client's waiting replies have exceeded the soft limit.
+    /// The time since which the client's waiting replies have exceeded the soft limit of `client-output-buffer-limit`.
     over_since: Option<Instant>,
 }
 

@@ -21,7 +21,7 @@ const IDLE_CAPACITY_MAX: usize = 4096;
 pub(crate) enum Origin {
     #[default]
     Direct,
-    /// The connection is a pipe from the member with this number. The number is 0 for a [pipe to a shard](super::relay).
+    /// The connection is a pipe from the node with this number in the Raft group. The number is 0 for a [pipe to a shard](super::relay).
     Pipe(u16),
     /// The connection is a pipe that is being closed, although its client stays connected to the follower.
     EndingPipe(Farewell),
@@ -44,14 +44,16 @@ pub(crate) struct Pipe {
     kept_bytes: VecDeque<u8>,
 }
 
-/// A connection to the leader. An encrypted connection goes to the link port, and a plain connection goes to the client port.
+/// A connection to the leader. An encrypted connection goes to the leader's port for links between nodes, and a plain connection goes to
+/// its port for clients.
 #[derive(Debug)]
 pub(crate) struct Link {
     pub(crate) conn: ConnId,
     /// The term of the leader.
     pub(crate) term: u64,
     pub(crate) phase: Phase,
-    /// The token and the preamble that open the pipe. They are kept here until the connection has switched to TLS.
+    /// The bytes that open the pipe: an authentication token and the preamble (see `Phase::Opening`). They are kept here until the
+    /// connection has switched to TLS.
     pub(crate) after_upgrade: Option<Vec<u8>>,
     pub(crate) counter: ReplyCounter,
     /// Whether reading from the leader is paused until the client has accepted the replies that have already arrived.
@@ -121,7 +123,7 @@ impl Pipe {
         match change {
             Change::Blocks => self.may_block = true,
             // A command that changes a setting is forwarded only within MULTI, and takes effect only if EXEC succeeds. The follower then
-            // cannot know the client's settings, so the pipe becomes opaque.
+            // cannot know the client's settings, so it must forward all further requests.
             Change::Setting | Change::Uncountable => state.is_opaque = true,
             Change::Multi => state.is_in_multi = true,
             Change::EndOfMulti if state.is_in_multi => {

@@ -59,7 +59,7 @@ impl Clients {
         link.set_paused(is_backlogged, cx);
     }
 
-    /// Ends the pipes from the members that `is_dismissed` selects, and cancels their blocked commands.
+    /// Ends the pipes from the nodes whose numbers `is_dismissed` selects, and cancels their blocked commands.
     pub(crate) fn dismiss_pipes(&mut self, is_dismissed: impl Fn(u16) -> bool, cx: &mut impl Context) {
         self.dismiss_pipes_if(
             |session| matches!(session.origin, Origin::Pipe(from) if is_dismissed(from)),
@@ -93,8 +93,8 @@ impl Clients {
         cx.write(session.conn, &[farewell as u8]);
     }
 
-    /// When the leader kills a pipe, this function asks the follower to disconnect the pipe's client. If replies are still outstanding,
-    /// nothing is sent, because the follower then disconnects the client anyway.
+    /// When CLIENT KILL closes a pipe on the leader, this function asks the follower to disconnect the pipe's client. If replies are still
+    /// outstanding, nothing is sent, because the follower then disconnects the client anyway.
     pub(super) fn announce_kill(&self, conn: ConnId, cx: &mut impl Context) {
         if self
             .sessions
@@ -105,7 +105,8 @@ impl Clients {
         }
     }
 
-    /// Puts a session back into `Sessions`. If the client's next request was waiting for access to the data, that request is read again.
+    /// Puts a session back into `Sessions`. If the client's next request was waiting until this node could serve or forward it, that
+    /// request is read again.
     pub(crate) fn retry_request(&mut self, mut session: Box<Session>, cx: &mut impl Context) {
         // The runtime delivers unread input again only when a paused connection is resumed. So the connection is paused here, and `release`
         // resumes it.

@@ -37,7 +37,7 @@ impl Audience {
 }
 
 impl Clients {
-    /// Subscribes a client to topics, and confirms each of them.
+    /// Subscribes a client to topics (channels or patterns), and confirms each subscription.
     pub(crate) fn subscribe(&mut self, session: &mut Session, kind: TopicKind, names: &[&[u8]]) -> Result {
         if session.subscription_count(kind) + names.len() > SUBSCRIPTIONS_MAX {
             return Err(format!(
@@ -106,13 +106,14 @@ impl Clients {
         self.sessions.end_subscriptions(session);
     }
 
-    /// Returns the oldest change of subscriptions that has yet to be recorded in the topic directory.
+    /// Returns the oldest change of subscriptions that has yet to be recorded in `keyspace::directory`, which counts the subscribers on all
+    /// cores.
     #[inline]
     pub(crate) fn take_topic_change(&mut self) -> Option<TopicChange> {
         self.sessions.subscribers.changes.pop_front()
     }
 
-    /// Sends the confirmation of a subscription change. Like every push, it is sent even after CLIENT REPLY OFF.
+    /// Sends the confirmation of a subscription change. Like every RESP push message, it is sent even after CLIENT REPLY OFF.
     fn confirm(&mut self, session: &mut Session, kind: TopicKind, action: &str, name: Option<&[u8]>) {
         let count = |kind| session.subscription_count(kind);
         let (prefix, count) = match kind {

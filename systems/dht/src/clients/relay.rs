@@ -1,7 +1,8 @@
 //! The record of the requests that a node has forwarded to the leaders of shards for one client.
 //!
 //! The node opens one connection, called a *pipe*, to each shard that the client uses. Each request has a reserved place among the client's
-//! replies, and is kept until it is answered. A request that is known not to have been executed is *returned*, and is sent again later.
+//! replies, and is kept until it is answered. A request that is known not to have been executed is *returned*: the node puts it in
+//! `Relay::returned`, and sends it again later.
 //!
 //! Three rules keep the requests on one slot in order while the slot moves:
 //!
@@ -24,8 +25,8 @@ use wire::resp::Version;
 pub(crate) struct Routing {
     /// The client follows MOVED, so its requests on keys are not forwarded.
     pub(crate) is_cluster_client: bool,
-    /// The previous request was CLUSTER NODES. `redis-cli --cluster` sends DBSIZE and SYNC right after that command, and they are then
-    /// treated specially.
+    /// The previous request was CLUSTER NODES. `redis-cli --cluster` sends DBSIZE and SYNC right after that command, and expects them to
+    /// cover only this node's shard.
     pub(crate) follows_cluster_nodes: bool,
     /// The version that the routing table had when the client's last request was read.
     pub(crate) version: u64,
@@ -34,7 +35,8 @@ pub(crate) struct Routing {
     pub(crate) needs_placement: bool,
     pub(crate) watch: WatchState,
     pub(crate) relay: Option<Box<Relay>>,
-    /// If the session is the leader's end of a [`ShardPipe`], the disk ID of the node at the other end.
+    /// If the session is the leader's end of a [`ShardPipe`], the disk ID of the node at the other end. A *disk ID* is a random number that
+    /// identifies a node by its data directory.
     pub(crate) entry_node: Option<u64>,
     /// The slots for which this leader has declined a request since the last `Control::Resume` on this pipe.
     pub(crate) declined: BTreeSet<Slot>,
@@ -89,7 +91,7 @@ pub(crate) struct ShardPipe {
     pub(crate) link: Link,
     /// The disk ID of the node that was dialled.
     pub(crate) node: u64,
-    /// The unanswered requests. They are written once the link is open.
+    /// The unanswered requests. They are sent once the link is open.
     pub(crate) requests: VecDeque<Forwarded>,
     /// The client's settings as they were last sent to the leader in a preamble (see `service::preamble`). `None` means that the preamble
     /// must be sent again.
@@ -146,7 +148,7 @@ pub(crate) enum Purpose {
     Watch(Slot),
     /// A transaction that depends on WATCH. The watches were set on this connection, so the transaction must not be sent on any other.
     WatchedExec(ConnId),
-    /// One shard's part of a [`Gathering`].
+    /// One shard's part of a [`Gathering`], which is a command that several shards execute.
     Part,
 }
 

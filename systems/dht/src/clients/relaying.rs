@@ -13,7 +13,7 @@ use crate::shard_map::ShardId;
 use machine::{Context, Instant, Piece, Ticket};
 
 impl Session {
-    /// Returns the properties that determine which addresses the client is given.
+    /// Returns the properties that determine which node addresses the client receives in redirects and CLUSTER replies.
     pub(crate) fn as_cluster_client<'a>(&self, tls: &'a TlsSetup) -> Client<'a> {
         Client {
             is_at_core_port: self.is_at_core_port,
@@ -111,8 +111,8 @@ impl Clients {
         let is_backlogged = session.replies.buffered_bytes() >= self.limits.buffered_max;
         let is_overfull = is_backlogged && !self.has_room_for_push(session);
         let Some(relay) = &mut session.routing.relay else { return true };
-        // Returned requests are sent again only when every pipe is empty. So the pipes must still be read, although the replies to later
-        // requests cannot be sent to the client yet and must be buffered.
+        // Requests that a shard did not execute (`relay.returned`) are sent again only when every pipe is empty. So the pipes must still be
+        // read, although the replies to later requests cannot be sent to the client yet and must be buffered.
         let must_drain = !relay.returned.is_empty();
         // If the client has gone, its blocking command must not be sent again, because the command could pop an element that nobody
         // receives.
@@ -133,7 +133,8 @@ impl Clients {
             };
             link.set_paused(link.phase != Phase::Opening && requests.front().is_some_and(must_wait), cx);
         }
-        // The runtime delivers the input that arrived during a blocking command only when a paused connection is resumed.
+        // Input that arrived during the blocking command is still unread. The runtime delivers it again only when a paused connection is
+        // resumed, so pause the connection here. `release` resumes it.
         if was_blocked && !relay.may_block && session.has_unread {
             session.pause(cx);
         }

@@ -48,7 +48,7 @@ impl ReplyWriter {
         }
     }
 
-    /// Adds the reply for a ticket. The reply's bytes are between two marks of `source`.
+    /// Fills the place that `ticket` has reserved in the reply queue. The reply's bytes are between two marks of `source`.
     #[inline]
     pub(crate) fn complete(
         &mut self,

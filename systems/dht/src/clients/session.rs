@@ -92,7 +92,8 @@ pub(crate) struct Session {
     pub(crate) tracking: Option<Box<Tracking>>,
     /// CLIENT CACHING applies to the next command or transaction.
     pub(crate) has_caching: bool,
-    /// The tracking state that is sent with each request. It is derived from the two fields above by [`set_caching`](Self::set_caching).
+    /// The tracking state that accompanies each request to the executing core. It is derived from the two fields above by
+    /// [`set_caching`](Self::set_caching).
     pub(crate) request_tracking: RequestTracking,
     pub(crate) reply_mode: ReplyMode,
     pub(crate) sync_options: SyncOptions,
@@ -136,7 +137,8 @@ pub(super) struct Wait {
     /// The command's entry in the wait queues of its keys. It is `None` until the command's first attempt has blocked.
     pub(super) waiter: Option<Arc<Waiter>>,
     pub(super) deadline: Option<Instant>,
-    /// Whether this core has cancelled the wait by taking its token, because the client has gone.
+    /// Whether this core has cancelled the wait because the client has gone. It does so by taking `token`, the exclusive right to end the
+    /// wait.
     pub(super) is_cancelled: bool,
 }
 
@@ -162,7 +164,7 @@ pub(crate) enum Awaited {
     /// WAIT or WAITAOF on the leader of a replicated cluster.
     Followers {
         wanted: Acknowledgements,
-        /// A log index that includes the client's writes. It is known after the first report of progress.
+        /// A log index that includes the client's writes. It is known once this core has received the next `Progress` message.
         index: Option<u64>,
         /// The number of followers that have reached the index.
         count: u64,
@@ -402,7 +404,7 @@ impl Session {
         }
         self.forwarding.end_reading();
         self.pace.end_event(before - unread);
-        // Unless the session was blocked, the remaining bytes are an incomplete request.
+        // Unless the session was blocked, the remaining bytes are an incomplete request, for which a shutdown does not wait.
         let left = self.unread_at_shutdown.saturating_sub(before - unread);
         self.unread_at_shutdown = if self.has_unread { left } else { 0 };
     }
@@ -466,7 +468,7 @@ impl Session {
             || self.pipe.as_ref().is_some_and(|pipe| pipe.is_busy())
     }
 
-    /// Whether the client's command may be blocked, here or on the leader.
+    /// Whether the client may be waiting in a blocking command, here or on the leader.
     pub(super) fn may_wait_long(&self) -> bool {
         self.wait.is_some()
             || self.routing.may_block()
@@ -488,7 +490,7 @@ impl Session {
         }
     }
 
-    /// Whether reading must stop because too much is outstanding.
+    /// Whether reading must stop, because the next request has to wait or too many replies are outstanding.
     #[inline]
     pub(super) fn is_blocked(&self, limits: &Limits) -> bool {
         self.is_paused

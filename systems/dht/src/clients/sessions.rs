@@ -1,4 +1,4 @@
-//! All sessions of a core. While an event works on a session, that session is temporarily taken out of the collection.
+//! All sessions (client connections) of a core. While an event works on a session, that session is temporarily taken out of the collection.
 
 use crate::clients::session::{Awaited, Session};
 use crate::clients::subscribers::Subscribers;
@@ -19,9 +19,9 @@ pub(super) struct Sessions {
     pub(super) subscribers: Subscribers,
     /// The watches of removed sessions, which have yet to be ended.
     pub(super) abandoned_watches: Vec<(ConnId, WatchedKeys)>,
-    /// The tracking states of removed sessions, whose prefixes are still registered.
+    /// The CLIENT TRACKING states of removed sessions. Their key prefixes have yet to be unregistered.
     pub(super) abandoned_tracking: Vec<(ConnId, Box<Tracking>)>,
-    /// Maps the connection of each pipe's link to the connection of its client.
+    /// Maps each pipe's connection to a leader (its *link*) to the connection of the pipe's client.
     pub(super) link_owners: BTreeMap<ConnId, ConnId>,
     /// The links of removed sessions, which have yet to be closed.
     pub(super) abandoned_links: Vec<ConnId>,
@@ -43,7 +43,8 @@ impl Sessions {
         self.len
     }
 
-    /// Returns the total bytes of waiting replies. A session that the current event has taken out of the collection is not counted.
+    /// Returns the total bytes of replies that wait for room in their connections. A session that the current event has taken out of the
+    /// collection is not counted.
     #[inline]
     pub(super) fn waiting_bytes(&self) -> usize {
         self.waiting_bytes

@@ -21,7 +21,8 @@ const STUCK_MAX: Duration = Duration::from_secs(10);
 /// Replaces [`STUCK_MAX`] during a shutdown. It is half of the default drain timeout, which leaves the other half for the rest of the
 /// shutdown.
 const STUCK_AT_SHUTDOWN_MAX: Duration = Duration::from_secs(5);
-/// Replaces [`STUCK_MAX`] for a client that is not paused, but whose reply keeps an old version of a collection in memory.
+/// Replaces [`STUCK_MAX`] for a client that is not paused, but has not finished reading a long reply. Such a reply keeps a copy of a
+/// collection in memory.
 const STUCK_IN_LONG_REPLY_MAX: Duration = Duration::from_secs(60);
 
 impl Clients {
@@ -39,7 +40,7 @@ impl Clients {
         self.unread_max(session).saturating_sub(session.waiting.bytes()).min(REPLIES_PER_EVENT)
     }
 
-    /// Whether another push may be queued for a client.
+    /// Whether another push message, such as a published message, may be queued for a client.
     pub(super) fn has_room_for_push(&self, session: &Session) -> bool {
         session.waiting.bytes() + session.replies.buffered_bytes() <= self.unread_max(session)
     }

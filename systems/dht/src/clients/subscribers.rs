@@ -1,4 +1,5 @@
-//! The subscriptions of this core's clients, by client and by topic.
+//! The subscriptions of this core's clients, by client and by topic. A *topic* is anything that a client can subscribe to, such as a
+//! channel or a pattern.
 
 use crate::keyspace::directory::{ByKind, TopicChange, TopicKind};
 use machine::ConnId;
@@ -12,7 +13,7 @@ pub(super) type Subscriptions = ByKind<BTreeSet<Arc<[u8]>>>;
 #[derive(Debug, Default)]
 pub(super) struct Subscribers {
     pub(super) topics: ByKind<BTreeMap<Arc<[u8]>, BTreeSet<ConnId>>>,
-    /// The changes that have yet to be recorded in the topic directory.
+    /// The changes that have yet to be recorded in `keyspace::directory`, which counts the subscribers on all cores.
     pub(super) changes: VecDeque<TopicChange>,
 }
 

@@ -1,4 +1,4 @@
-//! Clients whose blocking command is waiting: timeouts, disconnects and CLIENT UNBLOCK.
+//! Clients that wait in a blocking command: timeouts, disconnects and CLIENT UNBLOCK.
 //!
 //! A waiting client has no place reserved among its replies, because push messages would be held up behind that place.
 
@@ -91,7 +91,7 @@ impl Clients {
         }
     }
 
-    /// Like [`on_blocked`](Self::on_blocked), for a command that has blocked in a later event.
+    /// Like [`on_blocked`](Self::on_blocked), for a command that blocked only after the event in which its request was read.
     pub(crate) fn on_blocked_late(&mut self, conn: ConnId, waiter: Arc<Waiter>, cx: &mut impl Context) {
         let Some(mut session) = self.sessions.take(conn) else {
             return self.sessions.ended_waits.push(waiter);

@@ -30,7 +30,7 @@ pub(crate) enum Combination {
     Any,
     /// Every shard deletes its keys and replies OK.
     Flush,
-    /// The reply with the fewest acknowledgements.
+    /// The reply that reports the fewest acknowledging replicas, for WAIT and WAITAOF.
     Minimum,
 }
 

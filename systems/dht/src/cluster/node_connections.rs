@@ -1,6 +1,6 @@
 //! Connections to other nodes, for forwarding framed text requests.
 //!
-//! With static nodes on a ring, a client may send a request to any node. RESP clients are redirected, as cluster
+//! When the keys are divided among a fixed list of nodes, a client may send a request to any node. RESP clients are redirected, as cluster
 //! clients expect. Framed text has no redirection, so this core forwards the request, acting as a client of the other
 //! node. The connection is opened on first use and then kept.
 //!

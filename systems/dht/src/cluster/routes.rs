@@ -14,15 +14,15 @@ use std::sync::Arc;
 pub(crate) struct Routes {
     pub(crate) topology: Arc<Topology>,
     pub(crate) own: ShardId,
-    /// The disk ID of this node.
+    /// This node's *disk ID*, a random number that identifies a node by its data directory.
     pub(crate) own_disk: u64,
     pub(crate) coordinator: ShardId,
     /// Different slots may belong to different shards.
     pub(crate) is_split: bool,
     /// The shards that are known to have no reachable leader, and since when.
     leaderless: BTreeMap<ShardId, Instant>,
-    /// Whether this node's shard has a leader. A node learns the state of other shards from its leader, so that state is unknown while the
-    /// node has no leader.
+    /// Whether this node's shard has a leader. A node learns the state of other shards from its leader, so without a leader it does not
+    /// know their state.
     is_informed: bool,
 }
 

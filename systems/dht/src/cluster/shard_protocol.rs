@@ -7,7 +7,7 @@ use wire::resp::write_request;
 /// A request that the forwarding node sends on its own behalf. The permissions of the pipe's client do not apply to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Control {
-    /// Makes the leader resume executing requests on the slots that it has declined on this pipe. There is no reply.
+    /// Makes the leader resume executing requests on the slots for which it has sent a `Decline` on this pipe. There is no reply.
     Resume = 0,
     /// UNWATCH without a reply.
     Unwatch = 1,

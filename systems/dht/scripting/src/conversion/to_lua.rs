@@ -10,7 +10,7 @@ use wire::resp::{Replies, Reply, ReplyLimits, Version};
 /// An array with at most this many elements bypasses the general parser, if all of its elements are strings, integers or nulls.
 const SHORT_ARRAY_MAX: usize = 32;
 
-/// Converts a command's reply to a Lua value and pushes it onto the stack. `version` is the RESP version of the reply. An
+/// Converts a command's reply to a Lua value and pushes it onto the Lua stack. `version` is the RESP version of the reply. An
 /// error reply becomes an [`ErrorReply`].
 pub(crate) fn push_reply(stack: &Stack<'_>, bytes: &[u8], version: Version) -> Result<Built> {
     // The most frequent replies need no general parser.

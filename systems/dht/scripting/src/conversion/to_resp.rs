@@ -13,7 +13,8 @@ use wire::resp::{Version, Writer};
 /// takes up to 2 KiB of the thread's stack.
 const DEPTH_MAX: usize = 256;
 
-/// The approximate cost of a conversion, in Lua instructions. It is charged once for each table and once for each entry.
+/// The approximate cost of a conversion, in Lua instructions. It counts toward the script's time limit once for each table and once for
+/// each entry.
 const ENTRY_INSTRUCTIONS: usize = 8;
 
 /// A special field, such as `err` or `map`, that makes a table convert to a RESP type other than an array. If a table has

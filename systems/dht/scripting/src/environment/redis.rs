@@ -12,7 +12,7 @@ use wire::resp::Version;
 /// The Redis version that this server matches in its replies and edge cases. Scripts and clients use it to detect features.
 pub const REDIS_VERSION: &str = "7.4.0";
 
-/// A simple command takes about as long as this many instructions.
+/// A simple command takes about as long as this many Lua instructions.
 const COMMAND_INSTRUCTIONS: usize = 50;
 
 /// A command of at most this many bytes is executed without a memory check. A larger command must fit into the memory that
@@ -26,7 +26,7 @@ const LOG_LEVELS: [&str; 4] = ["LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WA
 const REPLICATION_MODES: [(&str, u8); 5] =
     [("REPL_NONE", 0), ("REPL_AOF", 1), ("REPL_SLAVE", 2), ("REPL_REPLICA", 2), ("REPL_ALL", 3)];
 
-/// Returns the part of the table that is also available while a library is being loaded.
+/// Returns the part of the table that is also available while `FUNCTION LOAD` runs a library's code.
 pub(super) fn create_base(lua: &Lua) -> Result<Table> {
     let table = lua.create_table_from(LOG_LEVELS.into_iter().zip(0..))?;
     table.raw_set("log", lua.create_function(log)?)?;

@@ -1,4 +1,4 @@
-//! Implements `redis.register_function`, which a library calls to declare its functions.
+//! Implements `redis.register_function`, which a library of `FUNCTION LOAD` calls to declare its functions.
 
 use crate::current_run::{self, Compiled};
 use crate::errors::raise;
@@ -33,8 +33,9 @@ pub(super) fn register_function(lua: &Lua, arguments: MultiValue) -> Result<()> 
         description: description.map(|text| text.as_bytes()[..].into()),
         flags: Flags { has_shebang: true, ..flags },
     };
-    // The memory limit does not cover the name and the description, which are stored outside Lua. Charge their bytes as instructions,
-    // together with the search for a duplicate name, so that the time limit for loading a library bounds both costs.
+    // The memory limit does not cover the name and the description, which are stored outside Lua. Count each of their bytes as one Lua
+    // instruction, so that the time limit for loading a library bounds this memory. The search below for a duplicate name counts as one
+    // instruction per registered function.
     current_run::charge(
         lua,
         registered + function.name.len() + function.description.as_ref().map_or(0, |text| text.len()),

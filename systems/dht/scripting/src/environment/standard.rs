@@ -30,7 +30,7 @@ pub(super) fn to_int(number: f64) -> i32 {
     truncate(number) as i32
 }
 
-/// Estimates the CPU time of the run in seconds.
+/// Estimates the CPU time of the running script in seconds, from its instruction count.
 fn clock(lua: &Lua, (): ()) -> Result<f64> {
     current_run::charge(lua, CALL_INSTRUCTIONS)?;
     Ok(current_run::with(|run| run.progress.instructions) as f64 / INSTRUCTIONS_PER_SECOND)

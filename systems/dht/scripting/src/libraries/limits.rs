@@ -1,4 +1,5 @@
-//! Bounds the time, memory and nesting of the libraries. Lua's own limits cover neither the work nor the buffers of native code.
+//! Bounds the time, memory and nesting of the native Lua libraries, such as `cjson`. Lua's own limits cover neither the work nor the
+//! buffers of native code.
 
 use crate::call::error;
 use crate::current_run;
@@ -16,7 +17,8 @@ pub(super) const USUAL_DEPTH: usize = 4;
 /// and `mlua` needs some of them.
 pub(super) const RESULTS_MAX: usize = 7900;
 
-/// The maximum length of an encoder's output. It equals the maximum length of a stored value. A script's memory limit may allow less.
+/// The maximum length of an encoder's output. It equals the maximum length of a string value in `dht`. A script's memory limit may allow
+/// less.
 const OUTPUT_BYTES_MAX: usize = 512 << 20;
 
 /// An [`Output`] checks its limits whenever it has grown by this many bytes.
@@ -49,7 +51,8 @@ fn free_memory(lua: &Lua) -> Result<usize> {
     Ok(if limit == 0 { usize::MAX } else { limit.saturating_sub(lua.used_memory()) })
 }
 
-/// The buffer of an encoder. It needs limits because shared tables can make the output exponentially larger than the input.
+/// The buffer of an encoder. It needs limits because multiple references to the same table can make the output exponentially larger than
+/// the input.
 pub(super) struct Output<'a> {
     lua: &'a Lua,
     bytes: Vec<u8>,

@@ -2,7 +2,7 @@
 
 use super::Session;
 
-/// Enough functions for a script to be rewritten.
+/// A script is rewritten to cache its closures only if it has several functions. These are enough.
 const HELPERS: &str =
     "local function h1() end local function h2() end local function h3() end local function h4() end";
 

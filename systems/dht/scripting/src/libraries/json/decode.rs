@@ -46,8 +46,8 @@ impl<'a> Decoder<'a> {
         let mut open = SmallVec::<[Slot; USUAL_DEPTH]>::new();
         let mut token = self.tokens.read()?;
         'values: loop {
-            // A string that contained escapes, or an array with a metatable, is added with `add_value`. That makes the
-            // builder move all open tables on the Lua stack, so the cost grows with the nesting depth.
+            // A string that contained escapes, or an array with a metatable, is added with `add_value`. That call shifts every unfinished
+            // table to another position on the Lua stack, so the cost grows with the nesting depth.
             let moves_tables = matches!(token, Token::Unescaped(_)) || self.array_metatable.is_some();
             charge_values(self.lua, 1 + if moves_tables { open.len() / 4 } else { 0 })?;
             if let Token::ArrayBegin | Token::ObjectBegin = token {

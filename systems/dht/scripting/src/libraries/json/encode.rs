@@ -1,4 +1,4 @@
-//! Encodes Lua values as JSON. Metamethods are ignored, and the keys of an object are in the order of `next`.
+//! Encodes Lua values as JSON. Metamethods are ignored, and the keys of an object are in the order of Lua's `next`.
 //!
 //! The encoder uses recursion, because each iterator borrows its table, which makes an explicit stack of iterators
 //! impractical. The helper functions are not inlined, so that each level of nesting needs only a small stack frame.

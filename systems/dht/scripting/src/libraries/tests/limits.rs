@@ -4,7 +4,7 @@ use super::{check, evaluate, new_state};
 use crate::{Failure, Host, Interpreter, Interrupt, Program};
 use wire::resp::Version;
 
-/// A host that interrupts a script at its first tick.
+/// A host that interrupts a script at the first call of `tick`.
 struct ImpatientHost;
 
 impl Host for ImpatientHost {
