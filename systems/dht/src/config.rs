@@ -54,7 +54,7 @@ pub struct Config {
     pub durability: Durability,
     /// Whether the runtime has a directory for logs and snapshots.
     pub has_data: bool,
-    /// The process id, as INFO shows it; 0 where there is no process.
+    /// The process id, as INFO shows it; 0 if there is no real process, as in a simulation.
     pub pid: u32,
     /// Starts the shutdown of the process and returns immediately. `None` if clients may not request a shutdown.
     pub terminate: Option<fn()>,
@@ -100,8 +100,8 @@ pub enum Announce {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// The maximum number of clients of the whole node (`maxclients`). A further client gets `-ERR max number of clients reached` and is
-    /// closed. A core sends its client count to the other cores only when the count has changed by 1/64 of the core's share of the limit.
-    /// The limit can therefore be off by that amount per core.
+    /// disconnected. The limit is approximate: a core sends its client count to the other cores only when the count has changed by 1/64 of
+    /// the core's share of the limit, so each core's count can be off by that amount.
     pub clients_max: u32,
     /// The maximum key length in bytes. A longer key gets an error.
     pub key_max: usize,
@@ -138,7 +138,7 @@ pub struct Limits {
     /// The maximum length of each core's SLOWLOG, and of the merged log that clients see. The oldest entries are
     /// dropped.
     pub slow_max: u32,
-    /// LATENCY samples events that take at least this many milliseconds; 0 for none.
+    /// Events that take at least this many milliseconds are recorded for the LATENCY command; 0 for none.
     pub latency_ms: u64,
     /// The number of databases that clients can select. If the keys are divided among several nodes, only database 0 exists.
     pub databases: u8,

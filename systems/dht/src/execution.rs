@@ -2,8 +2,9 @@
 //!
 //! A command on one key is executed at once if this core owns the key, and is otherwise added to the batch of requests that this core sends
 //! to the owner at the end of the turn. In this module, a [`transaction`] is not limited to MULTI and EXEC: it executes any command or EXEC
-//! that needs keys of several cores, and any command that must wait because its slot is locked. This layer has no access to sessions. Each
-//! reply is addressed by its connection and by a ticket that identifies the request on that connection. Replies go through the [`outbox`].
+//! that needs keys of several cores, and any command that must wait because its slot is locked. This layer has no access to the state of
+//! client connections. Each reply is addressed by its connection and by a ticket that identifies the request on that connection. Replies go
+//! through the [`outbox`].
 
 pub(crate) mod blocking;
 pub(crate) mod checks;
@@ -112,10 +113,11 @@ pub(crate) struct Engine {
     now: WallTime,
     locks: Locks<Box<Transaction>>,
     pipelined_writes: PipelinedWrites,
-    /// The number of running transactions that use `Order::Strict`. While it is above 0, clients cannot pipeline requests.
+    /// The number of running transactions that have turned pipelining off (`Order::Strict`). While the number is above 0, each client is
+    /// limited to one outstanding request.
     strict_transactions: usize,
-    /// How many more routes `shorten_route` leaves in ascending order. It is set when a transaction with a reversed route finds its keys
-    /// locked.
+    /// A transaction normally visits cores in ascending order, but `shorten_route` may reverse that order to save a message. After a
+    /// reversed transaction has found its keys locked, this many further reversals are skipped.
     reversal_backoff: u8,
     /// Transactions that will serve blocked clients (waiters). They are started once the current execution has put this core's store back
     /// into `store`.

@@ -6,14 +6,14 @@
 //! entry appears as a replica of the first core. If it were a master, tools that add up the keys of all masters would count every key
 //! twice.
 //!
-//! Static nodes know only each other's shared ports. With static nodes, CLUSTER NODES on a shared port therefore lists whole nodes instead
-//! of cores, so that all nodes give the same answer.
+//! The keys may also be divided among a fixed list of *static nodes*, which know only each other's shared ports. With static nodes, CLUSTER
+//! NODES on a shared port therefore lists whole nodes instead of cores, so that all nodes give the same answer.
 //!
 //! A node may have several addresses. Replies use the address that the client connected to, because the client is known to be able to reach
 //! that address. A TLS client gets TLS ports, and host names where they are known, because it checks the certificate against the host.
 //!
-//! With several cores there are about 8,000 slot ranges, and clients request them whenever they connect. These replies
-//! are therefore cached per placement epoch and address.
+//! Slots are scattered over the cores, so even two cores have about 8,000 ranges of consecutive slots. Clients request these ranges
+//! whenever they connect. The replies are therefore cached for each address, until the epoch (version) of the slot map changes.
 
 use super::listing::{ListedNode, Listing, id_of, push_range};
 use crate::commands::server_command::ClusterQuery;
@@ -162,7 +162,8 @@ impl View<'_> {
         id(self.shard.node.0, core)
     }
 
-    /// Returns a member's address, and the core number from which its ID is derived. Returns `None` if the node's RESP port is unknown.
+    /// Returns the address at which clients reach a core of any node, and the core number to pass to `id`. Returns `None` if the node's
+    /// RESP port is unknown.
     fn address(&self, (node, core): Member, names_cores: bool) -> Option<((String, u16), u16)> {
         if node != self.shard.node {
             return static_address(&self.config.nodes, node, self.client.tls).map(|at| (at, SHARED));

@@ -14,7 +14,7 @@ pub(crate) struct Args<'r> {
     pub(crate) words: &'r [&'r [u8]],
     /// The last word as a blob, if it is long enough to be stored without a copy. The word is in `words` too.
     pub(crate) blob: Option<&'r Blob>,
-    /// If word 1 is a key that the caller has already located in the table, its location.
+    /// The location of word 1 in the core's hash table, if that word is a key and the caller has already located it.
     pub(crate) first_key: Option<EntryLocation>,
     pub(crate) limits: &'r Limits,
 }

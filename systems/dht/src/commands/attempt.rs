@@ -1,8 +1,8 @@
 //! The logic that all blocking commands share.
 //!
 //! A blocking command is an ordinary function that is called again whenever one of its keys is ready. Each call is an [`Attempt`]. If the
-//! function can produce a result, it [claims](Attempt::claim) the wait, so that no other core can also end it, and then replies. Otherwise
-//! it calls [`Attempt::block`].
+//! function can produce a result, it [claims](Attempt::claim) the wait, so that no other core can answer the same command, and then
+//! replies. Otherwise it calls [`Attempt::block`].
 
 use crate::commands::args::Args;
 use crate::keyspace::waiters::{Condition, WaitToken};
@@ -67,8 +67,8 @@ impl Attempt<'_> {
         }
     }
 
-    /// Returns the first awaited key that has elements, and claims the wait. If no key has elements, the command blocks and `None` is
-    /// returned. `None` is also returned if the wait has already ended elsewhere.
+    /// Returns the first key of `condition` that has elements, and claims the wait. If no key has elements, the command blocks and `None`
+    /// is returned. `None` is also returned if the wait has already ended elsewhere.
     pub(super) fn source<'r>(
         &mut self,
         condition: Condition,

@@ -1,5 +1,6 @@
-//! The internal commands with which core 0 exchanges [definitions](crate::keyspace::definitions) with other shards. The first argument of
-//! each command is a job number. Once the command's effects are committed, core 0 receives that number in `Outbound::JobDone`.
+//! The internal commands with which core 0 exchanges [definitions](crate::keyspace::definitions) (the users, function libraries and loaded
+//! scripts) with other shards. The first argument of each command is a job number. Once the command's effects are committed, core 0
+//! receives that number in `Outbound::JobDone`.
 
 use crate::commands::args::Args;
 use crate::commands::row::*;
@@ -36,7 +37,7 @@ fn run_job(
     keyspace: &mut Keyspace<'_>,
     job: impl FnOnce(&mut Keyspace<'_>) -> Result,
 ) -> Result {
-    // The job is skipped while changes are paused. Core 0 then receives no `JobDone`, and repeats the job later.
+    // The job is skipped during CLIENT PAUSE or a leadership handover. Core 0 then receives no `JobDone`, and repeats the job later.
     if !keyspace.is_paused() {
         job(keyspace)?;
         keyspace.events().send_out(Outbound::JobDone(args.integer(1)? as u64));

@@ -1,4 +1,4 @@
-//! FCALL and FUNCTION. The engine runs the functions, because they call other commands.
+//! FCALL and FUNCTION. Functions call other commands, so they are run by `execution::Engine` and not by this module.
 //!
 //! A cluster client sends FUNCTION LOAD, RESTORE and DELETE to every core or shard, although one request already changes the libraries of
 //! all of them. For such a client, it is therefore not an error to load the same code again or to delete a library that is already gone.

@@ -16,8 +16,8 @@ use state::table::Object;
 /// Arranges for `step` to write the rest of a reply later. `left` is the number of remaining elements. They are read from a copy of the
 /// key's current value. `step` returns whether the reply is complete.
 ///
-/// Panics if the value is packed instead of being stored as an `Object`. A packed value is small, so the first call of `step` always writes
-/// all of it.
+/// Panics unless the value is stored as an `Object`. Only small collections are stored as plain bytes instead, and the first call of `step`
+/// writes those completely.
 #[cold]
 pub(super) fn continue_later<C: Collection>(
     key: Key<'_>,

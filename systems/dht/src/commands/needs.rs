@@ -18,9 +18,9 @@ const SENTINEL_EVENTS: &str = "switch-master sdown odown slave sentinel reboot n
 pub(crate) enum Need {
     /// The request concerns the node that the client is connected to, so that node answers it in any role.
     Nothing,
-    /// Every node gives the same reply, so the request is forwarded only if the client's pipe is in use.
+    /// Any node can answer. The request is forwarded to the leader only if the client's pipe is already in use.
     AnyNode,
-    /// The request subscribes to events that every node publishes itself.
+    /// The request subscribes only to Sentinel's events, which every node publishes to its own clients.
     Events,
     /// The request discards all state of the connection, so the client's pipe must be closed first.
     NoPipe,
@@ -145,7 +145,8 @@ pub(crate) fn is_login(command: &Command, words: &[&[u8]]) -> bool {
 pub(crate) fn is_sentinel_topic(name: &[u8], is_sentinel_client: bool) -> bool {
     match name {
         b"*" => is_sentinel_client,
-        // node-redis subscribes to this pattern without a sign, and also to patterns that begin with `[-+]`.
+        // The client library node-redis subscribes to this pattern without a leading `+` or `-`, and also to patterns that begin with
+        // `[-+]`.
         b"switch-master" => true,
         [b'+' | b'-', event @ ..] | [b'[', b'-', b'+', b']', event @ ..] => {
             event == b"*" || SENTINEL_EVENTS.split(' ').any(|known| known.as_bytes() == event)

@@ -1,4 +1,5 @@
-//! Decides whether the [rules](crate::acl) of a user allow a request.
+//! Decides whether the [rules](crate::acl) of a user allow a request. As in Redis, a user has one or more sets of rules, called
+//! *selectors*. A request is allowed if any one selector allows all of it.
 
 use crate::acl::denial::{Denial, Reason};
 use crate::acl::selector::{KeyAccess, Selector};

@@ -77,8 +77,8 @@ fn publish(kind: TopicKind, args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply:
     Ok(())
 }
 
-/// Returns the subscriber count that PUBSUB reports for a topic. If `events.reported_core` is set, only that core's subscribers are
-/// counted.
+/// Returns the subscriber count that PUBSUB reports for a channel or pattern. If `events.reported_core` is set, only that core's
+/// subscribers are counted.
 fn reported(events: &Events, counts: &Counts) -> usize {
     let counts = counts.iter().filter(|(core, _)| events.reported_core.is_none_or(|only| only == *core));
     counts.map(|(_, subscribers)| subscribers).sum()

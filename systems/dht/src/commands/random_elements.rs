@@ -68,8 +68,8 @@ impl Selection {
             if may_repeat { reply.check_length(self.reply_max) } else { Ok(()) }
         };
         if may_repeat && length > size {
-            // A random draw from a packed collection decodes half of the collection on average. For many draws, it is cheaper to decode all
-            // elements into a vector once.
+            // A small collection is packed into one byte string, so each random draw decodes half of its elements on average. For many
+            // draws, it is cheaper to decode all elements into a vector once.
             let all: Vec<P::Element> = from.elements().collect();
             (0..length).try_for_each(|_| write(all[random.below(size as u64) as usize]))
         } else if may_repeat || length * 3 < size {

@@ -266,7 +266,8 @@ impl Command {
         words_at(if self.has(PUBSUB) { &[] } else { self.keys }, words)
     }
 
-    /// Returns the shard channels of a request that has the right arity. They belong to slots like keys, but are never locked.
+    /// Returns the shard channels (the channels of commands such as SPUBLISH) of a request that has the right arity. They belong to slots
+    /// like keys, but are never locked.
     pub(crate) fn shard_channels_of<'r>(
         &self,
         words: &'r [&'r [u8]],
@@ -313,16 +314,17 @@ pub(crate) const INTERNAL: Flags = 1 << 17;
 /// Word 1 is the key of a collection, and word 2 is a field or a member of that collection. The memory of that field or member can
 /// therefore be prefetched.
 pub(crate) const ON_FIELD: Flags = 1 << 18;
-/// The command copies elements into its reply without removing them. A short pipeline can therefore repeat the command and produce very
-/// long replies.
+/// The command copies stored elements into its reply, and leaves them stored. A client can therefore request a great deal of output with
+/// little input, by repeating the command in a pipeline.
 pub(crate) const COPIES: Flags = 1 << 19;
 /// The command may update a cache inside a value. Like a write, it needs exclusive locks and its change is logged. Unlike a write, it is
 /// never refused.
 pub(crate) const UPDATES_CACHE: Flags = 1 << 20;
 /// With `ON_FIELD`, the last word is prefetched instead of word 2.
 pub(crate) const FIELD_IS_LAST: Flags = 1 << 21;
-/// The changes of the command cannot be rolled back. An attempt to run a script may be rolled back and repeated. So a script, or a
-/// transaction that contains a script, executes such a command only in its last attempt, which is never retried.
+/// The changes of the command cannot be rolled back. This matters for scripts, because an attempt to run a script may be rolled back and
+/// repeated. A script, or a transaction that contains a script, therefore executes the command only in an attempt that is certain to be the
+/// last.
 pub(crate) const IRREVERSIBLE: Flags = 1 << 22;
 /// The command is not a write, but Redis may replicate it. Read-only scripts cannot use it, and CLIENT PAUSE WRITE delays it.
 pub(crate) const MAY_REPLICATE: Flags = 1 << 23;

@@ -1,4 +1,4 @@
-//! EVAL and SCRIPT. The engine runs the scripts, because they call other commands.
+//! EVAL and SCRIPT. Scripts call other commands, so they are run by `execution::Engine` and not by this module.
 
 use crate::commands::args::Args;
 use crate::commands::row::*;

@@ -56,7 +56,8 @@ fn ask(args: Args<'_>, query: SentinelQuery) -> Result<ServerCommand<'_>> {
     sentinel(SentinelCommand::Ask { query, name: args.get(1) })
 }
 
-/// `FAILOVER [TO host port] [TIMEOUT milliseconds]`. A handover has its own time limit, so the timeout is only validated.
+/// `FAILOVER [TO host port] [TIMEOUT milliseconds]`. The TIMEOUT option is validated and then ignored, because a transfer of the leadership
+/// has its own time limit.
 fn failover(args: Args<'_>) -> Result<ServerCommand<'_>> {
     let mut to = None;
     let mut index = 1;

@@ -49,7 +49,7 @@ pub(crate) enum ServerCommand<'r> {
     ChangeRole(RoleChange),
     Sentinel(SentinelCommand<'r>),
     Failover {
-        /// The host and the port of the successor.
+        /// The host and the port of the node that should become the leader.
         to: Option<(&'r [u8], i64)>,
     },
     Time,
@@ -86,7 +86,8 @@ pub(crate) enum RoleChange {
     Promote,
     /// REPLICATION PROMOTE, which stops replicating even if the copy of the Redis server's data is incomplete.
     ForcePromotion,
-    /// The primary hands over its role to this node. The primary has sent the replication stream with this ID up to `next_offset`.
+    /// The Redis server makes this node the primary, as the last step of its FAILOVER. That server has sent the replication stream with
+    /// this ID up to `next_offset`.
     TakeOver {
         id: Box<[u8]>,
         next_offset: u64,
@@ -290,7 +291,7 @@ pub enum Query {
     ClusterStatus,
     /// Core 0 begins the change, or answers with the reason why it cannot.
     ChangeCluster(ClusterChange),
-    /// The number of keys in these slots, for the plan of a rebalance or a drain.
+    /// The number of keys in these slots, for the plan of SHARDING REBALANCE or SHARDING DRAIN.
     CountKeys(SlotRanges),
     Role,
     /// The newest entries of the ACL LOG, at most this many.

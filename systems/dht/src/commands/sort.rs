@@ -1,7 +1,7 @@
 //! SORT and SORT_RO, on lists, sets and sorted sets.
 //!
 //! A BY or GET pattern builds key names from the sorted elements. These keys are not known in advance, so a request with such a pattern
-//! borrows the stores of all cores.
+//! needs the stores of all cores.
 
 pub(super) mod options;
 

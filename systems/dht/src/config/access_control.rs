@@ -53,13 +53,13 @@ pub struct AclFile {
     pub(crate) path: PathBuf,
     pub(crate) read: fn(&Path) -> Result<String, String>,
     write: fn(&Path, &str) -> Result<(), String>,
-    /// ACL SAVE copies the users and then writes the copy to the file. This is the `copied_at` of the copy that was written last. Only pool
-    /// threads take this lock.
+    /// ACL SAVE copies the users and then writes the copy to the file. This is the `copied_at` of the copy that was written last. Only the
+    /// threads for blocking work take this lock, so a core never waits for it.
     saved_at: Arc<Mutex<Instant>>,
 }
 
 impl AclFile {
-    /// `read` and `write` run on pool threads, possibly at the same time. Their errors are sent to the client.
+    /// `read` and `write` run on the runtime's threads for blocking work, possibly at the same time. Their errors are sent to the client.
     #[must_use]
     pub fn new(
         path: PathBuf,

@@ -11,7 +11,8 @@ pub struct OutputLimits {
     pub normal: OutputLimit,
     /// Other nodes.
     pub replica: OutputLimit,
-    /// Subscribers and monitors. They are closed at the hard limit, because pausing them would not stop the messages that are sent to them.
+    /// Subscribers and monitors. At the hard limit they are disconnected instead of paused, because pausing their requests would not stop
+    /// the messages that are sent to them.
     pub pubsub: OutputLimit,
 }
 

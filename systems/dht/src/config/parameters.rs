@@ -1,7 +1,8 @@
 //! Parameters of CONFIG GET and CONFIG SET.
 //!
-//! CONFIG GET reports the values in effect. CONFIG SET changes the limits in [`ConfigChange`]. For any other parameter
-//! it succeeds only if the value is already in effect, because applications often set a parameter at start-up as a precaution.
+//! CONFIG GET reports the values in effect. CONFIG SET changes the limits in [`ConfigChange`]. Most other parameters cannot change. Setting
+//! one of those to its current value still succeeds, unless it is listed in `IMMUTABLE`, because applications often set a parameter at
+//! start-up as a precaution.
 
 use crate::config::encoding_parameters::{self, EncodingParameters, Syntax};
 use crate::config::eviction_policy::{EvictionPolicy, SAMPLES};

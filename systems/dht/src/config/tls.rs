@@ -14,7 +14,7 @@ pub struct TlsSetup {
     pub announced: TlsAddress,
     /// For each entry of [`Config::nodes`], the address that is announced to TLS clients.
     pub nodes: Vec<TlsAddress>,
-    /// Whether requests are forwarded to static nodes over TLS.
+    /// Whether this node uses TLS when it forwards requests to the other nodes in `Config::nodes`.
     pub dials_nodes: bool,
     /// Further parameters that CONFIG GET reports, such as `tls-cert-file`.
     pub parameters: Vec<(&'static str, String)>,
@@ -44,7 +44,7 @@ impl TlsSetup {
         config.resp.map(|at| at.port()).filter(|port| Some(*port) != self.port).unwrap_or(0)
     }
 
-    /// Returns the host name to expect in the certificate of the static node `index`.
+    /// Returns the host name to expect in the certificate of the node at `index` in `Config::nodes`.
     pub(crate) fn node_host(&self, index: usize) -> Option<&str> {
         self.nodes.get(index)?.host.as_deref()
     }

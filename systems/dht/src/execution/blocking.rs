@@ -50,8 +50,8 @@ enum Wake {
 
 impl Engine {
     /// Whether a request is a BLPOP or BRPOP whose first list is on this core and has an element available. Such a request reads no other
-    /// key, so it needs no transaction. If job queues are configured, the result is always false, because a pop must also confirm the
-    /// client's earlier jobs in all lists of the request.
+    /// key, so it needs no transaction. The result is always false if `Replication::job_queues` is configured. A pop then needs every list
+    /// of the request, to record that the client has received the elements that it popped earlier.
     pub(crate) fn can_pop_first_list(&mut self, request: &Request<'_>) -> bool {
         if !LIST_POPS.contains(&request.command.id.into())
             || !self.journal.job_queues.is_empty()
@@ -282,8 +282,8 @@ fn attempt(
     };
     keyspace.database = request.database;
     keyspace.client = request.reply_to.conn.to_bits();
-    // A woken XREAD may also track keys of other cores here. That is harmless, because the cores that own those keys have tracked them
-    // since the first attempt.
+    // With CLIENT TRACKING, a woken XREAD may register keys here that belong to other cores. That is harmless, because the cores that own
+    // those keys have tracked them since the first attempt.
     execute_tracked(request, keyspace, |keyspace| {
         execute(&request.args(limits, None), keyspace, reply, &mut attempt)
     })

@@ -143,7 +143,7 @@ fn parse(args: &Args<'_>) -> Result<Operations> {
 }
 
 impl Field {
-    /// Parses a type such as `i16` and an offset. An offset such as `#3` counts fields instead of bits.
+    /// Parses a type such as `i16` and an offset. An offset such as `#3` is multiplied by the width of the type.
     fn parse(kind: &[u8], offset: &[u8], limits: &Limits) -> Result<Self> {
         const INVALID_TYPE: &str = "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.";
         let (is_signed, bits) = match kind.split_first().map(|(sign, bits)| (sign, integer(bits))) {

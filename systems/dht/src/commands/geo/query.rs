@@ -72,7 +72,7 @@ pub(super) struct Options {
     pub(super) with_distance: bool,
     pub(super) with_hash: bool,
     pub(super) with_position: bool,
-    /// The index of the key that receives the result.
+    /// The position in the request of the key that receives the result.
     pub(super) destination: Option<usize>,
     pub(super) stores_distance: bool,
 }

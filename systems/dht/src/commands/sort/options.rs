@@ -10,7 +10,7 @@ use state::Slot;
 pub(super) enum Pattern<'r> {
     /// `#`, which stands for the element.
     Element,
-    /// A pattern without `*`, which never has a value.
+    /// Any other pattern without `*`. It refers to no key, so looking it up finds nothing.
     Nothing,
     /// The `*` is replaced with the element to form a key. `prefix*suffix` refers to the string at that key, and `prefix*suffix->field`
     /// refers to a field of the hash at that key.
@@ -46,7 +46,7 @@ pub(super) struct Options<'r> {
     pub(super) gets: Vec<Pattern<'r>>,
     offset: usize,
     count: Option<usize>,
-    /// The index of the key that receives the result.
+    /// The position in the request of the key that receives the result.
     pub(super) destination: Option<usize>,
 }
 

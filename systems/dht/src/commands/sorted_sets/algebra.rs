@@ -208,7 +208,7 @@ impl<'a> Job<'a> {
     }
 
     /// Returns the elements of the first input that are in no other input. Inputs that are much smaller than the first are merged into one
-    /// hash set, so the work stays linear regardless of their number.
+    /// hash set, so that each element needs one look-up for all of those inputs together.
     fn difference(&self) -> Vec<Scored<'a>> {
         let first = self.inputs[0];
         let (small, large): (Vec<Input<'a>>, _) =

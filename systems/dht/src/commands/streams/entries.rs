@@ -86,8 +86,8 @@ impl Trimming {
     }
 }
 
-/// Returns how many entries approximate trimming may remove if the request has no LIMIT. The default is 100 full chunks of `chunk_max`
-/// entries each, but at most 1,000,000 entries. If `chunk_max` is 0 (unlimited), the default is 10,000 entries.
+/// Returns how many entries approximate trimming may remove if the request has no LIMIT. A stream is stored in chunks of up to `chunk_max`
+/// entries. The default is 100 full chunks, but at most 1,000,000 entries. If `chunk_max` is 0 (unlimited), the default is 10,000 entries.
 fn default_limit(chunk_max: usize) -> usize {
     if chunk_max == 0 { 10_000 } else { chunk_max.min(10_000) * 100 }
 }

@@ -99,7 +99,8 @@ pub(super) fn stream(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
     into.map(if full_count.is_some() { 9 } else { 10 });
     field("length", into).integer(stream.len() as i64);
     field("radix-tree-keys", into).integer(entries.chunk_count() as i64);
-    // Unlike Redis, this server has no radix tree. The reported number of nodes is that of a tree with a root and one leaf per chunk.
+    // This server stores a stream in chunks of entries, without the radix tree that Redis has. The reported number of nodes is that of a
+    // tree with a root and one leaf per chunk.
     field("radix-tree-nodes", into).integer(entries.chunk_count() as i64 + 1);
     write_id(counters.last_id, field("last-generated-id", into));
     write_id(counters.max_deleted_id, field("max-deleted-entry-id", into));

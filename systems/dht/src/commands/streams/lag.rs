@@ -1,4 +1,4 @@
-//! How many entries a group has read, and how many it has yet to read.
+//! How many entries of a stream a consumer group has read, and how many it has yet to read.
 //!
 //! Both numbers are computed from the counters of the stream, without counting entries. A number is unknown if XDEL may have left a gap in
 //! the part of the stream that the number covers. The rules are those of Redis, so the results match Redis even if a client has set the

@@ -33,8 +33,8 @@ impl Selection {
         };
         self.count = stream.entries().count(self.start, self.end, self.count);
         reply.array(self.count);
-        // XREAD lists many streams in one reply. If earlier streams have already made the reply longer than `STEP_BYTES`, no entry of this
-        // stream is written now. `continue_later` then writes all of them in later steps.
+        // A long reply is written in steps of about `STEP_BYTES`. XREAD lists many streams in one reply, so earlier streams may have used
+        // up the first step. In that case, all entries of this stream are left to `continue_later`.
         if reply.check_length(STEP_BYTES).is_ok() {
             self.write_some(stream, &mut reply.first_step());
         }

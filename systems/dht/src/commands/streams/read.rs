@@ -111,7 +111,8 @@ impl<'r> Read<'r> {
         Ok(read)
     }
 
-    /// Looks up the streams of the request and resolves their IDs. Keys that this attempt may not use are skipped.
+    /// Looks up the streams of the request and resolves their IDs. When a blocked request is retried, keys that are locked or on another
+    /// core are skipped.
     fn sources(
         &self,
         args: &Args<'r>,
