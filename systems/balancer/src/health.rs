@@ -12,7 +12,7 @@ use crate::config::HealthConfig;
 use machine::Instant;
 use std::time::Duration;
 
-/// Each ejection of a replica lasts longer than the previous one, up to this many times as long as the first.
+/// The nth ejection of a replica lasts n times as long as the first. The factor n stops growing at this value.
 const EJECTIONS_COUNTED_MAX: u32 = 30;
 
 /// One core's counts of consecutive failures of a replica.

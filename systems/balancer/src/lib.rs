@@ -7,8 +7,8 @@
 //!
 //! Invariants:
 //! - a request goes to a replica that has passed a health check, and never to one that is being removed;
-//! - a failed health check keeps new requests away from a replica but does not end those in flight, and a replica gets its stop
-//!   signal before SIGKILL;
+//! - failed health checks keep new requests away from a replica but do not end those in flight;
+//! - a replica gets its stop signal before SIGKILL, unless the operator uses `/kill`;
 //! - at most `replica_max` requests are in flight to a replica, over all cores; the rest are queued in order;
 //! - a request is retried only if none of its body was sent;
 //! - a non-idempotent request is retried only if the connection attempt failed;

@@ -12,7 +12,7 @@ use rkyv::{Archive, Serialize};
 /// A message between two cores. The fields `index` and `id` together identify a [`ReplicaInstance`](crate::ReplicaInstance).
 #[derive(Archive, Serialize, Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// From core 0 to all cores: a change to a replica. `number` is its sequence number in the pool, from 0.
+    /// From core 0 to all cores: a change to a replica. `number` counts the changes in the replica's pool (see `PoolChange`), from 0.
     ReplicaChanged { pool: u32, number: u64, index: u16, id: u32, change: ReplicaChange },
     /// From core 0 to all cores, in order with the changes to replicas.
     PoolChanged { pool: u32, change: PoolChange },
@@ -63,7 +63,7 @@ pub enum ReplicaChange {
         /// The address in the display format of [`Address`]. If the replica uses TLS, the address is followed by a NUL byte and
         /// the server name. If the replica uses HTTP/2, the address is prefixed with `h2://`.
         address: String,
-        /// The replica receives its full share immediately, without slow start.
+        /// Whether the replica receives its full share of the requests immediately. Otherwise its share grows gradually (slow start).
         is_warm: bool,
     },
     /// The replica gets no requests for a while, unless no other replica is available.

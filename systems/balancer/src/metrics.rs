@@ -55,7 +55,7 @@ pub(crate) struct RequestMetrics {
     pub(crate) latencies: Latencies,
 }
 
-/// The number of responses from each replica of a pool.
+/// The number of responses from each replica of one version of an application.
 #[derive(Debug, Default)]
 pub(crate) struct ResponseCounts {
     labels: String,

@@ -1,7 +1,7 @@
 //! One core's proxy, which forwards requests to replicas and responses to clients.
 //!
 //! Each client connection and each replica connection has one request in progress at a time. Pipelined requests stay in
-//! the input buffer until their turn. A request needs no allocation: heads are rewritten into per-connection buffers,
+//! the input buffer until the previous request has ended. A request needs no allocation: heads are rewritten into per-connection buffers,
 //! and bodies are re-framed and forwarded as they arrive.
 //!
 //! Either side can disconnect at any moment. A forwarded request usually ends in one of three places: [`Proxy::finish_response`] when the
@@ -72,7 +72,7 @@ pub(crate) struct Proxy {
     pub(crate) config: Config,
     pub(crate) apps: Apps,
     pub(crate) pools: Pools,
-    /// The number of changes to the replicas of all pools.
+    /// The number of `ReplicaChanged` messages that this core has applied.
     pub(crate) changes: u64,
     pub(crate) metrics: RequestMetrics,
     pub(crate) access_log: AccessLog,
@@ -81,8 +81,8 @@ pub(crate) struct Proxy {
     logins: Logins,
     clients: ConnectionTable<Client>,
     upstreams: ConnectionTable<Upstream>,
-    /// The requests for which no replica is available, each with its connection and queue ticket. A request that
-    /// already has a replica waits in that replica's queue instead.
+    /// The requests for which no replica is available, each with its connection and its ticket, a number that identifies the queue entry. A
+    /// request that already has a replica waits in that replica's queue instead.
     unplaced: VecDeque<(ConnId, u64)>,
     /// Replicas that have gained capacity, so their queues must be checked.
     freed: Vec<(PoolId, ReplicaIndex)>,

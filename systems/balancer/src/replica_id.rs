@@ -13,7 +13,7 @@ impl PoolId {
 }
 
 /// The source of [`ReplicaInstance::id`]. All pools share one counter, so ids are unique across pools and can be used in
-/// the names of files and containers. Only core 0 uses the counter; it is atomic so that the registry stays `Send` and
+/// the names of files and containers. Only core 0 uses the counter; it is atomic so that `ReplicaRegistry` stays `Send` and
 /// `Sync`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RunIds(Arc<AtomicU32>);

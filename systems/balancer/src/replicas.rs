@@ -80,7 +80,7 @@ pub struct ReplicaRegistry {
     cores: u16,
     /// All replicas, in the order in which they were added.
     replicas: Vec<Replica>,
-    /// The requester of each `/add` in progress, by addition number.
+    /// The requester of each `/add` in progress, keyed by the number that its new replicas have in `Replica::addition`.
     additions: BTreeMap<u32, Requester>,
     ids: RunIds,
     /// The number of restarts that the controller has not counted yet.
@@ -256,7 +256,7 @@ impl ReplicaRegistry {
         self.actions.push(Action::Respond(requester, 200, text));
     }
 
-    /// Returns how many more replicas fit in the 512-slot ring, or `None` for other algorithms.
+    /// Returns how many more replicas fit in the fixed-size hash ring of `Algorithm::Slots512`, or `None` for other algorithms.
     fn slots_left(&self) -> Option<usize> {
         let has_slots = matches!(self.config.algorithm, Algorithm::Slots512(_));
         has_slots.then(|| hash_ring::REPLICAS_MAX.saturating_sub(taken_names(&self.replicas).len()))
@@ -331,7 +331,8 @@ impl ReplicaRegistry {
         of_replicas.chain(self.next_lookup()).chain(self.rollout.begins_at).min()
     }
 
-    /// Returns how many more replicas may start now. Static replicas use no local resources, so they have no limit.
+    /// Returns how many more replicas may start now. There is no limit for static replicas, which are external servers and use no local
+    /// resources.
     fn room(&self) -> usize {
         if self.is_static() {
             return usize::MAX;

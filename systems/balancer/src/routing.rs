@@ -5,7 +5,7 @@
 //!
 //! Applications disagree on the meaning of `/a/../api`, `/%61pi` and `//api`. If the balancer guessed, a request could
 //! reach one application with a path that belongs to another. On a host that is routed by path prefix, an ambiguous path is
-//! therefore refused. On all other hosts, it is forwarded unchanged.
+//! therefore refused. On all other hosts, such a path is forwarded unchanged.
 
 use state::hash::hash64;
 use std::collections::HashMap;

@@ -1,7 +1,7 @@
 //! The balancer service on each core. It routes each event to the component that handles it.
 //!
-//! Every core has a [`Proxy`] for its clients, and core 0 also has the [`Controller`]. A shutdown first lets the
-//! clients on all cores finish, then stops the replicas, and then ends the program.
+//! Every core has a [`Proxy`] for its clients, and core 0 also has the [`Controller`], which manages the replicas. A shutdown first lets
+//! the clients on all cores finish, then stops the replicas, and then ends the program.
 
 use crate::admin::AdminPort;
 use crate::balancing::{CoreView, Rotation};
@@ -34,9 +34,9 @@ const ACCESS_LOG: TimerId = TimerId(6);
 
 /// The interval between scans for idle replica connections.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(5);
-/// The interval between weight increases during slow start.
+/// During slow start, a new replica's share of the requests grows gradually. This is the interval between the increases.
 const SLOW_START_INTERVAL: Duration = Duration::from_millis(20);
-/// The interval between attempts to place requests that have no replica.
+/// The interval between attempts to find a replica for the requests that have none.
 const UNPLACED_INTERVAL: Duration = Duration::from_millis(20);
 /// The longest time that an access log line stays buffered.
 const ACCESS_LOG_INTERVAL: Duration = Duration::from_millis(200);
@@ -55,7 +55,7 @@ pub struct Balancer<C = Config> {
     next_tick: Option<Instant>,
     /// The controller has handled an event, so it may have pending actions or a new deadline.
     is_controller_changed: bool,
-    /// The pools that have replicas in slow start.
+    /// The pools that have replicas in slow start. A pool holds the replicas of one version of an application.
     slow_pools: BTreeSet<PoolId>,
     /// Whether [`UNPLACED`] is set.
     is_placing: bool,

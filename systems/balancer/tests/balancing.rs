@@ -1,5 +1,5 @@
 //! Tests every balancing algorithm: each replica's share of the keys, how many keys move when a replica leaves, and the
-//! load bounds. The 512-slot ring is also compared with the tables in `golden/slots512.json`.
+//! load bounds. The hash ring of `Algorithm::Slots512` is also compared with the tables in `golden/slots512.json`.
 
 use balancer::ReplicaIndex;
 use balancer::balancing::hash_ring::{HashPair, HashRing};
@@ -152,8 +152,8 @@ fn the_default_changes_from_rendezvous_to_maglev_and_stays_fair() {
     }
 }
 
-/// Places `requests` that never finish. Returns each replica's load and the number of requests that did not go to the owner
-/// of their key.
+/// Chooses a replica for each of `requests` requests, none of which finishes. Returns each replica's load and the number of requests that
+/// did not go to the owner of their key.
 fn placed(algorithm: Algorithm, members: u16, requests: u32, factor: u32) -> (Vec<Load>, usize) {
     let mut owners = owners(algorithm, members);
     let mut loads = vec![Load { max: u32::MAX, ..Load::NONE }; usize::from(members)];

@@ -1,4 +1,5 @@
-//! Runs the blocking methods of the [`Host`] trait on the thread pool. Each such call is a *host call*.
+//! Runs the blocking file operations of the [`Host`] trait on the thread pool. They save an application's version history, and capture and
+//! read the output of its replicas. Each call of a `Host` method is a *host call*.
 
 use super::{Controller, Process, log};
 use crate::config::{History, Host, Output, OutputQuery};
@@ -17,7 +18,7 @@ const PENDING_MAX: usize = 256;
 pub(super) enum Outcome {
     /// The files of a process are ready. The path is the FIFO for its output.
     Prepared(Process, Option<Box<str>>),
-    /// A call that was made for this pool has ended. The call has no result.
+    /// A call without a result has ended. It was made for a process in this pool of replicas.
     Done(PoolId),
     Saved(Result<(), String>),
     Response(Requester, u16, String),
@@ -27,7 +28,7 @@ pub(super) enum Outcome {
 pub(super) struct Save {
     pub(super) app: Box<str>,
     pub(super) history: History,
-    /// The client whose operation waits for the save.
+    /// The client whose operation, such as a deploy, waits for the save.
     pub(super) requester: Option<Requester>,
 }
 

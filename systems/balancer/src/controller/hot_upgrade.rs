@@ -1,8 +1,8 @@
 //! Passes all applications to a new process in a hot upgrade.
 //!
-//! A balancer without applications has a single pool, and exports only the state of that pool's registry. Earlier releases use
-//! the same format. Pools that are draining stay with the old process, and if the new version of a deploy is still starting,
-//! that deploy fails.
+//! A *pool* holds the replicas of one version of an application, and its `ReplicaRegistry` tracks their state. A balancer without
+//! applications has only the default pool, and exports just that registry, in the same format as earlier releases. Pools that are draining
+//! stay with the old process. If the new version of a deploy is still starting, that deploy fails.
 
 use super::{App, Controller, Phase};
 use crate::config::History;
@@ -45,7 +45,7 @@ impl Controller {
         }
     }
 
-    /// Returns the state for the new process, once per upgrade. Returns `None` while a history is being saved or a replica is
+    /// Returns the state for the new process, once per upgrade. Returns `None` while a version history is being saved or a replica is
     /// being launched, so the caller must try again later.
     pub(crate) fn export_state(&mut self) -> Option<String> {
         if self.phase != Phase::Upgrading

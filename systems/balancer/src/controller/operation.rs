@@ -35,11 +35,11 @@ pub(super) enum Stage {
     /// which is still in the configuration.
     Reserving { next: History },
     /// The candidate, which is the new version, is starting without traffic. Until `patient_until`, failed health checks do not
-    /// fail the operation. Only static replicas get this grace period.
+    /// fail the operation. This grace period applies only to static replicas, which are external servers that the balancer does not start.
     Starting { next: History, patient_until: Instant, healthy_since: Option<Instant> },
     /// The candidate has failed. The response waits until its replicas have stopped, so that their output is complete.
     Failing { why: String },
-    /// The next history is being saved.
+    /// The version history that results from the operation is being saved.
     Committing,
     /// New replicas of the active version are starting.
     Growing,

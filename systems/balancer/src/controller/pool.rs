@@ -28,8 +28,8 @@ pub(crate) struct Pool {
     tunnel_deadline: Option<Instant>,
     /// The number of replica changes that were sent to the cores.
     changes: u64,
-    /// The number of calls to the `Host` that are in progress for the pool's processes. The pool stays open until these calls
-    /// end.
+    /// The number of file operations (calls of the `Host` trait) that are in progress for the pool's processes. The pool stays open until
+    /// they end.
     pub(super) host_calls: usize,
     pub(super) has_stopped: bool,
 }

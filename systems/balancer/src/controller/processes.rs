@@ -67,7 +67,8 @@ impl Controller {
         Process { pool: id, replica, port, has_files }
     }
 
-    /// Spawns a process whose files are ready, unless its replica was stopped in the meantime.
+    /// Spawns a process after `Host::open_run` has prepared its files, such as the FIFO for its output. Spawns nothing if the replica was
+    /// stopped in the meantime.
     pub(super) fn on_prepared(&mut self, process: Process, fifo: Option<&str>, cx: &mut impl Context) {
         let mut pool = self.pools.remove(&process.pool).expect("a pool stays open during its host calls");
         pool.host_calls -= 1;
@@ -113,8 +114,8 @@ impl Controller {
     }
 
     /// Returns the shell that starts the command. The shell should pass all environment variables on to the command, but
-    /// Debian's `/bin/sh` drops variables with names such as `server.port`, so bash is used in that case if it exists. The
-    /// options `--norc` and `-p` prevent bash from reading startup files.
+    /// Debian's `/bin/sh` drops variables with names such as `server.port`. If `env` has such a name and bash is installed, bash is used
+    /// instead. The options `--norc` and `-p` prevent bash from reading startup files.
     fn shell_for(&self, env: &[(Box<str>, Box<str>)]) -> &'static [&'static str] {
         let is_identifier = |name: &str| {
             !name.starts_with(|first: char| first.is_ascii_digit())

@@ -1,7 +1,7 @@
 //! One call of the Docker Engine API: its request, and the response as it arrives.
 //!
 //! Calls are rare, so each uses its own connection. Responses have size and time limits. The exception is a streamed response,
-//! such as the event stream. It has no time limit, and only its last, incomplete line is buffered.
+//! such as the event stream. A streamed response has no time limit, and its complete lines are removed from the buffer as they arrive.
 
 use machine::Instant;
 use serde_json::Value;

@@ -14,7 +14,8 @@ pub(crate) struct Template {
     pub(crate) variables: Vec<(Box<str>, Box<str>)>,
 }
 
-/// Returns the description of a container in the network of `config`. `id` identifies this run of the replica.
+/// Returns the description of a container in the network of `config`. `id` identifies the replica, and changes whenever the replica is
+/// restarted.
 pub(super) fn new(config: &Docker, template: &Template, id: u32) -> Value {
     let Docker { image, port, seccomp, .. } = &template.docker;
     let security: Vec<String> = seccomp.iter().map(|profile| format!("seccomp={profile}")).collect();

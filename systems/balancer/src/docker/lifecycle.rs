@@ -1,4 +1,4 @@
-//! Advances a container's lifecycle when a call to the engine completes or fails.
+//! Advances a container's lifecycle when a call to the Docker Engine completes or fails.
 
 use super::api_call::{ApiVersion, Call, last_log_line};
 use super::{ContainerEvent, EARLY_EXIT, Engine, NewContainer, Setup, Step};
@@ -120,7 +120,7 @@ impl Engine {
         }
     }
 
-    /// Handles a name conflict. The existing container is removed only if it has our label.
+    /// Handles a name conflict. The existing container is removed only if it has the label that the balancer puts on its own containers.
     fn on_name_conflict(&mut self, container: &NewContainer, call: &Call<Step>, cx: &mut impl Context) {
         let response = call.json();
         let label = response["Config"]["Labels"][&*self.config.label].as_str();

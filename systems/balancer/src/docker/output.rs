@@ -1,6 +1,6 @@
 //! The output of containers, copied to the balancer's log line by line.
 //!
-//! The engine sends a container's standard output and standard error as one stream of frames. A frame can end within a line,
+//! The Docker Engine sends a container's standard output and standard error as one stream of frames. A frame can end within a line,
 //! and the bytes of one socket read can end within a frame.
 
 use super::api_call::{Call, FRAME_HEADER_LEN};

@@ -1,4 +1,5 @@
-//! Accepts HTTP/2 requests from clients, and sends the service's responses.
+//! Accepts HTTP/2 requests from clients, and sends the responses. In this file, the *service* is the balancer behind the HTTP/2 layer,
+//! which speaks only HTTP/1.1. A *session* is an HTTP/2 connection.
 
 use super::heads::{self, Malformed};
 use super::incoming::Incoming;

@@ -1,5 +1,6 @@
-//! The context that the wrapped service sees. It handles the calls that refer to a stream, which is a virtual HTTP/1.1
-//! connection on top of HTTP/2. It passes all other calls to the runtime.
+//! The `Context` that the HTTP/2 layer gives to the balancer, which speaks only HTTP/1.1. This context handles calls for streams, which are
+//! virtual HTTP/1.1 connections on top of HTTP/2. It also holds back `ClientsGone` and `shutdown_complete` until all HTTP/2 clients have
+//! disconnected. All other calls go to the runtime.
 
 use super::PROTOCOL;
 use super::multiplexer::Multiplexer;

@@ -3,7 +3,7 @@
 //! The types of the `http` crate cannot hold a line break, a space in a method or path, or a colon in a header name. A peer
 //! therefore cannot inject extra lines: each HTTP/2 field becomes exactly one HTTP/1.1 line. The headers that determine the
 //! framing (`Content-Length` and `Transfer-Encoding`) are never copied into an HTTP/1.1 head: this module chooses the framing,
-//! and `incoming` enforces it.
+//! and the `incoming` module checks that the body matches it.
 
 use h2::Reason;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, TE, TRAILER, TRANSFER_ENCODING};

@@ -1,4 +1,5 @@
-//! Translates a message from an HTTP/2 peer into HTTP/1.1 bytes, and buffers them until the wrapped service reads them.
+//! Translates a message from an HTTP/2 peer into HTTP/1.1 bytes, and buffers them until the service reads them. The service is the balancer
+//! behind the HTTP/2 layer, and speaks only HTTP/1.1.
 
 use super::heads::{self, Malformed};
 use h2::RecvStream;

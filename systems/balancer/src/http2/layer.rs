@@ -1,5 +1,6 @@
-//! Routes each event from the runtime either to a session (an HTTP/2 connection) or to the wrapped service. It also generates
-//! the service's events for streams, which are the virtual HTTP/1.1 connections that the service sees.
+//! Routes each event from the runtime either to a session (an HTTP/2 connection) or to the wrapped service (the balancer, which speaks only
+//! HTTP/1.1). This module also generates the service's events for streams, which are the virtual HTTP/1.1 connections that the service
+//! sees.
 
 use super::PROTOCOL;
 use super::multiplexer::Multiplexer;
@@ -23,7 +24,7 @@ const PREFACE_START: &[u8] = b"PRI ";
 pub struct Http2<S> {
     service: S,
     multiplexer: Multiplexer,
-    /// An empty list that is exchanged with the ready queue, to reuse its memory.
+    /// An empty list that `run_ready` swaps with the queue of woken sessions and streams, so that both allocations are reused.
     batch: Vec<ConnId>,
 }
 

@@ -1,5 +1,5 @@
-//! The sessions (HTTP/2 connections) of one core, and its streams (the virtual HTTP/1.1 connections that the wrapped service
-//! sees). This file polls sessions, times them out and ends them.
+//! The sessions (HTTP/2 connections) of one core, and its streams (the virtual HTTP/1.1 connections that the HTTP/2 layer presents to the
+//! balancer service). This file polls sessions, times them out and ends them.
 
 use super::limits::STALL_TIMEOUT;
 use super::session::{Peer, Session};

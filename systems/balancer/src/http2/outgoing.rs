@@ -1,8 +1,8 @@
-//! Buffers a message that the wrapped service writes as HTTP/1.1, and sends its body to an HTTP/2 peer.
+//! Buffers a message that the balancer service writes as HTTP/1.1, and sends its body to an HTTP/2 peer.
 //!
 //! Body bytes are queued in `h2` without reserving a part of the peer's flow-control window, so a quiet stream holds no
 //! capacity that another stream needs. Each queued [`Payload`] counts as unsent output of its stream until `h2` drops the
-//! payload. When a stream has too much unsent output, the service sees it as not writable.
+//! payload. When a stream has too much unsent output, the service sees the stream as not writable.
 
 use super::heads::{self, Malformed};
 use super::limits::UNSENT_MAX;

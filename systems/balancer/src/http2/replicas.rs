@@ -1,6 +1,6 @@
 //! Sends the service's requests to HTTP/2 replicas, and receives their responses.
 //!
-//! A replica limits the number of concurrent streams on each session (HTTP/2 connection). The wrapped service sees each stream
+//! A replica limits the number of concurrent streams on each session (HTTP/2 connection). The balancer service sees each stream
 //! as an HTTP/1.1 connection, and keeps it in its connection pool between requests. This module counts even such an idle stream
 //! towards the limit, so a request on a pooled stream never has to wait for room in its session. If the replica refuses a
 //! request without processing it, the request is sent again, whatever its method (RFC 9113 section 8.7).
@@ -158,7 +158,7 @@ impl Multiplexer {
 }
 
 /// Returns whether the replica guarantees that it has not processed the request. A GOAWAY error gives that guarantee: the
-/// GOAWAY frame names the replica's last accepted stream, and `h2` reports the error only to later streams.
+/// GOAWAY frame names the replica's last accepted stream, and `h2` reports the error only to streams that were opened after that one.
 fn is_refusal(error: &h2::Error) -> bool {
     error.is_remote() && (error.is_go_away() || error.reason() == Some(Reason::REFUSED_STREAM))
 }

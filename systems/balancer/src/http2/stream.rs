@@ -1,5 +1,5 @@
-//! Streams and their ids. A stream is a virtual HTTP/1.1 connection that the wrapped service sees. It carries one HTTP/2
-//! request at a time, over a real HTTP/2 connection called a session.
+//! Streams and their ids. A stream is a virtual HTTP/1.1 connection that the HTTP/2 layer presents to the balancer service. A stream
+//! carries one HTTP/2 request at a time, over a real HTTP/2 connection called a session.
 
 use super::incoming::Incoming;
 use super::outgoing::{Outgoing, Payload, SpareBuffers};
@@ -15,7 +15,7 @@ use wire::http::Asked;
 /// set.
 const STREAM_BIT: u32 = 1 << 31;
 
-/// Returns whether the connection is a virtual one that carries HTTP/2 streams.
+/// Returns whether the connection is a stream rather than a real connection.
 #[inline]
 pub(crate) fn is_stream(conn: ConnId) -> bool {
     conn.0.index & STREAM_BIT != 0
@@ -33,8 +33,8 @@ pub(super) enum State {
     Open,
     /// The service has closed the stream.
     Closed,
-    /// The stream is closed and is sending its remaining output. The value is the number of bytes that had been sent when the
-    /// stall timer was set. If no more have been sent when the timer fires, the stream is aborted.
+    /// The stream is closed and is sending its remaining output. The value is the number of bytes that had been sent when the stream
+    /// entered this state. If no more are sent within `STALL_TIMEOUT`, the stream is aborted.
     Flushing(u64),
     /// The stream is closed and its response is complete, but the client is still sending the request.
     Discarding,
@@ -94,7 +94,7 @@ pub(super) struct Stream {
     /// If the service has yet to receive `on_open` for this stream, the argument for that event.
     pub(super) opened: Option<Opened>,
     pub(super) is_paused: bool,
-    /// Whether backpressure has applied since the last `on_writable` event.
+    /// Whether the unsent output has reached its limit since the last `on_writable` event.
     pub(super) is_blocked: bool,
 }
 

@@ -1,5 +1,5 @@
-//! The queue of sessions and streams that must be polled. Only one core uses each queue. The mutex and the atomics exist only
-//! because a `Waker` must be thread-safe.
+//! The queue of HTTP/2 connections (sessions) and their streams that must be polled. Only one core uses each queue. The mutex and the
+//! atomics exist only because a `Waker` must be thread-safe.
 
 use machine::ConnId;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

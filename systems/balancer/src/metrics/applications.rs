@@ -42,7 +42,7 @@ impl AppMetrics {
     }
 
     pub(crate) fn record(&mut self, took: Duration) {
-        // One significant digit keeps the histograms small enough for thousands of applications.
+        // A precision of one significant digit keeps the histograms small enough for thousands of applications.
         self.latencies.get_or_insert_with(|| Box::new(Latencies::new(1))).record(took);
     }
 

@@ -51,7 +51,7 @@ impl App {
         }
     }
 
-    /// Returns the canary's pool if a request with this key belongs to the canary's share. The choice depends on the
+    /// Returns the canary's pool if a request with this balancing key belongs to the canary's share. The choice depends on the
     /// key, so that a client stays with one version. If the key is the path, the choice is random instead, because
     /// one popular path could give the canary far more than its share.
     pub(super) fn canary_for(&self, key: Key, rng: &mut Rng) -> Option<PoolId> {

@@ -48,7 +48,7 @@ pub(super) enum Phase {
 /// A request to the balancer itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum OwnRequest {
-    /// A request of the control interface.
+    /// A request to list, add or remove replicas (`/rep`, `/add` or `/rm`).
     Control { app: Option<String>, action: ControlAction, is_json: bool },
     /// Any other request on the admin port.
     Admin { method: Box<str>, target: Box<str> },
@@ -71,12 +71,13 @@ pub(super) struct Client {
     /// The path of the last control request. It is needed if the response is a redirect to the same URL.
     pub(super) control_path: &'static str,
     pub(super) app: AppIndex,
-    /// The pool to which `tried` and `queued_for` refer.
+    /// The pool (the replicas of one version of the application) to which `tried` and `queued_for` refer.
     pub(super) pool: PoolId,
     pub(super) key: Key,
     /// If the application uses cookie affinity, the cookie that the client sent, or a new cookie if the client sent none.
     pub(super) affinity: Option<Affinity>,
-    /// Whether the visitor uses HTTPS. This is determined only if a rule needs it.
+    /// Whether the original client, which may be behind a trusted proxy, uses HTTPS. The field is set only if the application has redirects
+    /// or cookie affinity.
     pub(super) is_https: bool,
     /// Whether errors are sent as HTML pages instead of JSON.
     pub(super) prefers_html: bool,
@@ -108,7 +109,7 @@ pub(super) struct Client {
     pub(super) is_read_closed: bool,
     /// The replica in whose queue the request is waiting, if any.
     pub(super) queued_for: Option<ReplicaIndex>,
-    /// The ticket of the request's current queue entry. An entry for this client that has another ticket is stale.
+    /// The number that identifies the request's current queue entry. This client's entries with any other number are stale.
     pub(super) ticket: u64,
     pub(super) received_at: Instant,
     /// The access log entry of the request, if it is logged.

@@ -1,4 +1,4 @@
-//! Handles requests to the balancer itself, on the control interface and the admin port.
+//! Handles requests to the balancer itself: the control requests (`/rep`, `/add` and `/rm`), and everything else on the admin port.
 //!
 //! Authorization is checked here, before any of the body is stored.
 

@@ -105,7 +105,7 @@ impl Proxy {
         }
     }
 
-    /// Ends the current request with `response`. The connection stays open if the request was received completely.
+    /// Ends the current request with `response`. The connection can stay open only if the request was received completely.
     pub(super) fn send_own(&mut self, conn: ConnId, response: OwnResponse<'_>, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         if matches!(client.phase, Phase::Responding | Phase::Tunnel) {

@@ -20,7 +20,8 @@ pub(super) struct ForwardedTarget<'a> {
 }
 
 impl<'a> ForwardedTarget<'a> {
-    /// Converts the target to origin form and removes `prefix`. If this changes the target, the new target is stored in `buffer`.
+    /// Converts the target to origin form (only the path and the query) and removes `prefix`. If this changes the target, the new target is
+    /// stored in `buffer`.
     pub(super) fn new(head: &RequestHead<'a>, prefix: &'a str, buffer: &'a mut String) -> Self {
         if prefix.is_empty()
             && (head.target.starts_with('/') || !matches!(head.form(), Target::Absolute { .. }))

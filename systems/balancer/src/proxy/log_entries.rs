@@ -1,8 +1,8 @@
-//! Access log entries. Each request on the traffic port gets an entry, regardless of how the request ends.
+//! Access log entries. Each request on the traffic port, as opposed to the admin port, gets an entry, regardless of how the request ends.
 //!
 //! The entry is stored in the `Client` while the request is in progress. The entry is written when the response ends,
 //! whether the response came from a replica or the balancer. If the connection closes before the response has ended, the
-//! entry is written then and is marked as `cut`.
+//! entry is written then and is marked as `cut`, which means incomplete.
 
 use super::Proxy;
 use super::client::{Client, ClientPort, Phase};

@@ -14,9 +14,9 @@ impl Proxy {
     pub(super) fn place(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         let app = &self.apps[client.app];
-        // The pool is chosen again for each attempt, so a request that waits during a deploy goes to the new version. A
-        // request for the canary goes to the active version if the canary is down, or if the request has already failed
-        // twice.
+        // Each version of an application has its own pool of replicas. The pool is chosen again for each attempt, so a request that waits
+        // during a deploy goes to the new version. A request for the canary goes to the active version if the canary is down, or if the
+        // request has already failed twice.
         let canary = app.canary_for(client.key, &mut self.rng);
         let canary = canary.filter(|pool| client.attempts < 2 && self.pools[*pool].view.is_serving());
         let Some(pool) = canary.or(app.active) else {
@@ -100,7 +100,7 @@ impl Proxy {
         !self.unplaced.is_empty()
     }
 
-    /// Tries again to place the requests that had no replica.
+    /// Tries again to find a replica for the requests that had none.
     pub(crate) fn place_unplaced(&mut self, cx: &mut impl Context) {
         for _ in 0..self.unplaced.len() {
             let Some((conn, ticket)) = self.unplaced.pop_front() else { return };
@@ -112,7 +112,7 @@ impl Proxy {
         }
     }
 
-    /// Places a replica's queued requests again, because that replica has left the rotation.
+    /// Chooses another replica for each request in this replica's queue, because this replica takes no more requests.
     pub(super) fn redistribute_queue(&mut self, pool: PoolId, index: ReplicaIndex, cx: &mut impl Context) {
         let Some(replica) = self.pools[pool].view.replica_mut(index) else { return };
         for (conn, ticket) in core::mem::take(&mut replica.queue) {

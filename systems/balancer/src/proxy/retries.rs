@@ -9,7 +9,7 @@ use super::client::{ATTEMPTS_MAX, Client, Phase};
 use crate::message::Context;
 use machine::ConnId;
 
-/// The maximum number of retries that a core can hold in reserve. It is four times the default limit on requests in
+/// The maximum number of retries that a core can hold in reserve. This number is four times the default limit on requests in
 /// flight to a replica.
 const RESERVE_MAX: u64 = 1024;
 
@@ -62,8 +62,8 @@ impl Proxy {
             Phase::Sent if can_retry(client, was_connected) && self.apps[app].retry_budget.spend() => {
                 self.metrics.retries += 1;
                 // The failure may only mean that the replica closed an idle pooled connection. In that case the replica
-                // is healthy and still has the client's session, so the second attempt is allowed to use the same
-                // replica.
+                // is healthy and may still hold the application's session state for this client, so the second attempt is allowed to use
+                // the same replica.
                 if keeps_replica && client.attempts == 1 {
                     client.attempts_forgiven = 1;
                 }

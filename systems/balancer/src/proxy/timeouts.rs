@@ -2,8 +2,8 @@
 //!
 //! Each connection has one deadline and one timer. Extending the deadline does not touch the timer. Instead, a timer that
 //! fires before the deadline is set again, so a busy connection does not set a timer for every request. The `hang_up`
-//! module uses the same timer to schedule its probe. A replica connection has a timer only while a response waits for its
-//! first chunk.
+//! module uses the same timer to schedule a check of whether the client has disconnected. A replica connection has a timer only while a
+//! response waits for its first chunk.
 //!
 //! Timeouts measure the time without progress. If a transfer is waiting for one side to read earlier data, the timeout
 //! applies to that side and restarts whenever that side reads more.

@@ -1,4 +1,5 @@
-//! Connections to replicas. Each is either idle in its replica's pool or carries one request.
+//! Connections to replicas. Each is either idle in its replica's connection pool or carries one request. A `PoolId` refers to a different
+//! kind of pool: the replicas of one version of an application.
 
 use super::Proxy;
 use super::client::Phase;
@@ -122,7 +123,7 @@ impl Proxy {
         self.fail_upstream(conn, message, cx);
     }
 
-    /// Records a response for passive health checking.
+    /// Counts a replica's consecutive 5xx responses. At the configured limit, the replica is reported to core 0 as failing.
     pub(super) fn count_response(&mut self, pool: PoolId, index: ReplicaIndex, is_error: bool) {
         let health = &self.apps[self.pools[pool].app].settings.config.health;
         if health.eject_after_5xx > 0
@@ -174,7 +175,7 @@ impl Proxy {
         }
     }
 
-    /// Takes a usable connection from the replica's pool. After a connection has been idle for about a second, the
+    /// Takes a usable connection from the replica's connection pool. After a connection has been idle for about a second, the
     /// server might close it at any moment. A request that cannot be retried therefore only uses a connection that was
     /// idle for less than [`FRESH`].
     pub(super) fn take_idle(

@@ -1,5 +1,5 @@
-//! Adds replicas to the rotation. The replicas of one `/add` join together or not at all. The initial replicas join one
-//! by one.
+//! Adds replicas to the rotation, which is the set of replicas that get requests. The replicas of one `/add` request (an *addition*) join
+//! together or not at all. The initial replicas join one by one.
 
 use super::replica::{Replica, ReplicaState};
 use super::{Action, ReplicaRegistry, taken_names};
@@ -8,9 +8,9 @@ use crate::message::{HTTP2_PREFIX, ReplicaChange};
 use machine::{Address, Instant, Now};
 use std::time::Duration;
 
-/// With the 512-slot ring, the initial replicas join in order, because a replica's share of the ring depends on the order.
-/// A ready replica waits at most this long for the replicas before it, because one of them may hang. Demo replicas start
-/// well within this time.
+/// With the hash ring of `Algorithm::Slots512`, the initial replicas join in order, because a replica's share of the ring depends on the
+/// order. A ready replica waits at most this long for the replicas before it, because one of them may hang. The built-in demo replicas
+/// (`balancer replica`) start well within this time.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl ReplicaRegistry {

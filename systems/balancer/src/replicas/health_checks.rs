@@ -1,4 +1,4 @@
-//! Applies the results of health checks and failed requests to the registry. The rules are in [`crate::health`].
+//! Applies the results of health checks and failed requests to the registry of replicas. The rules are in [`crate::health`].
 //!
 //! The kernel reports the exit of a process at once, so health checks are needed only to find replicas that hang. A check
 //! cannot tell a replica that hangs from one that is busy with a slow request, so failed checks only stop new requests. The
@@ -54,8 +54,8 @@ impl ReplicaRegistry {
         check
     }
 
-    /// Returns the TLS settings for a replica, or `None` for plain HTTP. The name that the certificate must contain depends
-    /// on the driver: the configured host for a static replica, `localhost` for a process, and the IP address for a
+    /// Returns the TLS settings for a replica, or `None` for plain HTTP. The name that the certificate must contain depends on the kind of
+    /// replica: the configured host for a static replica (an external server), `localhost` for a process, and the IP address for a
     /// container.
     pub(crate) fn tls_of(&self, instance: ReplicaInstance) -> Option<Tls> {
         self.has_tls.then(|| {
@@ -198,7 +198,8 @@ impl ReplicaRegistry {
         }
     }
 
-    /// Ejects a replica that has reached the limit of consecutive failures on one core, unless too many replicas are ejected already.
+    /// Handles a replica that has reached the limit of consecutive failures on one core. The replica is ejected, so it gets no requests for
+    /// a while, unless too many replicas are ejected already.
     pub(crate) fn on_failing(&mut self, instance: ReplicaInstance, now: Instant) {
         let Some(index) = self.find(instance) else { return };
         let joined = self.replicas.iter().filter(|replica| replica.state.is_available()).count();

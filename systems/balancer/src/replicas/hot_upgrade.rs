@@ -36,7 +36,7 @@ struct ExportedState {
     #[serde(rename = "lives")]
     last_id: u32,
     replicas: Vec<ExportedReplica>,
-    /// Present only for static replicas.
+    /// Present only for static replicas, which are external servers that the balancer does not start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     addresses: Option<ExportedAddresses>,
     #[serde(default)]
@@ -171,8 +171,8 @@ impl ReplicaRegistry {
             self.replicas.push(replica);
         }
         self.import_addresses(state.addresses);
-        // If the previous balancer ran replicas as processes and this balancer uses another driver, the replica
-        // processes are adopted only so that they can be stopped.
+        // If the previous balancer ran replicas as processes and this balancer uses another `Driver` (containers or static replicas), the
+        // replica processes are adopted only so that they can be stopped.
         if !matches!(self.config.driver, Driver::Process { .. }) {
             for child in children {
                 let replica = self.insert("a replica of the previous driver", None, Instant::ZERO);

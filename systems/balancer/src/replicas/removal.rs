@@ -15,8 +15,8 @@ impl ReplicaRegistry {
         mut selection: ReplicaSelection,
         now: Instant,
     ) -> Result<(), ControlError> {
-        // The request may identify a static replica by the address with which it was configured or added. If that address
-        // is a host name, the replicas at all of its IP addresses are removed.
+        // The request may identify a static replica (an external server) by the address with which it was configured or added. If that
+        // address is a host name, the replicas at all of its IP addresses are removed.
         let mut addresses: Vec<Address> = Vec::new();
         for named in &mut selection.hostnames {
             let is_written = |replica: &&Replica| {
@@ -97,7 +97,8 @@ impl ReplicaRegistry {
     /// Stops the replicas that have finished draining, at most `start_batch` at a time.
     pub(super) fn stop_drained(&mut self, now: Instant) {
         // Just after a hot upgrade, the previous process may have requests in flight that this process's cores know nothing
-        // about. A retiring replica is therefore not stopped early during that time, even if it seems idle.
+        // about. During that time, the replicas of a version that is being removed therefore wait for their drain timeout, even if they
+        // seem idle.
         let is_shared = self.is_retiring && self.rollout.begins_at.is_some();
         for index in 0..self.replicas.len() {
             if let ReplicaState::Draining { until } = self.replicas[index].state

@@ -1,4 +1,4 @@
-//! Handles the end of a replica's run and replaces it under the same name.
+//! Handles the end of a replica's run, which is the lifetime of one process or container, and restarts the replica under the same name.
 
 use super::replica::{Replica, ReplicaState};
 use super::{Action, ReplicaRegistry};
@@ -12,8 +12,8 @@ use std::time::Duration;
 /// average time between two replacements of the same replica.
 const REPLACEMENT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How far replacements may run ahead of a schedule of one per `REPLACEMENT_INTERVAL`. This allows a burst of twenty
-/// immediate replacements, after which replacements are delayed. An operator who kills replicas as a test stays within this
+/// How far replacements may run ahead of a schedule of one per `REPLACEMENT_INTERVAL`. Ten seconds are twenty intervals, so this allows a
+/// burst of twenty immediate replacements, after which replacements are delayed. An operator who kills replicas as a test stays within this
 /// allowance, but an application that crashes on its first request exceeds it.
 const REPLACEMENTS_AHEAD: Duration = Duration::from_secs(10);
 
@@ -98,7 +98,7 @@ impl ReplicaRegistry {
         self.end_run(index, mode, now);
     }
 
-    /// Handles a failed start by retrying it, or by cancelling the addition that the replica belongs to.
+    /// Handles a failed start by retrying it, or, if the replica belongs to an unfinished `/add` request, by rolling back that request.
     pub(super) fn on_start_failed(&mut self, index: usize, why: &str, now: Instant) {
         let replica = &mut self.replicas[index];
         replica.last_error = Some(why.to_owned());

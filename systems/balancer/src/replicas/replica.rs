@@ -1,4 +1,5 @@
-//! The registry's record of one replica.
+//! Core 0's record of one replica. A replica is a process or container that the balancer starts, or an external server, which is called a
+//! *static* replica. The *rotation* is the set of replicas that get requests.
 
 use crate::health::{CheckFailure, CheckSchedule};
 use crate::replica_id::{ReplicaIndex, ReplicaInstance};
@@ -54,7 +55,7 @@ impl ReplicaState {
         self.is_available() || matches!(self, Self::Unhealthy { .. } | Self::Draining { .. })
     }
 
-    /// Whether the replica is starting or stopping, and so counts against `start_batch`.
+    /// Whether the replica is starting or stopping, and so counts against `start_batch`, the limit on simultaneous starts and stops.
     pub(crate) const fn is_changing(&self) -> bool {
         self.is_stopping() || matches!(self, Self::CheckingPort { .. } | Self::Starting { .. })
     }
@@ -125,9 +126,9 @@ pub struct Replica {
     /// The number of the `/add` request that created the replica. The field is cleared when the request is answered.
     pub(super) addition: Option<u32>,
     /// Whether this initial replica must wait for the earlier initial replicas before it joins. A replica's share of the
-    /// 512-slot ring depends on the order of joining, so `Server-1` must join first.
+    /// `Algorithm::Slots512` hash ring depends on the order of joining, so `Server-1` must join first.
     pub(super) joins_in_order: bool,
-    /// This is the first run of an initial replica, which needs no slow start.
+    /// The replica was created at startup and has not been restarted. It gets its full share of the requests at once, without slow start.
     pub(super) is_initial: bool,
     /// Whether the replica is being removed for good, for example by `/rm` or because its addition failed. It is not restarted.
     pub(super) is_leaving: bool,

@@ -1,4 +1,4 @@
-//! Starts replicas as processes or containers, and begins checking static replicas.
+//! Starts replicas as processes or containers, and begins the health checks of static replicas, which are external servers.
 //!
 //! A port cannot be reserved for a child process, so a port counts as free if nothing accepts connections on it just before
 //! the child is started. Another program may still take the port first. If the child exits before its first successful
@@ -21,7 +21,7 @@ const PORTS_TRIED_MAX: u16 = 64;
 const UNANSWERED_MIN: Duration = Duration::from_millis(250);
 
 impl ReplicaRegistry {
-    /// Begins a new run of a replica.
+    /// Starts or restarts a replica. Each start begins a new *run*, which has its own id.
     pub(super) fn start(&mut self, index: usize, now: Instant) {
         let id = self.ids.take();
         let socket = self.socket_of(id);

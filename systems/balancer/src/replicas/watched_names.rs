@@ -1,4 +1,4 @@
-//! Periodically resolves the host names of static replicas. Each address of a name is one replica.
+//! Periodically resolves the host names of static replicas, which are external servers. Each address of a name is one replica.
 //!
 //! DNS servers may omit an address briefly, and some return only a subset each time. An address is therefore dropped
 //! only after several consecutive lookups without it.
@@ -114,7 +114,8 @@ impl ReplicaRegistry {
         self.tick(now);
     }
 
-    /// Adds replicas for a name's new addresses, and marks the replicas at dropped addresses as obsolete.
+    /// Adds replicas for a name's new addresses, and marks the replicas at dropped addresses as obsolete, so that they are removed once
+    /// another replica serves.
     fn follow_name(&mut self, index: usize, mut found: Vec<IpAddr>, now: Instant) {
         // If a name has both IPv4 and IPv6 addresses, only the IPv4 addresses are used. Both kinds are assumed to
         // belong to the same servers, like 127.0.0.1 and ::1.

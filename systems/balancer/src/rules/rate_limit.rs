@@ -14,7 +14,8 @@ use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-/// A core stores up to `SETS * WAYS` buckets, in 2 MiB. A bucket's id selects its set.
+/// A core stores up to `SETS * WAYS` buckets, in 2 MiB. The table is set-associative, like a CPU cache: a bucket's id selects a set of
+/// `WAYS` entries.
 const SETS: usize = 16 * 1024;
 const WAYS: usize = 8;
 
