@@ -39,7 +39,7 @@ pub enum Message {
         id: u64,
         request: ShardRequest,
     },
-    /// A request about the sender's export with this number.
+    /// A request about the sender's export with this number. An export sends the keys of all cores to a client as an RDB file.
     Export {
         number: u64,
         request: ExportRequest,
@@ -64,7 +64,7 @@ pub enum QueryResult {
     Stats(Box<CoreStats>),
     Slowlog(Vec<SlowEvent>),
     Latency(Vec<LatencySeries>),
-    /// `None` if the core has not finished a survey yet.
+    /// `None` if the core has not yet finished the scan that collects key statistics for the status page.
     KeySurvey(Option<KeyReport>),
     /// The runtime's counters, which the asking core collects itself.
     Runtime(Box<RuntimeStats>),
@@ -132,8 +132,8 @@ pub enum FromSequencer {
     },
     /// All cores have drained, and all data that the durability level requires has been handed to the runtime.
     Stopped,
-    /// Asks the receiving core to begin a checksum on all cores. The number is the cutoff, a wall-clock time in microseconds. Keys that
-    /// expire before that time are left out of the checksum.
+    /// Asks the receiving core to make all cores compute a checksum of their keys, for comparison with other nodes. The number is the
+    /// cutoff, a wall-clock time in microseconds. Keys that expire before that time are left out of the checksum.
     BeginCheck(u64),
     /// The state of the cluster has changed.
     View(Box<View>),

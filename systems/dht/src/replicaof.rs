@@ -129,7 +129,7 @@ impl Receiver {
         self.carry_out_orders(node, cx);
         if self.is_idle() {
             self.read_link(node, cx);
-            // A promotion may have been waiting for the link to close.
+            // An order to promote this node to a primary may have been waiting for the link to close.
             self.carry_out_orders(node, cx);
         }
         let primary = node.upstream.primary.as_ref();

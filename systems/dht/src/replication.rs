@@ -102,7 +102,7 @@ pub(crate) struct Replica {
     /// If this is set, the node restarts once the log is durable up to this position, which is that of a new membership record. The string
     /// is the reason for the restart.
     restart_at: Option<(LogPosition, &'static str)>,
-    /// The number of cores that have drained during a shutdown.
+    /// During a shutdown, the number of cores that have drained, which means that their clients have no more requests.
     drained: u16,
     /// The node is restarting or exiting, and no longer takes part in the cluster.
     has_ended: bool,
@@ -185,7 +185,7 @@ impl Replica {
     }
 
     /// Hands a new connection on the link port over to the caller, and returns its source address. Returns `None` if the peer has already
-    /// sent a hello.
+    /// sent the first message of the link handshake.
     pub(crate) fn release(&mut self, conn: ConnId) -> Option<Address> {
         self.links.peers.release(conn)
     }

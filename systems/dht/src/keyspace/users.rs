@@ -1,5 +1,5 @@
-//! Changes the [users](super::user_store) of all stores. Only a replicated node logs the changes. A standalone node keeps its users in its
-//! ACL file, as Redis does.
+//! Changes the [ACL users](super::user_store) of all stores. Only a replicated node logs the changes. A standalone node keeps its users in
+//! its ACL file, as Redis does.
 
 use super::Keyspace;
 use crate::keyspace::effect::{Effect, users};

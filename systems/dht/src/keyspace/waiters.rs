@@ -1,7 +1,7 @@
 //! The blocked commands that wait for keys, in the order of their arrival.
 //!
-//! A change marks its key as ready. The waiters of ready keys are served when the command, transaction or script has ended. When a key is
-//! lent to another core, its queue of waiters moves there together with its value.
+//! A change marks its key as ready. The waiters of ready keys are served when the command, transaction or script has ended. When a
+//! transaction on another core borrows a key, the key's queue of waiters moves to that core together with the value.
 //!
 //! A waiter may be in the queues of several cores, and its client may be connected to yet another core. The first of these cores to take
 //! the waiter's [`WaitToken`] ends the wait. The waiter is not removed from its queues at once, but the cores skip it from then on.

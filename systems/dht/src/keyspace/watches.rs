@@ -8,7 +8,8 @@ pub(super) struct KeyWatch {
     client: u64,
     database: u8,
     has_changed: bool,
-    /// Whether the key existed when the watch began. A node that keeps expired keys signals no change when a key expires.
+    /// Whether the key existed when the watch began. A follower does not remove expired keys by itself, so an expiry does not set
+    /// `has_changed` there. This field lets `remove` detect the expiry anyway.
     existed: bool,
 }
 

@@ -90,7 +90,7 @@ impl Loader {
         if self.stores.len() == DATABASES_MAX && !self.stores.contains_key(&database) {
             return Err(Failure::Unsupported(format!("the input uses more than {DATABASES_MAX} databases")));
         }
-        // All stores have the same seed, so they can exchange tables.
+        // All stores get the same seed and thus hash keys alike, which lets `swap_tables` exchange their tables.
         let new = || Box::new(Store::new(CoreId(0), Slot::all().collect(), Seed::new(self.now.micros())));
         self.stores.entry(database).or_insert_with(new);
         Ok(())
@@ -98,7 +98,8 @@ impl Loader {
 
     /// Stores a key of an RDB file.
     pub fn insert(&mut self, key: &RdbKey<'_>) {
-        // The loader's clock stands at 0, so an expiry must be at least 1 to keep the key from expiring during the import.
+        // The loader compares expiries with the time 0 (`BEFORE_ANY_EXPIRY`), so an expiry must be at least 1 ms to keep the key from
+        // expiring during the import.
         let expiry = key.expiry_ms.map(|at_ms| expiry_at(at_ms.max(1)));
         if let Decoded::Unsupported(description) = &key.value {
             return self.set_placeholder(&key.name, description, expiry.map_or(Expiry::Never, Expiry::At));

@@ -85,9 +85,9 @@ impl Recovery {
         }
     }
 
-    /// Reads a membership record. If the log already has a Raft group, this record replaces it. That happens when the operator recovers a
-    /// cluster that has lost its majority. The new cluster keeps every entry of the old one, committed or not. A record whose node number
-    /// is 0 means that the node has left a shard in which it never held keys.
+    /// Reads a membership record. If the log already has a Raft group, the record starts a new group in its place. That happens when the
+    /// operator recovers a cluster that has lost its majority. The new cluster keeps every entry of the old one, committed or not. A record
+    /// whose node number is 0 means that the node has left a shard in which it never held keys.
     fn read_membership(&mut self, bytes: &[u8], store: &mut Box<Store>) {
         self.apply_all_entries(store);
         let earlier = self.replicated.take().and_then(|stored| stored.entries.placement);
@@ -99,8 +99,8 @@ impl Recovery {
             self.summary.has_data = false;
             return store.clear();
         }
-        // The entries that were not known to be committed have just been applied, and may have contained a newer shard map than this
-        // record.
+        // `apply_all_entries` has also applied the old group's uncommitted entries, which may have held a newer shard map than the map in
+        // this record.
         if let Some(earlier) = earlier {
             let time = WallTime::from_micros(membership.checkpoint.time_us);
             let placement = placement.get_or_insert_with(|| earlier.clone().next_generation(time));

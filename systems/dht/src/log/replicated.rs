@@ -1,8 +1,8 @@
 //! The log of a replicated node.
 //!
 //! A [`Membership`] record starts a Raft group, whose records follow it. Each entry of the group begins with the leader's wall-clock time
-//! in eight bytes. The time is followed by a [record](super::record) of effects, a new member list, a new shard map, or a marker that
-//! starts a checksum. Besides the data, a snapshot contains a membership record and the state of the group.
+//! in eight bytes. The time is followed by a [record](super::record) of effects, a new member list, a new shard map, or a marker at which
+//! all nodes compute a checksum of their data. Besides the data, a snapshot contains a membership record and the state of the group.
 
 use crate::log::record::{
     CHECK, GROUP, MEMBER_LIST, MEMBERSHIP, PLACED_MEMBERSHIP, PLACEMENT, Record, RecordReader,
@@ -24,8 +24,9 @@ pub(crate) struct Checkpoint {
     pub(crate) data_index: u64,
     /// The latest time in any entry, in microseconds.
     pub(crate) time_us: u64,
-    /// If only some pieces of a record have been read, this is the Raft term of those pieces. If an entry of a later term follows, the
-    /// record will never be completed. In a snapshot, those pieces are stored right before the membership record.
+    /// A long record is split into pieces, one per entry. If only some pieces of a record have been read, this is the Raft term of those
+    /// pieces. If an entry of a later term follows, the record will never be completed. In a snapshot, those pieces are stored right before
+    /// the membership record.
     pub(crate) incomplete_in: Option<u64>,
 }
 
@@ -42,8 +43,8 @@ pub(crate) struct Membership {
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 pub(crate) struct Placement {
     pub(crate) shard: ShardId,
-    /// The group's [generation](crate::shard_map::Shard::generation), which may be newer than the generation that `map` lists for the
-    /// shard.
+    /// The group's [generation](crate::shard_map::Shard::generation), a number that grows whenever `dht cluster recover` replaces the
+    /// group. It may be newer than the generation that `map` lists for the shard.
     pub(crate) generation: u64,
     pub(crate) map: Arc<ShardMap>,
 }

@@ -125,7 +125,8 @@ impl Sequencer {
             return;
         }
         if is_empty {
-            // These batches have no effects and serve only as barriers. They count as durable once all earlier records are durable.
+            // These batches have no effects; their cores sent them only to wait for earlier writes. The batches count as durable once all
+            // earlier records are durable.
             let batches = core::mem::take(&mut self.pending.batches);
             match self.appended.back_mut() {
                 Some((_, group)) => group.batches.extend(batches),

@@ -1,10 +1,10 @@
 //! The sequencer's side of snapshots. Only one snapshot is written at a time.
 //!
-//! A transaction that borrows all stores starts the copy on every core. It also sends the sequencer a marker that fixes the snapshot's
-//! point, which is the position in the log up to which the snapshot includes all writes. The cores then send their data in chunks, which
-//! are written to one file. Each chunk uses up one unit of the core's credit, and the sequencer grants new credit when the disk can accept
-//! more. When all chunks have arrived and the log is durable up to the point, the snapshot is committed and replaces the log up to that
-//! point. If anything fails, the previous snapshot stays.
+//! A snapshot begins with a transaction on all stores, which makes every core start copying its data. The transaction also sends the
+//! sequencer a marker that fixes the snapshot's point, which is the position in the log up to which the snapshot includes all writes. The
+//! cores then send their data in chunks, which are written to one file. Each chunk uses up one unit of the core's credit, and the sequencer
+//! grants new credit when the disk can accept more. When all chunks have arrived and the log is durable up to the point, the snapshot is
+//! committed and replaces the log up to that point. If anything fails, the previous snapshot stays.
 
 use crate::config::{Config, Durability};
 use crate::log::SEQUENCER;
@@ -38,7 +38,7 @@ pub(crate) struct Snapshots {
     pub(crate) log_bytes: u64,
     bytes: u64,
     committed: u64,
-    /// During shutdown, the number of cores that have finished draining.
+    /// During shutdown, the number of cores that have drained, which means that their clients have no more requests.
     drained: u16,
     /// Whether a graceful shutdown must write a snapshot. That is necessary if the node has a data directory but does not log its writes.
     saves_at_stop: bool,
@@ -48,8 +48,8 @@ pub(crate) struct Snapshots {
 #[derive(Debug, Default)]
 struct Current {
     began_at: Instant,
-    /// The core and the waiter that requested the snapshot. The reply is sent only after the snapshot's point is fixed, so the snapshot
-    /// contains none of the client's later writes.
+    /// The client that requested the snapshot, given as its core and an ID on that core. The reply is sent only after the snapshot's point
+    /// is fixed, so the snapshot contains none of the client's later writes.
     requested_by: Option<(CoreId, u64)>,
     /// The process exits after this snapshot.
     is_last: bool,
@@ -172,7 +172,7 @@ impl Snapshots {
         match point {
             Ok(position) => {
                 current.point = Some((position, self.log_bytes));
-                // This discards the parts of a snapshot that was replaced.
+                // If this snapshot replaces an unfinished one (see `stop`), discard the parts that were already written.
                 cx.abort_snapshot();
                 cx.write_snapshot(&record::snapshot_start(number));
                 self.report_start(cx);

@@ -66,8 +66,8 @@ impl fmt::Display for Endpoint {
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Member {
     pub(crate) node: u16,
-    /// A random number that identifies the member's data directory. A node that has lost its data gets a new number, and so becomes a new
-    /// member.
+    /// A random number that identifies the member's data directory. A node that has lost its data gets a new value here, and so becomes a
+    /// new member.
     pub(crate) disk: u64,
     pub(crate) endpoint: Endpoint,
     /// The member is being removed. It stays in the member list until it has left the Raft group, because committing its removal from the

@@ -43,7 +43,7 @@ pub struct MemberView {
     /// Whether connections to the member are made without TLS, because either the member or this node is known not to offer TLS.
     pub is_plain: bool,
     pub is_disk_full: bool,
-    /// The member's checksum differed from this node's in the last comparison.
+    /// The checksums of the member's data and of this node's data differed in the last periodic comparison.
     pub has_different_data: bool,
     /// A description of each option in which the member differs from this node.
     pub different_options: Vec<String>,
@@ -112,7 +112,7 @@ impl View {
     }
 
     /// Returns the leader to which clients may be directed. Returns `None` if this node has lost its links to the leader, or is itself the
-    /// leader and has lost its links to the majority. In both cases, Raft still reports that leader for one election timeout.
+    /// leader and has lost its links to the majority. In both cases, the field `leader` still names that leader for one election timeout.
     pub(crate) fn reachable_leader(&self) -> Option<&MemberView> {
         // A member that is leaving may still vote.
         let is_leaving = |member: &&MemberView| member.standing == Standing::Leaving && member.is_reachable;

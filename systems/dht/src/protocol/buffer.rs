@@ -13,7 +13,8 @@ pub(crate) struct Buffer {
     /// The unwritten parts of long replies. Each has the index of the marker blob that holds its place (see `Marked`), and the vector is
     /// sorted by that index.
     continuations: Vec<(usize, Continuation)>,
-    /// The sum of the [charges](Continuation::charge) of all continuations.
+    /// The sum of the [charges](Continuation::charge) of all continuations. A charge is the number of bytes that a continuation counts
+    /// towards the limits on unread replies.
     charges: usize,
 }
 

@@ -172,7 +172,7 @@ impl<'a> Reply<'a> {
         self.resp().bulk_end();
     }
 
-    /// Returns the output for the first step of a reply that may be long.
+    /// A long reply is written in steps of bounded size. Returns the output for the first step.
     #[inline]
     pub(crate) fn first_step(&mut self) -> Output<'_> {
         Output::new(&mut self.buffer.bytes, self.format.version())

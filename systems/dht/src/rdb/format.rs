@@ -61,7 +61,7 @@ pub(crate) mod opcode {
     pub(crate) const END: u8 = 0xff;
 }
 
-/// The kinds of node in a list: one large element, or a listpack.
+/// Redis stores a list as a chain of nodes. A plain node holds one large element, and a packed node holds a listpack.
 pub(crate) const PLAIN_NODE: u64 = 1;
 pub(crate) const PACKED_NODE: u64 = 2;
 

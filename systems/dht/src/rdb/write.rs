@@ -65,7 +65,7 @@ pub(crate) fn write_entry(entry: &Entry<'_>, into: &mut Vec<u8>) {
     });
 }
 
-/// Writes the same bytes as [`write_entry`] in bounded steps.
+/// Writes the same bytes as [`write_entry`], but in bounded steps, so that a large key does not stall the core.
 pub(crate) struct LargeKeyWriter {
     key: Arc<LargeKey>,
     output: Arc<StepOutput>,

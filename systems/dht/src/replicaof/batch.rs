@@ -1,4 +1,5 @@
-//! Applies a batch of the primary's keys or commands to the stores of all cores.
+//! Applies a batch of keys or commands to the stores of all cores. The batch comes from the primary, which is the Redis server that this
+//! node follows with REPLICAOF.
 //!
 //! No key expires while a batch is applied, because a command that arrives late must find the same keys that it found on the primary. The
 //! primary sends only commands that have succeeded, so an error here means that this node's copy would differ from the primary. Any error
@@ -163,8 +164,8 @@ impl Applier<'_> {
         self.upstream.contents = Contents::Partial;
     }
 
-    /// Fails if the copy exceeds `maxmemory` under `noeviction`, because no write would fit after a promotion. Under any other policy, the
-    /// copy may exceed the limit until the promotion, as on a Redis replica.
+    /// Fails if the copy exceeds `maxmemory` under `noeviction`, because no write would fit after this node's promotion to a primary. Under
+    /// any other policy, the copy may exceed the limit until the promotion, as on a Redis replica.
     fn check_memory(&mut self, memory: u64) -> Result<(), String> {
         if (1..memory).contains(&self.limits.memory_max) {
             if self.limits.policy == EvictionPolicy::NoEviction {
@@ -215,7 +216,7 @@ impl Applier<'_> {
                 self.keyspace.remove(self.keyspace.key(key).in_database(self.database(database)?));
                 self.call(&words[..3])?;
             }
-            // Redis 8 accepts a payload without a checksum.
+            // Redis 8 accepts a payload whose checksum is zero. Our RESTORE does not, so fill in the real checksum.
             [_, _, _, [body @ .., 0, 0, 0, 0, 0, 0, 0, 0], ..] if is("RESTORE") => {
                 let payload = [body, &crc64(0, body).to_le_bytes()].concat();
                 self.call(&[&words[..3], &[&payload], &words[4..]].concat())?;

@@ -1,4 +1,5 @@
-//! Decodes the bytes from the primary: the replies of the handshake, the snapshot, and the stream of commands.
+//! Decodes the bytes from the primary (the Redis server that this node follows with REPLICAOF): the replies of the handshake, the snapshot,
+//! and the stream of commands.
 
 use super::batch::{Work, check_database, check_lengths, command_reader, quoted};
 use crate::config::Limits;
@@ -80,7 +81,8 @@ struct Commands {
 }
 
 impl Decoder {
-    /// `options` is the number of REPLCONF requests after the login, and `position` is the position of the stored copy.
+    /// `options` is the number of REPLCONF requests after the login, and `position` is the point in the primary's stream that this node's
+    /// data have reached.
     pub(super) fn new(options: usize, position: Option<Position>) -> Self {
         Self { buffer: Vec::new(), start: 0, needed: 0, phase: Phase::Login { options }, position }
     }

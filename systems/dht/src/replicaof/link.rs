@@ -1,4 +1,5 @@
-//! One connection to the primary: its handshake, its acknowledgements, its timeouts and its back-pressure.
+//! One connection to the primary (the Redis server that this node follows with REPLICAOF): its handshake, its acknowledgements, its
+//! timeouts and its back-pressure.
 
 use super::batch::Work;
 use super::decoder::{Decoder, Fault, Step};

@@ -57,7 +57,7 @@ impl Replica {
     }
 
     /// Replaces a cluster that has lost its majority with a new cluster whose only member is this node. The node logs a new membership
-    /// record and restarts once that record is durable, and its recovery then applies all entries of the old cluster.
+    /// record and restarts once that record is durable. While reloading its log, the node then applies all entries of the old cluster.
     fn recover(&mut self, cx: &mut impl DhtContext) -> Result<(), String> {
         if self.group.leader().is_some() || self.leadership.is_some() {
             return Err("the cluster has a leader, so it needs no recovery".to_owned());

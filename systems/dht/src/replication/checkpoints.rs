@@ -1,9 +1,10 @@
-//! Fixes the point of a snapshot on a replicated node. The point is the moment at which the snapshot captures the data. Besides the data,
-//! the snapshot stores the node's membership and the state of the Raft group.
+//! Fixes (determines) the point of a snapshot on a replicated node. The point is the moment at which the snapshot captures the data.
+//! Besides the data, the snapshot stores the node's membership and the state of the Raft group.
 //!
 //! On the leader, a transaction on all stores fixes the point, as on a node without a cluster. On a follower, the point is a position in
-//! the sequence of directives. A new leader that has not committed an entry yet uses the follower's method. It cannot wait for its first
-//! commit, because that commit may be impossible until a follower has received a snapshot from this leader.
+//! the sequence of directives (the instructions that the replica sends to all cores). A new leader that has not committed an entry yet uses
+//! the follower's method. It cannot wait for its first commit, because that commit may be impossible until a follower has received a
+//! snapshot from this leader.
 
 use super::{PIECE_MAX, Replica};
 use crate::log::record;
@@ -14,7 +15,8 @@ use crate::replication::directive::Directive;
 #[derive(Clone, Copy, Debug)]
 pub(super) enum SnapshotPoint {
     None,
-    /// A follower waits until it has read the last piece of the current record, so that the snapshot need not include a partial record.
+    /// A long log record arrives in pieces. A follower waits until it has read the last piece of the current record, so that the snapshot
+    /// need not include a partial record.
     Wanted {
         number: u64,
         is_urgent: bool,
@@ -65,7 +67,7 @@ impl Replica {
         self.point = SnapshotPoint::Unconfirmed { index: self.entries.membership.checkpoint.data_index };
     }
 
-    /// Starts the snapshot's file. The Raft group must have no pending effects, which means that `drive` must have handled them all.
+    /// Starts the snapshot's file. `drive` must have handled all pending output of the Raft group.
     fn write_point(&mut self, number: u64, cx: &mut impl DhtContext) {
         let position = cx.append_record(record::EMPTY);
         self.snapshots.on_point(number, Ok(position), cx);
@@ -79,7 +81,8 @@ impl Replica {
         match self.point {
             _ if self.has_ended => return,
             SnapshotPoint::Wanted { number, is_urgent } => self.fix_follower_point(number, is_urgent, cx),
-            // If this node loses the leadership before the entries are committed, it restarts.
+            // If this node loses the leadership before the entries are committed, it restarts. The entries applied up to `index` are
+            // therefore those in the snapshot, and not another leader's.
             SnapshotPoint::Unconfirmed { index } if index <= self.group.applied() => {
                 self.point = SnapshotPoint::None;
                 self.snapshots.set_confirmed(true, cx);

@@ -10,13 +10,13 @@ pub(crate) const STALENESS_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
 pub(crate) enum Directive {
-    /// Apply committed effects. The cluster's clock has reached `time`.
+    /// Apply committed effects. The cluster's clock, which follows the leader's timestamps in the log entries, has reached `time`.
     Apply { effects: Arc<[u8]>, time: WallTime },
     /// Remove all data, because a snapshot follows.
     Clear,
     /// On a follower, begin copying the data into a snapshot.
     BeginSnapshot { number: u64, is_urgent: bool },
-    /// Begin a checksum on a follower.
+    /// On a follower, begin computing a checksum of the data, leaving out the keys that expire before `cutoff`.
     BeginCheck { cutoff: WallTime },
     /// Until this time, the data are recent enough for clients that have sent READONLY.
     Fresh { until: Instant },

@@ -64,8 +64,8 @@ impl Replica {
                     self.abandon_handover(cx);
                 }
             }
-            // The transfer is over, but this node may still be the leader. The successor may receive the transfer request late, and can
-            // then be elected even during this node's lease. So this node must step down, and must not serve again in this term.
+            // If the transfer has timed out, this node is still the leader. However, the successor may receive the transfer request late,
+            // and can then be elected even during this node's lease. So this node must step down, and must not serve again in this term.
             Some(Handover::Transferring) if !self.group.is_transferring() => {
                 if self.group.role() == consensus::Role::Leader {
                     self.inform("the successor has not taken over in time, so an election follows");

@@ -14,8 +14,8 @@ use consensus::SnapshotPosition;
 use core::time::Duration;
 use machine::{ConnId, LogPosition, NodeId, StorageEvent};
 
-/// Receiving a snapshot clears the data, but a read that began under a lease might still be running. The node therefore declines snapshots
-/// until this long after its last lease has ended.
+/// Receiving a snapshot clears the data, but a read that began under a lease (the right to answer reads locally) might still be running.
+/// The node therefore declines snapshots until this long after its last lease has ended.
 const READ_TIME: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]

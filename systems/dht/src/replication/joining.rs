@@ -20,7 +20,7 @@ use machine::{Address, ConnId};
 use std::collections::BTreeSet;
 
 /// The only member of a cluster waits for this many ticks after start-up before it serves, in case another cluster expects a member at its
-/// address. The nodes of such a cluster redial a refused address within this time.
+/// address. The nodes of such a cluster retry a refused connection within this time.
 const CLAIM_TICKS: u64 = 7;
 /// A node waits for this many ticks before it creates a cluster. This is long enough for another node to redial, even if that node's last
 /// dial went unanswered because this machine was down.
@@ -44,7 +44,7 @@ pub(super) struct Joining {
     pub(super) seeds: Vec<Address>,
     /// The newest member list received from another node of the cluster that this node belongs to or is joining.
     seen: MemberList,
-    /// Whether the node has data from before it was replicated.
+    /// Whether the node has data from an earlier run without replication.
     pub(super) has_data: bool,
     ticks: u64,
     /// The tick at which this node creates a cluster, if it has no cluster and was started without `--join`.
@@ -151,7 +151,7 @@ impl Replica {
     }
 
     pub(super) fn new_cluster(&self, predecessor: Option<u64>, cx: &impl DhtContext) -> Membership {
-        // This run of the process may also have created the predecessor, whose ID must not be used again.
+        // This run of the process may also have created `predecessor`, the cluster that is being replaced, whose ID must not be used again.
         let cluster = self.new_cluster_id(cx).wrapping_add(predecessor.unwrap_or(0));
         let disk = self.entries.membership.disk;
         let member_list = MemberList::of_new_cluster(cluster, predecessor, disk, self.links.endpoint.clone());
@@ -456,7 +456,7 @@ impl Replica {
         if self.member_list().is_empty() && self.joining.seeds.contains(peer) {
             return self.fail(&format!("cannot join the cluster through its link address {peer}: {why}"), cx);
         }
-        // The port is left out, because the source port of an accepted link differs each time and would make every warning look new.
+        // The port is left out, because the source port of an incoming link differs each time and would make every warning look new.
         let host = if let Address::Ip(at) = peer { at.ip().to_string() } else { peer.to_string() };
         self.warn_once(format!("a link with {host} was refused: {why}"));
     }

@@ -1,4 +1,4 @@
-//! The leader's part of the log. It turns the batches of all cores into entries, and reports which batches are committed.
+//! The leader's part of the log. It turns the batches of all cores into Raft entries, and reports which batches are committed.
 
 use super::{PIECE_MAX, Replica};
 use crate::log::record::{self, RecordWriter};
@@ -76,7 +76,7 @@ impl Leadership {
 
     fn add(&mut self, core: CoreId, number: u64, effects: &[u8], cx: &mut impl DhtContext) {
         self.record.add(effects);
-        // A batch without effects is a barrier. It counts as committed once all earlier effects are.
+        // A batch without effects is sent only to wait for earlier writes. It counts as committed once all earlier effects are.
         let last_entry = self
             .queued
             .back_mut()
@@ -106,8 +106,8 @@ impl Replica {
         self.leadership = Some(Leadership { term, ..Leadership::default() });
         self.publish_view(cx);
         self.let_cores_lead();
-        // If the previous leader left a record incomplete, propose an empty entry. Any entry of this term lets all nodes discard the pieces
-        // of that record.
+        // If the previous leader replicated only some pieces of a split record, propose an empty entry. Any entry of this term lets all
+        // nodes discard the pieces of that record.
         if self.entries.is_inside_record()
             && self.group.propose(cx.now(), replicated::entry(cx.wall_time(), record::EMPTY)).is_ok()
         {

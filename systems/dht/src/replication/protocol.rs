@@ -93,7 +93,8 @@ pub(super) struct Status {
     pub(super) applied: u64,
     /// The term and the index of the last entry in the sender's log.
     pub(super) log_end: (u64, u64),
-    /// The cutoff that identifies the sender's last complete check, and the sender's checksum in that check.
+    /// The nodes periodically compare checksums of their data. This is the timestamp that identifies the sender's last complete check,
+    /// followed by the sender's checksum.
     pub(super) checksum: Option<(u64, u64)>,
 }
 

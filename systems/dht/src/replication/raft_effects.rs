@@ -1,4 +1,5 @@
-//! Passes messages to the Raft group, and carries out its effects.
+//! Passes messages to the Raft group, and carries out the actions that the group requests. These actions (`consensus::Effect`) are distinct
+//! from the effects that change the data of dht.
 
 use super::Replica;
 use crate::log::replicated::{self, Committed};
@@ -87,7 +88,7 @@ impl Replica {
         }
     }
 
-    /// Makes the cores apply effects, and advance their clocks to the time of the last entry.
+    /// Makes the cores apply changes to the data, and advance their clocks to the time of the last entry.
     pub(super) fn apply_effects(&mut self, effects: &[u8]) {
         self.directives.push(Directive::Apply { effects: effects.into(), time: self.cluster_time() });
     }

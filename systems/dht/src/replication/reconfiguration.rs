@@ -93,9 +93,9 @@ impl Replica {
                 .iter_mut()
                 .find(|member| member.endpoint == endpoint && !member.is_leaving)
             {
-                // The newcomer has not seen the member at its address yet, so its request may be stale. It may come from a process that ran
-                // at this address before the member did, and whose link has not timed out yet. Ignoring the request is safe, because a
-                // process that is still running repeats its request when it learns of the member.
+                // The newcomer has not yet seen a member list that includes `old`, so its request may be stale. The request may come from a
+                // process that ran at this address before `old` did, and whose link has not timed out yet. Ignoring the request is safe,
+                // because a process that is still running repeats its request when it learns of `old`.
                 Some(old) if old.node > last_node_seen => continue,
                 Some(old) if old.node == self.me() || self.links.to(old.node).is_some() => {
                     let why = format!("node {} is still reachable there", old.node);

@@ -30,7 +30,8 @@ use states::States;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// A follower normally learns about the other shards from its leader. After this many ticks without a leader, it contacts them itself.
+/// A follower normally learns about the other shards from its leader. After this many ticks (of 100 ms) without a leader, the follower
+/// contacts the other shards itself.
 const LEADERLESS_TICKS: u64 = 10;
 
 /// An event that the service of core 0 must handle. The service takes all events in every turn.
@@ -65,8 +66,8 @@ pub(super) struct Shards {
     own: Option<ShardId>,
     /// The generation of this node's Raft group. It grows whenever `dht cluster recover` replaces the group.
     generation: u64,
-    /// The newest shard map that this node knows. The coordinator, which is the shard that decides changes to the map, has committed it,
-    /// but this node's log may not have it yet.
+    /// The newest shard map that this node knows. The coordinator, which is the shard that decides changes to the map, has committed this
+    /// map, but this node's log may not have it yet.
     map: Option<Arc<ShardMap>>,
     /// The tick until which this node waits for a map that it has requested.
     awaits_map_until: u64,
@@ -167,7 +168,8 @@ impl Replica {
     }
 
     pub(super) fn tick_shards(&mut self, cx: &mut impl DhtContext) {
-        // Use the view instead of Raft's leader, because Raft never forgets the leader on a node that has not received its first snapshot.
+        // Use `reachable_leader` instead of `self.group.leader()`, because Raft never forgets the leader on a node that has not received
+        // its first snapshot.
         let is_leaderless = self.published.reachable_leader().is_none() && !self.member_list().is_empty();
         self.shards.leaderless_ticks = if is_leaderless { self.shards.leaderless_ticks + 1 } else { 0 };
         self.shards.ticks += 1;

@@ -80,8 +80,8 @@ impl Replica {
     }
 
     /// Resolves a deadlock. A snapshot is complete only when the writes in it are committed, but committing them may require a voter that
-    /// is waiting for that same snapshot. In that case the leader steps down. It then discards the uncommitted writes from memory, is
-    /// elected again, and sends a snapshot of the committed data.
+    /// is waiting for that same snapshot. In that case the leader steps down. It then restarts to discard the uncommitted writes from
+    /// memory, is elected again, and sends a snapshot of the committed data.
     fn step_down_if_stuck(&mut self, cx: &mut impl DhtContext) {
         let Some(leadership) = &self.leadership else { return };
         let awaits_commit = matches!(self.point, SnapshotPoint::Unconfirmed { .. })

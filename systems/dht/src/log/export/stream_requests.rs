@@ -12,8 +12,8 @@ type Visit<'a> = dyn FnMut(&[&[u8]]) -> bool + 'a;
 
 /// Produces the requests for one stream, whose key must not exist.
 ///
-/// First describe the groups, then write the entries in the order of their IDs, and then finish. The methods that take `visit` call it with
-/// the words of each request. They stop and return false as soon as `visit` returns false.
+/// First call `add_group` and `add_pending`, then `write_entry` in the order of the IDs, and then `finish`. The methods that take `visit`
+/// call it with the words of each request. They stop and return false as soon as `visit` returns false.
 #[derive(Debug)]
 pub struct StreamRequests {
     key: Vec<u8>,

@@ -51,7 +51,7 @@ pub(crate) fn translate<'a>(words: &'a [&'a [u8]]) -> Translation<'a> {
         (b"HPEXPIREAT", [_, _, options @ ..]) => {
             with_one_condition(&words[..3], options).unwrap_or(Translation::Same)
         }
-        // Redis 7.0 accepts this count, and removes all matches.
+        // Redis 7.0 accepts the count `i64::MIN` and removes all matches, as it does for the count 0.
         (b"LREM", [key, b"-9223372036854775808", element]) => {
             Translation::Words(vec![words[0], key, b"0", element])
         }
@@ -96,8 +96,8 @@ fn without_newer_options<'a>(words: &[&'a [u8]]) -> Translation<'a> {
             // Redis logs approximate trimming (`~`) as exact trimming (`=`), and ignores the LIMIT option when it replays the command.
             _ if is("LIMIT") && kept.contains(&&b"="[..]) => (2, false),
             _ if is("LIMIT") => (2, true),
-            // When Redis adds an entry, it logs the actual ID in place of `*`. A logged `*` therefore marks a duplicate message, which
-            // added nothing.
+            // When Redis adds an entry, it logs the actual ID in place of `*`. A logged `*` after IDMP or IDMPAUTO therefore marks a
+            // duplicate message, which added nothing.
             _ if has_producer && is("*") => return Translation::Nothing,
             _ => break,
         };

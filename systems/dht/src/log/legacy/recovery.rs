@@ -1,11 +1,11 @@
 //! Recovery of log formats 1 and 2. A core rebuilds its tables from the snapshots and logs of all cores, because the number of cores may
 //! have changed. It reads everything, but applies only the changes that concern its own slots.
 //!
-//! A transaction is committed only if all its parts are found, or if a snapshot includes it. Until that is known, the previous values of
-//! its keys are kept so that the transaction can be undone. If a committed change to the same key follows, the key keeps that later value.
-//! With `sync` durability, this is correct because no command could use the key before all parts of the transaction were durable. With
-//! `batch` durability, the last change wins. Several incomplete transactions may also have changed one key under `batch`, and they are
-//! undone in reverse order.
+//! Each core that took part in a transaction has logged its own part. The transaction is committed only if all parts are found, or if a
+//! snapshot includes it. Until that is known, the previous values of its keys are kept so that the transaction can be undone. If a
+//! committed change to the same key follows, the key keeps that later value. With `sync` durability, this is correct because no command
+//! could use the key before all parts of the transaction were durable. With `batch` durability, the last change wins. Several incomplete
+//! transactions may also have changed one key under `batch`, and they are undone in reverse order.
 
 use crate::config::DATABASES;
 use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases, visit_slot};

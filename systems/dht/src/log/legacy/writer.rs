@@ -4,7 +4,7 @@ use crate::log::legacy::record::*;
 use machine::{CoreId, WallTime};
 use state::Slot;
 
-/// The size of a part's header, in bytes.
+/// The size in bytes of the header of a `PART` entry, which holds one core's part of a transaction.
 const PART_HEAD: usize = 1 + 8 + 2 + 8 + 2 + 2 + 4;
 
 /// Writes entries.

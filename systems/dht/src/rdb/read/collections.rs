@@ -190,7 +190,8 @@ fn hash(fields: Strings, expiries: Vec<Option<i64>>) -> Result<Decoded<'static>>
     Ok(Decoded::Hash(fields, expiries))
 }
 
-/// Skips an array, which consists of a count, an optional insert position, and then an index, a tag and a value for each element.
+/// Skips a value of Redis's array type, which dht does not support. The value consists of a count, an optional insert position, and then an
+/// index, a tag and a value for each element.
 fn skip_array<'a>(input: &mut Input<'a>) -> Result<Decoded<'a>> {
     let count = input.length()?;
     if input.length()? != 0 {
@@ -207,7 +208,8 @@ fn skip_array<'a>(input: &mut Input<'a>) -> Result<Decoded<'a>> {
     Ok(Decoded::Unsupported("arrays".to_owned()))
 }
 
-/// Skips the value of a module. The value begins with the name of the module type (nine characters of six bits each) and a ten-bit version.
+/// Skips a value whose type is defined by a Redis module. The value begins with the name of the module type (nine characters of six bits
+/// each) and a ten-bit version.
 fn skip_module_value<'a>(input: &mut Input<'a>) -> Result<Decoded<'a>> {
     const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let id = input.length()?;

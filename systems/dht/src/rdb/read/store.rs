@@ -1,4 +1,4 @@
-//! Stores a decoded value through the editors of the keyspace, so it is logged and accounted for like any other change.
+//! Stores a decoded value through the ordinary methods of `Keyspace`, so that the change is logged and the value's memory is counted.
 
 use super::value::{Decoded, DecodedStream};
 use crate::keyspace::streams::StreamEditor;

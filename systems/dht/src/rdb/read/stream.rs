@@ -12,9 +12,9 @@ use crate::values::stream::{Activity, Counters, Delivery, Id, Position};
 use core::ops::Range;
 use std::collections::BTreeMap;
 
-/// A stream is stored in nodes, and the entries of a node can share one list of field names. A node is refused if these names, counted once
-/// for each entry, exceed this many times the node's size. Redis puts at most 100 entries in a node by default, so ordinary nodes stay
-/// below the limit. Without a limit, a short payload could describe terabytes.
+/// A stream is stored in blocks called nodes, and the entries of a node can share one list of field names. A node is refused if these
+/// names, counted once for each entry, exceed this many times the node's size. Redis puts at most 100 entries in a node by default, so
+/// ordinary nodes stay below the limit. Without a limit, a short payload could describe terabytes.
 const REPETITION_MAX: usize = 256;
 
 pub(super) fn read_stream(input: &mut Input<'_>, value_type: u8) -> Result<Decoded<'static>> {

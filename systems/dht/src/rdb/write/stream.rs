@@ -1,4 +1,4 @@
-//! Writes a stream: its entries in nodes, its counters, and its consumer groups.
+//! Writes a stream: its entries in blocks called nodes, its counters, and its consumer groups.
 //!
 //! The format is that of Redis 7.0, so that every later server reads it. That format lacks only the time of each consumer's last successful
 //! read. A server that loads the stream uses the time of the last attempted read instead.

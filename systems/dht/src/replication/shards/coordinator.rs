@@ -15,14 +15,15 @@ use machine::ConnId;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// A shard without keys counts as abandoned if it has had no leader for this many ticks, plus [`ABANDONED_ELECTIONS`] election timeouts.
+/// A shard without keys counts as abandoned if it has had no leader for this many ticks (of 100 ms), plus [`ABANDONED_ELECTIONS`] election
+/// timeouts.
 const ABANDONED_TICKS: u64 = 30;
 const ABANDONED_ELECTIONS: u32 = 8;
 /// Every node stores every map, so a change costs more in a larger cluster. The minimum interval between maps that record progress or
 /// changed members is therefore one tick, plus one tick for every `SHARDS_PER_TICK` shards.
 const SHARDS_PER_TICK: usize = 10;
-/// A recovered coordinator skips this many epochs, because an unreachable node may still have a newer map from before the recovery. The
-/// jump ensures that the recovered coordinator's maps replace that map.
+/// A coordinator that was recovered with `dht cluster recover` skips this many epochs (version numbers of the map), because an unreachable
+/// node may still have a newer map from before the recovery. The jump ensures that the recovered coordinator's maps replace that map.
 const RECOVERY_EPOCHS: u64 = 1_000_000;
 
 /// The state that a leader keeps for one term.
@@ -191,8 +192,8 @@ impl Replica {
         }
     }
 
-    /// Handles a new node's application to found a shard. The shard is added unless a shard with the same name exists. If the existing
-    /// shard has never had slots and is abandoned, it is replaced, because its founder may never return.
+    /// Handles a new node's request to create a shard. The shard is added unless a shard with the same name exists. If the existing
+    /// shard has never had slots and is abandoned, it is replaced, because the node that created it may never return.
     fn register(
         &self,
         application: &Application,

@@ -2,9 +2,9 @@
 //!
 //! A new node gets the shard map from a node in its `--join`. It then dials the members of its shard and of the coordinator, which is the
 //! shard that decides changes to the map. If the node finds its shard's leader, it [joins](crate::replication::joining) that leader's
-//! group. While it searches, the node also sends the coordinator an application to found the shard. The coordinator accepts one founder for
-//! each name. Each application contains a random ID for the new Raft group, and the node founds the shard only when the map lists that ID.
-//! The ID is different after every start, so a node that has lost its disk never founds its shard a second time.
+//! group. While it searches, the node also sends the coordinator an `Application`, which is a request to found the shard. The coordinator
+//! accepts one founder for each name. Each application contains a random ID for the new Raft group, and the node founds the shard only when
+//! the map lists that ID. The ID is different after every start, so a node that has lost its disk never founds its shard a second time.
 
 use super::mesh::ShardLink;
 use super::protocol::{Application, Identity};
@@ -74,7 +74,7 @@ impl Replica {
         self.is_seed(link) || (self.is_claimed_by_shard() && link.greeting.expected.is_some())
     }
 
-    /// Returns the linked nodes of this cluster that know their shards.
+    /// Returns the nodes of this cluster that have a link to this node and have reported which shard they belong to.
     fn linked_nodes(&self) -> impl Iterator<Item = (&ShardLink, &Identity)> {
         self.shards
             .mesh

@@ -1,7 +1,7 @@
 //! Distributes the shard map among the nodes, and stores it in this shard's log.
 //!
-//! The coordinator sends each new map to all leaders. Nodes also announce the versions of their maps, so a node that has missed a map can
-//! request it from any other node.
+//! The coordinator, which is the shard that decides changes to the map, sends each new map to the leaders of all shards. Nodes also
+//! announce the versions of their maps, so a node that has missed a map can request it from any other node.
 
 use super::ShardEvent;
 use super::mesh::ShardLink;
@@ -17,8 +17,8 @@ use crate::shard_map::{DEFAULT_NAME, ShardId, ShardMap, Usage};
 use machine::ConnId;
 use std::sync::Arc;
 
-/// At this interval, in ticks, a leader checks whether the version of its map has changed, and if so sends the version to the other
-/// leaders.
+/// At this interval, in ticks of 100 ms, a leader checks whether the version of its map has changed, and if so sends the version to the
+/// other leaders.
 const VERSION_TICKS: u64 = 20;
 /// An unanswered request for a map is repeated after this many ticks.
 const REQUEST_TICKS: u64 = 5;
@@ -57,9 +57,9 @@ impl Replica {
         members.iter().find(|member| self.stored_map().is_none() && self.shard_name_of(member.node).is_none())
     }
 
-    /// Returns the name to use for a shard that has not stored a name yet. That is the founder's `--shard`, or else a `--shard` that all
-    /// members share. A name that only some members have is ignored, because the operator may have meant to move those nodes to a new
-    /// shard.
+    /// Returns the name to use for a shard that has not stored a name yet. That is the `--shard` of the shard's first member, or else a
+    /// `--shard` that all members share. A name that only some members have is ignored, because the operator may have meant to move those
+    /// nodes to a new shard.
     pub(super) fn proposed_name(&self) -> Option<&str> {
         let name_of = |node| self.shard_name_of(node).filter(|name| !name.is_empty());
         let is_shared =
@@ -232,7 +232,7 @@ impl Replica {
         }
     }
 
-    /// Returns the placement of a Raft group that replaces this node's group.
+    /// Returns the `Placement` for the new Raft group with which `dht cluster recover` replaces this node's group.
     pub(in crate::replication) fn recovered_placement(&self, cx: &impl DhtContext) -> Option<Placement> {
         self.shards.placement().map(|placement| placement.next_generation(cx.wall_time()))
     }

@@ -16,8 +16,8 @@ use peers::Peers;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// After losing its link to a higher-numbered shard, a leader waits for this many ticks before it dials that shard. The other shard's
-/// leader dials at once, so the lost link is usually replaced by one link instead of two.
+/// After losing its link to a higher-numbered shard, a leader waits for this many ticks (of 100 ms) before it dials that shard. The other
+/// shard's leader dials at once, so the lost link is usually replaced by one link instead of two.
 const DIAL_DELAY_TICKS: u64 = 3;
 
 /// For each shard, the link to the node with the most recent knowledge of that shard. That node is the shard's leader if this node has a

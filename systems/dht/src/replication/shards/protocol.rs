@@ -45,7 +45,8 @@ pub(super) enum NodeMessage {
     Version(MapVersion),
     WantMap,
     Map(Arc<ShardMap>),
-    /// The reason why the coordinator cannot accept the receiver's [`Application`] at the moment.
+    /// The reason why the coordinator (the shard that decides changes to the shard map) cannot accept the receiver's [`Application`] at the
+    /// moment.
     Refusal(String),
 }
 
@@ -77,7 +78,7 @@ pub(super) enum Hello {
     Member(Identity),
 }
 
-/// A request to found a shard.
+/// A new node's request to create a shard with itself as the first member.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(super) struct Application {
     pub(super) name: String,

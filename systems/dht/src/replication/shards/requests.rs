@@ -1,5 +1,5 @@
-//! Serves the operator's requests to change the shard map. The leader of the coordinator shard handles them one at a time. A request that
-//! changes the map is answered once the new map is committed.
+//! Serves the operator's requests to change the shard map. Only one shard, the coordinator, may change the map, and its leader handles the
+//! requests one at a time. A request that changes the map is answered once the new map is committed.
 
 use super::protocol::{Identity, LeaderMessage};
 use crate::message::{DhtContext, Message, QueryResult};
@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The maximum number of waiting requests. Further requests get TRYAGAIN.
 const REQUESTS_MAX: usize = 64;
-/// A request gets TRYAGAIN if its change could not be proposed within this many ticks.
+/// A request gets TRYAGAIN if its change could not be proposed within this many ticks (of 100 ms).
 const PATIENCE_TICKS: u64 = 30;
 const NOT_COORDINATING: &str = "TRYAGAIN the leader of the coordinator has changed";
 
@@ -41,7 +41,7 @@ enum Stage {
     /// The source shard of each planned move is counting the keys that would move. `missing` maps the number of each unanswered `CountKeys`
     /// message to the index of its move in the plan.
     Counting { plan: Plan, missing: BTreeMap<u64, usize> },
-    /// The reply is sent once the map has reached this epoch.
+    /// The reply is sent once the map's version number has reached `epoch`.
     Committing { epoch: u64, reply: Value },
 }
 
@@ -221,8 +221,9 @@ impl Replica {
     }
 }
 
-/// Handles a request that arrives while an operation is running. If the operation has the requested goal, returns the operation's remaining
-/// moves, and applies the requested rate unless the request is a dry run. Otherwise returns an error.
+/// Handles a request that arrives while an operation (a rebalance, or the drain of a shard) is moving slots. If the operation has the
+/// requested goal, returns the operation's remaining moves, and applies the requested rate unless the request is a dry run. Otherwise
+/// returns an error.
 fn attach(start: &Start, map: &mut ShardMap) -> Result<Plan, String> {
     let operation = map.operation.as_mut().expect("an operation is running");
     if operation.is_cancelled {

@@ -15,8 +15,8 @@ use machine::{ConnId, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// When this node has no link to a shard, it keeps using the shard's last known state for this many ticks, which is long enough to dial the
-/// shard's members. After that, the shard counts as disconnected.
+/// When this node has no link to a shard, it keeps using the shard's last known state for this many ticks (of 100 ms), which is long enough
+/// to dial the shard's members. After that, the shard counts as disconnected.
 const GRACE_TICKS: u64 = 8;
 /// The options that affect which keys a shard accepts, or how it treats them.
 const SHARED_OPTIONS: [&str; 6] =
