@@ -92,7 +92,8 @@ pub struct Dht {
     acl_log: AclLog,
     failed_logins: web::FailedLogins<LoginSource>,
     tls: TlsSetup,
-    /// These produce the Sentinel events. Plain clients and TLS clients are given different addresses, so each group has its own announcer.
+    /// The announcers produce Sentinel events such as `+switch-master`. Plain clients and TLS clients are given different addresses, so
+    /// each group has its own announcer.
     announcer: Announcer,
     tls_announcer: Announcer,
     started_at: Instant,
@@ -113,7 +114,7 @@ pub struct Dht {
     shutdown: Shutdown,
 }
 
-/// Listeners whose connections are not plain RESP.
+/// The listeners other than the main RESP listener.
 #[derive(Debug, Default)]
 struct Listeners {
     framed_text: Option<ListenerId>,
@@ -220,7 +221,7 @@ impl Service for Dht {
     fn on_open(&mut self, conn: ConnId, opened: Opened, cx: &mut impl Context<Message = Message>) {
         let (listener, from) = match opened {
             Opened::Accepted { listener, from, .. } => (Some(listener), from),
-            // This is a connection to another node. Its requests were already written when it was dialled, so nothing remains to be done.
+            // This core dialled the connection, and queued the first bytes to send at that time, so nothing remains to be done.
             Opened::Dialled => return,
             Opened::Pipe(..) => unreachable!("this service starts no processes"),
         };

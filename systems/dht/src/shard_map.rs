@@ -65,10 +65,11 @@ pub(crate) struct Shard {
 
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Usage {
-    /// No operation has involved the shard, so it cannot hold any keys.
+    /// No rebalance or drain has involved the shard, so it cannot hold any keys.
     New,
     Active,
-    /// The shard has been drained. It gets slots again only if the operator explicitly includes it in a rebalance.
+    /// A drain has moved all of the shard's slots to other shards. The shard gets slots again only if the operator explicitly includes it
+    /// in a rebalance.
     Drained,
 }
 

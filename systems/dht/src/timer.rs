@@ -36,7 +36,7 @@ pub(crate) enum Timer {
     PrimaryBatch,
     /// Ends CLIENT PAUSE.
     Pause,
-    /// Fires when a long script makes the server busy, and again when the script reaches its time limit.
+    /// Fires when a script has run for so long that other requests get BUSY errors, and again when the script reaches its time limit.
     LongScript,
     /// Drives the Raft group and the links to the other members.
     Replica,
@@ -54,7 +54,8 @@ pub(crate) enum Timer {
     JobReview,
     /// Wakes the core, so that it continues a migration of slots.
     Migration,
-    /// After slots have been closed for a migration, checks whether the transactions that began before then have ended.
+    /// Fires while slots that are moving to another shard accept no new requests. It checks whether the transactions that were already
+    /// running have ended.
     SlotDrain,
     /// Closes incoming pipes on which the other node has not sent its authentication token in time.
     OpeningPipes,

@@ -1,9 +1,9 @@
 //! Tracks whether a replicated node is the leader or a follower, and delays the requests that the node can neither execute nor forward at
 //! the moment.
 //!
-//! Such a request stays in its connection's input. It is [routed](super::routing) again when the view or the lease changes, and also on a
-//! timer with growing intervals. It is refused if the client has waited for too long, or if the node has been without a leader for too
-//! long.
+//! Such a request stays in its connection's input. It is [routed](super::routing) again when the node's view of the cluster changes, when
+//! the leader's lease changes, and on a timer with growing intervals. The request is refused if the client has waited for too long, or if
+//! the node has been without a leader for too long.
 
 use super::Dht;
 use super::dial_queue::DialQueue;
@@ -39,7 +39,7 @@ const LEADERLESS_GRACE_TENTHS: u32 = 8;
 #[derive(Debug, Default)]
 pub(super) struct Access {
     /// Whether the requests of the current event must be routed one by one. This is the case if this core has no lease, if the client has a
-    /// pipe to the leader, or if the node has not received the cluster's users yet.
+    /// pipe to the leader, or if the node has not received the cluster's ACL users yet.
     pub(super) needs_routing: bool,
     pub(super) token: Token,
     pub(super) dial_queue: DialQueue,
@@ -69,7 +69,8 @@ impl Dht {
         now.since(self.started_at) < START_UP_PATIENCE
     }
 
-    /// Whether a client that has waited since `since` may keep waiting. It gets more time while the dial queue is advancing.
+    /// Whether a client that has waited since `since` may keep waiting. The client gets more time as long as the queue of clients that wait
+    /// to open a pipe is advancing.
     pub(super) fn may_wait_for_pipe(&self, since: Instant, now: Instant) -> bool {
         let is_recent = |at: Instant| now.since(at) < self.patience();
         is_recent(since)
@@ -104,7 +105,7 @@ impl Dht {
         is_patient
     }
 
-    /// Whether this node is the leader, and this core has applied the entries of all earlier leaders.
+    /// Whether this node is the leader, and this core has applied the log entries of all earlier leaders.
     pub(super) fn has_leader_data(&self) -> bool {
         self.engine.replicated.as_ref().is_some_and(|state| state.term() != 0)
     }

@@ -1,9 +1,9 @@
 //! WAIT and WAITAOF. Without replication there are no replicas, so a client that asks for a replica's acknowledgement waits until its
 //! timeout.
 //!
-//! These commands are not read until the client's earlier requests have their replies. With `sync` durability, the client's writes are
-//! durable by then. With `batch` durability, their effects have been sent to the log, so it is enough to wait until this core's next batch
-//! is durable.
+//! These commands are not read until the client's earlier requests have their replies (except for WAIT without replication). With `sync`
+//! durability, the client's writes are durable by then. With `batch` durability, their effects have been sent to the log, so it is enough
+//! to wait until this core's next batch is durable.
 
 use super::Dht;
 use crate::clients::session::{Awaited, Session};

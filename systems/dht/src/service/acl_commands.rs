@@ -153,13 +153,13 @@ impl Dht {
     ) {
         let request = Request::internal(&COMMANDS[command], words, reply_to);
         // The client's next request must wait for this change. `submit` blocks the client, but if this command is part of an EXEC, the end
-        // of the EXEC unblocks it too early. The barrier holds the next request until all replies have arrived.
+        // of the EXEC unblocks it too early. `is_at_barrier` holds back the next request until all replies have arrived.
         session.is_at_barrier = true;
         self.submit(session, Transaction::for_command(&request, self.shard.core, self.engine.router(false)));
     }
 
     /// Warns if the users in the replicated data differ from the users in the configuration. The replicated users take precedence, which
-    /// would surprise an operator who has just edited the configuration. It is called after recovery.
+    /// would surprise an operator who has just edited the configuration. Call this function after recovery.
     pub(super) fn warn_of_overridden_users(&self) {
         const NAMES_MAX: usize = 10;
         let (Some(store), Some(warn), 0) = (self.engine.store(), self.config.warn, self.shard.core.0) else {

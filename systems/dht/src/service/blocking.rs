@@ -63,8 +63,8 @@ impl Dht {
         }
     }
 
-    /// Removes a waiter from the queues of this core's keys after its wait has ended. A key may currently be lent to a transaction, so the
-    /// removal is submitted as an internal command, which can wait for the key.
+    /// Removes a waiter from the queues of this core's keys after its wait has ended. A transaction may currently hold one of the keys, so
+    /// the removal is submitted as an internal command, which can wait for the key.
     pub(super) fn remove_waiter(&mut self, waiter: &Waiter) {
         let nobody =
             ReplyTo { conn: ConnId::from_bits(u64::MAX), ticket: Ticket(0), format: ReplyFormat::Silent };

@@ -1,5 +1,6 @@
-//! Connects the [broadcaster](crate::broadcast) of core 0 with the links to other shards and with the other cores. It also delays the
-//! requests of clients while this shard has not received the cluster's users.
+//! Connects the [broadcaster](crate::broadcast) of core 0 with the links to other shards and with the other cores. The broadcaster sends
+//! published messages, scripts, functions and ACL users to the other shards. This module also decides which requests must wait until this
+//! shard has received the cluster's ACL users.
 
 use super::Dht;
 use crate::broadcast::jobs::Work;
@@ -31,7 +32,8 @@ impl Dht {
             ShardEvent::Topology(topology) => broadcaster.on_topology(topology),
             ShardEvent::Up(shard) => broadcaster.on_link_up(*shard),
             ShardEvent::Down(shard) => broadcaster.on_link_down(*shard),
-            // Flush at once, so that the broadcaster can use the link's free buffer space before a migration fills it again.
+            // Flush at once, so that the broadcaster can use the link's free buffer space before a migration of slots fills the buffer
+            // again.
             ShardEvent::Writable => _ = broadcaster.flush(replica, cx),
             ShardEvent::Message { from, channel: Channel::Definitions, bytes } => {
                 broadcaster.on_definitions(*from, bytes)

@@ -50,8 +50,8 @@ impl Dht {
         }
     }
 
-    /// Handles the shipments that this core has addressed to itself, and sends its events. The caller must first return any session that
-    /// it has taken from `Clients`.
+    /// Handles the messages (`Shipment`s) that this core has addressed to itself, and sends the pending invalidations and pub/sub events.
+    /// The caller must first return any session that it has taken from `Clients`.
     #[inline]
     pub(super) fn deliver_own_shipments(&mut self, cx: &mut impl DhtContext) {
         self.refresh_users(cx);

@@ -1,4 +1,4 @@
-//! Limits the pipes that a follower opens at the same time.
+//! Limits the number of pipes that a follower opens at the same time.
 
 use crate::message::DhtContext;
 use machine::{ConnId, Instant};

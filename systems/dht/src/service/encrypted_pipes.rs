@@ -3,8 +3,8 @@
 //!
 //! The follower sends [`UPGRADE`] instead of the hello that begins an ordinary link. Only core 0 listens on the link port, so it
 //! distributes the pipes among the cores in round-robin order. The core that gets the pipe answers with `UPGRADE`, and both ends start TLS.
-//! The follower then sends its token, and a byte that is 1 if its client uses TLS. The connection becomes a session that begins with the
-//! [preamble](super::preamble).
+//! The follower then sends a token, which proves that it knows the cluster key. The next byte is 1 if the follower's client uses TLS. The
+//! connection becomes a session that begins with the [preamble](super::preamble).
 
 use super::Dht;
 use crate::clients::Port;
@@ -24,7 +24,7 @@ const OPENING_MAX: usize = 1024;
 /// The time that a pipe has to complete its handshake and send its token.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The accepted pipes that are not sessions yet.
+/// The incoming pipes that have not sent their token yet.
 #[derive(Debug, Default)]
 pub(super) struct OpeningPipes {
     /// The source address and the deadline of each pipe.
@@ -66,7 +66,7 @@ impl Dht {
         self.opening_pipes.evict(cx);
     }
 
-    /// Reads the token from a newly accepted pipe. Returns whether the pipe has become a session.
+    /// Reads the token from a new incoming pipe. Returns whether the pipe has become a session.
     pub(super) fn admit_pipe(
         &mut self,
         conn: ConnId,

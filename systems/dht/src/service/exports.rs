@@ -1,4 +1,5 @@
-//! SYNC on the client's core: it joins the parts of an export (see `execution/exports.rs`) into an RDB file.
+//! Executes SYNC on the client's core. Each core encodes its keys in parts (see `execution/exports.rs`), and this module joins the parts
+//! into one RDB file.
 //!
 //! The length of the file is not known in advance, so the reply has the form of Redis's diskless replication: `$EOF:`, a random mark and
 //! CRLF, then the file, and then the mark again. The cores are asked for parts in turn, and only while the connection has room.

@@ -1,4 +1,5 @@
-//! Handles the client commands that control [REPLICAOF](crate::replicaof), and unblocks waiting clients when this node becomes a replica.
+//! Handles the client commands that control [REPLICAOF](crate::replicaof), and unblocks waiting clients when this node becomes a replica of
+//! a Redis server.
 
 use super::Dht;
 use crate::clients::session::Session;

@@ -178,7 +178,7 @@ impl Dht {
             "AUTH",
             cx,
         )?;
-        // A pipe of framed text cannot repeat its preamble, so the new user needs a new pipe.
+        // A pipe that carries framed text can name its user to the leader only when it opens, so the new user needs a new pipe.
         self.clients.remove_pipe(session, cx);
         Ok(())
     }

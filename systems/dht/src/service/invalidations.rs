@@ -1,4 +1,4 @@
-//! Delivers invalidations to the tracking clients of this core, or to the clients to which they are redirected.
+//! Delivers the invalidation messages of CLIENT TRACKING to this core's clients, or to the targets that those clients chose with REDIRECT.
 //!
 //! An invalidation must not overtake the reply to the read that it invalidates, so it is written after all outstanding replies. Most
 //! outstanding replies have a reserved place in the client's output, which keeps that order. The reply to a blocking command, or to an EXEC
@@ -165,7 +165,7 @@ impl Dht {
         }
     }
 
-    /// Writes the postponed invalidations of the clients whose waits have ended without a reply from the engine.
+    /// Writes the postponed invalidations of the clients whose blocking commands have ended without a result, for example by a timeout.
     #[inline]
     pub(super) fn push_postponed_invalidations(&mut self, cx: &mut impl DhtContext) {
         if self.invalidations.postponed.is_empty() {

@@ -1,7 +1,7 @@
 //! Authenticates clients, enforces the rules of their users, and records denials.
 //!
 //! A request is checked on the client's core when it is read. EXEC checks queued commands again, and blocked commands are checked again
-//! when their user changes. The commands of a script are checked where the script runs.
+//! when the rules of their user change. The commands of a script are checked where the script runs.
 
 use super::Dht;
 use crate::acl::denial::{Denial, Reason};

@@ -2,7 +2,8 @@
 //! relays replies.
 //!
 //! Each client has its own link, so transactions, blocking commands and subscriptions need no special treatment on the leader. No request
-//! is sent before the leader has accepted the [preamble](super::preamble), so a link that fails to open can always be tried again.
+//! is sent before the leader has accepted the [preamble](super::preamble), which describes the client. A link that fails to open can
+//! therefore always be tried again.
 
 use super::Dht;
 use super::encrypted_pipes::UPGRADE;
@@ -123,8 +124,8 @@ impl Dht {
         }
     }
 
-    /// Asks the leader to end an opaque pipe, which is a pipe whose replies cannot be counted. The follower knows that all replies have
-    /// arrived only when such a pipe ends.
+    /// Asks the leader to end a pipe after its last reply. This is needed if the pipe is *opaque*, which means that its replies cannot be
+    /// matched to its requests by counting. Only the end of the pipe then shows that all replies have arrived.
     pub(super) fn request_end(&self, pipe: &mut Pipe, cx: &mut impl DhtContext) {
         let is_current = self.is_current(pipe);
         if let Some(link) = pipe.link.as_mut().filter(|link| is_current && link.phase == Phase::Open) {

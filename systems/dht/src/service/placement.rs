@@ -1,8 +1,8 @@
 //! Decides which shard executes a request.
 //!
 //! If this node cannot execute a request, a cluster client is redirected with MOVED, and the request of any other client is
-//! [forwarded](super::shard_requests). If the request was itself forwarded by another node, this node declines it instead, so a request is
-//! never passed along a chain of nodes.
+//! [forwarded](super::shard_requests). If the request was itself forwarded by another node, this node *declines* it instead: it replies
+//! with the owning shard, and the sender tries again there. A request is thus never passed along a chain of nodes.
 
 use super::Dht;
 use crate::clients::relay::{Target, WatchState};
@@ -110,7 +110,7 @@ impl Dht {
         let command = session.last_command;
         session.routing.follows_cluster_nodes &= command.is_some_and(|command| command.name == "cluster");
         // When another node sends a command to several shards, it follows the command with a request for a digest of the slots that each
-        // shard serves (see `cluster::gathering`). The barrier ensures that the digest is computed after the command has run.
+        // shard serves (see `cluster::gathering`). `is_at_barrier` delays the digest request until the command has run.
         session.is_at_barrier |= session.routing.entry_node.is_some()
             && session.is_pipelining()
             && command.and_then(Combination::of).is_some();

@@ -9,9 +9,9 @@
 //! `login` is the client's user name, a NUL, and the hash of its password. The leader checks the hash, because the users of a follower may
 //! be out of date. A follower that runs a version without ACLs sends only the name.
 //!
-//! A [pipe to a shard](crate::clients::relay) begins in the same way, but `member` is the disk ID of the node that opens the pipe. That
-//! node may not know the shard's current term, so the token of such a pipe does not depend on the term. Such a token never expires, so it
-//! is accepted only together with a password hash.
+//! A [pipe to a shard](crate::clients::relay) begins in the same way, but `member` is the opening node's *disk ID*, the random number that
+//! identifies its data directory. That node may not know the shard's current term, so the token of such a pipe does not depend on the term.
+//! Such a token never expires, so it is accepted only together with a password hash.
 
 use super::Dht;
 use crate::acl::user::{PasswordHash, User, hexadecimal};
@@ -192,7 +192,8 @@ impl Dht {
             return Err(REFUSED);
         }
         if usize::from(database) >= self.config.limits.databases as usize {
-            // The request that follows a repeated preamble must not run in the previous database. It gets this error instead.
+            // Close the pipe, so that the request after a repeated preamble does not run in the previous database. The follower takes this
+            // error as the reply to that request.
             session.is_closing = true;
             return Err("ERR DB index is out of range".into());
         }

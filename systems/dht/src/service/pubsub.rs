@@ -39,7 +39,7 @@ impl Dht {
         must_wait
     }
 
-    /// Records the changes of this core's subscriptions in the topic directory.
+    /// Reports the changes of this core's subscriptions to all cores, each of which keeps a copy of the subscriber counts.
     #[inline]
     pub(super) fn announce_topics(&mut self) {
         while let Some(change) = self.clients.take_topic_change() {

@@ -40,7 +40,7 @@ pub(super) struct PendingQuery {
 enum Asker {
     Client(ReplyTo),
     StatusPage(RequestId),
-    /// The coordinator shard, which wants a key count. The number identifies its request.
+    /// The shard that coordinates the moving of slots, which needs a key count for its plan. The number identifies its request.
     Coordinator(u64),
 }
 
@@ -56,7 +56,7 @@ struct Results {
     slowlog: Vec<SlowEvent>,
     acl_log: Vec<AclLogEntry>,
     latency: Vec<LatencySeries>,
-    /// The merged key surveys of the cores. It is `None` if any core has no survey to report.
+    /// The key statistics for the status page, merged from all cores. It is `None` if any core has not collected them yet.
     keys: Option<KeyReport>,
 }
 

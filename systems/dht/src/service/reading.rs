@@ -155,7 +155,7 @@ impl Dht {
         !batch.is_empty()
     }
 
-    /// For a command on one key, returns the key's slot and, if the key is here, its location.
+    /// For a command on one key, returns the key's slot and, if this core owns the key, its location in the hash table.
     #[inline]
     pub(super) fn locate(&self, command: Option<&Command>, words: &[&[u8]]) -> (Slot, Option<EntryLocation>) {
         let (Some(Command { has_one_key: true, .. }), Some(key)) = (command, words.get(1)) else {

@@ -113,9 +113,9 @@ impl Dht {
 
     /// Like [`route`](Self::route), for a session whose requests are [assigned to shards](super::placement) when they are dispatched.
     ///
-    /// A follower queues the transactions of such a session itself, and uses the pipe to its own leader only for requests without keys.
-    /// However, once the leader holds state for the client, such as a subscription, all requests use that pipe, and the leader decides
-    /// which shard executes them.
+    /// For such a session, a follower queues the commands between MULTI and EXEC locally, and uses the pipe to its own leader only for
+    /// requests without keys. However, once the leader holds state for the client, such as a subscription, all requests use that pipe, and
+    /// the leader decides which shard executes them.
     fn route_among_shards(
         &mut self,
         session: &mut Session,

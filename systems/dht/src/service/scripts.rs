@@ -1,7 +1,8 @@
 //! Starts scripts on the client's core.
 //!
-//! A script that cannot run here at once becomes a transaction. The client's next request must wait for that transaction, because the
-//! script may use any key. Consecutive scripts share one transaction, so that pipelining them is still faster than sending them one by one.
+//! A script that cannot run on this core immediately becomes a transaction. The client's next request must wait for that transaction,
+//! because the script may use any key. Consecutive scripts share one transaction, so that pipelining them is still faster than sending them
+//! one by one.
 
 use super::Dht;
 use crate::clients::session::Session;

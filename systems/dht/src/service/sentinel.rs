@@ -15,7 +15,7 @@ const ANONYMOUS_TOPICS_MAX: usize = 32;
 const ANONYMOUS_TOPIC_BYTES_MAX: usize = 64;
 
 impl Dht {
-    /// Returns the state of the cluster, without log indexes, if this node is replicated.
+    /// Returns this node's view of the cluster, or `None` without replication. The log indexes in the view are not kept up to date.
     pub(super) fn optional_view(&self) -> Option<&View> {
         self.engine.replicated.as_ref().map(|state| &state.view)
     }

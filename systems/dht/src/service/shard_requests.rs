@@ -1,4 +1,5 @@
-//! Prepares the requests that [another node executes](super::placement), and turns their results into replies.
+//! Prepares the requests that [another node executes](super::placement), and turns their results into replies. A request that was already
+//! forwarded to this node is not forwarded again. It is *declined*: the reply names the shard that the sender should try.
 
 use super::Dht;
 use super::placement::check_forwardable;
@@ -29,7 +30,7 @@ impl Dht {
         let routes = self.routes();
         let mut owner = self.owner(slot);
         if owner == routes.own && self.view().is_leader() {
-            // The core that owns the slot has released it, and this core has yet to learn that.
+            // The core that owns the slot has already handed it over to another shard, but this core has not been notified yet.
             owner = routes.topology.map.current_move().ok_or(SLOT_IS_MOVING)?.target;
         }
         self.check_shard(owner, now)?;

@@ -1,4 +1,4 @@
-//! Routes the events about other shards, and gives every core the current topology.
+//! Routes the events about other shards, and gives every core the current `Topology`: the shard map and each shard's leader.
 
 use super::Dht;
 use super::queries::NOT_REPLICATED;

@@ -1,4 +1,5 @@
-//! Keeps a core's routes up to date, and handles the requests, blocked commands and subscriptions whose slots move to another shard.
+//! Keeps a core's `Routes`, its record of the shards and their leaders, up to date. Also handles the requests, blocked commands and
+//! subscriptions whose slots move to another shard.
 
 use super::Dht;
 use super::placement::slots_of;
@@ -19,7 +20,7 @@ use wire::resp::{integer, write_request};
 
 #[derive(Debug, Default)]
 pub(super) struct SlotChanges {
-    /// The number of times that this core has received a topology or a view.
+    /// The number of times that this core has received a new `Topology` (all shards) or `View` (this shard's members).
     updates: u64,
     /// The engine's `ownership_version` at the time when the shard channel subscriptions were last checked for moved slots.
     checked_version: u64,
@@ -44,8 +45,8 @@ impl Dht {
             &*self.engine.cluster.routes.insert(Routes::new(topology, own_disk, old.as_ref(), cx.now()));
         self.slot_changes.updates += 1;
         if !new.is_sole_owner() && old.as_ref().is_none_or(Routes::is_sole_owner) {
-            // Other shards may own keys from here on. A tracking client that is not a cluster client would miss the invalidations of those
-            // keys. Disconnect it, so that it clears its cache.
+            // Other shards may own keys from here on. A client that uses CLIENT TRACKING would miss the invalidations of those keys, unless
+            // it is a cluster client. Disconnect the client, so that it clears its cache.
             self.clients.close_matching(
                 |session| session.tracking.is_some() && !session.routing.is_cluster_client,
                 cx,

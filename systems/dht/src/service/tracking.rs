@@ -33,8 +33,9 @@ impl Dht {
             },
             TrackingCommand::Caching(answer) => {
                 check_caching(session.tracking.as_ref().map(|tracking| tracking.mode), answer)?;
-                // CLIENT CACHING applies to the commands that follow it. Inside EXEC, it is carried out after the transaction's data
-                // commands have run, so `has_caching` is not set. Otherwise that flag would apply to the first command after EXEC.
+                // CLIENT CACHING applies to the commands that follow it. Inside EXEC, it is carried out only after the transaction's data
+                // commands have run. Leave `has_caching` unset in that case, because the flag would wrongly apply to the first command
+                // after EXEC.
                 session.set_caching(self.shard.core, !session.is_in_transaction);
             }
             TrackingCommand::GetRedirect => {
@@ -107,8 +108,8 @@ impl Dht {
         }
     }
 
-    /// Adds or removes the prefixes of a client. Delivery between cores is causal, so if a write is sent after the client has received its
-    /// reply, the core that executes the write already knows the prefix.
+    /// Adds or removes the BCAST prefixes of a client, and notifies the other cores. There is no need to wait for them, because delivery
+    /// between cores is causal. A core thus learns of the prefixes before it executes any write sent after the reply to CLIENT TRACKING.
     fn register_prefixes(&mut self, conn: ConnId, prefixes: &BTreeSet<Box<[u8]>>, is_registered: bool) {
         for prefix in prefixes {
             if self.invalidations.prefixes.set(prefix, conn, is_registered) {

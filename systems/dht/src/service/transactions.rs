@@ -156,7 +156,7 @@ impl Dht {
         let mut words = Vec::new();
         if let Some(decoded) = Decoded::next(&deferred.requests, &mut deferred.position, &mut words) {
             let request = decoded.request(&words);
-            // The user may have changed since EXEC was read.
+            // The user's permissions may have changed since EXEC was read.
             match self.check_permission(session, request.command, request.words, cx) {
                 Ok(()) => self.execute_server_request(session, &request, cx),
                 Err(error) => self.refuse(session, error),

@@ -1,4 +1,5 @@
-//! A rebalance or a drain, as the map records it. All of its state is in the map, so a new leader of the coordinator shard can continue it.
+//! An *operation* moves slots between shards: a rebalance evens out their shares, and a drain empties one shard. One shard, the
+//! *coordinator*, drives the operation. All state is in the shard map, so a new leader of that shard can continue the operation.
 
 use super::request::Goal;
 use super::slot_ranges::SlotRanges;
@@ -7,7 +8,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Operation {
-    /// The epoch of the map in which the operation began.
+    /// The epoch (version number) of the map in which the operation began.
     pub(crate) id: u64,
     pub(crate) goal: Goal,
     /// The limit in bytes per second, or 0 for no limit.

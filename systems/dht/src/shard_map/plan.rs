@@ -1,4 +1,4 @@
-//! Turns the goal of an operation into moves.
+//! Plans which slots must move between which shards for an operation, that is, for a rebalance or for draining a shard.
 
 use super::assignment::{self, Counts};
 use super::operation::Move;

@@ -1,4 +1,4 @@
-//! The operator's requests to the coordinator.
+//! The operator's requests to the coordinator, which is the only shard that changes the shard map.
 
 use rkyv::{Archive, Deserialize, Serialize};
 
@@ -10,7 +10,7 @@ pub enum ShardRequest {
     Remove(String),
 }
 
-/// A request to plan an operation, and usually to begin it.
+/// A request to plan a rebalance or a drain, and usually to begin it.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Start {
     pub goal: Goal,

@@ -6,8 +6,8 @@ use state::Slot;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The last known state of a shard. The state is never stored, and does not pass through the coordinator, so its list of members may be
-/// more recent than the map's.
+/// The last known state of a shard. The state is never stored, and does not pass through the shard that maintains the map. Its list of
+/// members therefore may be more recent than the map's.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ShardState {
     /// See [`Shard::generation`].

@@ -67,8 +67,9 @@ pub struct CoreStats {
     pub client_bytes: u64,
     pub evicted: u64,
     pub evicted_scripts: u64,
-    /// `requeued_jobs` counts the elements of `--job-queues` that were pushed back after a change of leader. `unprotected_jobs` counts the
-    /// elements that were popped without keeping a copy, and so could not be pushed back. CONFIG RESETSTAT resets neither.
+    /// These fields concern the lists that `--job-queues` names. `requeued_jobs` counts the popped elements that a new leader pushed back,
+    /// because the client may not have received them. `unprotected_jobs` counts the elements that were popped without keeping a copy, and
+    /// so could not be pushed back. CONFIG RESETSTAT resets neither.
     pub requeued_jobs: u64,
     pub unprotected_jobs: u64,
     pub programs: ProgramStats,

@@ -61,7 +61,8 @@ pub(crate) fn new(host_names: &[Box<str>]) -> MetricsServer {
     server
 }
 
-/// Returns the body of `/keys`, which is `null` until every core has finished a survey. A name that is not UTF-8 is escaped.
+/// Returns the body of `/keys`, which is `null` until every core has finished collecting its key statistics. A key name that is not UTF-8
+/// is escaped.
 pub(crate) fn keys_as_json(report: Option<KeyReport>, shows_names: bool) -> serde_json::Value {
     let Some(KeyReport { by_type, largest, hottest }) = report else { return json!(null) };
     let name = |name: &[u8]| {

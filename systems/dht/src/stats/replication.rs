@@ -7,7 +7,7 @@ use crate::membership::view::{MemberView, Standing, View};
 use machine::Metrics;
 use wire::resp::Writer;
 
-/// Returns the role of a node in Redis's terms. A node without replication has no view.
+/// Returns the role of a node in Redis's terms. `view` is `None` on a node without replication.
 pub(crate) fn role(view: Option<&View>) -> &'static str {
     if view.is_none_or(View::is_leader) { "master" } else { "slave" }
 }

@@ -15,7 +15,7 @@ const LONG_COPY_MAX: usize = 8 * 1024;
 pub(super) const ALL_KEYS: usize = usize::MAX;
 
 /// If a request begins with one of these sequences of words, its remaining arguments may contain secrets, so SLOWLOG hides them. `nodes` is
-/// the greeting of a static node.
+/// the greeting between nodes that are configured with `--nodes`, and may include a password.
 const SECRET_REQUESTS: &[&[&str]] = &[
     &["auth"],
     &["hello"],

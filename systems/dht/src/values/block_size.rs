@@ -1,5 +1,5 @@
-//! The sizes of a collection's heap blocks. Compaction watches the typical block size to detect that a collection has moved to another size
-//! class.
+//! The sizes of a collection's heap blocks. Compaction, which defragments the heap, watches the mean block size to detect that a
+//! collection's blocks now fall into another size class of the allocator.
 
 /// The bytes that the allocation of an `Arc` needs besides its contents: two reference counts.
 pub(super) const ARC_OVERHEAD: usize = 2 * size_of::<usize>();

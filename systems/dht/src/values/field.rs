@@ -1,7 +1,7 @@
 //! The encoding of one field of a hash, which is called a *record*.
 //!
 //! ```text
-//! 1 byte    the head: the flags `HAS_EXPIRY` and `IS_INTEGER`, and the length of the name up to `LONG_NAME`
+//! 1 byte    the head: the flags `HAS_EXPIRY` and `IS_INTEGER`, and the length of the name, capped at `LONG_NAME`
 //! 8 bytes   the expiry, if there is one
 //! varint    the rest of the name's length, if the name is long
 //! name

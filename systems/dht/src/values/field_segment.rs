@@ -1,4 +1,5 @@
-//! A few dozen fields of a large collection, packed into one copy-on-write block.
+//! A few dozen fields of a large collection, packed into one copy-on-write block. Each field is encoded as a *record* (see `field.rs`). In
+//! this file, a *slot* is a position in the block's index, not a group of keys.
 //!
 //! ```text
 //! a tag for each slot      eight bits of the name's hash, or 0 if the slot is free
@@ -9,7 +10,7 @@
 //! A look-up compares eight tags at a time and adds up eight lengths at a time. It reads about two cache lines and then the record.
 //!
 //! Names such as UUIDs all have the same length, so their records usually have the same first byte, the *head*. The segment then stores the
-//! head once, and the block contains only the bodies.
+//! head once, and the block contains only the rest of each record, its *body*.
 
 use crate::values::block_size::{ARC_OVERHEAD, size_class};
 use crate::values::byte_lanes::{byte_sum, equal_bytes};

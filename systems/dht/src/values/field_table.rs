@@ -317,7 +317,8 @@ impl FieldTable {
     /// Returns a uniformly random field. The table must not be empty.
     pub(super) fn random(&self, random: &mut Rng) -> Field<'_> {
         assert!(self.len() > 0, "an empty collection is not stored");
-        // Rejection sampling: pick a page, a segment and a slot uniformly at random, and retry if there is no field at that place.
+        // Rejection sampling: pick a page, a segment and an index in the segment uniformly at random, and retry if there is no field at
+        // that place.
         let pages = &self.root.items;
         let segments_max = if let [only] = &pages[..] { only.len() } else { PAGE_MAX };
         let mut below = |bound: usize| random.below(bound as u64) as usize;

@@ -1,7 +1,8 @@
 //! Hashes. A small hash is packed and keeps the insertion order, as in Redis. A larger one is a [`FieldTable`].
 //!
 //! The packed form has one byte for the number of fields, one for the number of fields with an expiry, and then the fields. Each field is
-//! a record, preceded by its length as a varint. In both forms, a value that is the text of an integer is stored in binary.
+//! encoded as a *record* (see `field.rs`), preceded by the record's length as a varint. In both forms, a value that is the text of an
+//! integer is stored in binary.
 
 pub(crate) use crate::values::field::Field;
 pub(crate) use crate::values::field_table::FieldSearch;
@@ -203,7 +204,8 @@ impl Hash {
         true
     }
 
-    /// Removes the expired fields of at most `segments_max` segments, and passes their names to `gone`.
+    /// Removes expired fields, and passes their names to `gone`. In a `FieldTable`, at most `segments_max` segments (blocks of a few dozen
+    /// fields) are processed.
     pub(crate) fn remove_expired(&mut self, now_ms: u64, segments_max: usize, mut gone: impl FnMut(&[u8])) {
         if let Self::Table(table) = self {
             return Arc::make_mut(table).remove_expired(now_ms, segments_max, gone);

@@ -1,4 +1,5 @@
-//! One level of the directory of a [`FieldTable`](super::field_table::FieldTable).
+//! One level of the directory of a [`FieldTable`](super::field_table::FieldTable). The directory maps the hash of a field's name to the
+//! block that stores the field.
 
 use state::table::Relocator;
 
