@@ -1,5 +1,5 @@
-//! `scripts/scale`: measures several nodes working together. The action `run` runs a scenario on a set of machines, and the action `dht`
-//! runs a fixed experiment over loopback.
+//! `scripts/scale`: measures several nodes working together. The action `run` runs a scenario file on a set of machines, and the action
+//! `dht` runs a fixed experiment over loopback.
 //!
 //! The fixed experiment is called the classic experiment, and `report::published` has published results to compare it with. Each client
 //! puts, gets and then deletes its own 100,000 keys with one request in flight, and each round adds clients. No node may be left running:

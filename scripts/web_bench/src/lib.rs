@@ -1,4 +1,5 @@
-//! The parts that all three servers share. `PUT /items/{id}` stores an item in memory, and `GET /items/{id}` returns it.
+//! The parts that the benchmark's three servers (actix-web, axum and Ringwise) share. `PUT /items/{id}` stores an item in memory, and
+//! `GET /items/{id}` returns it.
 
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;

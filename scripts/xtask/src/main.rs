@@ -1,7 +1,7 @@
 //! Development tasks for this repository.
 //!
 //! `tidy` checks the rules of the source tree, `test` runs the parts of the test suite, and `new-system` generates a
-//! small system to start from. `scripts/test` cannot start until this crate is built, so the crate must stay small and
+//! small service crate to start from. `scripts/test` cannot start until this crate is built, so the crate must stay small and
 //! must not depend on any other crate of the workspace. Benchmarks are in `scripts/measure`.
 
 #![forbid(unsafe_code)]

@@ -271,8 +271,8 @@ impl AdminPort {
     }
 }
 
-/// Returns core 0's view of a pool. Fails with status 503 if the pool is so new that the proxy has not yet received the message
-/// that opens it.
+/// Returns core 0's replica table for a pool (the replicas of one version of an application). Fails with status 503 if the pool is so new
+/// that the proxy has not yet received the message that announces the pool.
 fn view_of(proxy: &mut Proxy, id: PoolId) -> Result<&mut CoreView, Refusal> {
     proxy
         .pools

@@ -1,7 +1,7 @@
 //! Load balancing: which replica gets a request.
 //!
 //! Each request has a key, and an [`Algorithm`] assigns each key to one replica, its owner. If the owner is overloaded,
-//! [bounded loads](bounded_load) send the request to another replica. A [`CoreView`] applies both to one core's copy of the
+//! [bounded loads](bounded_load) send the request to another replica. A [`CoreView`] performs both steps on one core's copy of the
 //! replica table, without communicating with other cores.
 
 mod bounded_load;

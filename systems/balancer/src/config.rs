@@ -23,7 +23,8 @@ use wire::http;
 /// The default value of [`Settings::restart_after`] is never shorter than this.
 const RESTART_AFTER_MIN: Duration = Duration::from_secs(60);
 
-/// Returns the parser limits for responses from replicas. The limits allow the largest heads that the parser supports.
+/// Returns the parser limits for responses from replicas. The limits allow the largest response heads (status line and headers) that the
+/// parser supports.
 pub(crate) fn response_limits() -> http::Limits {
     http::Limits {
         head_max: http::HEAD_CEILING,
@@ -218,7 +219,8 @@ pub struct Config {
     pub traffic: Address,
     /// The listen address of the admin port.
     pub admin: Address,
-    /// Whether `/rep`, `/add` and `/rm` are served at the `traffic` address as well as on the admin port.
+    /// Whether `/rep`, `/add` and `/rm`, which list, add and remove replicas, are served at the `traffic` address as well as on the admin
+    /// port.
     pub control_on_traffic_port: bool,
     /// Bearer tokens that authorize clients on other machines to add and remove replicas.
     pub tokens: Vec<Box<str>>,
@@ -349,8 +351,8 @@ pub struct Settings {
     /// [`Timeouts::drain`]. Ordinary requests to that version may run for this timeout or the drain timeout, whichever is
     /// longer.
     pub websocket_drain: Option<Duration>,
-    /// The applications. With `None`, all requests go to the replicas that these settings describe. Once the value is `Some`, a
-    /// reload must not change it to `None`.
+    /// The applications, each with its own route and replicas. With `None`, all requests go to the replicas that these settings describe.
+    /// Once the value is `Some`, a reload must not change it to `None`.
     pub applications: Option<Arc<[Application]>>,
     /// Stores the versions and the output of applications. It is required if `applications` is set.
     pub host: Option<Arc<dyn Host>>,

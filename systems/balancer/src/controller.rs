@@ -2,7 +2,7 @@
 //! holds the replicas of one version of one application.
 //!
 //! An event marks its pool as changed, and [`Controller::execute_actions`] visits only the changed pools. Connections,
-//! children and deadlines are indexed, so the cost of a request or a health check does not depend on the number of
+//! child processes and deadlines are each mapped to their pool, so the cost of a request or a health check does not depend on the number of
 //! applications.
 
 mod applications;
@@ -36,7 +36,7 @@ enum Phase {
     Upgrading,
     /// The state has been exported to the new process, but that process may still fail to start.
     Exported,
-    /// A new process has taken over, and answers control requests.
+    /// A new process has taken over, and answers the control requests `/rep`, `/add` and `/rm`.
     Replaced,
     ShuttingDown,
 }
@@ -183,7 +183,7 @@ impl Controller {
         self.on_probe_event(conn, cx.now(), |probes| probes.on_open(conn, cx));
     }
 
-    /// Handles bytes from a replica that is being probed, from the Docker Engine, or from the new balancer process after a hot
+    /// Handles bytes from a replica that is answering a health check, from the Docker Engine, or from the new balancer process after a hot
     /// upgrade.
     pub(crate) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
         if self.forwarding.has(conn) {
@@ -271,7 +271,7 @@ impl Controller {
                 }
                 ContainerEvent::Died(id, _) => replica.container.as_ref() == Some(id),
             };
-            // Containers are not indexed, because searching all pools is cheap compared with starting or stopping a
+            // There is no map from containers to pools, because searching all pools is cheap compared with starting or stopping a
             // container.
             let owner = self.pools.iter().find(|(_, pool)| pool.registry.replicas().iter().any(is_affected));
             let owner = owner.map(|(id, _)| *id);

@@ -1,6 +1,6 @@
 //! Alternating rounds, and statistics over their results.
 //!
-//! Absolute rates mean little on a virtual machine, whose speed varies with the load on its host. Candidates are
+//! Absolute rates mean little on a virtual machine, whose speed varies with the load on its host. The programs to compare are
 //! therefore measured in alternation, and reported with their median and full range.
 
 /// Yields every item once per round, rotating the order so that each round starts with a different item.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// The timeout for the reply to a readiness probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The servers' client limit: 10,000 connections for the load, plus spare connections for filling and querying the
+/// The servers' client limit: room for a load of 10,000 connections, plus spare connections for preloading keys and querying the
 /// server. The open file limit must allow that many connections.
 const CLIENTS_MAX: u32 = 12_000;
 /// The listen backlog, sized so that none of 10,000 simultaneous connections is lost.

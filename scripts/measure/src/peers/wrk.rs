@@ -32,7 +32,7 @@ pub(super) struct Runs<'a> {
     pub(super) connections: &'a [u64],
     pub(super) seconds: u64,
     pub(super) rounds: u32,
-    /// Descriptors that a program needs besides its connections.
+    /// The number of file descriptors that a program needs besides its connections.
     pub(super) spare_descriptors: u64,
     /// The directory for wrk's Lua script.
     pub(super) folder: &'a Path,

@@ -16,7 +16,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The servers of a step.
 pub(super) struct Cluster<'a> {
     pub(super) layout: Layout<'a>,
-    /// The servers, in the order of the layout's machines. A server that has ended or has not yet joined is `None`.
+    /// The servers, in the order of `layout.machines()`. A server that has ended or has not yet joined is `None`.
     servers: Vec<Option<RunningProgram>>,
     /// The nodes that have been cut off from the network at some point during this step.
     cut: Vec<usize>,
@@ -45,8 +45,8 @@ impl<'a> Cluster<'a> {
                 new.start_server(number)?;
             }
         }
-        // Check the front server (the balancer or the faas service) first. If it failed to start, the nodes may wait
-        // for it forever.
+        // Check in reverse order, because the last server may be the balancer or the faas service. If that server failed to start, the
+        // nodes may wait for it forever.
         (0..new.servers.len()).rev().try_for_each(|number| new.await_ready(number))?;
         let serving = layout.await_serving().and_then(|()| shards::form(layout));
         // If a server has exited, report its error in preference to `serving`. The other servers' errors would only show that they could

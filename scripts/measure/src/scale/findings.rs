@@ -27,7 +27,7 @@ pub(crate) struct Findings {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct MachineInfo {
     pub(crate) name: String,
-    /// `node`, `front` or `client`.
+    /// `node`, `client`, or `front` for a server that passes the load on to the nodes.
     pub(crate) role: String,
     pub(crate) address: String,
     pub(crate) cores: u16,
@@ -57,7 +57,7 @@ pub(crate) struct Step {
     pub(crate) operations: Vec<Operation>,
     /// The reasons why the result is invalid, such as a saturated load generator. Empty if it is valid.
     pub(crate) doubts: Vec<String>,
-    /// The events during the step.
+    /// The scenario's events, such as killing a node, that were applied during the step.
     pub(crate) events: Vec<Event>,
     /// Operations in each second of the measurement, if known.
     pub(crate) timeline: Vec<f64>,
@@ -74,7 +74,7 @@ pub(crate) struct Step {
     pub(crate) first_refusal: Option<String>,
     /// The CPU usage of each server.
     pub(crate) time: Vec<Time>,
-    /// Paths relative to the run's directory: logs, metrics, loadgen's results and stacks (`NODE.folded`).
+    /// Paths relative to the run's directory: logs, metrics, loadgen's results and the profiler's stack samples (`NODE.folded`).
     pub(crate) files: Vec<String>,
 }
 

@@ -2,7 +2,7 @@
 //! limit each node to a share of the CPUs.
 //!
 //! To leave nothing behind, the whole run happens in its own network, mount and PID namespaces. When the first process in the
-//! PID namespace exits, the kernel kills all other processes in it. The links, addresses and mounts then disappear with the
+//! PID namespace exits, the kernel kills all other processes in it. The network interfaces, addresses and mounts then disappear with the
 //! namespaces. Cgroups do not belong to a namespace, so they do not disappear. A process outside the namespaces removes the
 //! cgroups.
 
@@ -63,8 +63,8 @@ fn is_root() -> bool {
 
 /// Describes how much CPU time each node gets.
 pub(crate) fn cpu_limit(wanted: &Wanted) -> String {
-    // Quotas need a cgroup, which only the real root user can create. Inside the namespaces every user appears to be root, so
-    // check there whether the run's cgroup exists.
+    // Quotas need a cgroup, which only the real root user can create. Inside the namespaces every user appears to be root, so a process
+    // inside them checks instead whether the run's cgroup exists.
     let has_cgroup =
         groups().is_some_and(|groups| inside().map_or_else(is_root, |tag| groups.join(tag).is_dir()));
     match share(wanted, allowed_cores().len()) {
@@ -185,9 +185,8 @@ fn for_servers(wanted: &Wanted, processors: usize) -> usize {
     }
 }
 
-/// Returns the fraction of a CPU that each node may use, or `None` if the nodes need not share CPUs. If there is a
-/// front server, the nodes together get half of the servers' CPU time, which leaves the other half for the front
-/// server.
+/// Returns the fraction of a CPU that each node may use, or `None` if the nodes need not share CPUs. If there is a front server (the
+/// balancer or the faas service), the nodes together get half of the servers' CPU time, which leaves the other half for the front server.
 fn share(wanted: &Wanted, processors: usize) -> Option<f64> {
     let processors = for_servers(wanted, processors);
     let parts = wanted.nodes * if wanted.has_front { 2 } else { 1 };

@@ -1,5 +1,5 @@
-//! Generates the load of a step, using either `dht client` or `loadgen`. With `loadgen`, each client machine runs an
-//! agent.
+//! Generates the load of a step (one measurement of a scenario), using either `dht client` or `loadgen`. With `loadgen`, each client
+//! machine runs `loadgen agent`, and one `loadgen run` coordinates these agents.
 
 use super::experiment::{PHASES, Round};
 use super::findings::{ErrorCount, Operation, Step};
@@ -20,9 +20,9 @@ const START_TIMEOUT: Duration = Duration::from_secs(300);
 const FINISH_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time limit for a load that ends after a number of requests.
 const UNTIMED_MAX: Duration = Duration::from_secs(24 * 3600);
-/// The estimated delay between loadgen's report that the agents are ready and the start of the load. Events are timed from the
-/// end of this delay plus the warm-up. The estimate is deliberately high. If it were too low, an event planned for second 3
-/// would occur just before that second and would disturb second 2 of the timeline.
+/// The estimated delay between loadgen's report that the agents are ready and the start of the load. The scenario's events, such as killing
+/// a node, are timed from the end of this delay plus the warm-up. The estimate is deliberately high. If it were too low, an event planned
+/// for second 3 would occur just before that second and would disturb second 2 of the timeline.
 const START_DELAY: Duration = Duration::from_millis(25);
 const PORT: u16 = 7300;
 /// Columns of `timeline.csv`.

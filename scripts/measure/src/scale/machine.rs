@@ -24,7 +24,7 @@ pub(crate) struct Wanted {
     pub(crate) nodes: usize,
     /// Cores per node.
     pub(crate) cores: u16,
-    /// Whether there is a front server, which receives the load and passes it on to the nodes. It has as many cores as a node.
+    /// Whether there is a front server, which receives the load and passes it on to the nodes. That server has as many cores as a node.
     pub(crate) has_front: bool,
     pub(crate) clients: usize,
 }

@@ -1,4 +1,5 @@
-//! Prepares the machines: copies the programs, runs `doctor`, and records each machine's clock offset and CPU.
+//! Prepares the machines: copies the programs, runs their `doctor` command to check the system's settings, and records each machine's clock
+//! offset and CPU.
 
 use super::findings::MachineInfo;
 use super::machine::{Machine, Role};

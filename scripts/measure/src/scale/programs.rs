@@ -1,4 +1,7 @@
 //! The program-specific parts of a run: server command lines, readiness checks and load targets.
+//!
+//! A *step* is one measurement with a given cluster size. For `balancer` and `faas`, a *front server* receives the load and passes it on to
+//! the nodes, which are the replicas or the workers.
 
 use super::machine::{Machine, words};
 use super::scenario::{Program, Scenario, Size};
@@ -103,7 +106,7 @@ impl<'a> Layout<'a> {
     }
 
     /// Returns the `--shard` and `--join` options of node `id`. The nodes that exist from the start of the step join through
-    /// node 0. A node that joins later gets the addresses of all initial nodes, because an event may have taken node 0 down.
+    /// node 0. A node that joins later gets the addresses of all initial nodes, because an injected fault may have taken node 0 down.
     fn membership_options(&self, id: usize) -> String {
         let seeds = &self.nodes[..if id < self.size.nodes { id.min(1) } else { self.size.nodes }];
         let joins: Vec<String> =

@@ -34,7 +34,8 @@ pub(crate) fn write(folder: &Path) -> Result<PathBuf, String> {
     Ok(file)
 }
 
-/// Draws the flame graphs of the last step that has stacks. The flame graphs of all steps would not fit on one page.
+/// Draws the flame graphs of the last step (one measurement of the run) that has stack files. The flame graphs of all steps would not fit
+/// on one page.
 fn flames(folder: &Path, findings: &Findings) -> Result<Vec<page::Flame>, String> {
     let stacks = |files: &[String]| -> Vec<String> {
         files.iter().filter(|file| file.ends_with(STACKS)).cloned().collect()
@@ -64,7 +65,7 @@ mod tests {
     use super::super::findings::{Event, Operation, Step, Time};
     use super::*;
 
-    /// Returns findings with four steps that form one curve. The last step also has events, a timeline and CPU usage.
+    /// Returns findings with four steps, from 1 to 8 nodes. The last step also has events, a timeline and CPU usage.
     fn findings() -> Findings {
         let operation = |rate: f64| Operation {
             kind: "all".into(),

@@ -1,4 +1,5 @@
-//! Runs a scenario: obtains and prepares the machines, runs each step with its events, writes the report and cleans up.
+//! Runs a scenario: obtains and prepares the machines, runs each step with its events, writes the report and cleans up. A step is one
+//! measurement with a given number of nodes, cores and clients. An event is an action at a planned time, such as killing a node.
 
 use super::cluster::Cluster;
 use super::ec2::Ec2;
@@ -188,7 +189,7 @@ impl<'a> Run<'a> {
                 }
                 events = Some(schedule::apply(scope, cluster, start)?);
             }
-            // If the duration is known, take the snapshots exactly when the measurement ends, because loadgen keeps
+            // If the duration is known, read the CPU time counters exactly when the measurement ends, because loadgen keeps
             // running for a while to write its results.
             let over = match began {
                 Ok(Some(seconds)) => {
@@ -223,7 +224,8 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Returns a warning if the measurement ended before an event occurred, or before the event's migration finished.
+/// Returns a warning if the measurement ended before an event occurred, or while the slots of a joining or draining shard were still
+/// migrating.
 fn late_event(step: &Step) -> Option<String> {
     let end: f64 = step.operations.iter().map(|operation| operation.seconds).sum();
     let late = step.events.iter().find(|event| event.finished.unwrap_or(event.second) > end)?;

@@ -1,4 +1,4 @@
-//! Measures each machine's CPU utilization during a step, and samples the stacks of its server.
+//! Measures each machine's CPU utilization during a step (one measurement of a scenario), and samples the stacks of its server.
 
 use super::findings::Time;
 use super::machine::Machine;
@@ -11,7 +11,7 @@ use xtask::process::cpu_seconds;
 
 /// The sampling frequency in Hz. It is a prime, so that sampling does not synchronize with timers.
 const SAMPLE_HZ: u16 = 499;
-/// The sampling time for a step of unknown duration, such as a step of the classic experiment.
+/// The sampling time for a step of unknown duration, such as a step that ends after a number of requests.
 const SECONDS: f64 = 5.0;
 /// The time allowed for `perf` to process its recording.
 const PERF_TIMEOUT: Duration = Duration::from_secs(60);

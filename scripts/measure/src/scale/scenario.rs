@@ -29,7 +29,8 @@ pub(crate) struct Scenario {
     pub(crate) question: String,
     #[serde(default)]
     pub(crate) program: Program,
-    /// For `dht`, how keys are assigned to static nodes: `md5-mod`, where clients pick the node, or `ring`.
+    /// For `dht`, how keys are assigned to static nodes (a fixed list of nodes, without shards): `md5-mod`, where clients pick the node, or
+    /// `ring`.
     #[serde(default = "md5_mod")]
     pub(crate) placement: String,
     /// Extra arguments for every node, such as `["--max-memory", "1gb"]`.
@@ -43,7 +44,7 @@ pub(crate) struct Scenario {
     pub(crate) load: Load,
     #[serde(rename = "step")]
     pub(crate) steps: Vec<Size>,
-    /// The events, sorted by time. Every step applies all of them.
+    /// The events, such as killing a node, sorted by time. Every step applies all of them.
     #[serde(default, rename = "event")]
     pub(crate) events: Vec<Planned>,
     /// Whether to profile every node for flame graphs. Profiling adds a few percent of overhead.

@@ -1,5 +1,5 @@
-//! Applies the events of a step at their planned times. When a shard joins or is drained, its slots migrate. Migrations run one
-//! after another on a second thread, so that a fault can occur during a migration.
+//! Applies the events of a scenario, such as killing a node, at their planned times. When a shard joins or is drained, its slots migrate.
+//! Migrations run one after another on a second thread, so that a fault can occur during a migration.
 
 use super::cluster::Cluster;
 use super::findings::Event;

@@ -13,7 +13,7 @@ const FORM_TIMEOUT: Duration = Duration::from_secs(300);
 const HEALTHY_NODES_MIN: usize = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Waits until the initial shards have formed, and divides the slots among them. Does nothing in a step without shards.
+/// Waits until the initial shards have formed, and divides the slots among them. Does nothing in a cluster without shards.
 pub(super) fn form(layout: Layout<'_>) -> Result<(), String> {
     let shards = layout.size.shards.unwrap_or(0);
     let until = Instant::now() + FORM_TIMEOUT;
@@ -30,7 +30,7 @@ pub(super) fn migrate(layout: Layout<'_>, change: &ShardChange, until: Instant) 
     if change.is_join {
         await_members(layout, change.shard, until)?;
     }
-    // Another event may take down the node that runs the command, so retry on the next node. The repeated command attaches
+    // An injected fault may take down the node that runs the command, so retry on the next node. The repeated command attaches
     // to the migration that is already running.
     let mut result = Ok(());
     for node in layout.size.members(change.shard).chain([0]) {

@@ -1,8 +1,8 @@
 //! Machines reached by `ssh`: those listed in a file (`--on hosts.toml`) and rented EC2 instances.
 //!
-//! Each machine has a directory for the run. A shell on the remote host waits for its standard input to close. The input closes
-//! at the end of the run, even if this process crashes or is killed. The shell then stops every process still running in that
-//! directory and removes the directory.
+//! A *machine* runs one server or client of the benchmark, and several machines may share a host. Each machine has a directory for the run.
+//! A shell on the remote host waits for its standard input to close. The input closes at the end of the run, even if this process crashes
+//! or is killed. The shell then stops every process still running in that directory and removes the directory.
 //!
 //! All commands run as multiplexed sessions on the ssh connection of that shell. A separate login for each command would be
 //! slow, and sshd drops some logins when more than ten are in progress (`MaxStartups`).
@@ -87,7 +87,7 @@ impl SshMachine {
 }
 
 impl Connection {
-    /// Logs in, and creates a directory that is named after the run's tag and the connection's first machine.
+    /// Logs in, and creates a directory that is named after `tag`, which identifies the run, and after the connection's first machine.
     fn open(host: &Host, tag: &str, machine: &str) -> Result<Arc<Self>, String> {
         // `TMPDIR` is not used, because the path of a socket must be short.
         let private = output(Command::new("mktemp").args(["-d", "/tmp/ringwise-ssh-XXXXXXXX"]))?;

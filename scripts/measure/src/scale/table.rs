@@ -1,4 +1,4 @@
-//! Builds the report of `scripts/scale dht`, with the published figures for comparison.
+//! Builds the report of `scripts/scale dht`, and compares the results with published figures for the same experiment.
 
 use super::Options;
 use super::experiment::{PHASES, Phase, Round};

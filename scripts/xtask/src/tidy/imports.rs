@@ -74,7 +74,7 @@ const SYSTEM: Row = Row {
 };
 
 /// The row for `serve`, the only crate that may depend on both the reactor and the systems. `serve` may depend on every
-/// system, although the row does not list them. The tests of `serve` use `sim` to replay transcripts against a real
+/// system, although the row does not list them. The tests of `serve` use `sim` to replay recorded client sessions against a real
 /// process.
 const SERVE: Row =
     Row { name: "serve", may: &["machine", "manual", "wire", "reactor", "tls", "web"], in_tests: &["sim"] };

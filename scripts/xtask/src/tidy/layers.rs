@@ -19,7 +19,8 @@ const TABLE: &[Layers] = &[
         folder: "loadgen/src",
         parts: &["options", "plan", "measurement", "client", "report", "commands"],
     },
-    // `multiprocess` is above `service`, because it runs the whole service in a separate process for each unit.
+    // `multiprocess` is above `service`, because it runs the whole service in a separate process for each vertex of the network that
+    // `waves` models.
     Layers { folder: "systems/waves/src", parts: &["*", "service", "multiprocess"] },
     Layers {
         folder: "systems/dht/src",

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 /// because a table of cases may be long.
 const LINES_MAX: usize = 600;
 
-/// Crates whose root file must forbid unsafe code. The rule also applies to every system.
+/// Crates whose root file must forbid unsafe code. The rule also applies to every crate directly in `systems/` except `serve`.
 const PURE: &[&str] =
     &["runtime/machine", "runtime/state", "runtime/wire", "runtime/sim", "scripts/measure", "scripts/xtask"];
 
@@ -107,7 +107,7 @@ fn lines_without_tests(file: &str, text: &str) -> usize {
     text.split("#[cfg(test)]\nmod tests {").next().unwrap_or("").lines().count()
 }
 
-/// Returns the directories in [`PURE`] and those of all systems.
+/// Returns the directories in [`PURE`] and those in `systems/`, except `serve`.
 fn pure_folders(root: &Path) -> Vec<String> {
     let mut folders: Vec<String> = PURE.iter().map(|folder| (*folder).to_owned()).collect();
     for entry in std::fs::read_dir(root.join("systems")).into_iter().flatten().flatten() {

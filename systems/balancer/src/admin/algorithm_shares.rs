@@ -1,4 +1,4 @@
-//! Computes the share of keys that each algorithm would give the current replicas, so that the admin page can compare
+//! Computes the share of keys that each load-balancing algorithm would give the current replicas, so that the admin page can compare
 //! the algorithms.
 
 use crate::balancing::hash_ring::{self, HashPair};

@@ -34,7 +34,8 @@ pub(super) fn route(method: &str, rest: &str, query: &str) -> Route {
             );
         }
         ("deploy", "POST") if query.is_empty() => Order::Deploy(None),
-        // Any query must contain a valid `canary`. Otherwise a misspelled parameter would turn a canary into a full deploy.
+        // If there is a query string, it must contain a valid `canary` percentage. Otherwise a misspelled parameter would send all traffic
+        // to a version that should get only a share.
         ("deploy", "POST") => match parameter(query, "canary").as_deref().and_then(share) {
             Some(share) => Order::Deploy(Some(share)),
             None => return Route::Error(400, "The share of a canary must be a percentage from 0.01 to 100"),
@@ -145,7 +146,7 @@ fn versions(controller: &Controller, app: &App) -> Vec<Value> {
         });
         (version.number, entry)
     };
-    // A version can occur more than once, for example as a previous version whose pool is still draining. The map keeps the
+    // A version can occur more than once, for example as a previous version whose pool of replicas is still draining. The map keeps the
     // last entry, which has the state of the version's newest pool.
     let all = app.history.previous.iter().map(|version| (version, "previous")).chain(running);
     all.map(describe).collect::<BTreeMap<_, _>>().into_values().rev().collect()

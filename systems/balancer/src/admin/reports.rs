@@ -82,7 +82,8 @@ pub(super) fn replicas(
     let errors: i64 = ERROR_STATUSES.iter().map(|status| sum(cores, &metrics::errors_of(*status))).sum();
     let mut report = json!({
         "replicas": entries,
-        // The page needs this flag, because with static replicas `/add` takes addresses and there is no process to kill.
+        // The page needs this flag, because the balancer does not start static replicas: `/add` takes their addresses, and there is no
+        // process to kill.
         "static": matches!(config.driver, Driver::Static(_)),
         "ring": algorithm_shares::name(config.algorithm, entries.len()),
         "key": match &config.key {
@@ -103,7 +104,7 @@ pub(super) fn replicas(
         "held_back": registry.held_back(),
         "rings": algorithms,
     });
-    // If the pool belongs to an application, `/apps` reports these values instead.
+    // If the replicas belong to a named application, `/apps` reports these values instead.
     if pool.app.is_empty() {
         report["statuses"] = json!(totals.statuses_of(""));
         report["restarts"] = json!(registry.restarts);

@@ -15,7 +15,7 @@ pub struct Load {
     pub waiting: u32,
     /// The maximum number of requests in flight.
     pub max: u32,
-    /// The replica's weight. It is below [`FULL_WEIGHT`] during slow start, and the replica then receives
+    /// The replica's weight. It is below [`FULL_WEIGHT`] while a new replica ramps up (slow start), and the replica then receives
     /// proportionally fewer requests.
     pub weight: u32,
 }
@@ -24,8 +24,8 @@ impl Load {
     /// A load with no requests and a limit of zero.
     pub const NONE: Self = Self { in_flight: 0, waiting: 0, max: 0, weight: FULL_WEIGHT };
 
-    /// Returns the number of requests in flight or queued. Queued requests are included so that the keys determine where a
-    /// burst of requests goes. Otherwise the speed of the replicas would determine it.
+    /// Returns the number of requests in flight or queued. Queued requests are included so that a burst of requests is distributed by key,
+    /// and not by how fast each replica responds.
     #[must_use]
     pub fn total(&self) -> u32 {
         self.in_flight + self.waiting

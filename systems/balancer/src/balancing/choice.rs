@@ -1,4 +1,4 @@
-//! Chooses the replica for a request: the key's owner, unless the owner has reached its load bound.
+//! Chooses the replica for a request: the replica that owns the request's key, unless that owner has reached its load bound.
 //!
 //! In that case the key is rehashed to find another owner (see [`Key::jump`]). This module does not allocate.
 
@@ -36,7 +36,7 @@ pub struct Choice {
 
 /// Chooses a replica for `key`, excluding the replicas in `tried`. Returns `None` if no replica is left.
 ///
-/// `loads` is indexed by replica index, and `total` is the sum of all loads. `factor` is the load factor in thousandths.
+/// `loads` is indexed by replica index, and `total` is the sum of all loads. `factor` is the load bound, in thousandths of the mean load.
 pub fn choose(
     owners: &mut KeyOwners,
     key: Key,

@@ -37,14 +37,14 @@ pub struct ReplicaView {
     /// The replica's name.
     pub name: Box<str>,
     pub(crate) address: Address,
-    /// The address as text, which identifies a static replica in cookies.
+    /// The address as text, which affinity cookies use to identify a replica that the balancer does not start itself.
     pub(crate) address_text: Box<str>,
     pub(crate) tls: Option<Tls>,
     pub(crate) is_http2: bool,
     pub(crate) rotation: Rotation,
     /// The pool of idle connections, with the most recently used one last.
     pub(crate) idle: Vec<ConnId>,
-    /// The queued requests, in arrival order. Each entry holds the client's connection and the request's queue ticket.
+    /// The queued requests, in arrival order. Each entry holds the client's connection and a number that identifies the queued request.
     pub(crate) queue: VecDeque<(ConnId, u64)>,
     pub(crate) failures: FailureCounts,
     /// When slow start began, or `None` if the replica receives its full share.
@@ -213,7 +213,7 @@ impl CoreView {
         self.loads.iter().map(|load| load.in_flight).sum()
     }
 
-    /// Returns the replica's load bound for placing one more request.
+    /// Returns the highest number of requests, in flight or queued, that the replica may have after the next request is placed.
     pub(crate) fn bound(&self, index: ReplicaIndex) -> u32 {
         self.load(index).bound(mean_bound(self.total, self.owners.len(), self.factor))
     }

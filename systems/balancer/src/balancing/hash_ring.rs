@@ -96,7 +96,7 @@ impl HashRing {
         Self { pair, slots: Box::new([None; SLOTS]), numbers: Vec::new(), requests }
     }
 
-    /// Assigns a replica the smallest free number and nine slots. If the ring is full, returns false and changes nothing.
+    /// Assigns a replica the smallest free server number and nine slots. If the ring is full, returns false and changes nothing.
     pub fn join(&mut self, replica: ReplicaIndex) -> bool {
         let free = self.numbers.iter().position(Option::is_none).unwrap_or(self.numbers.len());
         if free >= REPLICAS_MAX {

@@ -8,7 +8,7 @@ use machine::Rng;
 use state::hash::hash64;
 use wire::http::decode;
 
-/// The smallest request id for the 512-slot ring. Request ids have six digits.
+/// The smallest request id. A request id is the six-digit form of a key, which the 512-slot hash ring (`--ring slots512`) uses.
 pub const ID_FIRST: u32 = 100_000;
 /// The number of six-digit request ids.
 pub const IDS: u32 = 900_000;

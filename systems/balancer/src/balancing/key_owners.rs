@@ -1,9 +1,9 @@
 //! Maps keys to replicas, using the configured algorithm. Only the replicas in rotation, which are those that currently get
 //! requests, own keys. This module calls them members.
 //!
-//! Every core has its own copy and applies the same messages in the same order, so all cores agree. Building the lookup table
-//! is expensive, so after a member joins or leaves, the table is not rebuilt until the next lookup. For example, ten replicas
-//! that leave together cause only one rebuild.
+//! Every core has its own copy and applies core 0's messages about replicas in the same order, so all cores agree. Building the lookup
+//! table is expensive, so after a member joins or leaves, the table is not rebuilt until the next lookup. For example, ten replicas that
+//! leave together cause only one rebuild.
 
 use super::hash_ring::{HashPair, HashRing};
 use super::key::{Key, mix};

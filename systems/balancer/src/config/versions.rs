@@ -58,7 +58,7 @@ impl Application {
     }
 }
 
-/// The versions and the scale of an application. A [`Host`](super::Host) stores this value in serialized form.
+/// The versions and the number of replicas of an application. A [`Host`](super::Host) stores this value in serialized form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
     pub(crate) active: Version,
@@ -167,8 +167,9 @@ impl Version {
         self.code != Code::of(app) || self.health_check != app.settings.config.health.check
     }
 
-    /// Updates this version with the configured health check and static addresses, because these can change without starting a
-    /// process. Does nothing if any other part of the version's `Code`, such as the command, differs from the configuration.
+    /// Updates this version with the configured health check and the addresses of externally managed replicas, because these can change
+    /// without starting a process. Does nothing if any other part of the version's `Code`, such as the command, differs from the
+    /// configuration.
     pub(crate) fn follow(&mut self, app: &Application) {
         let code = Code::of(app);
         if code == self.code

@@ -90,7 +90,7 @@ fn strings(names: &[Value]) -> Result<Vec<String>, ControlError> {
     texts.ok_or_else(|| ControlError("`hostnames` is not a list of strings".into()))
 }
 
-/// Runs the `/add` checks that apply to all drivers, and returns the number of replicas to add.
+/// Runs the `/add` checks that are common to all kinds of replicas, and returns the number of replicas to add.
 pub(super) fn check_new_names(
     selection: &ReplicaSelection,
     present: &[&str],

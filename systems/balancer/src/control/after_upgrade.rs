@@ -1,6 +1,6 @@
-//! Forwards control requests to the new process after a hot upgrade.
+//! Forwards control requests (`/rep`, `/add` and `/rm`) to the new process after a hot upgrade.
 //!
-//! Once the new process owns the replicas, this process sends its clients' control requests to the new admin port and relays
+//! Once the new process owns the replicas, this process sends its clients' control requests to the new process's admin port and relays
 //! the responses. If that port requires TLS, forwarding is impossible, because this process has no client certificate. In that
 //! case this process redirects the client to the same URL and closes the connection, so that the client reconnects and reaches
 //! the new process.

@@ -1,5 +1,5 @@
-//! Adds, updates and removes applications, and directs each application's traffic to the pools of its active version and its
-//! canary. A pool holds the replicas of one version.
+//! Adds, updates and removes applications, and directs each application's traffic to the pools of its active version and its canary (a new
+//! version that gets a share of the requests). A pool holds the replicas of one version.
 
 use super::host_calls::Save;
 use super::operation::Operation;
@@ -24,7 +24,7 @@ pub(crate) struct App {
     pub(crate) active: PoolId,
     pub(crate) canary: Option<PoolId>,
     pub(crate) operation: Option<Operation>,
-    /// Why the latest operation failed, if it did.
+    /// Why the latest operation, such as a deploy or a rollback, failed, if it did.
     pub(crate) last_failure: Option<String>,
     pub(crate) restarts: u64,
 }
@@ -68,8 +68,8 @@ impl App {
 
 impl Controller {
     /// Makes the set of applications match the configuration. If `is_plain` is true, an application that has never had a deploy
-    /// also adopts its configured health check and static addresses. The reload that precedes a deploy passes false, because it
-    /// must leave every active version unchanged.
+    /// also adopts its configured health check and the addresses of externally managed replicas. The reload that precedes a deploy passes
+    /// false, because it must leave every active version unchanged.
     pub(super) fn update_applications(&mut self, is_plain: bool, cx: &mut impl Context) {
         let Some(applications) = self.settings.applications.clone() else { return };
         self.retire(PoolId::DEFAULT, cx.now());
@@ -124,7 +124,7 @@ impl Controller {
         }
     }
 
-    /// Sends the traffic to the active version and the canary, and retires all pools that are not needed any more.
+    /// Sends the traffic to the active version and the canary, and retires (drains and stops) all pools that are not needed any more.
     pub(super) fn apply_history(&mut self, name: &str, cx: &mut impl Context) {
         let Some((name, mut app)) = self.apps.remove_entry(name) else { return };
         let History { active, canary, .. } = app.history.clone();

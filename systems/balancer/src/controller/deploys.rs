@@ -1,4 +1,5 @@
-//! Deploys, rollbacks and the other operations that change an application's [`History`].
+//! Deploys, rollbacks and the other operations that change an application's [`History`], the saved record of its versions and its number of
+//! replicas.
 //!
 //! An operation computes the next history. If that history has a version that is not running, the version starts as a
 //! *candidate*, without traffic. The history is saved once the candidate is healthy, and only then does the traffic move. If
@@ -259,7 +260,7 @@ impl Controller {
             }
             (Ok(()), _) => match operation.order {
                 Order::Scale(count) if !self.is_stopping => {
-                    // Scale the pool even if the saved scale is unchanged, because `/add` and `/rm` may have changed
+                    // Apply the count even if the saved count is unchanged, because `/add` and `/rm` may have changed
                     // the actual number of replicas.
                     if let Some(pool) = self.pools.get_mut(&app.active) {
                         pool.registry.scale(count, cx.now());
@@ -276,8 +277,8 @@ impl Controller {
         }
     }
 
-    /// Called when the pool `id` has changed. If the application's operation is waiting for that pool, continues the operation.
-    /// Returns the time at which this method must be called again even if the pool does not change.
+    /// Called when the pool `id` (the replicas of one version) has changed. If the application's operation is waiting for that pool,
+    /// continues the operation. Returns the time at which this method must be called again even if the pool does not change.
     pub(super) fn continue_operation(
         &mut self,
         name: &str,
@@ -375,7 +376,7 @@ impl Controller {
 }
 
 /// Returns the reason why a version cannot have this many replicas, or `None` if it can. This must be checked before the number
-/// is saved: later deploys use the saved number too, so an unreachable number would make all of them fail.
+/// is saved: later deploys use the saved number too, so a number that is too high would make all of them fail.
 fn scale_problem(config: &Config, replicas: usize) -> Option<String> {
     let (option, max) = match (&config.algorithm, &config.driver) {
         (Algorithm::Slots512(_), _) if replicas > hash_ring::REPLICAS_MAX => {

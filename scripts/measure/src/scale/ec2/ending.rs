@@ -13,8 +13,8 @@ use std::path::PathBuf;
 pub(super) const TAG: &str = "ringwise-run";
 
 /// The cleanup script. Its arguments are the region, the run's ID, the directory of the `Ledger`, and the number of seconds for which it
-/// retries each kind of resource. It removes the instances first, because a security group cannot be deleted until its instances have shut
-/// down.
+/// retries removing each kind of resource. It removes the instances first, because a security group cannot be deleted until its instances
+/// have shut down.
 const END: &str = r#"region=$1 run=$2 folder=$3 patience=$4
 trap '' PIPE # the reader of our output may have exited
 export AWS_PAGER= AWS_RETRY_MODE=standard

@@ -105,7 +105,7 @@ impl Curve<'_> {
         Some(rate * n / first)
     }
 
-    /// Returns a step's throughput as a fraction of the ideal, or `None` if the step is invalid or if the valid steps all
+    /// Returns a step's throughput as a fraction of the result of `ideal`, or `None` if the step is invalid or if the valid steps all
     /// have the same size.
     pub(super) fn share_of_ideal(&self, step: &Step) -> Option<f64> {
         let ideal = self.ideal(self.over.of(step))?;

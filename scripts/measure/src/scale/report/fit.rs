@@ -2,7 +2,7 @@
 //! operations per second. σ is the serial fraction of the work, and κ is the coordination cost per pair of nodes.
 //!
 //! `N / throughput` is linear in 1/λ, σ/λ and κ/λ, so least squares has a unique solution and needs no iterative
-//! search. Residuals are relative to the measured values, because the largest step would otherwise dominate.
+//! search. Residuals are relative to the measured values, because the point with the largest N would otherwise dominate.
 
 use std::array::from_fn;
 

@@ -1,4 +1,5 @@
-//! Renders the report as one HTML file with inline CSS, no scripts and no external resources.
+//! Renders the report as one HTML file with inline CSS, no scripts and no external resources. A step is one measurement with a given number
+//! of nodes, cores and clients.
 
 use super::super::findings::{Findings, Step};
 use super::chart::{Chart, Kind, Line, escaped, round_step};

@@ -1,4 +1,4 @@
-//! Determines what clients saw after each event, and when the service was normal again.
+//! Determines what clients saw after each event of a scenario, such as a killed node, and when the service was normal again.
 //!
 //! A second is disturbed if it has errors, or if its rate is well below the rate before the first event. The disturbed seconds
 //! between one event and the next are attributed to the earlier event. The service has recovered when the last of these seconds
@@ -17,7 +17,7 @@ const NORMAL_RATE_MIN: f64 = 0.9;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Recovery {
-    /// The load has no timeline for the time of the event.
+    /// No per-second rates were recorded for the time of the event.
     Unknown,
     Undisturbed,
     /// The service was normal after this many seconds.
@@ -47,8 +47,7 @@ fn index_at(step: &Step, time: f64) -> usize {
     ((time - step.timeline_start) as usize).min(step.timeline.len())
 }
 
-/// Returns the median rate before the first event. If that event is in the first second, returns the median rate of the whole
-/// step.
+/// Returns the median rate before the first event. If that event is in the first second, returns the median rate of the whole measurement.
 fn baseline(step: &Step) -> f64 {
     let before = step.events.first().map_or(0, |event| index_at(step, event.second));
     let mut rates = if before == 0 { step.timeline.clone() } else { step.timeline[..before].to_vec() };

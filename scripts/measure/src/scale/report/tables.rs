@@ -1,4 +1,5 @@
-//! The tables and conclusions that the HTML and text reports share.
+//! The tables and conclusions that the HTML and text reports share. A step is one measurement with a given number of nodes, cores and
+//! clients. A curve is a series of steps along which one quantity, such as the number of nodes, varies.
 
 use super::super::findings::{Findings, MachineInfo, Operation, Step};
 use super::chart::figure;
@@ -74,7 +75,7 @@ pub(super) fn kinds(findings: &Findings) -> Option<Table> {
     })
 }
 
-/// Compares our results with the published figures, if the scenario is the classic experiment.
+/// Compares our results with the published figures, if the scenario repeats the experiment that the module `published` describes.
 pub(super) fn beside_published(findings: &Findings) -> Option<Table> {
     let phases = |step: &Step| {
         let seconds = || step.operations.iter().map(|kind| kind.seconds);
@@ -179,7 +180,7 @@ pub(super) fn law(curve: &Curve<'_>) -> Vec<String> {
     lines
 }
 
-/// Answers the scenario's question, with the throughput and with the effect of each event.
+/// Returns the report's main conclusions: the throughput, and the impact of each event, such as a killed node.
 pub(super) fn answer(findings: &Findings, curves: &[Curve<'_>]) -> Vec<String> {
     if let [step] = &findings.steps[..]
         && !step.events.is_empty()

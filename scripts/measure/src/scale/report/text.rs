@@ -60,7 +60,8 @@ pub(super) fn text(findings: &Findings, curves: &[Curve<'_>]) -> String {
     text
 }
 
-/// Draws a bar for each valid step. The bar shows the step's throughput as a fraction of the throughput under linear scaling.
+/// Draws a bar for each valid step (one measurement). The bar shows the step's throughput as a fraction of the throughput under linear
+/// scaling.
 fn bars(curve: &Curve<'_>) -> String {
     let with = if curve.with.is_empty() { String::new() } else { format!(", {}", curve.with) };
     let bar = |step: &&Step| {

@@ -125,7 +125,7 @@ impl fmt::Display for Planned {
     }
 }
 
-/// Checks that every event is possible in a step of the given `size`. The events must be sorted by time. `duration` is the
+/// Checks that every event is possible in a cluster that starts with the given `size`. The events must be sorted by time. `duration` is the
 /// length of the measurement in seconds, if known.
 pub(super) fn check(
     events: &[Planned],
