@@ -57,7 +57,7 @@ def resolve(crate: str, number: int) -> Item | None:
 
 
 def collect_exports(item: Item | None, exports: set[Item]) -> None:
-    """Adds to `exports` the item and all items that users can name through it. Skips items that have no page."""
+    """Adds to `exports` the item and all items that users can name through it. Skips items without a rustdoc page."""
     if item is None or item in exports or not item.is_visible():
         return
     inner = item.data()["inner"]
@@ -120,7 +120,7 @@ def main() -> None:
     items = sorted(exports)
     for item in items:
         for target, member in mentions(item):
-            # The supertrait that seals a trait works only because users cannot name it.
+            # `Sealed` is exempt: it prevents implementations of a trait only as long as users cannot name it.
             if target not in items and not target.path().endswith("::Sealed"):
                 items.append(target)
                 print(

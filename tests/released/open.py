@@ -52,7 +52,7 @@ def differences(ready, facts):
     for key, fields in facts.get("field_expire", {}).items():
         if client.execute_command("HEXPIRETIME", key, "FIELDS", len(fields), *fields) != list(fields.values()):
             wrong.append(key)
-    # An expired key is counted until it is removed.
+    # DBSIZE counts an expired key until the server has removed it, so wait for the count to settle.
     until = time.monotonic() + 20
     while (count := client.dbsize()) != len(facts["keys"]) and time.monotonic() < until:
         time.sleep(0.1)

@@ -47,8 +47,8 @@ def document(source, target, into, lints, *flags):
 def choose_public_items(crate, is_service):
     """Chooses the items to compare. cargo-semver-checks skips items with `#[doc(hidden)]`.
 
-    The old names of renamed items must stay compatible, so they lose that attribute. A service's message types may
-    change, so they get it.
+    The old names of renamed items are hidden but must stay compatible, so the attribute is removed from all items. It
+    is then added to a service's message types, which may change.
     """
     for item in crate["index"].values():
         item["attrs"] = [attribute for attribute in item["attrs"] if attribute != HIDDEN]

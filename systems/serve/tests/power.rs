@@ -16,8 +16,8 @@ use std::time::Duration;
 /// The default number of power cuts that a test simulates.
 const CUTS: usize = 60;
 
-/// The record of one run under load: the journal of the server's disk calls, and the requests that each writer sent. A moment of
-/// the run is identified by a byte offset in the journal.
+/// The record of one run under load: a trace of the server's disk calls, which this file calls the *journal*, and the requests that each
+/// writer sent. A moment of the run is identified by a byte offset in the journal.
 struct Recording {
     journal: Vec<u8>,
     era: String,
@@ -127,9 +127,8 @@ fn under_batch_a_power_cut_loses_at_most_the_last_groups() {
     let recording = record(scratch.path(), "batch");
     let groups = groups(&recording.journal);
     // The log is flushed in groups of writes. When a write is acknowledged, one group may be in the middle of its flush, and a
-    // second may be waiting for that flush. The sequencer, which collects the changes of all cores into groups, may close a third
-    // group before it receives the write's changes from the core that executed the write. The write is therefore durable by the
-    // time that the fourth group has been flushed.
+    // second may be waiting for that flush. The write's changes may also still be on their way to the sequencer, and so miss the third
+    // group. The write is therefore durable by the time that the fourth group has been flushed.
     let is_old = |length: u64, moment: usize| {
         let next = groups.partition_point(|end| *end < length as usize);
         groups.get(next + 3).is_some_and(|end| *end <= moment)

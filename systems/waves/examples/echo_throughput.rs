@@ -31,7 +31,7 @@ struct Channels {
     queue: VecDeque<(usize, Batch)>,
     /// Empty batches, kept to reuse their memory.
     spare: Vec<Batch>,
-    /// The number of units that the most recent wave had reached when it ended. A wave ends when its initiator decides.
+    /// The number of units that the most recent wave had reached when it ended. A wave ends when the unit that started it has the result.
     decided_on: u32,
 }
 

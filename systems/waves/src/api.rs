@@ -1,5 +1,5 @@
 //! The two HTTP interfaces of `waves`. A unit's interface serves one unit of the network. The balancer's interface is served on
-//! the main port, controls the whole network, and includes the endpoints for the web page. It is unrelated to the `balancer`
+//! the main port, controls the whole network, and includes the endpoints for the web page. That interface is unrelated to the `balancer`
 //! program.
 //!
 //! All listeners share the same [routes]. The paths `/echo` and `/ws` exist in both interfaces, so their meaning depends on which listener
@@ -114,7 +114,7 @@ impl Api {
     }
 
     /// Opens this core's listeners. Only a unit's own core listens on that unit's address. Every core listens on the balancer's
-    /// addresses, unless each unit is a separate process, in which case only the coordinator does.
+    /// addresses, unless each unit is a separate process, in which case only the first process (`COORDINATOR`) does.
     pub(crate) fn listen(&mut self, config: &Config, network: &NetworkState, cx: &mut impl Cx) {
         let is_unit_process = self.is_multiprocess && cx.core() != COORDINATOR;
         if !is_unit_process {

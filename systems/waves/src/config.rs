@@ -19,7 +19,7 @@ pub struct Config {
     pub balancer: Option<Balancer>,
     /// Timeouts and limits of waves.
     pub limits: WaveLimits,
-    /// The addresses on which every core serves the page and the balancer's interface.
+    /// The addresses on which every core serves the web page and the main HTTP interface, which controls the whole network.
     pub http: Vec<SocketAddr>,
     /// The listen addresses of units, indexed by unit. Units beyond the end of the list have no address of their own.
     /// Each address is served by its unit's core.
@@ -46,7 +46,7 @@ pub struct Config {
 pub struct Security {
     /// The tokens that requests need. This set must include every token in [`Config::tokens`].
     pub tokens: Tokens,
-    /// The port at which the runtime serves the balancer's interface with TLS.
+    /// The port at which the runtime serves the main HTTP interface with TLS.
     pub tls_port: Option<u16>,
     /// A private directory with a Unix socket for each process. If it is set, the processes connect to these sockets
     /// instead of each other's ports, so they need no client certificates.

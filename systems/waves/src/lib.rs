@@ -6,7 +6,7 @@
 //!
 //! | to find | look in |
 //! |---|---|
-//! | the algorithms, their messages and monitors | [`wave`] |
+//! | the algorithms, their messages, and the checks of their properties | [`wave`] |
 //! | the graph: files, generators, dead units and cut links | [`topology`] |
 //! | balancers and measures of imbalance | [`balancing`] |
 //! | the HTTP interface | `api` |

@@ -37,7 +37,7 @@ pub enum Message {
     CountWave { wave: u64, is_over: bool },
     /// The answer to `CountWave`.
     WaveCounted { wave: u64, counts: WaveCounts },
-    /// Makes the receiver send the blob to all WebSockets of the balancer's interface.
+    /// Makes the receiver send the blob to all its WebSockets on the main port.
     Broadcast,
     /// Requests a network change from the first core, which determines the order of all changes.
     RequestChange { change: NetworkChange, reply_to: ReplyTo },
@@ -53,7 +53,7 @@ pub enum Message {
     OfferTasks(Vec<TaskOffer>),
     /// The answer to `OfferTasks`: the ID of each offer, and whether its task was accepted.
     AnswerOffers(Vec<(u64, bool)>),
-    /// Subscribes the sender to the receiver's live events (`true`), or unsubscribes it (`false`).
+    /// Subscribes the sender to the receiver's live events for the web page (`true`), or unsubscribes it (`false`).
     Subscribe(bool),
     /// The blob holds the sender's live events.
     LiveEvents,
@@ -122,7 +122,7 @@ pub(crate) fn send_to_unit(unit: UnitId, message: Message, network: &NetworkStat
     cx.send_to_core(network.core_of(unit).unwrap_or(COORDINATOR), message);
 }
 
-/// Sends a text message to all WebSockets of the balancer's interface.
+/// Sends a text message to all WebSockets on the main port.
 pub(crate) fn broadcast(text: String, cx: &mut impl Cx) {
     let blob = Blob::from(text.into_bytes());
     for core in cx.shard().all_cores() {

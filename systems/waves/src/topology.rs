@@ -211,8 +211,8 @@ impl Network {
     }
 }
 
-/// Returns `count` units named `unit-0`, `unit-1` and so on, with `cpu` CPUs each. Their ports start at 8000, or at 0
-/// if there are more than 57,000 units.
+/// Returns `count` units named `unit-0`, `unit-1` and so on, with `cpu` CPUs each. Their ports start at 8000, or at 0 if there are more
+/// than 57,000 units, so that no port exceeds 65,535.
 #[must_use]
 pub fn plain_units(count: usize, cpu: u32) -> Vec<UnitSpec> {
     let first = if count <= 57_000 { 8000 } else { 0 };

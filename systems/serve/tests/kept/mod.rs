@@ -110,8 +110,8 @@ impl Connection {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WriterHistory {
     pub(crate) sent: usize,
-    /// One entry for each acknowledged request. In the power-cut tests, the server records its disk calls in a journal file, and
-    /// the entry is that file's length in bytes when the reply arrived. Without a journal, it is 0.
+    /// One entry for each acknowledged request. In the power-cut tests, the server records its disk calls in a trace file (`journal`), and
+    /// the entry is that file's length in bytes when the reply arrived. In other tests, the entry is 0.
     pub(crate) acknowledged: Vec<u64>,
 }
 

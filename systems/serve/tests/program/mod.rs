@@ -49,8 +49,8 @@ impl Program {
         stream
     }
 
-    /// Checks the program against a transcript. `keys` lists fields of the READY line, such as `resp` or `http`. The transcript
-    /// connects to the addresses in those fields.
+    /// Checks the program against a transcript, which lists requests and their expected replies. `keys` lists fields of the READY line,
+    /// such as `resp` or `http`. The transcript connects to the addresses in those fields.
     pub(crate) fn check(&self, name: &str, text: &str, keys: &[&str]) {
         let transcript = Transcript::parse(name, text).unwrap_or_else(|wrong| panic!("{wrong}"));
         let listeners: Vec<SocketAddr> = keys.iter().map(|key| self.at(key)).collect();

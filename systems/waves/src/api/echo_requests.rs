@@ -27,7 +27,7 @@ pub(super) enum Requester {
 pub(super) enum Destination {
     /// The tree has no further destination, because the request has no valid address or has the address of a unit.
     Nowhere,
-    /// The address is the balancer's own `/ws`, so the tree goes to all WebSockets that are connected there.
+    /// The address is `/ws` on this service's main port, so the tree goes to all WebSockets that are connected there.
     Viewers,
     /// An external program listens at the address.
     Program(Receiver),
@@ -50,8 +50,8 @@ impl Api {
         let Some(receiver) = Receiver::parse(text) else { return Destination::Nowhere };
         let is_listed = receiver.is_on(&self.receiver_hosts);
         // The host name alone does not show whether an address refers to this service, because this machine may have names that
-        // the service does not know. So an address with one of the balancer's ports is assumed to refer to this service, unless
-        // its host is listed in `receiver_hosts` and is not known to be this machine.
+        // the service does not know. So an address with one of the main ports (`balancer_ports`) is assumed to refer to this service,
+        // unless its host is listed in `receiver_hosts` and is not known to be this machine.
         let is_here = !is_listed || receiver.is_local(&self.addresses) || receiver.is_on(&self.host_names);
         if is_here && self.balancer_ports.contains(&receiver.port()) {
             return Destination::Viewers;
@@ -103,7 +103,7 @@ impl Api {
         }
         match requester {
             Requester::Socket(conn) if matches!(destination, Destination::Viewers) => {
-                // A requester that is connected to the balancer's `/ws` gets the tree through the broadcast, so do not
+                // A requester that is connected to the main port's `/ws` gets the tree through the broadcast, so do not
                 // send it twice.
                 if !self.sockets.contains(&conn) {
                     self.server.send_text(conn, &text, cx);
@@ -111,7 +111,7 @@ impl Api {
                 broadcast(text, cx);
             }
             Requester::Socket(conn) => drop(self.server.send_text(conn, &text, cx)),
-            // If the wave was started over HTTP, its result goes to all WebSockets of the balancer's interface.
+            // If the wave was started over HTTP, its result goes to all WebSockets on the main port.
             Requester::Request(_) => broadcast(format!("{{\"route\":\"echo_back\",\"payload\":{tree}}}"), cx),
         }
     }

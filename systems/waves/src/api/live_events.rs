@@ -2,7 +2,7 @@
 //!
 //! Events are collected only while a client has an event stream open on some core, and are sent in bounded batches
 //! several times per second. If there are too many wave messages, a batch holds only a sample of them, together with a count of the omitted
-//! messages. A wave over ten thousand units therefore costs the page no more than a wave over a hundred units.
+//! messages. This bounds the page's work even for a wave over ten thousand units.
 
 use crate::topology::UnitId;
 use crate::wave::message::MessageKind;

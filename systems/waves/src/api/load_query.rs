@@ -17,7 +17,7 @@ pub(super) enum QueryKind {
     Imbalance,
     /// The state of the whole network, which the web page requests when it opens.
     State,
-    /// The state together with the steps of a finished wave.
+    /// The state of the network, together with the recorded steps from which the web page replays a finished wave.
     Wave(WaveId),
 }
 

@@ -88,9 +88,9 @@ impl Api {
         }
     }
 
-    /// Starts an echo and sends its tree to all WebSockets of the balancer's interface, and also to the address in the query
-    /// parameter `receiver` if delivery to that address is permitted. If `receiver` is the address of a unit, that unit starts
-    /// the echo.
+    /// Starts an echo and sends its result, a spanning tree, to all WebSockets on the main port. The tree also goes to the address in the
+    /// query parameter `receiver` if delivery to that address is permitted. If `receiver` is the address of a unit, that unit starts the
+    /// echo.
     fn broadcast_echo(&mut self, request: &Request<'_>, network: &NetworkState, cx: &mut impl Cx) {
         let address = request.query().get("receiver").unwrap_or_default();
         let destination = self.destination(&address, request.id.conn());

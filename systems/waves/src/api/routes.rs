@@ -6,7 +6,7 @@ use web::{Asset, BodyRule, HttpConfig, HttpServer, Route, Tokens};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Endpoint {
-    /// Starts an echo and responds with its result.
+    /// Starts a wave of the Echo algorithm and responds with its result.
     Echo,
     /// Starts an echo and broadcasts its result.
     BroadcastEcho,
@@ -14,7 +14,7 @@ pub(crate) enum Endpoint {
     Finn,
     /// The average number of tasks per CPU.
     Imbalance,
-    /// A WebSocket. The balancer's WebSocket carries results, and a unit's WebSocket carries requests and wave messages.
+    /// A WebSocket. On the main port, it carries the results of waves. On a unit's port, it carries requests and wave messages.
     Socket,
     /// A unit's properties and load.
     Specs,

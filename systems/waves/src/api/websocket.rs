@@ -51,7 +51,7 @@ impl Api {
         }
     }
 
-    /// Queues a binary message. Only the network's own processes send binary messages, so such messages are ignored in single-process mode.
+    /// Queues a binary message. Binary messages are used only when each unit is a separate process, and are ignored otherwise.
     pub(super) fn on_binary(&mut self, data: &[u8]) {
         if self.is_multiprocess {
             self.member_messages.push(MemberMessage::Binary(data.to_vec()));

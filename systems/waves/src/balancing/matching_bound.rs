@@ -1,4 +1,5 @@
-//! Compares random matchings with the bound of Berenbrink et al. (2025, arXiv 2510.15473).
+//! Compares balancing by random matchings with the bound of Berenbrink et al. (2025, arXiv 2510.15473). In each round of this method,
+//! random pairs of neighbours even out their loads.
 //!
 //! The bound applies to any connected graph. The *discrepancy* is the difference in tasks between the most and the least loaded
 //! unit. Suppose that tasks could be divided arbitrarily, and that R rounds then brought the discrepancy down to 1. The bound

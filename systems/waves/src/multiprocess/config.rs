@@ -1,5 +1,5 @@
-//! The configuration of a process. The balancer's process writes it, as JSON, to the standard input of each unit's
-//! process.
+//! The configuration of a process when each unit runs as a separate process. The first process, called the *balancer*, starts the others.
+//! It writes the configuration, as JSON, to the standard input of each unit's process.
 //!
 //! The configuration includes the whole network, because a unit's number is its position in the network's list of
 //! units. A unit still uses only its own links.

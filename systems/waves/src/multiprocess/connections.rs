@@ -1,4 +1,4 @@
-//! WebSocket connections to the other processes. A connection is opened when the first message is sent. If it closes, it is
+//! WebSocket connections to the other processes. A connection is opened when the first message is sent. If the connection closes, it is
 //! reopened only when there is another message to send.
 //!
 //! Messages wait in a bounded queue until the connection is open. Messages in transit are lost if a connection ends,

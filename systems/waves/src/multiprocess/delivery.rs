@@ -58,8 +58,8 @@ impl MemberProcess {
         }
     }
 
-    /// Kills the process of a unit that has been marked as dead. If this process is still waiting for replies from that process,
-    /// generates substitute replies.
+    /// Kills the process of a unit that has been marked as dead. If this process is still waiting for replies from the unit, it generates
+    /// substitute replies so that no request waits forever.
     fn remove_unit(&mut self, unit: UnitId, deliveries: &mut Deliveries, cx: &mut impl Cx) {
         let member = unit.0 as u16 + 1;
         self.processes.kill(unit, cx);
@@ -101,7 +101,7 @@ impl MemberProcess {
         self.connections.send(member, to, Frame::Binary(bytes), cx);
     }
 
-    /// Called in the balancer's process before it sends `change` to the process of the unit `own`. If the change adds or revives
+    /// Called in the parent process before it sends `change` to the process of the unit `own`. If the change adds or revives
     /// that unit, this function starts the unit's process. If the change kills that unit, this function kills the process. In
     /// these cases the result is true, and the change need not be sent.
     fn apply_to_process(

@@ -57,8 +57,8 @@ impl Reply {
     }
 
     /// Builds the reply on behalf of a dead process. `was_sent` is true if the request had been sent before the process was known
-    /// to be dead. It matters only for a task offer. If the offer was sent, the process may have accepted the task, so the task
-    /// is treated as lost with the process. If the offer was never sent, the task returns to its unit.
+    /// to be dead. The flag matters only for an offer to move a task to that process. If the offer was sent, the process may have accepted
+    /// the task, so the task is treated as lost with the process. If the offer was never sent, the task returns to its unit.
     pub(super) fn for_dead_process(self, was_sent: bool) -> Message {
         match self {
             Self::Loads(reply_to) => {

@@ -32,7 +32,7 @@ impl TaskTransfers {
         Self { offered: BTreeMap::new(), rng }
     }
 
-    /// Plans moves from the result of an echo, and sends them to the cores of the source units.
+    /// Plans moves from the loads that a wave has collected, and sends the moves to the cores of the source units.
     pub(super) fn rebalance(
         &mut self,
         balancer: Balancer,

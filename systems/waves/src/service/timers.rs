@@ -7,13 +7,13 @@ use machine::{Context, Instant, TimerId};
 pub(super) const HEARTBEAT: TimerId = TimerId(1);
 /// Finishes the tasks that are due.
 pub(super) const TASKS: TimerId = TimerId(2);
-/// Starts the next rebalancing wave. Only the coordinator sets it.
+/// Starts the next rebalancing wave. Only core 0 sets this timer.
 pub(super) const REBALANCE: TimerId = TimerId(3);
-/// Sends the pending live events.
+/// Sends the pending updates for the web page's live view.
 pub(super) const LIVE_EVENTS: TimerId = TimerId(4);
 /// Checks whether the waves that were started on this core have ended or timed out.
 pub(super) const STARTED_WAVES: TimerId = TimerId(5);
-/// Aborts timed-out deliveries to external programs.
+/// Aborts timed-out deliveries of wave results to external programs.
 pub(super) const DELIVERIES: TimerId = TimerId(6);
 
 /// When each timer is due.

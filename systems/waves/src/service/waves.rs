@@ -55,7 +55,7 @@ impl LocalWaves {
         }
     }
 
-    /// Handles the result of an echo that a local unit has started. The result is known when that unit decides.
+    /// Handles the result of an echo that a local unit has started.
     pub(super) fn echo_decided(
         &mut self,
         wave: WaveId,
@@ -74,7 +74,7 @@ impl LocalWaves {
     }
 
     /// Sends the spanning tree to the requester that is waiting for it. If no requester is waiting, sends the tree to all
-    /// WebSockets of the balancer's interface.
+    /// WebSockets on the main port.
     fn send_tree(&self, wave: WaveId, tree: String, cx: &mut impl Cx) {
         let reply_to = self.started.reply_to(wave).unwrap_or(ReplyTo::NOBODY);
         if let Recipient::ResultRequest(_) | Recipient::Asker(_) = reply_to.recipient {

@@ -24,9 +24,9 @@ pub struct UnitState {
 /// An event in a wave that the service must handle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaveEvent {
-    /// A unit has decided.
+    /// A unit has *decided*, which means that it has learned the wave's result.
     Decided(WaveId, UnitId, Box<Decision>),
-    /// A unit has given up on a neighbour.
+    /// A unit has *given up* on a neighbour, which means that it has stopped waiting for that neighbour's messages.
     GaveUp(WaveId, Missing),
     /// A unit has sent a message. This event is produced only while a client, such as the web page, is watching live events.
     Sent(WaveId, UnitId, UnitId, MessageKind),

@@ -1,4 +1,4 @@
-//! Each core's counters for a wave, which the [monitors](super::monitor) check.
+//! Each core's counters for a wave. The [monitors](super::monitor) use them to check that the algorithm ran correctly.
 
 #![allow(missing_docs, reason = "rkyv derives archived types without documentation")]
 
@@ -20,9 +20,9 @@ pub struct WaveCounts {
     /// The highest number of messages sent on any one channel, which is one direction of a link.
     pub channel_max: u32,
     pub decided: u32,
-    /// Each decision is based on information from some number of units, and this is the smallest such number. The monitor uses it
-    /// to check that every unit took part before each decision. Timestamps cannot show the order of these events, because a
-    /// core's clock does not advance within one turn of its event loop.
+    /// A unit *decides* when it has learned the wave's result. This field is the smallest number of units whose information went into any
+    /// one decision. The monitor uses it to check that every unit took part before each decision. Timestamps cannot show the order of these
+    /// events, because a core's clock does not advance within one turn of its event loop.
     pub basis_min: Option<u32>,
     /// Units that take part and have not finished.
     pub unfinished: u32,

@@ -4,8 +4,8 @@
 //! Algorithms*, algorithm 6.5. When a unit receives its first message, the sender of that message becomes the unit's parent. The unit
 //! then sends a message to all other neighbours, waits for one from each of them, and answers its parent. So every
 //! link carries exactly one message in each direction, and the links to parents are a spanning tree. A unit's answer describes its subtree:
-//! the total numbers of units, tasks and CPUs (the *sums*), the load of each unit (the *readings*), and the neighbours that units gave up
-//! on.
+//! the total numbers of units, tasks and CPUs (the *sums*), the load of each unit (the *readings*), and the neighbours that units stopped
+//! waiting for. An *edge* is one unit's end of a link.
 
 use super::algorithm::{AlgorithmContext, WaveAlgorithm};
 use super::message::{MessageKind, WaveMessage, Word};
@@ -94,7 +94,7 @@ impl Echo {
         }
     }
 
-    /// Sends the unit's result to its parent. The initiator has no parent, so it records the wave's decision instead.
+    /// Sends the unit's result to its parent. The initiator has no parent, so it records the wave's final result (`Decision`) instead.
     fn complete(&mut self, local: LocalId, cx: &mut AlgorithmContext<'_>) {
         let unit = &mut self.units[local.index()];
         unit.is_done = true;

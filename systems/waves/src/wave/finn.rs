@@ -1,5 +1,5 @@
-//! Finn's algorithm: each unit learns which units take part, and decides when all of them have received a message from
-//! each of their neighbours.
+//! Finn's algorithm: each unit learns which units take part, and *decides* (finishes with a result) when all of them have received a
+//! message from each of their neighbours.
 //!
 //! Finn 1979; Tel, *Introduction to Distributed Algorithms*, algorithm 6.9. A unit keeps two sets. Inc holds the units
 //! known to take part. NInc holds the units known to be *complete*, meaning that they have received a message from every

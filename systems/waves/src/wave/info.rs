@@ -45,8 +45,8 @@ pub enum Algorithm {
     /// Finn's algorithm (Finn 1979; Tel, algorithm 6.9), with messages in both directions of each link.
     Finn,
     /// Finn's algorithm with messages sent only from parents to children. A unit then learns nothing about the units below it,
-    /// and decides before all units have taken part. This is therefore not a true wave algorithm. This variant exists for
-    /// compatibility with programs that run Finn's algorithm this way.
+    /// and decides (finishes with a result) before all units have taken part. This is therefore not a true wave algorithm. This variant
+    /// exists for compatibility with programs that run Finn's algorithm this way.
     Directed,
 }
 
@@ -80,7 +80,7 @@ impl Purpose {
         Self::ALL.into_iter().find(|(_, purpose)| *purpose == self).map_or("", |(name, _)| name)
     }
 
-    /// Whether an echo collects the load of each unit in addition to the sums.
+    /// Whether an echo collects the load of each unit in addition to the total numbers of units, tasks and CPUs.
     pub(crate) const fn collects_readings(self) -> bool {
         matches!(self, Self::Status | Self::Rebalance)
     }

@@ -7,8 +7,9 @@
 //!
 //! A neighbour may be another program that implements only the basic messages. Its messages have no wave id, so it can take part
 //! in only one wave at a time. A reply from such a neighbour is attributed to the wave of the last message that was sent to the
-//! neighbour. Any other message from the neighbour starts a new wave. The sums (the total numbers of units, tasks and CPUs) are
-//! computed from the tree in the neighbour's `payload`, and the neighbour's Finn messages are numbered in order of arrival.
+//! neighbour. Any other `echo` or `finn` message from the neighbour starts a new wave. However, once a Finn message has been exchanged with
+//! the neighbour, all its later Finn messages count as replies. The sums (the total numbers of units, tasks and CPUs) are computed from the
+//! tree in the neighbour's `payload`, and the neighbour's Finn messages are numbered in order of arrival.
 
 use super::info::{Algorithm, Purpose, WaveId, WaveInfo};
 use super::message::{MessageKind, WaveMessage, Word};

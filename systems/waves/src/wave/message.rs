@@ -54,7 +54,7 @@ pub struct WaveMessage {
     /// The length of each of the message's three lists, in words.
     pub lists: [u32; 3],
     /// For [`Echo`](MessageKind::Echo), the numbers of units, tasks and CPUs. For [`Sets`](MessageKind::Sets), the
-    /// first element is the message's sequence number on its channel, from 1.
+    /// first element is the message's sequence number, counted from 1 for each direction of a link.
     pub sums: [u32; 3],
     pub kind: MessageKind,
     pub algorithm: Algorithm,
@@ -111,7 +111,7 @@ impl WaveMessage {
     }
 }
 
-/// Copies a part of a message out of its archive.
+/// Copies a part of a message out of its serialized form, rkyv's *archive*.
 #[inline]
 pub(crate) fn to_native<T>(archived: &T::Archived) -> T
 where

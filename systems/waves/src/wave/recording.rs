@@ -23,7 +23,7 @@ const STEPS_MAX: usize = 1 << 16;
 /// A core keeps at most this many steps (6 MiB) of all finished waves together. Beyond the limit, it evicts the oldest waves.
 const ALL_STEPS_MAX: usize = 1 << 18;
 
-/// A core keeps the recordings of at most this many waves. The coordinator keeps the same number of wave reports.
+/// A core keeps the recordings of at most this many waves. Core 0 keeps the same number of wave reports.
 const WAVES_MAX: usize = 64;
 
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]

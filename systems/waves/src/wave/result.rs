@@ -1,4 +1,4 @@
-//! The result of a wave: the units that a decision covers, and those that are missing.
+//! The result of a wave, called a *decision*: the units that it covers, and those that are missing.
 
 use super::message::Word;
 use crate::topology::UnitId;
@@ -54,7 +54,7 @@ pub struct Missing {
 const LATE_BIT: u32 = 1 << 31;
 
 impl Missing {
-    /// Encodes this entry as message words.
+    /// Encodes this entry as the 32-bit integers (`Word`s) that a wave message carries.
     pub(crate) fn to_words(self) -> [Word; 2] {
         let late = if self.reason == MissingReason::Late { LATE_BIT } else { 0 };
         [Word::from_native(self.by.0), Word::from_native(self.unit.0 | late)]

@@ -34,7 +34,7 @@ const FINISHED_MAX: usize = 1 << 16;
 pub struct CoreState<'a> {
     /// The current time.
     pub now: Instant,
-    /// The partition for waves that start now. Running waves keep the partition that they started with.
+    /// This core's part of the graph, for waves that start now. Running waves keep the partition that they started with.
     pub partition: &'a Arc<Partition>,
     /// The cut links, each with the lower unit first. They drop every message.
     pub cut: &'a BTreeSet<(UnitId, UnitId)>,

@@ -8,7 +8,7 @@ use core::fmt::Write as _;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// Formats the tree below `root`. Returns an empty string if there is no reading for the root.
+/// Formats the tree below `root`. Returns an empty string if `readings` has no entry for the root.
 pub(crate) fn json(network: &Network, root: UnitId, readings: &[Reading]) -> String {
     let by_unit: BTreeMap<UnitId, &Reading> =
         readings.iter().map(|reading| (reading.unit, reading)).collect();

@@ -1,10 +1,10 @@
 //! Tracks the waves that this core's units have initiated. This module records each wave's requester and result, and detects when the wave
 //! has ended.
 //!
-//! An echo ends when its initiator has decided, and a Finn wave ends when all units have decided. This core then collects each
-//! core's counters for the wave (`WaveCounts`), and the monitors check their sum. In a Finn wave, messages may still be in
-//! transit at that point, so the collection is repeated until two consecutive sums are equal and every sent message was received
-//! (Mattern 1987, the four-counter method).
+//! A unit *decides* when it has learned the wave's result. An echo ends when its initiator has decided, and a Finn wave ends when all units
+//! have decided. This core then collects each core's counters for the wave (`WaveCounts`), and the checks in `monitor.rs` (the *monitors*)
+//! are applied to their sum. In a Finn wave, messages may still be in transit at that point, so the collection is repeated until two
+//! consecutive sums are equal and every sent message was received (Mattern 1987, the four-counter method).
 //!
 //! After a failure, some units may never be reached and some messages may never arrive. The rule above would then never end a
 //! Finn wave. So once a Finn wave has lasted longer than `WaveLimits::edge_timeout`, the counts are collected periodically. The
@@ -288,8 +288,8 @@ impl StartedWave {
         }
         let WaveInfo { algorithm, purpose, started_at } = self.info;
         let mut verdicts = evaluate(algorithm, self.reach, self.is_intact(intact_version), &self.sum);
-        // The monitors see only the initiator's connected component. Dependence requires that all units of the network take part, so it is
-        // not guaranteed if the network has other components.
+        // The monitors see only the initiator's connected component. The property `dependence` requires that all units of the network take
+        // part, so it is not guaranteed if the network has other components.
         if verdicts.dependence == Verdict::Satisfied
             && (self.reach.units as usize) < self.network.units().len()
         {

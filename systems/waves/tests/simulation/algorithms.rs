@@ -1,6 +1,6 @@
 //! Runs Echo and Finn over random graphs with random message order. Without failures the counts must be exact, and with
-//! failures the results must list the missing units. Concurrent waves must not interfere, and the monitors must detect
-//! wrong messages.
+//! failures the results must list the missing units. Concurrent waves must not interfere, and lost, duplicated or forged messages must be
+//! detected. A unit *decides* when it has learned the wave's result.
 //!
 //! Set `RINGWISE_SEEDS=10000` for a long run.
 
@@ -138,7 +138,7 @@ fn finn_decisions_cover_all_units_within_the_message_bound() {
     });
 }
 
-/// In directed mode every unit decides, and the root decides before it knows of any other unit.
+/// In directed mode, messages go only from parents to children. Every unit decides, and the root decides before it knows of any other unit.
 #[test]
 fn directed_finn_decides_early_without_a_violation() {
     for_seeds(SEEDS, |seed| {
@@ -279,7 +279,7 @@ fn slow_wave_does_not_time_out_live_units() {
         let initiator = random_unit(&mut network);
         let algorithm = if seed % 2 == 0 { Algorithm::Echo } else { Algorithm::Finn };
         let wave = network.start(algorithm, Purpose::Status, &[initiator]);
-        // Each hop takes a heartbeat interval, so the wave lasts much longer than the edge timeout.
+        // Each hop takes a heartbeat interval, so the wave lasts much longer than the timeout for a silent neighbour.
         for _ in 0..60 {
             network.round();
             network.tick();

@@ -75,7 +75,8 @@ fn check_missing(links: &[(u32, u32)], changes: &[&str], missing: &[u32]) {
         let found: Vec<Value> = found.iter().map(|each| each[1].clone()).collect();
         assert_eq!(json!(found), json!(missing), "{wave}: {report}");
         assert_eq!((&report["units"], &report["of"]), (&json!(6 - missing.len()), &json!(6)), "{wave}");
-        // If a failure occurred but the wave still reached every unit, the verdict may be either `held` or `excused`.
+        // `dependence` is `held` if every unit took part before the result was known, and `excused` if a failure or a disconnected graph
+        // prevented that. If a failure occurred but the wave still reached every unit, either value is possible.
         if !missing.is_empty() {
             assert_eq!(report["dependence"], "excused", "{wave}: {report}");
         } else if changes.is_empty() {
@@ -233,7 +234,7 @@ fn old_waves_do_not_affect_a_replaced_network() {
     assert_eq!(state["reports"], json!([]));
 }
 
-/// Opens a WebSocket to the balancer.
+/// Opens a WebSocket to the main port.
 fn upgraded(sim: &mut Simulation<Waves>) -> Client {
     let socket = sim.connect(NODE, 0);
     let upgrade = "GET /ws HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\

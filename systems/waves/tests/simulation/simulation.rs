@@ -66,8 +66,8 @@ fn number(sim: &Simulation<Waves>, name: &str) -> i64 {
     sim.metrics(NODE).number(name)
 }
 
-/// Runs concurrent waves of both algorithms from several connections. Checks that each result covers every unit and that no
-/// monitor finds a violated property. Returns the hash of the simulation's steps.
+/// Runs concurrent waves of both algorithms from several connections. Checks that each result covers every unit and that the service's own
+/// checks of the algorithms find no violation. Returns the hash of the simulation's steps.
 fn many_waves(seed: u64, broken: BrokenGuarantees) -> Result<u64, String> {
     let mut sim = simulation(seed, broken);
     let units = config(seed).network.units().len();

@@ -229,8 +229,8 @@ impl TestNetwork {
         }
     }
 
-    /// Runs until every wave has ended or exceeded its time limit, and then records the monitors' verdicts. Time advances only
-    /// while no message is in flight.
+    /// Runs until every wave has ended or exceeded its time limit, and then records whether each wave satisfied the properties of its
+    /// algorithm. Time advances only while no message is in flight.
     pub(crate) fn finish(&mut self) {
         let ticks_max = self.limits.wave_max.as_nanos() / self.limits.heartbeat_interval().as_nanos() + 20;
         for _ in 0..ticks_max {

@@ -1,5 +1,5 @@
-//! cargo-semver-checks does not protect all public items of the releases. This crate names the unprotected items, so it
-//! compiles only if they still exist.
+//! cargo-semver-checks does not notice the removal of some public items, such as type aliases. This crate names those items of past
+//! releases, so it compiles only if they still exist.
 
 #![allow(dead_code, unused_imports, reason = "the items are only named")]
 
