@@ -1,10 +1,12 @@
-//! The records that are too long for the block of their [`Segment`](super::field_segment::Segment).
+//! A [`Segment`](super::field_segment::Segment) packs a few dozen encoded fields (records) of a large collection into one block of memory.
+//! This module stores the records that are too long for that block.
 
 use crate::values::block_size::ARC_OVERHEAD;
 use state::table::Relocator;
 use std::sync::Arc;
 
-/// Records in the order of their slots. Each has an allocation of its own, which copies of the segment share.
+/// The long records of one segment, in the order of their positions in the segment. Each has an allocation of its own, which copies of the
+/// segment share.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LongRecords {
     /// The vector has no spare capacity.

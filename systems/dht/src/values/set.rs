@@ -32,7 +32,7 @@ const SEQUENCE_BYTES_MAX: usize = EMPTY_SEQUENCE.len() + SEQUENCE_MAX * (1 + LIS
 const MIXED: u8 = 0;
 const EMPTY_SEQUENCE: &[u8] = &[0, 0, MIXED];
 
-/// Members whose look-ups are done together, so that their cache misses overlap.
+/// A group of members that are looked up together, so that their cache misses overlap.
 pub(crate) type Batch<'a> = SmallVec<[Element<'a>; BATCH_MAX]>;
 pub(crate) const BATCH_MAX: usize = 16;
 
@@ -187,7 +187,8 @@ impl<'a> SetRef<'a> {
     }
 }
 
-/// Searches a sequence for a canonical element, and returns its byte range within the encoded members.
+/// Searches a sequence for `wanted`, and returns its byte range within the encoded members. `wanted` must be canonical, which means that
+/// the text of an integer has been converted to `Element::Integer`.
 #[inline]
 fn find(mut sequence: Sequence<'_>, wanted: Element<'_>) -> Option<Range<usize>> {
     let length = sequence.members.len();

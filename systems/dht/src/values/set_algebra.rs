@@ -91,7 +91,8 @@ mod tests {
     fn an_intersection_of_large_sets_matches_a_model() {
         for seed in 0..24 {
             let mut random = Seed::new(seed).stream("members");
-            // The largest sets have several pages. With different hash seeds, the tables cannot be compared segment by segment.
+            // The largest sets need several pages in the directory of their `FieldTable`. Some sets get a different hash seed, so that
+            // `intersect` cannot use `common_names` and must look up each member.
             let bound = [400, 3000, 3000, 60_000][seed as usize % 4];
             let models = [0, 1, 2].map(|_| {
                 let member = |number: u64| {

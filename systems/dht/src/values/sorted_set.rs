@@ -1,5 +1,5 @@
-//! Sorted sets. A small set is packed into one [run](packed_run). A large set consists of a [tree], which keeps the elements in order, and
-//! a [map](members) from each member to its score.
+//! Sorted sets. A small set is packed into one buffer, called a [run](packed_run). A large set consists of a [tree], which keeps the
+//! elements in order, and a [map](members) from each member to its score.
 //!
 //! Every range, whether of scores or of members, is first converted to a range of ranks. Scores are never NaN, and negative zero is
 //! stored as zero.

@@ -1,7 +1,8 @@
 //! Streams: a log of entries with increasing IDs, and the consumer groups that read it.
 //!
-//! Even a small stream is stored as a heap object and never packed, because a packed value would be copied by every XADD. Its entries are
-//! in [chunks](chunk). Copy-on-write [trees](tree) hold the chunks, the groups, the consumers of each group and the pending entries.
+//! Even a small stream is stored as a heap object and never packed into one byte string, because every XADD would have to copy that string.
+//! Consecutive entries share a buffer, called a [chunk]. Copy-on-write [trees](tree) hold the chunks, the groups, the consumers of each
+//! group and the pending entries.
 
 mod chunk;
 mod entries;

@@ -51,8 +51,8 @@ pub(crate) struct Run {
     disturbances: Disturbances,
     durability: Durability,
     disk: Disk,
-    /// The length of the history when the first MISCONF error arrived. If a request that is sent after that point also gets MISCONF, the
-    /// server must not have executed it.
+    /// The length of the history when the server first replied with MISCONF, which means that it cannot write its log. If a
+    /// request that is sent after that point also gets MISCONF, the server must not have executed it.
     first_failure: Option<usize>,
     /// The state at the start of the round.
     model: Model,

@@ -11,7 +11,7 @@ use std::time::Duration;
 const SEEDS: u64 = 60;
 const ROUNDS: usize = 12;
 /// The test allows each core to exceed the memory limit by this many bytes. A table needs memory besides its entries, for example while a
-/// segment is split or grows.
+/// part of the table is being split or enlarged.
 const OVERHEAD: i64 = 64 << 10;
 
 /// Returns the encoded writes and reads of one round, and the two allowed replies to each request.

@@ -62,12 +62,12 @@ impl History {
         self.operations.len()
     }
 
-    /// The operations whose reply has arrived.
+    /// The operations for which `end` has been called, usually because their reply has arrived.
     pub(crate) fn ended(&self) -> Operations {
         self.ended
     }
 
-    /// The requests that got a reply other than a disk error.
+    /// The requests that have ended with `Ending::Replied`. Requests that got a disk error are not included.
     pub(crate) fn acknowledged(&self) -> Operations {
         self.acknowledged
     }

@@ -99,8 +99,8 @@ fn an_unread_reply_is_not_written_ahead() {
             simulation.stall(reader);
             simulation.send(reader, Request::command(read).encode());
             simulation.run_for(Duration::from_secs(1));
-            // If the whole reply were written at once, about fifty pieces would be queued for the reader. The field `oll` of CLIENT LIST
-            // shows how many are queued.
+            // The reply has about 3.6 MB. If it were written at once, more than fifty pieces of 64 KiB would be queued for the reader. The
+            // field `oll` of CLIENT LIST shows how many are queued.
             let list = observer.ask(&mut simulation, &[Request::command("CLIENT LIST")])[0].bytes();
             let list = String::from_utf8_lossy(&list);
             let name = read.split(' ').next().expect("a name").to_lowercase();

@@ -13,9 +13,9 @@ use wire::cluster_auth::Key;
 const CORES: [u16; 3] = [2, 16, 64];
 const REQUESTS: usize = 256;
 const LINK_PORT: u16 = 16_379;
-/// The simulator has no CPU caches, so the number of cache lines that cores share is estimated. In the real reactor, each message touches
-/// this many shared lines besides its contents: one each for the sender's state, the receiver's state and the channel's lock, and three for
-/// the channel's queue.
+/// The simulator does not model CPU caches, so the number of cache lines that cores share is estimated. In the real reactor, each message
+/// touches this many shared lines besides its contents: one each for the sender's state, the receiver's state and the channel's lock, and
+/// three for the channel's queue.
 const LINES_PER_MESSAGE: f64 = 6.0;
 
 /// A node, or the leader of a cluster, with one client on each core.

@@ -1,8 +1,8 @@
 //! The reference model, which defines the expected behaviour. It is a single-threaded imitation of Redis that stores its data in sorted
 //! maps and implements only the commands that `workload` generates.
 //!
-//! Time stands still except when a test moves the wall clock by an hour. Every deadline lies halfway between two such jumps, so the model
-//! knows exactly which deadlines have passed.
+//! Time stands still except when a test moves the wall clock by an hour. Every expiry deadline lies halfway between two such jumps, so the
+//! model knows exactly which deadlines have passed.
 
 mod database;
 mod hashes;

@@ -26,7 +26,7 @@ fn write_requests(writer: usize, rng: &mut machine::Rng) -> String {
 }
 
 /// The requests of a reader. The keys `m1` to `m6` do not exist. They make EXISTS visit more cores, which gives a
-/// RENAME more chances to overtake it.
+/// RENAME more chances to run between two of those visits.
 const READS: &str = "MGET a b c d e\r\nEXISTS here there m1 m2 m3 m4 m5 m6\r\nEXISTS p q r s\r\n";
 
 /// Checks the replies to `count` repetitions of [`READS`].

@@ -133,7 +133,7 @@ fn the_idle_timeout_spares_subscribers_and_monitors() {
     assert_eq!([subscriber, monitor, other].map(|client| simulation.is_closed(client)), [false, false, true]);
 }
 
-/// A subscription does not wake the key's core, so that core sleeps until its expiry timer fires. The core must still learn of the
+/// A subscription does not wake the key's core, which therefore sleeps until its expiry timer fires. The core must still learn of the
 /// subscriber before it publishes the expiry.
 #[test]
 fn an_expiry_on_a_sleeping_core_reaches_a_new_subscriber() {

@@ -114,7 +114,7 @@ fn replaying_the_log_restores_the_live_data() {
         let mut simulation = Simulation::new(seed, racing_setup(seed, config.clone()));
         let keys_per_type = rng.between(2, 20);
         let started_ms = wall_ms(&simulation);
-        // A flush can erase the evidence of a bug, so some seeds use a workload without flushes.
+        // FLUSHDB and FLUSHALL can erase the evidence of a bug, so some seeds use a workload without them.
         let mut workload = match seed % 3 {
             1 => Workload::private(rng, "key", keys_per_type, started_ms),
             _ => Workload::shared(rng, keys_per_type, started_ms),
@@ -142,7 +142,7 @@ fn replaying_the_log_restores_the_live_data() {
 
 /// Each transaction adds a key and lists all keys. Suppose that transaction `n` is the last one that survives the crash. Every recovered
 /// key must then be in the list of transaction `n`. Every key in the list of transaction `n + 1` must be recovered, except for the key that
-/// this transaction added.
+/// transaction `n + 1` added.
 #[test]
 fn a_crash_keeps_a_prefix_of_the_evictions() {
     let key = |number: usize| format!("key{number}");

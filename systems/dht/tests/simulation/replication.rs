@@ -2,7 +2,7 @@
 //! all nodes end with the same data. Each test also asserts that certain situations, such as a snapshot transfer, have occurred in at least
 //! one of its seeds.
 //!
-//! For a long campaign, run `RINGWISE_SEEDS=100x cargo test -p dht --test simulation replication::`.
+//! To test a hundred times as many seeds, run `RINGWISE_SEEDS=100x cargo test -p dht --test simulation replication::`.
 
 mod clients;
 mod cluster;

@@ -1,4 +1,5 @@
-//! Scripts that are restarted or exceed a limit leave nothing behind that affects later requests.
+//! Tests that an abandoned attempt to run a script leaves nothing behind. The script is either rolled back and run again because it takes
+//! too long for a core, or fails because it exceeds a limit.
 
 use crate::{check, config, racing_setup};
 use dht::{Dht, Limits};

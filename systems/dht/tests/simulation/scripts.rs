@@ -1,5 +1,5 @@
-//! Scripts that run on a pool thread: BUSY, SCRIPT KILL, the time limit and a failing log. Random scripts are part of the workload of
-//! `serializability` and `crashes`.
+//! Tests long-running scripts, which the server moves to a pool thread: BUSY, SCRIPT KILL, the time limit and a failing log. Random scripts
+//! are part of the workload of `serializability` and `crashes`.
 
 use crate::dump::dump;
 use crate::model::scripts::{EXCEED_BUDGET, eval, load};
@@ -20,8 +20,8 @@ const WRITES: [&str; 7] = [
     "PEXPIRE list 100000000",
 ];
 
-/// A server with data, and a long script. Once started, the script executes [`WRITES`] and then exceeds its budget, so the server rolls it
-/// back and runs it again on a pool thread.
+/// A server with data, and a long script. Once started, the script executes [`WRITES`] and then does more work than a script may do on a
+/// core, so the server rolls it back and runs it again on a pool thread.
 struct LongScript {
     simulation: Simulation<Dht>,
     connection: Connection,
@@ -103,8 +103,8 @@ fn a_long_script_is_not_acknowledged_if_the_log_fails_while_it_runs() {
         let mut script = LongScript::new(cores, durable_config(0, Durability::Sync));
         script.simulation.set_work_duration(Duration::from_secs(2)..=Duration::from_secs(2));
         script.simulation.fill_disk(NODE);
-        // The server admits consecutive scripts together. The second script is therefore already running when the server notices that the
-        // first script's write could not be logged.
+        // Consecutive scripts of a pipeline run in one transaction. The second script is therefore already running when the server notices
+        // that the first script's write could not be logged.
         let write = Request::command("EVAL redis.call('SET','short','other') 0");
         script.connection.send(&mut script.simulation, &[write.clone(), script.request.clone()]);
         script.connection.receive(&mut script.simulation, &write);

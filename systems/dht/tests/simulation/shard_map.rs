@@ -1,4 +1,5 @@
-//! Scenarios about the shard map: how nodes found and join shards, how the coordinator runs operations, and how shards are recovered.
+//! Tests of the shard map, which lists a cluster's shards and their slots. They cover how nodes create and join shards, how slots are moved
+//! between shards, and how shards are recovered.
 
 mod joining;
 mod operations;

@@ -18,7 +18,7 @@ fn slowlog_has_the_arguments_and_the_client() {
         client,
         &[
             ("CLIENT SETNAME me", "+OK"),
-            // The threshold is 10 ms.
+            // The default threshold is 10 ms, so nothing has been logged yet.
             ("SLOWLOG LEN", ":0"),
             ("CONFIG SET slowlog-log-slower-than 0", "+OK"),
             ("SET key value", "+OK"),
@@ -76,7 +76,7 @@ fn slowlog_has_work_for_other_cores() {
         .find(|line| line.starts_with("cmdstat_set:calls=20,usec="))
         .expect("INFO should count 20 SETs");
     let usec: u64 = line.split(['=', ',']).nth(3).and_then(|usec| usec.parse().ok()).expect("a number");
-    // Each SET takes 0.2 to 20 microseconds on the client's core, and as much again if another core owns the key.
+    // Each of the 20 SETs takes 0.2 to 20 simulated microseconds on the client's core, and as much again if another core owns the key.
     assert!((4..=800).contains(&usec), "{line}");
     assert!(!line.contains("usec_per_call=0.00"), "{line}");
 }

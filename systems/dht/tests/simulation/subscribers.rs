@@ -43,8 +43,8 @@ fn draw_step(
         10..=14 => return vec![Request::Transaction(vec![write, publish])],
         15..=19 => return vec![Request::Transaction(vec![write, publish, delete])],
         20..=24 => return vec![Request::Command(write), Request::Transaction(vec![publish])],
-        // A script does not wait until the earlier writes of its pipeline are durable, so a crash may lose them even though its message was
-        // delivered.
+        // A script does not wait until the earlier writes of its pipeline are durable, so a crash may lose those writes even though the
+        // script's message was delivered.
         25..=28 if !will_crash => vec![write, eval(0, &[], &[publish])],
         _ => vec![write, publish],
     };

@@ -1,4 +1,5 @@
-//! Runs the transcripts of each protocol against a simulation. `systems/serve` runs them against a real process.
+//! Runs the files in `systems/dht/transcripts`, which list requests and their expected replies, against a simulation. `systems/serve` runs
+//! the same files against a real process.
 
 use crate::{NODE, config_with_frames};
 use dht::{Config, Dht, Limits};

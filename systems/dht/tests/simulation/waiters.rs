@@ -273,7 +273,8 @@ fn waiters_are_served_in_the_order_of_their_arrival() {
         simulation.reset(gone.client);
         simulation.run_for(SETTLING_TIME);
 
-        // These transactions lock the destinations and the queue, in ascending order of their cores.
+        // These transactions compete with the waiters for the locks on the destinations and the queue. Each takes its locks in ascending
+        // order of the cores.
         for _ in 0..PRODUCERS {
             let lock = |index| {
                 Request::transaction(&[format!("DEL destination{}", index % CONSUMERS), "LLEN queue".into()])

@@ -9,7 +9,7 @@ use machine::Rng;
 
 /// The server stores a value of at least this length as a blob, which is shared instead of copied.
 const BLOB_MIN: u64 = 16 * 1024;
-/// The number of distinct field names. It exceeds the capacity of a packed hash, so large hashes are tested too.
+/// The number of distinct field names. It exceeds the capacity of the compact encoding for small hashes, so large hashes are tested too.
 const FIELDS: u64 = 200;
 
 const STRINGS: &[&str] = &[
@@ -187,8 +187,8 @@ const SHARED: &[&str] = &[
     "FLUSHALL ASYNC",
 ];
 
-/// Commands that are frequent in a workload with scripts. They write long strings, because a rollback treats those specially. They also
-/// push elements, so that the blocking commands get served.
+/// Commands that are frequent in a workload with scripts. They write long strings, because the rollback of a script treats long strings
+/// specially. They also push elements, so that the blocking commands get served.
 const BESIDE_SCRIPTS: &[&str] = &[
     "SET $string $blob",
     "SETRANGE $string $count $value",
@@ -210,7 +210,8 @@ pub(crate) struct Workload {
     is_shared: bool,
     /// Whether the workload includes scripts and blocking commands.
     pub(crate) has_scripts: bool,
-    /// The variant of the next script that may use undeclared keys. Variant 0 is used only for scripts that declare all their keys.
+    /// The variant number for the next script that may use undeclared keys. Variants behave alike, but the server treats them as different
+    /// scripts. Variant 0 is used only for scripts that declare all their keys.
     variant: u64,
     /// The wall-clock time from which deadlines are drawn.
     pub(crate) now_ms: i64,

@@ -64,7 +64,8 @@ impl BigNatural {
         self.limbs.splice(0..0, core::iter::repeat_n(0, (by / 32) as usize));
     }
 
-    /// Returns the top three limbs followed by a sticky bit for all lower limbs, and the binary exponent of the result.
+    /// Returns the top three limbs followed by a sticky bit, and the binary exponent of that result. The sticky bit is set if any lower
+    /// limb is non-zero, so that the caller can round correctly.
     pub(super) fn leading_bits(&self) -> (u128, i32) {
         let from = self.limbs.len().saturating_sub(3);
         let top = self.limbs[from..].iter().rev().fold(0_u128, |top, limb| (top << 32) | u128::from(*limb));

@@ -1,4 +1,5 @@
-//! A large sorted set, which keeps its map of members and its tree consistent.
+//! A large sorted set, which consists of a map from each member to its score, and a tree that keeps the elements in order. This module
+//! keeps the two consistent.
 
 use super::members::Members;
 use super::packed_run::Element;
@@ -8,8 +9,8 @@ use crate::values::field_table::FieldSearch;
 use core::ops::Range;
 use state::table::Relocator;
 
-/// `relocate` works in steps, and returns the position at which the next step resumes. If this bit of the position is set, the other bits
-/// are a rank in the tree. Otherwise they are a position in the map.
+/// `relocate` moves the set's allocations to defragment the heap. It works in steps, and returns the position at which the next step
+/// resumes. If this bit of the position is set, the other bits are a rank in the tree. Otherwise they are a position in the map.
 const IN_TREE: u64 = 1 << 63;
 
 #[derive(Clone, Debug)]

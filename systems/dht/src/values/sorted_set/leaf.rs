@@ -1,5 +1,5 @@
-//! The allocations of the tree's leaves. A leaf is a [run](super::packed_run) with a little spare capacity. The run is stored directly
-//! after the reference counts of its `Arc`.
+//! Allocates the leaves of a large sorted set's B+ tree. A leaf is a buffer of consecutive elements (a [run](super::packed_run)) with a
+//! little spare capacity. The run is stored directly after the reference counts of its `Arc`.
 
 use super::packed_run::{self, Run};
 use crate::values::block_size::ARC_OVERHEAD;

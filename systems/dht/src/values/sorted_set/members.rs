@@ -1,9 +1,9 @@
 //! The map from member to score of a large sorted set.
 //!
-//! Each member has an *alias*. The map uses the alias as its key, and the leaves of the tree store the alias instead of the member. A short
-//! member is its own alias, so reading a range of short members needs only the leaves. The alias of a long member is a *handle*: the byte
-//! `HANDLE_MARK` and a keyed hash. The only copy of a long member is in the map, where it follows the score. A member that begins with
-//! `HANDLE_MARK` is treated as long.
+//! Each member has an *alias*. The map uses the alias as its key, and the leaves of the set's B+ tree store the alias instead of the
+//! member. A short member is its own alias, so reading a range of short members needs only the leaves. The alias of a long member is a
+//! *handle*: the byte `HANDLE_MARK` and a keyed hash. The only copy of a long member is in the map, where it follows the score. A member
+//! that begins with `HANDLE_MARK` is treated as long.
 
 use super::packed_run::Element;
 use super::score::{self, EncodedScore};

@@ -1,4 +1,5 @@
-//! A run: consecutive elements in one buffer. A packed sorted set is one run, and so is each leaf of the tree.
+//! A *run* stores consecutive elements of a sorted set in one buffer. A small set is a single run. In a large set, each leaf of the B+ tree
+//! is a run.
 //!
 //! ```text
 //! 1 byte            the number of elements

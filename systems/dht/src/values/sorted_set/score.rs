@@ -1,6 +1,7 @@
 //! The encoding of a score in memory: one tag byte and up to eight more bytes.
 //!
-//! If the tag is below `INTEGER`, the score is a non-negative integer of 7, 14 or 21 bits. Its highest bits are stored in the tag:
+//! If the tag is below `INTEGER`, the score is a non-negative integer of 7, 14 or 21 bits. The integer's highest bits are stored in the
+//! tag:
 //!
 //! ```text
 //! 0nnnnnnn

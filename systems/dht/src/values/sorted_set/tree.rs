@@ -1,8 +1,9 @@
 //! A copy-on-write B+ tree with subtree counts, which keeps the elements of a large sorted set in order.
 //!
-//! A leaf is a [run](super::packed_run) of scores and [aliases](super::members), in one allocation. For each child, a branch stores a lower
-//! bound and the number of elements. A single descent from the root therefore finds the rank of an element. Leaves are not linked, because
-//! linked leaves could not be shared between copies of the tree.
+//! A leaf is one buffer (a [run](super::packed_run)) of scores and [aliases](super::members). An alias is the member itself or, for a long
+//! member, a hash that stands for it. For each child, a branch stores a lower bound and the number of elements. A single descent from the
+//! root therefore finds the rank of an element. Leaves are not linked, because linked leaves could not be shared between copies of the
+//! tree.
 
 use super::leaf::{LEAF_BYTES_MAX, new_leaf, prefetched, remove_from_leaf, resize_leaf};
 use super::members::Members;
@@ -250,8 +251,8 @@ impl Subtree {
         true
     }
 
-    /// Relocates nodes, starting at rank `from`. Nodes that are shared with a copy of the tree are skipped. Returns the rank at which to
-    /// continue.
+    /// Moves nodes to new allocations to defragment the heap, starting at rank `from`. Nodes that are shared with a copy of the tree are
+    /// skipped. Returns the rank at which to continue.
     fn relocate(&mut self, from: usize, relocator: &mut Relocator) -> Option<usize> {
         match &mut self.node {
             Node::Leaf(leaf) => relocator.counted(leaf),

@@ -1,13 +1,13 @@
 //! A chunk stores consecutive entries of a stream in one buffer.
 //!
-//! The buffer begins with the field names of the first entry. Each entry consists of three varints followed by its [words](super::word). If
-//! the entry has the same field names as the first entry, its words are only the values. Otherwise it stores the number of fields, and then
-//! names and values. The first varint is twice the length of the data after the varints, plus 1 if that data includes names. The second is
-//! the time of the entry's ID minus the time of the chunk's first ID. The third is the sequence number. If both IDs have the same time, the
-//! third varint is instead the difference between their sequence numbers.
+//! The buffer begins with the field names of the first entry. Each entry consists of three varints followed by its field names and values,
+//! which are called [words](super::word). If the entry has the same field names as the first entry, it stores only the values. Otherwise it
+//! stores the number of fields, and then names and values. The first varint is twice the length of the data after the varints, plus 1 if
+//! that data includes names. The second is the time of the entry's ID minus the time of the chunk's first ID. The third is the sequence
+//! number. If both IDs have the same time, the third varint is instead the difference between their sequence numbers.
 //!
-//! Approximate trimming removes whole chunks. It should remove the same entries as in Redis, so a chunk counts as full exactly when a Redis
-//! stream node with the same entries would be full.
+//! Approximate trimming (`MAXLEN ~`) removes whole chunks. It should remove the same entries as in Redis, so a chunk counts as full exactly
+//! when a Redis stream node with the same entries would be full.
 
 use super::id::Id;
 use super::tree::Item;
@@ -99,8 +99,8 @@ impl Chunk {
         self.len.into()
     }
 
-    /// Whether the chunk has room for another entry whose words have a total length of `bytes`. An `entries_max` of 0 means that there is
-    /// no limit.
+    /// Whether the chunk has room for another entry whose words have a total length of `bytes`. An `entries_max` of 0 means that the number
+    /// of entries is not limited.
     #[inline]
     pub(super) fn has_room(&self, bytes: usize, entries_max: usize) -> bool {
         (entries_max == 0 || usize::from(self.added) < entries_max)
@@ -184,7 +184,7 @@ impl Chunk {
 
     /// Iterates from the last entry to the first.
     pub(super) fn iter_back(&self) -> impl Iterator<Item = Entry<'_>> + Clone {
-        // The offsets fit in 16 bits, because an entry that exceeds the size of a Redis node is always the last entry of its chunk.
+        // The offsets fit in 16 bits, because no entry is added to a chunk that has reached `LISTPACK_BYTES_MAX`.
         let offsets: SmallVec<[u16; 128]> =
             self.spans().map(|(_, span)| (span.start - self.start) as u16).collect();
         offsets

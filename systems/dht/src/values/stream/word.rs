@@ -1,4 +1,4 @@
-//! The encoding of a *word*, which is a field name or a value in a chunk.
+//! The encoding of a *word*, which is a field name or a value of a stream entry.
 //!
 //! A word begins with a varint. If the varint's lowest bit is 0, its other bits are the number of bytes that follow. If the lowest bit is
 //! 1, the other bits are a zigzag-encoded integer, and the word is that integer in decimal.

@@ -1,5 +1,5 @@
-//! The keys of one database of the model. Entries are shared between copies, because the search for a serial order
-//! copies the model at every step.
+//! The keys of one database of the model. Entries are shared between copies, because the serializability check in `history` copies the
+//! model at every step of its search.
 
 use super::Outcome;
 use super::streams::Stream;

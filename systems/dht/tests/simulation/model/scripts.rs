@@ -6,8 +6,8 @@
 use super::integer;
 use crate::resp::{Bytes, Command, Reply};
 
-/// A pseudo-command that the script handles itself. It makes the script exceed its budget, so that the script is rolled back and moved to a
-/// pool thread.
+/// A pseudo-command that the script handles itself. It does more work than a script may do on a core, so the server rolls the script back
+/// and runs it again on a pool thread.
 pub(crate) const EXCEED_BUDGET: &str = "EXCEED-BUDGET";
 
 const BODY: &str = "

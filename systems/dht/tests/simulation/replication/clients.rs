@@ -31,7 +31,8 @@ pub(super) enum Mix {
     Lists,
     /// Commands of all types, including FLUSHALL. The replies are not checked.
     AllCommands,
-    /// Transactions on lists in this many slots. Half of the connections use the cluster client port.
+    /// Transactions on lists in this many slots. Half of the connections use the cluster client port, at which a node redirects requests
+    /// with `MOVED` instead of forwarding them.
     Slots(usize),
 }
 

@@ -45,7 +45,8 @@ pub(super) struct Coverage {
 }
 
 impl Coverage {
-    /// Asserts that each named situation has occurred. A name is either one of the simulator's counters or a substring of a logged event.
+    /// Asserts that each named situation has occurred. A name is either one of the simulator's counters, or a substring of an entry in
+    /// `events` or `totals`.
     #[track_caller]
     pub(super) fn assert_all(&self, names: &[&str]) {
         let is_unseen =
@@ -95,7 +96,7 @@ pub(super) struct Host {
     /// The sum of all jumps of the wall clock, and the highest value that this sum has had.
     wall_shift_us: i64,
     wall_shift_max_us: i64,
-    /// After SIGTERM, the time at which the process is killed.
+    /// If the process has received SIGTERM, the time at which it will be killed unless it has exited.
     exits_by: Option<Instant>,
     /// Whether the host is configured with a `Replication::secret` that no process has used yet. Every start needs a new secret.
     has_new_secret: bool,

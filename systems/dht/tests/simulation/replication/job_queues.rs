@@ -1,4 +1,5 @@
-//! Tests the lists that match `--job-queues`. Each of their elements must be delivered at least once, even if the leader changes.
+//! Tests the lists whose keys match a `--job-queues` pattern. Each of their elements must be delivered at least once, even if the leader
+//! changes.
 
 use super::cluster::{Cluster, MS, for_clusters};
 use super::delays;

@@ -70,7 +70,7 @@ fn an_isolated_follower_stops_answering_readonly_reads_within_a_second() {
     });
 }
 
-/// Messages between cores are often delayed, so the cores of a follower apply a record at different times.
+/// Messages between cores are often delayed, so the cores of a follower apply a log record at different times.
 #[test]
 fn readonly_reads_on_several_cores_see_whole_transactions() {
     let slow_lanes = Faults { slow_lane: 300, slow_lane_max: 2 * MS, ..Faults::none() };
@@ -166,7 +166,7 @@ fn a_record_in_pieces_is_applied_completely_or_not_at_all_after_a_change_of_the_
 }
 
 /// The new leader needs the lagging voter for a majority, so it cannot commit an entry until that voter has received the snapshot. For odd
-/// seeds, the new leader has applied only a part of the last record.
+/// seeds, the last write is so large that it is split into several log entries (pieces), and the new leader has applied only some of them.
 #[test]
 fn a_new_leader_sends_a_snapshot_to_the_only_other_voter() {
     for_clusters(8, Faults::none(), |cluster| {
@@ -178,7 +178,7 @@ fn a_new_leader_sends_a_snapshot_to_the_only_other_voter() {
         assert_eq!(cluster.ask(old, &format!("SET padding {}", "x".repeat(200_000))), Reply::ok());
         cluster.run_for(100 * MS);
         if cluster.sim.seed() % 2 == 1 {
-            // The first pieces of the large write become durable one heartbeat earlier than its other pieces.
+            // The slow disk makes the first pieces of the large write become durable one heartbeat earlier than its other pieces.
             cluster.sim.set_disk_delay(new, 60 * MS);
             let before = cluster.view(old).committed;
             Connection::to(cluster.sim, old)

@@ -1,8 +1,8 @@
 //! One shard of three nodes grows to three shards and shrinks to one, while faults and cancellations interrupt the moves of slots.
 //!
 //! For lists, each seed checks that the history is strictly serializable. For all other types, it compares the replies and the final values
-//! with the model. It also checks that no two nodes accept writes to the same slot at once, and that every rebalance and drain ends.
-//! CONTRIBUTING.md has the command for a long campaign.
+//! with those of the reference model in `crate::model`. It also checks that no two nodes accept writes to the same slot at once, and that
+//! every rebalance and drain ends. CONTRIBUTING.md has the command that runs many more seeds.
 
 mod campaign;
 mod model_client;

@@ -1,4 +1,4 @@
-//! Founding and joining shards.
+//! Tests how nodes create and join shards. Shard `a` is the coordinator, which maintains the shard map.
 
 use super::operator::{A, B, C, KEYS, MS, for_operators};
 

@@ -1,4 +1,4 @@
-//! Plans, rebalances, drains and removals.
+//! Tests the `SHARDING` subcommands that plan slot moves, rebalance slots, drain a shard of its slots, and remove a shard.
 
 use super::operator::{A, B, C, KEYS, MS, for_operators, items};
 use serde_json::json;

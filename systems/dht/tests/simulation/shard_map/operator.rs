@@ -51,7 +51,7 @@ pub(super) fn items(list: &Value) -> &[Value] {
 }
 
 impl Operator<'_> {
-    /// Starts the hosts at once, and waits until they are a cluster. The first host creates it.
+    /// Starts the hosts at once, and waits until they are a cluster. The first host creates the cluster.
     #[track_caller]
     pub(super) fn form(&mut self, hosts: &[NodeId]) {
         hosts.iter().for_each(|host| self.start(*host, (*host != hosts[0]).then_some(hosts[0])));
@@ -220,7 +220,7 @@ impl Operator<'_> {
         self.expected_failures += 1;
     }
 
-    /// Runs an operation to its end, and returns its plan.
+    /// Runs a rebalance or a drain to its end, and returns its plan of slot moves.
     #[track_caller]
     pub(super) fn operate(&mut self, host: NodeId, words: &str) -> Value {
         let plan = self.sharding(host, &format!("{words} CONFIRM"));

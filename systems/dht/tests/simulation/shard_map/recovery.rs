@@ -1,4 +1,4 @@
-//! Shards that have lost their majority for good.
+//! Tests `REPLICATION RECOVER` on shards that have permanently lost a majority of their nodes.
 
 use super::operator::{A, B, C, KEYS, MS, Operator, for_operators};
 use crate::resp::Reply;
@@ -18,7 +18,8 @@ fn recover(operator: &mut Operator<'_>, host: NodeId) {
 fn a_survivor_keeps_the_slots_of_its_shard() {
     for_operators(1, |operator| {
         operator.form_with_keys(&[A, B].concat());
-        // Order the hosts of shard `b` so that its founder is the survivor. In shard `a`, the survivor is not the founder.
+        // The last host of each shard survives. Order shard `b` so that its survivor is the node that created the shard. In shard `a`, the
+        // survivor is a node that joined later.
         let mut founder_last = B;
         founder_last.sort_by_key(|host| operator.view(*host).node == 1);
         for shard in [founder_last, A] {

@@ -1,4 +1,4 @@
-"""A submitted function call: the object that the background threads queue, and its JSON form for the service."""
+"""A submitted function call: the object that is queued for sending, and its JSON form for the service."""
 
 from __future__ import annotations
 

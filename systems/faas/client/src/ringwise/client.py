@@ -214,8 +214,8 @@ class Client(concurrent.futures.Executor, Tracker):
         """Stops accepting new calls. With `cancel_futures`, also cancels the tasks that have not started.
 
         With `wait`, this method blocks until all futures are done and their callbacks have run. Without `wait`, it
-        returns without waiting for them, and the program waits for them when it exits. If the service is unavailable
-        for a minute during either wait, the unfinished futures fail with NoServiceError.
+        returns earlier, and the program waits for the futures when it exits. If the service is unavailable for a minute
+        during either wait, the unfinished futures fail with NoServiceError.
         """
         self._is_shut = True
         try:
@@ -238,7 +238,7 @@ class Client(concurrent.futures.Executor, Tracker):
             self._on_interrupt()
             self._is_interrupted = True
         if kind is not None:
-            self._unread.clear()  # The input of a map may be endless.
+            self._unread.clear()  # Submit no more items, because the input of a `map` may be endless.
         self.shutdown(wait=True)
 
     def service(self) -> dict[str, Any]:

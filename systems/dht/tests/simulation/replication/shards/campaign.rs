@@ -1,4 +1,4 @@
-//! Runs the clients and injects the faults while the operator moves slots.
+//! Runs the clients and injects the faults while a simulated operator moves slots.
 //!
 //! Slots move in batches. A batch takes only milliseconds, and few batches contain keys, so randomly timed requests and faults would seldom
 //! hit a batch with keys. Instead, the clients concentrate on a slot as soon as the target shard begins to import it. Each fault is held
@@ -143,7 +143,7 @@ impl<'c, 'a> Campaign<'c, 'a> {
         if cluster.rng.below(6) == 0 {
             return cluster.submit(any, "SHARDING CANCEL");
         }
-        // The delay lets the record of this stage reach some disks.
+        // A random delay before the fault gives the log entry for this stage a chance to reach some disks.
         let delay = cluster.pick(&[0, 1, 4]) * MS * cluster.rng.below(100) as u32 / 100;
         cluster.sim.run_for(delay);
         let source = ("source", self.source);

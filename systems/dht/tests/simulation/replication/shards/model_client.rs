@@ -1,4 +1,5 @@
-//! A client that sends commands of all types for one slot, one request at a time, and compares each reply with the model.
+//! A client that sends commands of all types for one slot, one request at a time, and compares each reply with that of the reference model
+//! in `crate::model`.
 //!
 //! A request without a reply may take effect at any later time. If a reply does not arrive, the client therefore abandons its keys and
 //! continues with new keys. The abandoned keys must end in one of two known states: with or without the effect of that request.

@@ -14,8 +14,8 @@ const IDLE_PERIOD: Duration = Duration::from_secs(4);
 /// Messages and bytes per second.
 type Rate = (f64, f64);
 
-/// Runs `action`, and prints a row of the table. Returns the mean rate of the leaders, excluding the coordinator's leader, and the mean
-/// rate of the followers.
+/// Runs `action`, and prints a row of the table. Returns the mean rates of the leaders and of the followers. The leader of shard 0 is
+/// excluded, because that shard is the coordinator, which maintains the shard map.
 fn measure(
     cluster: &mut Cluster<'_>,
     shards: u16,
