@@ -24,7 +24,7 @@ fn main() {
 /// that was unpacked inside an unrelated repository.
 fn head_commit() -> Option<String> {
     git(&["ls-files", "--error-unmatch", "Cargo.toml"])?;
-    // Git writes the reflog at each commit and checkout, so this script asks Cargo to rerun it when the reflog changes. A missing
+    // Git writes the reflog at each commit and checkout, so this script asks to be rerun when the reflog changes. A missing
     // reflog is not registered, because Cargo would then rerun the script at every build.
     let reflog = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
     if std::path::Path::new(&reflog).exists() {

@@ -35,9 +35,9 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// The READY line is delayed by at most this long while the initial replicas become healthy. The delay lets a client send
-/// requests as soon as the line appears. If some replicas are still not healthy after this time, the line is printed anyway, and
-/// clients learn of the problem from error responses.
+/// The READY line, which announces that start-up is complete, is delayed by at most this long while the initial replicas become healthy.
+/// The delay lets a client send requests as soon as the line appears. If some replicas are still not healthy after this time, the line is
+/// printed anyway, and clients learn of the problem from error responses.
 const READY_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The number of clients for which `doctor` checks the machine's limits.

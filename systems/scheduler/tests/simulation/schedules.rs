@@ -1,4 +1,4 @@
-//! Definitions and schedules on a simulated cluster, through the HTTP API.
+//! Tests named jobs and their cron schedules on a simulated cluster, through the HTTP API.
 
 mod definitions;
 mod harness;

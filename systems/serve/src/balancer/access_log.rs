@@ -227,7 +227,7 @@ impl Drop for Feed {
     }
 }
 
-/// A file, or standard output.
+/// A file, standard output or standard error.
 struct Output {
     /// `None` for a standard stream.
     path: Option<PathBuf>,

@@ -104,7 +104,7 @@ fn format_lines(output: &Output) -> String {
 }
 
 /// Records the admin port's URL in the state directory, where subcommands such as `balancer status` look for it. No URL is
-/// recorded if they can derive it from the configuration file.
+/// recorded if the subcommands can derive it from the configuration file.
 pub(super) fn publish_admin_url(args: &Serve, admin: SocketAddr, state: &State) {
     if args.sections.is_some() {
         let url = admin_url(args, admin.port());

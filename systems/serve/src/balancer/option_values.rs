@@ -48,7 +48,7 @@ pub(super) fn header_count(text: &str) -> Result<usize, String> {
     count.ok_or_else(|| format!("it must be a number from 1 to {FIELDS_CEILING}"))
 }
 
-/// Whether `name` is a token (RFC 9110 section 5.1).
+/// Whether `name` is a valid HTTP header name (RFC 9110 section 5.1).
 fn is_header_name(name: &str) -> bool {
     !name.is_empty()
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte))

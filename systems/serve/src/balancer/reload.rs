@@ -23,7 +23,7 @@ pub(super) struct Reloader {
     first: Serve,
     driver: Driver,
     state: Arc<State>,
-    /// The names of the applications that run a version, or `None` if the file has never had a section.
+    /// The names of the applications that have a deployed version running, or `None` if the file has never had an `[app.NAME]` section.
     running: Option<BTreeSet<Box<str>>>,
     certificates: Arc<CertificateManager>,
     traffic: SocketAddr,
@@ -61,7 +61,7 @@ impl Reloader {
         let mut args = args.with_sections()?;
         if self.running.is_some() {
             // If the last section has been removed, continue with an empty list of applications. With `None`, the balancer would
-            // start demo replicas, and would serve the control paths on the traffic port, which may be public.
+            // start demo replicas, and would serve `/rep`, `/add` and `/rm` on the traffic port, which may be public.
             args.sections.get_or_insert_default();
         }
         let mut first = self.first.clone();

@@ -149,8 +149,8 @@ impl Serve {
     pub(super) fn check_guard(&self) -> Result<Guard, ExitError> {
         let (ports, guard) = (Ports::new(&self.common), Guard::Token(self.auth_file.is_some()));
         ports.check("--admin-listen", self.admin_listen, guard)?;
-        // If the configuration file has `[app.NAME]` sections, the traffic port has no control paths, so there is nothing to
-        // guard.
+        // If the configuration file has `[app.NAME]` sections, the traffic port does not serve `/rep`, `/add` and `/rm`, so there is
+        // nothing to guard.
         if self.sections.is_none() {
             ports.check("--listen", self.common.listen, guard)?;
         }
@@ -205,7 +205,7 @@ impl Serve {
 
     fn timeouts(&self, driver: &Driver) -> Timeouts {
         let timeouts = &self.timeouts;
-        // With static replicas, the start timeout only limits how long `/add` waits.
+        // With static replicas, the start timeout only limits how long a request to `/add` waits for the added replicas.
         let is_application = !matches!(driver, Driver::Static(_)) && !self.has_own_replicas(driver);
         let start = if is_application { START_TIMEOUTS.1 } else { START_TIMEOUTS.0 };
         Timeouts {
@@ -237,7 +237,7 @@ impl Serve {
         }
     }
 
-    /// Checks that the number of replicas fits the ring, the port range and the balancer's own limit.
+    /// Checks that the number of replicas fits the hash ring of `--ring slots512`, the port range and the balancer's own limit.
     fn check_replica_count(&self, driver: &Driver) -> Result<(), ExitError> {
         let (option, count) = match driver {
             Driver::Static(addresses) => ("--replica-address", addresses.len()),

@@ -2,7 +2,7 @@
 //!
 //! | path | content |
 //! |---|---|
-//! | `apps/NAME.json` | the versions and the scale of an application |
+//! | `apps/NAME.json` | the deployed versions and the replica count of an application |
 //! | `logs/NAME.log`, `logs/NAME.old` | the recent output of its replicas |
 //! | `run/ID.out`, `run/ID.sock` | the FIFO and the Unix socket of a process |
 //! | `admin-url` | the admin port, if the configuration file does not determine it |

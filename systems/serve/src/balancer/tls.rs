@@ -71,7 +71,8 @@ impl Serve {
         ExitError { sentence, ..bound }
     }
 
-    /// Returns whether connections to replicas use TLS. The setting applies to all replicas, including those from `/add`.
+    /// Returns whether connections to replicas use TLS. The setting applies to all replicas, including those added later through the `/add`
+    /// endpoint.
     pub(super) fn has_replica_tls(&self) -> Result<bool, ExitError> {
         let is_https = |address: &str| address.starts_with(HTTPS);
         if self.replica_tls || self.driver_name()? != DriverName::Static || !self.addresses().any(is_https) {

@@ -1,4 +1,4 @@
-//! The `waves` program: parses the options and starts the network.
+//! The `waves` program: parses the options and starts the network. The vertices of the network's graph are called units.
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use reactor::{ExitError, ListenAddresses, ProcessSupervisor, RuntimeConfig};
@@ -173,7 +173,7 @@ fn main() -> ! {
         Action::Generate(graph) => network(&graph).map(|network| logs::print(&file::write(&network))),
         Action::Compare(args) => compare(&args),
         Action::Doctor(certificates) => {
-            // With --processes, there is one process per unit and one for the balancer.
+            // With --processes, there is one process per unit in addition to the main process.
             let start = Start::on_all_cores(CLIENTS);
             doctor::show_with(
                 Start { children: (UNITS as usize + 1).saturating_sub(start.cores), ..start },
@@ -322,7 +322,7 @@ fn up(args: &Up) -> Result<(), ExitError> {
         notice.iter().for_each(|notice| logs::say(logs::Level::Info, notice));
     };
     let max_cpu = settings.max_cpu;
-    // The directory is removed when this function returns.
+    // The temporary directory for the units' sockets is removed when this function returns.
     let _sockets = args.processes.then(|| args.security.prepare_units(&ports, &mut security)).transpose()?;
     let addresses = ports.into_addresses();
     let config = Config {

@@ -1,4 +1,4 @@
-//! Applying, comparing and deleting definitions.
+//! Applying, comparing and deleting definition files, which declare named jobs and their schedules.
 
 use super::harness::{HOUR, Harness, NODES, job};
 use serde_json::{Value, json};

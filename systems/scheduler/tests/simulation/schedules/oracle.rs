@@ -80,7 +80,7 @@ impl Rule {
         (self.date)(month, day - MONTH_STARTS[month - 1] + 1, (day + 4) % 7)
     }
 
-    /// Returns the occurrences in milliseconds since the start of the year in UTC.
+    /// Returns the times at which the rule is due, in milliseconds since the start of the year in UTC.
     pub(super) fn occurrences(&self, zone: &Zone) -> Vec<i64> {
         let mut found = Vec::new();
         let mut latest = zone.offsets.0;

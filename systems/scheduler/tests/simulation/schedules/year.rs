@@ -1,8 +1,9 @@
 //! A year of schedules in three time zones, with crashes, partitions, outages and clock steps.
 //!
-//! While the cluster is idle, the test moves all wall clocks to one second before the oracle's next occurrence. Skipping time
-//! cannot hide an error. If the scheduler wrongly finds an occurrence in the skipped time, it starts an extra run or reports a
-//! missed run, and the test compares both counts with the oracle.
+//! While the cluster is idle, the test moves all wall clocks to one second before the next occurrence (a time at which a schedule is due).
+//! The `oracle` module computes the occurrences independently of the scheduler. Skipping time cannot hide an error. If the scheduler
+//! wrongly finds an occurrence in the skipped time, it starts an extra run or reports a missed run, and the test compares both counts with
+//! the oracle.
 
 use super::harness::{DAY, EPOCH_MS, HOUR, Harness, MINUTE, NODES, job};
 use super::oracle::{RULES, ZONES};
@@ -131,7 +132,7 @@ fn every_occurrence_of_a_year_runs_once_or_is_reported() {
             year.schedules.iter().flat_map(|each| each.occurrences.clone()).collect();
         while let Some(time) = times.pop_first() {
             // All occurrences are at quarter hours, and an outage ends four minutes after a quarter hour. Every occurrence
-            // during the outage is therefore clearly late.
+            // during the outage is therefore at least four minutes overdue at the restart, so the schedule's `missed` policy applies.
             let until = time + year.rng.below(100) as i64 * HOUR + 4 * MINUTE;
             if year.rng.below(60) == 0 && until < 365 * DAY {
                 year.outage(time, until);

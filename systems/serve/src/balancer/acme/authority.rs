@@ -1,4 +1,4 @@
-//! The ACME protocol (RFC 8555): the account, and the steps of an order. A step never waits for the authority to validate a
+//! The ACME protocol (RFC 8555): the account, and the steps of a certificate order. A step never waits for the authority to validate a
 //! challenge. A later step polls for the outcome.
 
 use super::schedule::{self, Failure, Millis, PendingOrder, SECOND};
@@ -144,7 +144,7 @@ async fn advance_challenge(order: &mut Order, pending: &mut PendingOrder) -> Res
         && let Err(failure) = challenge.set_ready().await.map_err(Failure::from)
     {
         // A validation that fails at once is reported in the response, like a refused request. The order's status tells the two
-        // cases apart. The next step explains an invalid order.
+        // cases apart. If the order is invalid, the next step reports the reason.
         if !matches!(failure, Failure::Refused(_)) || order.refresh().await?.status != OrderStatus::Invalid {
             return Err(failure);
         }

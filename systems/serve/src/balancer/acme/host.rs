@@ -32,8 +32,8 @@ impl Host {
         if host.needs_certificate() {
             host.progress = store.progress(name);
             // Another process may be in the middle of a step. It has then stored a provisional back-off, which it removes if the
-            // step succeeds. Ignoring the stored back-off here is safe, because this process's first step reads it again under
-            // the lock.
+            // step succeeds. Ignoring the stored back-off here is safe, because this process's first step reads the stored progress again
+            // while holding the store's lock.
             host.progress.skip_back_off();
         }
         host

@@ -1,4 +1,5 @@
-//! The thread that orders certificates, and the state that it shares with the cores and the main thread.
+//! The thread that orders certificates, and the state that it shares with the cores and the main thread. An order advances in short steps,
+//! each of which sends a few requests to the certificate authority.
 
 use super::authority::Authority;
 use super::host::Host;

@@ -79,7 +79,7 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Creates the authority's directory, so that a wrong path is reported immediately.
+    /// Creates the local directory for the ACME account and the certificates, so that a wrong path is reported immediately.
     pub(in crate::balancer) fn create_store(&self) -> Result<(), ExitError> {
         let Some(authority) = &self.authority else { return Ok(()) };
         authority.store.open().map(drop).map_err(|why| ExitError::misuse(format!("--state-directory: {why}")))

@@ -1,4 +1,5 @@
-//! Decides when a host's next step is due. All times are wall-clock times, because they must survive a restart.
+//! Decides when to take the next step in ordering a host's certificate from an ACME authority. All times are wall-clock times, because they
+//! must survive a restart.
 
 use serde::{Deserialize, Serialize};
 use std::ops::Range;

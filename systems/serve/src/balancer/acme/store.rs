@@ -1,4 +1,4 @@
-//! The files of one authority: `account.json`, and `hosts/HOST.pem` and `hosts/HOST.json` for each host.
+//! The local files for one certificate authority: `account.json`, and `hosts/HOST.pem` and `hosts/HOST.json` for each host.
 //!
 //! Readers need no lock. Every file is replaced atomically, and a certificate and its key are in the same file, so they always
 //! match.
@@ -36,7 +36,7 @@ impl Store {
             .map_err(|error| self.cannot_write(&error))
     }
 
-    /// Waits until no other process is taking a step. Dropping the file releases the lock.
+    /// Locks the directory, and waits if another process holds the lock. Dropping the returned file releases the lock.
     pub(super) fn lock(&self) -> Result<File, String> {
         let file = self.open()?;
         file.lock().map_err(|error| self.cannot_write(&error))?;

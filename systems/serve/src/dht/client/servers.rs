@@ -109,7 +109,7 @@ impl Servers {
         Ok(connection)
     }
 
-    /// Returns the host that a server's certificate must contain.
+    /// Returns the host name or IP address that a server's certificate must contain.
     fn server_name(&self, node: usize) -> String {
         match &self.placement {
             Placement::One { host, .. } => host.clone(),

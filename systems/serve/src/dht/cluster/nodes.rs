@@ -12,7 +12,8 @@ use std::time::Duration;
 /// The time allowed for connecting to a node, and for each of its replies. A node that hangs delays `dht cluster status` by this much.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The time allowed for a reply of the coordinator, which may wait for an election and for the other shards.
+/// The time allowed for a reply from the shard that coordinates changes to the shard map. That shard may have to wait for an election and
+/// for the other shards.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Nodes<'a> {

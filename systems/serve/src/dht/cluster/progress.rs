@@ -1,4 +1,5 @@
-//! Shows the progress of a rebalance or a drain. A terminal gets one line that is redrawn, and a pipe gets a new line every few seconds.
+//! Shows the progress of `dht cluster rebalance` or `drain`. On a terminal, one line is redrawn. If the output is redirected, a new line is
+//! printed every few seconds.
 
 use super::print;
 use crate::dht::shard_map::Operation;

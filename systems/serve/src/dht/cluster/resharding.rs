@@ -136,8 +136,8 @@ pub(super) fn remove_shard(nodes: &mut Nodes<'_>, name: &str) -> Result<(), Exit
     let map = nodes.discover_shards()?;
     super::find_shard(&map, name)?;
     match request::<IgnoredAny>(nodes, &["REMOVE", name]) {
-        // `request` retries after a lost reply. The shard existed a moment ago, so an earlier try has removed it. That can happen if the
-        // request was sent to a node of the removed shard.
+        // `request` retries after a lost reply. The shard existed a moment ago, so this error means that an earlier try has removed it. A
+        // reply can be lost if the request was sent to a node of the removed shard.
         Err(error) if error.sentence.contains("has no shard named") => {}
         result => _ = result?,
     }
@@ -172,8 +172,8 @@ fn request<T: DeserializeOwned>(nodes: &mut Nodes<'_>, words: &[&str]) -> Result
     retry(CHANGE_TIMEOUT, attempt, |_| true)
 }
 
-/// Polls the shard map until `has_change` returns true. The polled node may need some time to learn of a change that the coordinator has
-/// committed. A node that still lags after the timeout causes no error, because the change is already in effect.
+/// Polls the shard map until `has_change` returns true. The polled node may need some time to learn of a change that the coordinating shard
+/// has committed. A node that still lags after the timeout causes no error, because the change is already in effect.
 fn await_map(nodes: &mut Nodes<'_>, has_change: impl Fn(&ShardMap) -> bool) -> Result<(), ExitError> {
     retry(CHANGE_TIMEOUT, || nodes.sharding(&["STATUS"]), has_change).map(drop)
 }

@@ -1,4 +1,5 @@
-//! The output of an export: the commands of each key, between two markers.
+//! The output of an export: the commands of each key, between a begin marker and an end marker, which let an import detect a truncated
+//! file.
 
 use crate::dht::exchange::marker::Marker;
 use dht::export::write_request;

@@ -114,8 +114,7 @@ impl<W: Write> Export<'_, W> {
     }
 }
 
-/// Increments `count` for a key that is left out of the export. The key is reported on standard error only if it is the first key that
-/// `count` counts.
+/// Increments `count` for a key that is left out of the export. Only the first key for each counter is reported on standard error.
 fn leave_out(count: &mut u64, reader: &KeyReader, reason: &str) {
     *count += 1;
     if *count == 1 {
@@ -126,8 +125,8 @@ fn leave_out(count: &mut u64, reader: &KeyReader, reason: &str) {
 /// Returns the databases that may have keys.
 fn databases_to_read(server: &mut Connection) -> Result<Vec<u64>, ExitError> {
     // For most servers, INFO lists the databases that have keys. On a replicated dht node, however, INFO covers only the node's own
-    // copy of one shard, which may be incomplete. Reads are complete there, because the node forwards them to its leader, so the export
-    // tries every database of such a node. Only a replicated node has the command `REPLICATION STATUS`. If the command succeeds or
+    // copy of one shard, which may be incomplete. The export therefore tries every database of a replicated node. Reads do see all keys,
+    // because the node forwards them to its leader. Only a replicated node has the command `REPLICATION STATUS`. If the command succeeds or
     // fails with NOPERM, the server is therefore a replicated node.
     if server
         .call(&[b"REPLICATION", b"STATUS"], error_text)?

@@ -1,7 +1,7 @@
 //! Exports a cluster of several shards as one RDB file, by merging the snapshots of all shards.
 //!
 //! The snapshots are taken one after another, so a moving slot could be in two of them or in none. The export therefore fails if any shard
-//! knows of a rebalance or a drain at any time during the export.
+//! knows of an operation that moves slots (`dht cluster rebalance` or `drain`) at any time during the export.
 
 use super::output::unwritable;
 use super::rdb;

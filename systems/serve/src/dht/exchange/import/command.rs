@@ -1,5 +1,5 @@
-//! Parses one RESP command of a file. Unlike the server's parser, it refuses inline commands, skips the annotations of Redis, and
-//! has specific error messages for common kinds of file damage.
+//! Parses one RESP command of a file. Unlike the server's parser, it refuses inline commands, skips the annotation lines in append-only
+//! files, and has specific error messages for common kinds of file damage.
 
 use dht::import::ReadError;
 

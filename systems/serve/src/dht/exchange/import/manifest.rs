@@ -23,7 +23,7 @@ pub(super) fn parse(text: &[u8]) -> Result<Vec<OsString>, String> {
                 increments.push((sequence, name));
             }
             Some((_, _, b'i')) => return error("is out of sequence"),
-            // A history file has been replaced by a newer base file.
+            // Skip files of type `h` (history), because a newer base file has replaced them.
             Some((_, _, b'h')) => {}
             _ => return error("is not of the form `file NAME seq NUMBER type b|i|h`"),
         }

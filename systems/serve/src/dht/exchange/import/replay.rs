@@ -89,7 +89,7 @@ impl Replay {
     }
 }
 
-/// Adds or replaces a function library. If dht cannot load it, it is reported as left out.
+/// Adds or replaces a function library. A library that dht cannot load is reported as left out.
 pub(super) fn load_library(loader: &mut Loader, code: &[u8], report: &mut Report) {
     if let Err(Failure::Rejected(reason) | Failure::Unsupported(reason)) =
         loader.execute(&[b"FUNCTION", b"LOAD", b"REPLACE", code])
