@@ -42,7 +42,7 @@ use web::{HttpEvent, HttpServer, Request, RequestId, ResponseBody};
 /// because any number of clients may wait for the same task.
 const REPLIES_MAX: usize = 1000;
 
-/// A request that is waiting for data to be loaded.
+/// A request that is waiting for *data* (a large argument or result) to be read from its file.
 #[derive(Debug)]
 enum Reader {
     Data(RequestId),
@@ -56,7 +56,7 @@ pub(crate) struct Api {
     /// The HTTP server. The service forwards connection events to it.
     pub http: HttpServer<Endpoint>,
     role: Role,
-    /// The connections on which workers relay the requests of running tasks. The set may include closed connections.
+    /// The connections on which workers forward the API requests that running tasks make. The set may include closed connections.
     relays: BTreeSet<ConnId>,
     /// Handles all requests if the service uses a shared store (Redis, Valkey or `dht`). `None` with the embedded store.
     pub shared: Option<SharedApi>,
@@ -252,7 +252,7 @@ impl Api {
         }
     }
 
-    /// Responds with 503 to the requests that are waiting for `stalled`, because the disk is full.
+    /// Handles an action whose change cannot become durable because the disk is full. The requests that wait for the action get 503.
     fn on_stalled(&mut self, stalled: AfterCommit, store: &mut Store, cx: &mut impl Cx) {
         match stalled {
             AfterCommit::ResultsStored(_) => {}

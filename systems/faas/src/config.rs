@@ -77,7 +77,7 @@ impl Deref for Settings {
 pub struct SharedStore {
     /// The location of the store.
     pub url: RedisUrl,
-    /// How long a dispatcher may be out of contact with the store before other dispatchers take over its tasks.
+    /// How long a service that gives tasks to workers may be out of contact with the store before other services take over those tasks.
     pub lease: Duration,
     /// Each core calls this once: when it first connects to the store, or when it has found every host of the store unreachable.
     pub on_first_attempt: fn(),

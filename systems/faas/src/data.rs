@@ -147,7 +147,7 @@ impl DataStore {
         ids.iter().any(|id| self.awaited.get(id) == Some(&true))
     }
 
-    /// Adds data that is not durable yet. If it already exists, renews it and returns `false`.
+    /// Adds data that is not durable yet. If it already exists, treats it as newly uploaded and returns `false`.
     pub(crate) fn add(&mut self, id: DataId, bytes: Blob, now: Instant) -> bool {
         if self.renew(&id, now) {
             return false;

@@ -54,9 +54,9 @@ pub(crate) struct Dispatcher {
     offers: Offers,
     resuming: Resuming,
     confirmations: Confirmations,
-    /// Whether the shared store owns all tasks.
+    /// Whether all tasks are in a shared store, such as Redis, instead of being owned by the cores.
     pub has_shared_store: bool,
-    /// The lease events that have yet to be sent to the shared store.
+    /// The events about assigned tasks, such as results and lost workers, that have yet to be sent to the shared store.
     pub shared_events: Vec<LeaseEvent>,
     local_worker: LocalWorker,
     sessions: Rng,
@@ -68,7 +68,7 @@ pub(crate) struct Dispatcher {
     requests: Vec<ConnId>,
     /// When to look for silent workers.
     check_at: Option<Instant>,
-    /// Results that refer to data that is not durable yet.
+    /// Results that are held back until their large values, which are stored separately, are durable.
     held_results: Vec<HeldResult>,
     scratch: Vec<u8>,
     /// The deadline of the shutdown, once it has begun.

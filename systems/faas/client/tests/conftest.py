@@ -75,7 +75,7 @@ def service():
 
 @pytest.fixture(scope="session", params=["as it is", "older"])
 def url(request, service):
-    """The URL of the service, or of a relay that makes it look like an older version."""
+    """The URL of the service, or of a proxy that makes it look like an older version."""
     if request.param == "as it is":
         yield service.url
     else:

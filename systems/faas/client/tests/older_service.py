@@ -1,4 +1,4 @@
-"""A relay that makes a service look like an older version.
+"""An HTTP proxy that makes a service look like an older version.
 
 It hides the `features` field and the routes `/results`, `/cancel` and `/data`.
 """
@@ -51,7 +51,7 @@ class Handler(BaseHTTPRequestHandler):
 
 
 def serve(url):
-    """Starts a relay to the service at `url`. The returned server's `url` is the relay's own address."""
+    """Starts a proxy for the service at `url`. The returned server's `url` is the proxy's own address."""
     server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
     server.daemon_threads = True
     server.upstream = url.partition("://")[2]

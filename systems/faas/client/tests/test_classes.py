@@ -150,7 +150,7 @@ def test_decorated_methods_are_bound(client):
         factor = 3
 
     model = Larger()
-    assert type(model.copy.submit().result(30)) is Larger  # The classes come back, and stay decorated.
+    assert type(model.copy.submit().result(30)) is Larger  # Returning a copy must not undo the decorators.
     for method in (model.scale, Larger.outer_class, model.outer_class, Larger.outer_static, model.inner_static):
         assert method(5) == method.submit(5).result(30) == method.options(priority=1).submit(x=5).result(30) == 15
         assert list(method.map([1, 2], chunksize=2)) == [3, 6]

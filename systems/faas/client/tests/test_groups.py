@@ -84,5 +84,5 @@ def test_reading_an_incomplete_group_raises(ours, monkeypatch):
 def test_all_futures_of_the_same_task_get_its_result(ours):
     first = ours.submit(abs, -1)
     assert first.result(60) == 1
-    # Attaching both at once puts them into the same poll.
+    # `_attach` creates both futures at once, so the same request polls for both results.
     assert [future.result(60) for future in ours._attach([first.task_id] * 2)] == [1, 1]

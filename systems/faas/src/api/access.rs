@@ -10,7 +10,7 @@ use machine::{Address, ConnId, Context};
 use web::Request;
 
 impl Api {
-    /// Takes over a connection from the dispatch port, on which a worker relays the requests of a task.
+    /// Takes over a connection that a worker has opened to the workers' port, in order to forward the API requests that a task makes.
     pub(crate) fn on_relay_open(&mut self, conn: ConnId, from: &Address, cx: &mut impl Context) {
         self.http.on_open_from(conn, from, cx);
         self.relays.insert(conn);

@@ -28,12 +28,13 @@ pub(super) enum Topic {
     Cancelled,
     /// Like `Cancelled`, for queued tasks only. Each part lists the IDs of the cancelled tasks.
     CancelledQueued,
-    /// The deletion of this group. Each core answers with the number of its tasks that were in the group.
+    /// The deletion of the task group with this name. Each core answers with the number of its tasks that were in the group.
     ForgottenGroup(String),
 }
 
 /// In a core's part of the worker list, this character separates the workers from an optional error, which explains why the core's local
-/// worker is not running. In a task list, it follows each task. A newline is safe to use because compact JSON never contains one.
+/// worker (its child process) is not running. In a task list, the character follows each task. A newline is safe to use because compact
+/// JSON never contains one.
 const SEPARATOR: char = '\n';
 
 /// In a core's part, each task is prefixed with its acceptance time (Unix microseconds), padded to this many digits.

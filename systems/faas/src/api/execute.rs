@@ -1,7 +1,7 @@
 //! `POST /execute_function` and `POST /execute_functions`.
 //!
-//! A request with an `Idempotency-Key` is submitted by the core that owns the key. That core generates task IDs that it owns too, so the
-//! key and those tasks are in the same log. After a crash, the key is therefore never recovered without its tasks.
+//! A request with an `Idempotency-Key` is submitted by the core that owns the key. That core chooses the task IDs so that it also owns the
+//! tasks, which puts the key and the tasks in the same log. After a crash, the key is therefore never recovered without its tasks.
 
 use super::responses::{DISK_FULL, queue_full, refusal, too_large};
 use super::routes::Endpoint;
@@ -13,7 +13,7 @@ use crate::tasks::{Call, Submission};
 use machine::{Blob, Peer};
 use web::Request;
 
-/// Prefixes the keys of batches, so that they cannot collide with the keys of single calls.
+/// The prefix for the idempotency keys of batches, so that they cannot collide with the keys of single calls.
 pub(super) const BATCH_PREFIX: &[u8] = b"batch ";
 
 /// The phrase that error messages use for the scope of a limit.

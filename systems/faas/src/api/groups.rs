@@ -1,5 +1,5 @@
-//! `GET /groups`, and `GET` and `DELETE /groups/{name}`. The tasks in a group are its *members*, and are spread over all cores. Each core
-//! summarizes the members that it owns, and the core that received the request merges these parts.
+//! `GET /groups`, and `GET` and `DELETE /groups/{name}`. A group is a named set of tasks, its *members*, which are spread over all cores.
+//! Each core summarizes the members that it owns, and the core that received the request merges these parts.
 
 use super::responses::{self, GroupSummary};
 use super::routes::Endpoint;
@@ -23,7 +23,7 @@ pub(super) struct GroupQuery {
     offset: usize,
     limit: usize,
     groups: BTreeMap<String, GroupSummary>,
-    /// The index and the ID of each core's first `offset + limit` members.
+    /// The first `offset + limit` members from each core, as pairs of index in the group and task ID.
     members: Vec<(u64, Uuid)>,
     missing_parts: u16,
 }

@@ -210,7 +210,7 @@ impl Api {
         answerable.extend(by_task.get(&task).into_iter().flatten());
     }
 
-    /// Schedules a question to be answered again, now that its data has been read from the file.
+    /// Schedules a question to be answered again, now that the result that delayed the answer has been read from its file.
     pub(super) fn answer_again(&mut self, id: QuestionId) {
         self.questions.answerable.insert(id);
     }
@@ -274,7 +274,7 @@ impl Api {
     pub(super) fn poll_questions(&mut self, store: &mut Store, cx: &mut impl Cx) {
         for _ in 0..ANSWERS_MAX {
             let Some(id) = self.questions.answerable.pop_first() else { break };
-            // Skip a question that was already answered: its `ResultsEnd` is on the way.
+            // Skip a question that was already answered: the asking core will soon end it with `Message::ResultsEnd`.
             if self.questions.received.get(&id).is_some_and(|question| !question.is_answered) {
                 self.answer(id, store, cx);
             }

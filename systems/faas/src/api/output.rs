@@ -1,4 +1,4 @@
-//! `GET /output/{id}`: the output of a task, while it runs and afterwards. The core that owns the task answers.
+//! `GET /output/{id}`: the printed output of a task, while it runs and afterwards. The core that owns the task answers.
 
 use super::routes::Endpoint;
 use super::{Api, requests, responses};

@@ -52,7 +52,7 @@ impl Api {
     }
 
     /// Records that one more core has the function, and responds once all cores have it. This core counts as having the
-    /// function only when its log record is durable.
+    /// function only when the function's log record is durable.
     pub(crate) fn on_function_added(&mut self, id: Uuid, cx: &mut impl Cx) {
         let Some((_, missing)) = self.registrations.get_mut(&id) else { return };
         *missing -= 1;

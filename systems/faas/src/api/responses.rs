@@ -110,7 +110,7 @@ pub(super) fn unknown_function(compatibility: &ApiCompatibility, id: Uuid) -> Re
     refusal(compatibility.unknown_status, &format!("there is no function {id}"))
 }
 
-/// The response to calls whose inputs do not exist.
+/// The response to calls that need the results of other tasks (their *inputs*), if those tasks do not exist.
 pub(super) fn unknown_input(compatibility: &ApiCompatibility, ids: &[Uuid]) -> Response {
     let first = ids.first().map(Uuid::to_string).unwrap_or_default();
     let detail = format!(
@@ -273,7 +273,7 @@ pub(super) fn write_unreadable(id: Uuid, why: &str, into: &mut Vec<u8>) {
     );
 }
 
-/// The response to calls that refer to missing data. The client uploads the data and retries.
+/// The response to calls that refer to large arguments that the service does not have. The client uploads them and retries.
 pub(super) fn missing_data(missing: &BTreeSet<DataId>) -> Response {
     let ids: Vec<String> = missing.iter().map(|id| format!("\"{id}\"")).collect();
     let detail = "send this data first: PUT /data/SHA256";

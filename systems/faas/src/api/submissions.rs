@@ -1,10 +1,10 @@
 //! Accepts all calls of a request or none of them, even if their tasks belong to several cores.
 //!
-//! The service generates IDs that the receiving core owns, but an ID that a client has chosen may belong to any core.
-//! The receiving core is the *coordinator*. It sends each owner a *part*, which consists of the calls whose tasks that core owns. Each
-//! owner checks its part and replies with a verdict. The coordinator then sends its decision, which is to accept only if all verdicts are
-//! positive. In that case the owners log their parts, and reply again when the parts are durable. If a request has only one part, its owner
-//! decides alone and sends only the second reply.
+//! A task's ID determines the core that owns the task. A generated ID belongs to the core that received the request, but an ID that a
+//! client has chosen may belong to any core. The receiving core is the *coordinator*. It sends each owner a *part*, which consists of the
+//! calls whose tasks that core owns. Each owner checks its part and replies with a verdict. The coordinator then sends its decision, which
+//! is to accept only if all verdicts are positive. In that case the owners log their parts, and reply again when the parts are durable. If
+//! a request has only one part, its owner decides alone and sends only the second reply.
 //!
 //! The decision is not logged. After a crash, an unacknowledged request may therefore have only some of its parts stored. When the client
 //! resubmits the request, the missing parts are added.
@@ -63,7 +63,7 @@ struct Pending {
 }
 
 impl Submissions {
-    /// If the call belongs to a group but has no index, derives an index from the current time. That index is higher
+    /// If the call belongs to a named group of tasks but has no index in it, derives an index from the current time. That index is higher
     /// than any index that a client can choose.
     fn assign_index(&mut self, call: &mut Call, now: WallTime) {
         if let Some(links) = &mut call.links

@@ -1,4 +1,4 @@
-//! Reassembles and hashes data as it arrives from a client, a worker or the log.
+//! Reassembles and hashes a large argument or result (*data*) as it arrives from a client, a worker or the log.
 
 use super::DataId;
 use machine::Blob;

@@ -1,4 +1,4 @@
-//! Tracks which data one core's tasks and results refer to.
+//! Tracks the references from one core's tasks and results to *data*, the large values that are stored separately.
 
 use super::{DataId, DataNeed};
 use crate::uuid::Uuid;
@@ -17,7 +17,7 @@ struct Uses {
     tasks: usize,
     /// The ended tasks that refer to the data, and whether each task's result has been fetched.
     results: BTreeMap<Uuid, bool>,
-    /// The need that was last reported to core 0.
+    /// The value of `need()` that was last reported to core 0, which decides on evictions.
     reported: DataNeed,
 }
 

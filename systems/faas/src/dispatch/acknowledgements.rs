@@ -41,8 +41,8 @@ impl UnackedResults {
         self.bytes -= self.sizes.insert(attempt, size).unwrap_or(0);
     }
 
-    /// Schedules the acknowledgement of a report that has been handled. If the report has a result that must first become durable, does
-    /// nothing, because `acknowledge` is called later.
+    /// Schedules the acknowledgement of a worker's report on a task, after the report has been handled. If the report has a result that
+    /// must first become durable, does nothing, because `acknowledge` is called later.
     pub(super) fn on_report(&mut self, attempt: Attempt) {
         if !self.sizes.contains_key(&attempt) {
             self.due.push((attempt.task, attempt.number));

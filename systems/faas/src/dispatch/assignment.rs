@@ -61,7 +61,7 @@ impl Dispatcher {
             let lease = || self.store.lease_next(LeaseHolder::Worker(conn), cx);
             let Some(task) = self.lending.next().or_else(lease) else { continue };
             let worker = self.workers.get_mut(&conn).expect("the worker was just selected");
-            // A large payload may occupy the connection for a long time, so assign nothing more until it is sent.
+            // A large payload may occupy the connection for a long time, so assign nothing more to this worker until the payload is sent.
             worker.is_congested |= task.call.payload.len() > FRAME_BYTES;
             worker.assign(task, run_us, cx.now());
         }

@@ -1,5 +1,5 @@
 //! Leases. A worker holds the lease on a task until the worker reports the task's outcome or is lost. The end of each
-//! lease is reported to the task's owner.
+//! lease is reported to the task's *owner*, which is a core or the shared store.
 
 use super::protocol;
 use super::resuming::{Interrupted, RECONNECT_WAIT};
@@ -11,8 +11,8 @@ use core::time::Duration;
 use machine::{ConnId, Context, Instant};
 use state::queue::State;
 
-/// A result that is held back until its data is durable. The worker's lease has ended, but the core that owns the task
-/// has not received the result yet.
+/// A result that is held back until its *data* (large values that are stored separately) is durable. The worker's lease has ended, but the
+/// core that owns the task has not received the result yet.
 #[derive(Debug)]
 pub(super) struct HeldResult {
     result: AttemptResult,

@@ -14,9 +14,9 @@ use std::collections::{BTreeSet, VecDeque};
 /// The maximum number of tasks lent per event. Any remaining tasks are lent in later events.
 const LEND_MAX: usize = 1024;
 
-/// While all slots are busy, the only room is in the workers' reserves (see `reserve.rs`). A core then announces this room only if it is at
-/// least `1 / ANNOUNCED_PART` of the number of tasks that the core's workers hold. Announcing after every task would wake two cores each
-/// time, and the workers have enough to do in the meantime.
+/// While all slots are busy, the only room is in the workers' *reserves*, the extra tasks that a worker queues behind its running ones. A
+/// core then announces this room only if it is at least `1 / ANNOUNCED_PART` of the number of tasks that the core's workers hold.
+/// Announcing after every task would wake two cores each time, and the workers have enough to do in the meantime.
 const ANNOUNCED_PART: u32 = 4;
 
 #[derive(Debug)]

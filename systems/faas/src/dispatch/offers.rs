@@ -1,7 +1,7 @@
 //! Offers, with which a core makes its workers' *room* (their capacity for more tasks) available to other cores, even though it has queued
 //! tasks of its own.
 //!
-//! Normally, a core announces room only when none of its own tasks can use it. That rule alone would starve a task
+//! Normally, a core announces its room to the other cores only when none of its own tasks can use it. That rule alone would starve a task
 //! whose core has no suitable worker, for example no worker with the right label. A busy core therefore regularly
 //! offers a worker's room to each core that has no worker of that kind. The busy core assigns none of its own tasks until the offer is
 //! answered. Among tasks of equal priority, the cores take turns.

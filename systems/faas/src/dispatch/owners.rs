@@ -1,4 +1,5 @@
-//! Delivers the changes of a lease to the task's owner, which is this core, another core or the shared store.
+//! A worker holds a lease on each task that it was given. This module delivers the changes of a lease to the task's owner, which is this
+//! core, another core or the shared store.
 
 use super::Dispatcher;
 use crate::live_output::OutputPiece;

@@ -86,8 +86,8 @@ pub const OPENING: usize = 8;
 /// connection carries plain HTTP.
 pub(crate) const RELAY_OPENING: [u8; OPENING] = *b"RWFW\x01\0\x01\0";
 
-/// If a function's mean run time exceeds this many microseconds, the function's tasks go only to free slots, and never into a worker's
-/// reserve. A worker returns tasks that have waited for a slot longer than a timeout, and this value must be well below that timeout.
+/// If a function's mean run time exceeds this many microseconds, the function's tasks go only to free slots, and are never queued on a
+/// worker. This value must be well below the timeout after which a worker returns its queued tasks to the service.
 pub(crate) const RESERVED_RUN_MAX_US: u64 = 25_000;
 
 /// The size of a frame header, in bytes.

@@ -1,5 +1,5 @@
-//! The dispatcher's side of resumed tasks. A worker that reconnects lists the attempts that it still holds, and each
-//! task's owner grants or refuses them.
+//! Lets a worker continue its tasks after it reconnects. The worker lists the attempts that it still holds, and each task's owner (a core
+//! or the shared store) decides whether the attempt may continue.
 //!
 //! The worker gets no new tasks until it has all answers. Otherwise it could confuse a refused attempt with a new attempt that has the same
 //! task ID and number. Such a duplicate arises when a client resubmits a task that the service has lost.
@@ -22,7 +22,7 @@ const HELD_MAX: usize = 128 * 1024;
 const NUMBER_MAX: u32 = u32::MAX / 2;
 
 /// How long a disconnected worker has to reconnect before its attempts count as lost. The wait is needed because a
-/// broken connection looks the same as a killed worker. It applies only to attempts that have already run for at least
+/// broken connection looks the same as a killed worker. The wait applies only to attempts that have already run for at least
 /// this long, or that were resumed.
 pub(super) const RECONNECT_WAIT: Duration = Duration::from_millis(500);
 
@@ -68,8 +68,8 @@ impl Worker {
 }
 
 impl Dispatcher {
-    /// Completes the registration of a version 3 worker. For each attempt that the worker still holds, asks the task's owner whether the
-    /// attempt may continue.
+    /// Completes the registration of a worker that uses protocol version 3. For each attempt that the worker still holds, asks the task's
+    /// owner whether the attempt may continue.
     pub(super) fn join(&mut self, conn: ConnId, labels: &[&str], cx: &mut impl Cx) {
         let Some(info) = self.workers.get_mut(&conn).and_then(|worker| worker.joining.take()) else { return };
         let is_remote = matches!(self.config.workers, Workers::External(_));

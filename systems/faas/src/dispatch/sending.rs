@@ -1,6 +1,6 @@
-//! Sends assigned tasks to their workers. A task may have *attachments*: large data, inputs, or environment variables that the worker does
-//! not have yet. Tasks without attachments are batched into shared frames. Attachments are sent before their task, and only as fast as the
-//! connection drains, so that the service never buffers a second copy of all of them.
+//! Sends assigned tasks to their workers. A task may have *attachments*: large arguments (data), results of other tasks (inputs), or
+//! environment variables that the worker does not have yet. Tasks without attachments are batched into shared frames. Attachments are sent
+//! before their task, and only as fast as the connection drains, so that the service never buffers a second copy of all of them.
 
 use super::protocol::{Extension, ITEMS_MAX, Task, TaskFrame};
 use super::worker_registry::Worker;

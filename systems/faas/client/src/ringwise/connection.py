@@ -1,7 +1,7 @@
 """A keep-alive connection to the service.
 
-If a request fails, it is resent to the service's next address, so that the client survives a restart or the loss of a
-service. Requests that must not run twice carry task IDs or an idempotency key.
+If a request fails, it is resent to the service's next address, so that the client survives a restart or the loss of one
+of its servers. Requests that must not run twice carry task IDs or an idempotency key.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ from .tls import permanent_failure
 
 LOG = logging.getLogger("ringwise")
 
-# How long a caller waits for an unavailable service, if that service has responded before. A restart with a large log
-# takes several seconds.
+# How long a caller waits for an unavailable service, if that service has responded before. A service that must replay a
+# large log takes several seconds to restart.
 AWAY_SECONDS_MAX = 60.0
 # The minimum timeout of one attempt, in addition to any time that the service was asked to wait. If the time left in
 # the retry period (`AWAY_SECONDS_MAX`) is longer, it is used as the timeout instead.

@@ -9,8 +9,8 @@ If the pickle is still too large, it is sent as a buffer itself. The payload is 
 this inner pickle.
 
 A future among the arguments is an input of the task. It is replaced by a persistent ID with its index in the call's
-list of inputs. An inner pickle is loaded without support for persistent IDs. It therefore refers to each input as if it
-were an out-of-band buffer, and the outer pickle passes the input in that buffer's place.
+list of inputs. An inner pickle is loaded without support for persistent IDs. That pickle therefore refers to each input
+as if it were an out-of-band buffer, and the outer pickle passes the input in that buffer's place.
 """
 
 from __future__ import annotations

@@ -79,7 +79,7 @@ class TaskFuture(_Future[T]):
     """The future result of a task. It can be awaited, and it can be an argument of another task."""
 
     cause: str | None = None
-    """If the task failed because one of its inputs did, the ID of the task in which the failure began."""
+    """If the task failed because a future among its arguments did, the ID of the task in which the failure began."""
 
     _is_accepted = False
     # `_has_waited` is set once the program has waited for the result. `_is_mapped` is set if a `map` will read it.
@@ -154,9 +154,9 @@ class TaskFuture(_Future[T]):
     def result(self, timeout: float | None = None) -> T:
         """Returns the function's result or raises its exception.
 
-        Pressing Ctrl-C during the wait cancels all of the client's tasks, except for those of named groups. Without a
-        timeout, this method raises NoServiceError once the service has been unavailable for a minute. The future then
-        stays pending, and still gets its result when the service is back.
+        Pressing Ctrl-C during the wait cancels all of the client's tasks, except for those of a `map(..., name=...)`.
+        Without a timeout, this method raises NoServiceError once the service has been unavailable for a minute. The
+        future then stays pending, and still gets its result when the service is back.
         """
         if not self.done():
             self._wait(timeout)
@@ -181,7 +181,7 @@ class TaskFuture(_Future[T]):
         return self._is_mapped or (self._has_callbacks and not self._is_input)
 
     def _detach(self) -> None:
-        """Protects this task, and the unfinished tasks that it depends on, from implicit cancellation."""
+        """Keeps Ctrl-C or the end of a `map` from cancelling this task and the unfinished tasks that it depends on."""
         pending: list[TaskFuture[Any]] = [self]
         while pending:
             future = pending.pop()

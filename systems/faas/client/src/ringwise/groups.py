@@ -115,7 +115,7 @@ class Group:
                 return ids
 
     def _wait_for_submitter(self) -> dict[str, Any]:
-        """Returns the group's summary once the group is complete, or has stopped growing."""
+        """Returns the group's summary once all its tasks are submitted, or the group has stopped growing."""
         count, until = -1, 0.0
         while True:
             page = self._page()

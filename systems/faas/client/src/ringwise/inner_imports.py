@@ -1,4 +1,7 @@
-"""Sends the source of local modules that a function imports inside its body. Those imports run only on the worker."""
+"""Sends the source of local modules that a function imports inside its body. Those imports run only on the worker.
+
+A module is local if it is not installed, and is under the script's directory or the current directory.
+"""
 
 from __future__ import annotations
 

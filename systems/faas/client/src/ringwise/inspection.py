@@ -19,8 +19,8 @@ OUTPUT_WAIT_SECONDS = 3.0
 # At most every `CHECK_SECONDS_MIN`, the client checks why a task is waiting. It repeats a warning with the same reason
 # at most every `REPEAT_SECONDS_MIN`.
 CHECK_SECONDS_MIN, REPEAT_SECONDS_MIN = 2.0, 60.0
-# A task may wait for an input, which may wait for another input. To find a task that no worker can take, the client
-# follows such a chain for at most this many tasks.
+# A task may wait for the result of another task, which may itself be waiting. To find a task that no worker can take,
+# the client follows such a chain for at most this many tasks.
 STAGES_MAX = 10
 
 
@@ -33,7 +33,7 @@ def get(connection: Connection, path: str, **how: Any) -> dict[str, Any]:
 
 
 def find(connection: Connection, task_id: str) -> dict[str, Any] | None:
-    """Waits until a task that another process submitted has reached the service. Returns its report if it has ended."""
+    """Waits until the service has a task that another process submitted. Returns the task's outcome if it has ended."""
     pause, seconds_left = PAUSE_SECONDS_FIRST, task_ids.arrival_seconds(task_id)
     while True:
         document = {"task_ids": [task_id], "wait_s": 0, "inline_max": INLINE_BYTES_MAX}

@@ -149,8 +149,9 @@ class _Interruption(NamedTuple):
 class _Results:
     """The iterator of a `map`. Unlike a generator, it can continue after it has raised NoServiceError."""
 
-    # The search for an unpicklable part looks inside any object that has a `__dict__`. With `__slots__`, the error
-    # message mentions the user's argument instead of the private attribute `_results`.
+    # If this iterator is passed to a task, pickling fails, and `pickling._culprit` looks for the cause inside any
+    # object that has a `__dict__`. With `__slots__`, the error message mentions the user's argument instead of the
+    # private attribute `_results`.
     __slots__ = ("__weakref__", "_results")
 
     def __init__(self, results: Generator[Any, None, None]) -> None:

@@ -1,7 +1,7 @@
 """Client-side support for nested tasks, which are tasks that other tasks submit.
 
-Within a task, requests go through the worker's relay, so they need no network, URL or token. A decorated function or a
-client that is sent to a worker is rebuilt there to use that relay.
+Within a task, requests go to the worker's relay, which forwards them to the service. The task therefore needs no
+network, URL or token. A decorated function or a client that is sent to a worker is rebuilt there to use that relay.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ RELAY: Any = getattr(sys, "_ringwise_relay", None)
 DEPTH_MAX = 200
 PRIORITY_MAX = 10
 
-# A task learns its depth and priority from this prefix of its pickled arguments. The opcodes push the two numbers and
-# discard them again, so every worker can load the pickle.
+# A task learns its depth and priority from this prefix of its pickled arguments. The prefix's pickle opcodes push the
+# two numbers and discard them again, so every worker can load the pickle.
 _LINEAGE = b"\x80\x04(I%d\nI%d\n1"
 _LINEAGE_PATTERN = re.compile(rb"\x80\x04\(I(\d+)\nI(-?\d+)\n1")
 

@@ -31,7 +31,8 @@ WAITING_BYTES_MAX = 128 << 20
 FUNCTION_ROOM_SECONDS_MAX = 5.0
 # The maximum number of times that a task is sent. A service with `--store memory` loses its tasks on every restart.
 SENDS_MAX = 4
-# The maximum number of times that a call's data is uploaded. The service may evict the data before the call arrives.
+# The maximum number of times that a call's large arguments are uploaded. The service may evict them before the call
+# arrives.
 UPLOADS_MAX = 5
 
 

@@ -1,4 +1,4 @@
-//! The responses about named groups.
+//! The responses about named groups of tasks.
 
 use super::{id_list, refusal};
 use crate::config::ApiCompatibility;

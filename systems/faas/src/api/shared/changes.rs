@@ -1,4 +1,4 @@
-//! The requests that change the shared store. Each becomes one operation, whose reply determines the response.
+//! The requests that change the shared store. Each request becomes one `Operation` on the store, and the reply determines the response.
 
 use crate::api::execute::{BATCH_PREFIX, check_key};
 use crate::api::routes::Endpoint;

@@ -1,4 +1,4 @@
-//! Turns the shared store's rows into the responses for a status, the listings and the summary.
+//! Turns the shared store's rows into the responses for a task's status, the listings and the summary.
 
 use crate::api::groups::GROUPS_MAX;
 use crate::api::responses::{self, GroupSummary, TaskView, ok};

@@ -21,8 +21,8 @@ const CALLS_MAX: usize = 256;
 
 /// Why a part cannot be accepted.
 pub(super) enum Refusal {
-    /// The calls refer to data that the service does not have. The coordinator merges these IDs from all parts, so that the client can
-    /// upload all missing data at once.
+    /// The calls refer to large arguments (data) that the service does not have. The coordinator merges these IDs from all parts, so that
+    /// the client can upload all missing data at once.
     MissingData(BTreeSet<DataId>),
     Other(Response),
 }
@@ -37,7 +37,8 @@ impl From<Refusal> for Response {
 }
 
 impl Api {
-    /// Removes the calls whose tasks already exist, and checks the remaining calls. Their inputs are not checked here.
+    /// Removes the calls whose tasks already exist, and checks the remaining calls. Their *inputs*, the tasks whose results they need, are
+    /// not checked here.
     pub(super) fn check_part(&self, part: &mut Part, store: &Store) -> Result<(), Refusal> {
         part.calls.retain(|call| store.tasks.find(call.id).is_none());
         if part.calls.is_empty() {
@@ -121,7 +122,7 @@ pub(super) fn send(owner: CoreId, number: u64, part: &Part, store: &mut Store) {
     }
 }
 
-/// Appends the calls of one message from `send`.
+/// Decodes the calls in a message that `send` has built, and appends them to `into`.
 pub(super) fn unpack(calls: &[ArchivedPackedPartCall], mut blob: Option<Blob>, into: &mut Vec<PartCall>) {
     into.extend(calls.iter().enumerate().map(|(index, packed)| PartCall {
         id: Uuid(packed.id.to_native()),

@@ -49,7 +49,7 @@ pub struct Execute<'b> {
     pub timeout_ms: Option<u32>,
     /// The scheduling and retry options.
     pub options: CallOptions,
-    /// The large data that the arguments refer to.
+    /// The hashes of the large arguments, which are uploaded separately from the payload.
     pub data: Arc<[DataId]>,
 }
 

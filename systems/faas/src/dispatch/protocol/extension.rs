@@ -1,4 +1,5 @@
-//! The frames that version 3 and later versions add. The service and the worker send them only after the welcome has confirmed the version.
+//! The frames that version 3 and later versions add. The service and the worker send them only after the service's reply to the worker's
+//! registration has confirmed the version.
 //!
 //! To add a frame, add a variant to [`Extension`] with the next kind. If the current version has been released, also
 //! define a new version, which the worker offers with another bit of its registration.
@@ -22,8 +23,8 @@ const BLOCKED: u8 = 17;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Extension<'a> {
-    /// Kind 11, from the worker: the attempts that the worker still holds from earlier sessions, as task IDs and attempt numbers. These
-    /// frames precede `Join`.
+    /// Kind 11, from the worker: the attempts that the worker still holds from earlier connections (sessions), as task IDs and attempt
+    /// numbers. These frames precede `Join`.
     Held(Vec<(Uuid, u32)>),
     /// Kind 12, from the worker: completes its registration. The worker gets no tasks before it has sent this frame.
     Join {
@@ -40,15 +41,15 @@ pub enum Extension<'a> {
     /// Kind 14, from the service: any number of environment variables, as byte strings of names and values. They belong
     /// to the function whose code is sent next.
     Environment(Vec<(&'a str, &'a str)>),
-    /// Kind 15, from the service: the next inputs of a task. All inputs precede their task, and the inputs of different
-    /// tasks are not interleaved.
+    /// Kind 15, from the service: the next *inputs* of a task, which are results of other tasks. All inputs precede their task, and the
+    /// inputs of different tasks are not interleaved.
     Inputs {
         /// The task and the number of the attempt.
         attempt: (Uuid, u32),
         /// The index of the first input in this frame.
         first: u32,
-        /// Each input's pickled value, and the hashes of the data that the value refers to. If the value is empty here, it was itself sent
-        /// as data, and the last hash identifies it.
+        /// Each input's pickled value, and the hashes of its large parts, which are sent in DATA frames. If the value is empty here, it was
+        /// itself sent in DATA frames, and the last hash identifies it.
         inputs: Vec<(&'a [u8], &'a [[u8; 32]])>,
     },
     /// Kind 16, from the worker: new output of a running task.

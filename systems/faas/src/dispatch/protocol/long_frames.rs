@@ -1,5 +1,5 @@
-//! Sends long frames and data in parts as the connection becomes writable, and reassembles long frames. The service and
-//! the worker both use this module.
+//! Sends long frames and *data* (large arguments and results) in parts as the connection becomes writable, and reassembles long frames. The
+//! service and the worker both use this module.
 //!
 //! Order matters, because a frame may depend on an earlier one that is sent in parts: a task depends on its data, and a
 //! cancellation depends on its task. [`FrameSender::send`] therefore queues frames behind everything pending. An
@@ -17,7 +17,7 @@ use wire::Outcome;
 /// Sends frames and data on one connection.
 #[derive(Debug, Default)]
 pub(crate) struct FrameSender {
-    /// The negotiated protocol version, or 0 before the welcome.
+    /// The negotiated protocol version, or 0 until the service has accepted the worker's registration.
     version: u16,
     waiting: VecDeque<Outgoing>,
 }

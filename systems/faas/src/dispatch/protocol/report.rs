@@ -1,4 +1,5 @@
-//! Reports, in which a worker sends the outcomes of tasks to the service.
+//! Reports, in which a worker sends the outcomes of tasks to the service. *Data* means the large arguments and results, which are sent in
+//! separate frames and identified by their hashes.
 
 use super::frame_writer::FrameWriter;
 use super::{FrameKind, HEADER, Item, Session};
@@ -37,7 +38,8 @@ impl FailureKind {
     }
 }
 
-/// Why a worker returns a task without a result. The service then reassigns the task.
+/// Why a worker returns a task without a result. The service then reassigns the task. A task has a limited number of attempts, and the
+/// reason determines whether this attempt counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReturnReason {
     /// The task was not started, because the worker has no room. The attempt does not count.

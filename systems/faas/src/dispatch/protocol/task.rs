@@ -1,5 +1,6 @@
 //! Tasks, which the service sends to a worker. A function's code is sent once per connection. A worker that has evicted
-//! the code returns the task, and the service resends it with the code.
+//! the code returns the task, and the service resends it with the code. *Data* means the large arguments and results, which are sent in
+//! separate frames and identified by their hashes.
 
 use super::frame_writer::FrameWriter;
 use super::{FrameKind, Item};

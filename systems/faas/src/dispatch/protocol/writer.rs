@@ -5,7 +5,7 @@ use super::{FrameKind, Heartbeat, ITEMS_MAX, MAGIC, Registration, Session, VERSI
 use crate::uuid::Uuid;
 use std::time::Duration;
 
-/// Appends an opening.
+/// Appends the 8-byte preamble that each side sends before its first frame.
 pub fn write_opening(into: &mut Vec<u8>) {
     into.extend_from_slice(&MAGIC);
     into.extend_from_slice(&VERSION.to_le_bytes());
