@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// Where and how a function's tasks run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FunctionSettings {
-    /// The label that a worker must have.
+    /// The queue's name. Only workers that have this name as a label run the function.
     pub queue: Option<Box<str>>,
     /// Environment variables, sorted by name. The API never returns their values.
     pub env: Arc<[(Box<str>, Box<str>)]>,
@@ -49,13 +49,13 @@ pub(crate) struct Function {
     pub name: Box<str>,
     /// The pickled callable.
     pub code: Blob,
-    /// The Python version that pickled the function by value, such as `3.11`. It is `None` if any version can load the
-    /// function, or if the client gave no version.
+    /// The Python version of the bytecode in the function's pickle, such as `3.11`. The field is `None` if any
+    /// version can load the function, or if the client gave no version.
     pub python: Option<Box<str>>,
     pub settings: FunctionSettings,
     /// The pickle protocol version, or `None` if the code is not a valid pickle.
     pub protocol: Option<u8>,
-    /// A moving average of its run time on this core's workers, in microseconds.
+    /// A moving average of the function's run time on this core's workers, in microseconds.
     pub run_us: Option<u64>,
     /// When the function was registered, or last called on this core.
     pub used: Instant,
@@ -156,8 +156,8 @@ impl Functions {
     pub(crate) fn record_run(&mut self, id: Uuid, micros: u64) {
         if let Some(function) = self.0.get_mut(&id) {
             let mean = function.run_us.map_or(micros, |mean| mean - mean / 8 + micros / 8);
-            // A run that is much slower than the mean replaces the mean. The function then stops counting as short, so
-            // other tasks are not queued behind its next run.
+            // A run that is much slower than the mean replaces the mean. Workers get tasks in advance only while run times are short, so
+            // this keeps other tasks from being queued behind the function's next run.
             function.run_us = Some(if micros > mean * 16 { micros } else { mean });
         }
     }

@@ -7,10 +7,10 @@
 //!
 //! Invariants:
 //! - An accepted task ends exactly once, even if the service, a worker or a function's process is killed.
-//! - The result of an attempt whose lease has ended is ignored. A lease ends with its worker's session, unless the
+//! - The result of an attempt whose lease has ended is ignored. A lease ends with its worker's session (connection), unless the
 //!   worker resumes it in its next session. Each result carries its session number, which is unique even across restarts.
 //! - A durable service sends no response or result that a power failure could undo.
-//! - An idle service with the embedded store uses no CPU: nothing polls, and a timer is set only when something is due.
+//! - An idle service without a shared store (such as Redis) uses no CPU: nothing polls, and a timer is set only when something is due.
 //!
 //! | topic | module |
 //! |---|---|
@@ -18,7 +18,7 @@
 //! | REST interface: routes, validation, responses | [`api`] |
 //! | the task queue, retries, results, and clients that wait for results | `tasks` |
 //! | which worker gets a task, leases, heartbeats, the protocol with workers | [`dispatch`] |
-//! | log, snapshots, recovery, and pipelines and concurrency limits across cores | `persistence` |
+//! | log, snapshots, recovery, and dependencies between tasks and concurrency limits across cores | `persistence` |
 //! | the connection to a shared store | `redis` |
 //! | functions, tasks and results in Redis, Valkey or `dht`, shared by several services | `shared_store` |
 //! | large arguments and results | `data` |

@@ -2,7 +2,7 @@
 //! are kept only in memory.
 //!
 //! An *offset* is a position in the output of one attempt, in bytes. Offsets also apply to the output that is stored
-//! with a result. If the output is long, only its beginning and end are stored. A note between the two parts gives the
+//! with a result. If the output is long, the result holds only its beginning and end. A note between the two parts gives the
 //! number of omitted bytes, from which the offset of the second part is computed.
 
 use crate::tasks::Attempt;

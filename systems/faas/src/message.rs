@@ -1,7 +1,8 @@
 //! Messages between the cores of the service.
 //!
 //! A forwarded client request carries a [`Requester`], which identifies where the response must go. The core that answers therefore needs
-//! no table of requests. Small code, arguments and results are sent inline, and large ones as the message's blob.
+//! no table of requests. Small code, arguments and results are sent inline, and large ones as the message's blob. In this file, *data*
+//! means a large part of an argument or result, which is stored separately under its SHA-256 hash.
 
 mod tasks;
 
@@ -30,9 +31,10 @@ pub enum Message {
     Execute { requester: Requester, call: PackedCall, wait_ms: u64, key: Vec<u8> },
     /// A batch request whose idempotency key the receiver owns. `body` is the request's unparsed body.
     ExecuteBatch { requester: Requester, key: Vec<u8>, body: Vec<u8> },
-    /// A message about a submission. `number` identifies the submission on the core that coordinates it.
+    /// A message about a submission, which is a client's request to create tasks. `number` identifies the submission on the core that
+    /// coordinates it.
     Submission { number: u64, message: SubmissionMessage },
-    /// A message about the inputs of tasks.
+    /// A message about tasks whose results other tasks take as inputs.
     Pipeline(PipelineMessage),
     /// A message about a task's permit to run under a concurrency limit. `name` is the hash of the name of the task's function.
     Permit { name: u64, task: u128, message: PermitMessage },
@@ -53,7 +55,7 @@ pub enum Message {
     RegisterAgain { requester: Requester, id: u128 },
     /// The sender's workers have room for `tasks` tasks. `kinds` describes the workers that have room.
     Room { tasks: u32, kinds: Vec<WorkerKind> },
-    /// A message that only concerns the dispatchers.
+    /// A message that only concerns the dispatchers, which assign tasks to each core's workers.
     Dispatch(DispatchMessage),
     /// Lends one of the sender's tasks to the receiver's workers.
     LendTask { task: u128, attempt: u32, call: PackedCall },
@@ -83,7 +85,7 @@ pub enum Message {
     DataAdded { id: [u8; 32] },
     /// The disk is full. Data that was uploaded to the receiving core will be stored once there is space.
     DataStalled { id: [u8; 32] },
-    /// The sender's `DataNeed` for this data has changed.
+    /// The sender's tasks and results have changed how they use this data. `need` is an encoded `DataNeed`.
     UseData { id: [u8; 32], need: u8 },
     /// The data limit is exceeded, so the receiver must evict the results that refer to this data.
     ExpireData { id: [u8; 32] },
@@ -178,7 +180,7 @@ pub struct PackedCall {
     pub timeout_ms: u32,
     pub options: CallOptions,
     pub data: Vec<[u8; 32]>,
-    /// The encoded `Links`. It is empty if the call has none.
+    /// The call's inputs and group, as encoded `Links`. It is empty if the call has neither.
     pub links: Vec<u8>,
     /// For each input, the length of its value and the hashes of the data that the value refers to. The values themselves follow the
     /// arguments in `payload`.
@@ -205,7 +207,7 @@ pub struct GroupPart {
     pub chunksize: Option<u64>,
     /// The number of members for each `StateName`.
     pub counts: [u64; 8],
-    /// The group index and the task ID of this core's first members, up to the `members_max` of the query.
+    /// For each of this core's first `members_max` members, its position in the group and its task ID.
     pub members: Vec<(u64, u128)>,
 }
 

@@ -1,6 +1,7 @@
 //! The metrics of one core.
 //!
-//! With a shared store, each core counts the changes that it has made, and core 0 reports the sizes of the whole store.
+//! With a shared store, such as Redis, each core counts the changes that it has made, and core 0 reports the sizes of the
+//! whole store.
 
 use crate::api::Api;
 use crate::dispatch::Dispatcher;

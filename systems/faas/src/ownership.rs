@@ -46,8 +46,8 @@ impl Ownership {
         }
     }
 
-    /// Returns a new ID, owned by `core`, for the first task of a batch. The last two bytes of the ID hold the current
-    /// number of cores, so that [`batch`](Self::batch) can derive the same IDs after that number has changed.
+    /// Returns a new ID, owned by `core`, for the first task of a batch, which is a request that submits several calls. The last two bytes
+    /// of the ID hold the current number of cores, so that [`batch`](Self::batch) can derive the same IDs after that number has changed.
     pub(crate) fn first_of_batch(&self, core: CoreId, rng: &mut Rng) -> Uuid {
         loop {
             let id = Uuid(Uuid::random(rng).0 & !0xffff | u128::from(self.cores));

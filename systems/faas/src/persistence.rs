@@ -75,8 +75,8 @@ pub(crate) struct Store {
     pub staged: Staged,
     watches: Watches,
     permits: Permits,
-    /// The number of cores that have not yet restored their watches and permits after startup. See the modules
-    /// `pipelines` and `permits`.
+    /// The number of cores that have not yet reported, after startup, which results their tasks depend on and which concurrency permits
+    /// their tasks hold. See the modules `pipelines` and `permits`.
     recovering_cores: u16,
     pub worker_kinds: WorkerKinds,
     /// The number of tasks that were failed in this event because no worker can run them, and the time at which to look
@@ -130,7 +130,8 @@ impl Store {
         self.idempotency_keys.get(key)
     }
 
-    /// Returns the IDs of the batch that begins with `first`, or of a new batch that this core owns.
+    /// Returns the task IDs for a request that submits `count` calls. They are derived from the first task's ID, which is `first` or else a
+    /// new ID that this core owns.
     pub(crate) fn batch_ids(&mut self, first: Option<Uuid>, count: usize) -> Vec<Uuid> {
         let first = first.unwrap_or_else(|| self.ownership.first_of_batch(self.core, &mut self.ids));
         self.ownership.batch(first, count)
@@ -182,8 +183,8 @@ impl Store {
     /// Leases the next task to `holder`. If the holder is another core, tasks that its free workers cannot run are
     /// skipped.
     ///
-    /// A task that lacks an input or a concurrency permit is held back instead. If `holder` is a worker, this method
-    /// then returns `None` even if more tasks are ready, because the next task may need a different worker.
+    /// A task is held back instead if it still needs another task's result, or a permit under its function's concurrency limit. If `holder`
+    /// is a worker, this method then returns `None` even if more tasks are ready, because the next task may need a different worker.
     pub(crate) fn lease_next(&mut self, holder: LeaseHolder, cx: &mut impl Context) -> Option<LeasedTask> {
         if let LeaseHolder::Core(core) = holder {
             while self.next_priority_for(core).is_some() && self.hold_next() {}
@@ -207,7 +208,7 @@ impl Store {
         }
     }
 
-    /// Lets `holder` continue an attempt from an earlier session. Returns `false` if the attempt is no longer wanted.
+    /// Lets `holder` continue an attempt that a worker began before it reconnected. Returns `false` if the attempt is no longer wanted.
     pub(crate) fn resume(&mut self, attempt: Attempt, holder: LeaseHolder, cx: &mut impl Context) -> bool {
         let is_granted = self.tasks.reassign(attempt, holder, cx.clocks());
         if is_granted {

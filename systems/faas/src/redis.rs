@@ -24,7 +24,7 @@ pub(crate) use value::Value;
 const RETRY_STEP: Duration = Duration::from_millis(25);
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// The interval between pings. Without pings, an idle dispatcher would not notice that the store's machine has lost power, and would wait
+/// The interval between pings. Without pings, an idle core would not notice that the store's machine has lost power, and would wait
 /// forever for messages.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 

@@ -203,7 +203,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
 }
 
 impl<C> Faas<C> {
-    /// Returns the client of the shared store if `conn` belongs to that client.
+    /// Returns this core's Redis client if `conn` is one of its connections.
     fn redis_of(&mut self, conn: ConnId) -> Option<&mut Redis> {
         let redis = self.api.shared_store()?.redis_mut();
         redis.owns(conn).then_some(redis)
@@ -395,8 +395,8 @@ impl<C> Faas<C> {
         let followers = api.poll_followers(dispatcher, cx);
         api.end_waits(&mut dispatcher.store, cx);
         let shared = api.poll_shared_store(dispatcher, cx);
-        // Keep this after every call that can mark an attempt as lost. Each loss starts a backoff, and the timer must cover the end of that
-        // backoff.
+        // Keep this after every call that can mark an attempt as lost. A lost attempt is retried after a backoff, and the timer must fire
+        // when that backoff ends.
         let pause = dispatcher.store.tasks.next_pause_end();
         let expiry = dispatcher.store.expire_results(cx);
         let inputs = dispatcher.store.poll_pipelines(cx);

@@ -2,9 +2,9 @@
 //! them.
 //!
 //! All state lives in the store, and every change is one run of the Lua script in `shared_store/lua`. Each core has
-//! its own connection and lease. The dispatcher treats the store like another core that owns tasks: it borrows tasks from the store, and
-//! reports what happens to them as `LeaseEvent`s. When a shared store is in use, the core's embedded store holds no tasks and only caches
-//! functions and data.
+//! its own connection, and one lease that covers all tasks that the core holds. The core's dispatcher, which assigns tasks to workers,
+//! treats the store like another core that owns tasks: it borrows tasks from the store, and reports what happens to them as `LeaseEvent`s.
+//! When a shared store is in use, the core's embedded store (`persistence::Store`) holds no tasks and only caches functions and data.
 //!
 //! A core reports results, claims tasks and renews its lease in a single request, called an *exchange*. The store
 //! publishes *notices* about changes, for example when a task becomes ready or ends.
@@ -76,8 +76,8 @@ pub(crate) struct SharedStore {
     attempts: Attempts,
     loader: Loader,
     exchange: Exchange,
-    /// Tasks that were revoked during the current exchange. The core checks whether it holds them only after the exchange's reply has
-    /// arrived, because that reply may still lend them to this core.
+    /// Tasks that the store has taken away from their holders during the current exchange. The core checks whether it holds them only after
+    /// the exchange's reply has arrived, because that reply may still lend them to this core.
     revoked: Vec<Uuid>,
     /// The reason why the local worker is not running, as last published.
     missing_worker: Option<String>,
@@ -114,7 +114,7 @@ impl SharedStore {
         }
     }
 
-    /// Applies a configuration, and gives the dispatcher's embedded store the limits of a cache.
+    /// Applies a configuration, and adjusts the limits of the dispatcher's embedded store, which serves only as a cache.
     pub(crate) fn configure(&mut self, config: Arc<Config>, dispatcher: &mut Dispatcher) {
         let mut cache = Config::clone(&config);
         cache.limits.result_ttl = CACHE_TTL;

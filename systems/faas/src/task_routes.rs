@@ -1,6 +1,6 @@
 //! The HTTP routes that a running task may use. Both the task's worker and the service enforce this list.
 //!
-//! A task can submit tasks, and can use the tasks, groups and data whose names it knows. It cannot list anything.
+//! A task can submit tasks, and can use the tasks, groups and large data whose IDs or names it knows. It cannot list anything.
 
 /// Checks that a task may use this route. The error is a message for the task.
 pub(crate) fn check(method: &str, path: &str) -> Result<(), String> {

@@ -97,7 +97,7 @@ pub(crate) struct Tasks {
     /// round-robin. Queue groups are unrelated to the named groups in `groups`.
     lines: UuidMap<u32>,
     groups: Groups,
-    /// The tasks that were leased to `LeaseHolder::Absent`, and the end of their grace period.
+    /// The tasks that wait for their worker to reconnect (`LeaseHolder::Absent`), and the time at which they stop waiting.
     absent: BTreeSet<Uuid>,
     absent_until: Instant,
     pub inputs: Inputs,

@@ -40,8 +40,8 @@ impl Dispatcher {
         }
     }
 
-    /// Called before a task of this priority is assigned to a worker. Returns `true` if the task must wait, because the
-    /// room is on offer to a core with a more urgent task.
+    /// Called before a task of this priority is assigned to a worker. Returns `true` if the task must wait, because this core has offered
+    /// the worker's room to a core with a more urgent task, and has no answer yet.
     pub(super) fn offer_to_urgent(&mut self, conn: ConnId, priority: i8, cx: &mut impl Cx) -> bool {
         let Self { urgent, workers, lending, offers, .. } = self;
         if !urgent.is_offering

@@ -221,9 +221,9 @@ impl Dispatcher {
                 (Outcome::Failed, value, message)
             }
             AttemptEnd::Returned { reason, message } => {
-                // The report lists the data that the worker lacks. Remove that data from `known_data`, so that it is
-                // sent again. Do so for every return reason, and not only for `NeedsData`: a worker that could not store the data because
-                // its disk is full reports `SlotLost`.
+                // The report lists the large data (such as arguments) that the worker lacks. Remove that data from `known_data`, so that it
+                // is sent again. Do so for every return reason, and not only for `NeedsData`: a worker that could not store the data
+                // because its disk is full reports `SlotLost`.
                 for id in &*data {
                     worker.known_data.remove(id);
                 }

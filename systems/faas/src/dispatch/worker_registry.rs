@@ -19,11 +19,11 @@ pub(crate) struct Worker {
     pub(super) conn: ConnId,
     /// The source address, or `None` on a Unix socket.
     pub(super) from: Option<IpAddr>,
-    /// Reports must carry this session, so that leftovers from an earlier connection are ignored.
+    /// A random number that identifies this connection. Reports must carry it, so that reports from an earlier connection are ignored.
     pub(super) session: Session,
     /// Set once the worker has registered.
     pub info: Option<WorkerInfo>,
-    /// Holds the registration of a version 3 worker until its `Join` frame arrives.
+    /// With protocol version 3, a worker completes its registration with a `Join` frame. This field holds the registration until then.
     pub(super) joining: Option<WorkerInfo>,
     kind: WorkerKind,
     /// Whether the worker outlives this service, and keeps its tasks when it loses the connection.
@@ -31,7 +31,7 @@ pub(crate) struct Worker {
     /// The attempts that the worker has asked to resume, and for which it has no answer yet.
     pub(super) resuming: BTreeSet<Attempt>,
     pub(super) unacked: UnackedResults,
-    /// Whether the protocol's opening has been read.
+    /// Whether the preamble that begins the connection has been read.
     pub(super) has_opened: bool,
     /// In pull mode, the number of tasks that the worker has requested but not received.
     pub(super) requested: u32,
@@ -48,7 +48,7 @@ pub(crate) struct Worker {
     pub(super) incoming_data: Option<IncomingData>,
     /// The functions whose code the worker already has.
     pub(super) known_functions: BTreeSet<Uuid>,
-    /// The data that the worker already has.
+    /// The large arguments and results that the worker already has.
     pub(super) known_data: BTreeSet<DataId>,
     leases: BTreeMap<Attempt, Lease>,
     pub(super) reserve: Reserve,
@@ -62,8 +62,8 @@ pub(crate) struct Worker {
     pub done: u64,
     /// The number of finished tasks that failed.
     pub failed: u64,
-    /// Tasks that are assigned but not sent yet. They are sent at the end of this event, except that a task stays here until its data and
-    /// inputs have been sent.
+    /// Tasks that are assigned but not sent yet. They are sent at the end of this event, except that a task stays here until its large
+    /// arguments and its inputs (the results of other tasks) have been sent.
     pub(super) batch: Vec<LeasedTask>,
     /// The task in `batch` whose inputs are being sent, and how many of its inputs have been sent so far.
     pub(super) inputs_sent: Option<(Attempt, usize)>,
@@ -106,7 +106,7 @@ impl From<&Registration<'_>> for WorkerInfo {
     }
 }
 
-/// The lease of a task that a worker has.
+/// The lease under which a worker holds a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Lease {
     pub(super) owner: Owner,
@@ -229,7 +229,7 @@ impl Worker {
             self.last_seen = now;
         }
         self.assigned += 1;
-        // A function that has never run may be slow, so assume that its task uses up a slot's whole reserve.
+        // A function that has never run may be slow, so charge its task the maximum total run time that may be assigned per slot.
         let cost_us =
             run_us.map_or(self.reserve.load_max_us(self.reserve.short_us()), |run_us| run_us + OVERHEAD_US);
         self.load_us += cost_us;

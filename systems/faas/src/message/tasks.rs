@@ -1,4 +1,9 @@
 //! The messages with which cores coordinate submissions, pipelines and concurrency limits.
+//!
+//! A *submission* is a request to create tasks. The core that receives it is the *coordinator*. The calls whose tasks belong to the same
+//! core form a *part*, which the coordinator sends to that owner. The owner *stages* the part: it holds the part until the coordinator's
+//! decision arrives. In a *pipeline*, a task takes the results of other tasks as *inputs*. A task under a concurrency limit needs a
+//! *permit* to run.
 
 use super::{PackedCall, Response};
 use rkyv::{Archive, Serialize};

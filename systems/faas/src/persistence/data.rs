@@ -1,4 +1,5 @@
-//! Logging, snapshots and replication of large data across cores.
+//! Logging, snapshots and replication of large data across cores. *Data* means a large part of an argument or result, which is stored
+//! separately under its SHA-256 hash.
 //!
 //! The core that receives data sends it to core 0, which logs it. Once the data is durable, core 0 sends it to all cores. No core is left
 //! out, because even a core that had the data may have just removed it. The other cores therefore hold only durable data, and every core
@@ -81,7 +82,7 @@ impl Store {
         }
     }
 
-    /// Sends an entry to one core, or to all others.
+    /// Sends data to the core `to`, or to all other cores if `to` is `None`. If the data is in a file, only its length is sent.
     pub(super) fn send_data(&mut self, to: Option<CoreId>, id: DataId) {
         if let Some(bytes) = self.data.get(&id) {
             self.data.outbox.push_back((to, Message::AddData { id: id.0 }, Some(bytes)));
@@ -237,7 +238,7 @@ impl Store {
         let Self { data, snapshot, .. } = self;
         let (mut left, mut written) = core::mem::take(&mut data.unsaved);
         while let Some(id) = left.last().copied() {
-            // An entry may be removed or moved to a file when only some of its pieces have been written. This is harmless, because recovery
+            // Data may be removed or moved to a file when only some of its pieces have been written. This is harmless, because recovery
             // discards incomplete data.
             let bytes = data.get(&id);
             let file = data.file_length(&id).map(|length| Record::DataInFile { id, length: length as u64 });

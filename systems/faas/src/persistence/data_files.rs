@@ -1,5 +1,5 @@
-//! Spills data to files. When the data in memory exceeds `data_memory_max`, core 0 moves bytes to the blob store, and
-//! reads them back on demand.
+//! Spills large arguments and results (*data*) to files. When the data in memory exceeds `data_memory_max`, core 0 moves bytes to the blob
+//! store, and reads them back on demand.
 //!
 //! Data is logged first, so nothing is lost if a file cannot be written. The log refers to a file only once the file is
 //! durable, and from then on snapshots contain only the reference.

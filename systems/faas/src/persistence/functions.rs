@@ -57,7 +57,7 @@ impl Store {
         count < functions_max
     }
 
-    /// Replies to core `by`, which proposes to evict `functions`. That core has not used any of them after the time
+    /// Replies to the core `by`, which proposes to evict `functions`. That core has not used any of them after the time
     /// `used`.
     pub(crate) fn retire_functions(
         &mut self,

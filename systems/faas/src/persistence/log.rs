@@ -17,7 +17,8 @@ pub(crate) enum AfterCommit {
     Respond(Requester, Response),
     /// A client starts to wait up to this many milliseconds for a task's result.
     Wait(Requester, Uuid, u64),
-    /// This core has stored its part of a submission. The submission is identified by its coordinating core and its number.
+    /// This core has stored its share of the tasks that a client submitted in one request. The fields are the core that received the
+    /// request, and the request's number on that core.
     PartStored((CoreId, u64)),
     /// A task has ended.
     TaskEnded(Uuid),
@@ -25,7 +26,7 @@ pub(crate) enum AfterCommit {
     ResultsStored(CoreId),
     /// This core has stored a function.
     FunctionStored(Uuid),
-    /// Data that arrived on the given core has been stored.
+    /// A large argument or result that arrived on the given core has been stored.
     DataStored(DataId, CoreId),
     /// A client's request has cancelled `count` tasks, or removed them from their group. The request arrived on `core`, where it has the
     /// number `query`. If the response must list the tasks, `ids` holds their IDs as comma-separated JSON strings.
@@ -100,7 +101,7 @@ impl Log {
         }
     }
 
-    /// Handles a full or failed disk by stalling all waiting actions.
+    /// Handles a full or failed disk by adding all waiting actions to `stalled`, so that their clients get an error.
     fn on_full(&mut self, disk: Disk) {
         self.disk = disk;
         let stalled = &mut self.stalled;

@@ -1,8 +1,8 @@
 //! Concurrency limits. If a function has a concurrency limit, each of its tasks needs a *permit* to run.
 //!
 //! The hash of the function's name determines which core grants its permits. That core serves tasks in order of priority, and then of age.
-//! A task requests its permit only when a worker could take it, so a task that is delayed, or that lacks an input or a suitable worker,
-//! does not block the others. The task releases the permit when its attempt ends.
+//! A task requests its permit only when a worker could take it, so it does not block other tasks while it waits for its start time, an
+//! input (another task's result) or a suitable worker. The task releases the permit when its attempt ends.
 //!
 //! Permits are not logged. After a restart, no permit is granted until every core has reported its running tasks.
 

@@ -18,9 +18,9 @@ use core::time::Duration;
 use machine::{Blob, Context, CoreId, Instant};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// If an input does not exist, its dependent tasks wait at least this long before they fail. An input can be missing because a crash kept
-/// one core's part of a batch and lost another core's part. Such a batch was never acknowledged, so its client normally submits it again,
-/// which creates the input.
+/// If an input does not exist, its dependent tasks wait at least this long before they fail. An input can be missing after a crash, if a
+/// request submitted tasks to several cores and only some of those cores logged them. Such a request was never acknowledged, so its client
+/// normally submits it again, which creates the input.
 const ABSENT_INPUT_WAIT: Duration = Duration::from_secs(600);
 
 /// The watches on the tasks that this core owns.
@@ -50,8 +50,9 @@ impl Store {
         self.data.outbox.push_back((Some(to), message, blob));
     }
 
-    /// Adds a reference to each input, and watches the inputs that are not known to have completed. If `stage` is given, each owner of a
-    /// watched input replies with `InputsChecked`. Returns the number of those owners.
+    /// Adds a reference to each input, and watches the inputs that are not known to have completed. `stage` identifies a submission that is
+    /// waiting to learn whether the inputs exist. If it is given, each owner of a watched input replies with `InputsChecked`. Returns the
+    /// number of those owners.
     pub(super) fn watch<'a>(
         &mut self,
         inputs: impl Iterator<Item = &'a Uuid>,

@@ -18,8 +18,8 @@ pub(crate) enum Record<'a> {
     /// A task ended.
     Ended { id: Uuid, outcome: Outcome, at: u64, times: Times, attempts: u32, value: &'a [u8] },
     /// An attempt was sent to a worker, so the next attempt gets a new number. Nothing waits for this record to become durable. If a power
-    /// failure loses the record, the next attempt reuses the number. The two attempts still cannot be confused, because their workers have
-    /// different sessions.
+    /// failure loses the record, the next attempt reuses the number. The two attempts still cannot be confused, because each result carries
+    /// a session number that is unique to the worker's connection.
     Sent { id: Uuid, attempt: u32 },
     /// An attempt was returned to the queue before it started, so the next attempt has the same number.
     Returned { id: Uuid, attempt: u32 },
@@ -41,7 +41,8 @@ pub(crate) enum Record<'a> {
     Python { id: Uuid, python: &'a str },
     /// A function's encoded `FunctionSettings`. It follows the `Function` record.
     Settings { id: Uuid, settings: &'a [u8] },
-    /// A task's encoded `Links`. It precedes the `Task` record that has the same `accepted` time.
+    /// A task's group and its inputs (the tasks whose results it needs), as encoded `Links`. This record precedes the `Task` record that
+    /// has the same `accepted` time.
     Links { id: Uuid, accepted: u64, links: &'a [u8] },
     /// Task `id` failed because of an input, and the failure began in task `cause`. This record precedes the `Ended` record that has the
     /// same `at` time.

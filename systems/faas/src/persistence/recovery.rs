@@ -12,8 +12,8 @@ use machine::{Blob, Instant, Recovered, WallTime};
 use std::sync::Arc;
 
 /// The contents of optional records, kept until the `Task` or `Ended` record that follows them is read. A crash can lose that main record
-/// but keep the optional records. A later main record with the same task ID could then pick up these leftovers. Links and causes are
-/// therefore applied only if their timestamp matches that of the main record. Options and outputs have no timestamp, so
+/// but keep the optional records. A later main record with the same task ID could then pick up these leftovers. `Links` and `Cause` records
+/// are therefore applied only if their timestamp matches that of the main record. `Options` and `Output` records have no timestamp, so
 /// [`Store::on_ready`] overrides their leftovers with empty records.
 #[derive(Debug, Default)]
 pub(super) struct Recovery {
@@ -115,7 +115,7 @@ impl Store {
     }
 
     /// Appends an empty record for each `Options` or `Output` record that has lost its main record. Empty leftovers are
-    /// skipped, so that later restarts do not append them again.
+    /// skipped, because otherwise every restart would append another empty record.
     fn override_leftovers(&mut self, cx: &mut impl Cx) {
         let Recovery { options, outputs, .. } = std::mem::take(&mut self.recovery);
         for (id, _) in options.into_iter().filter(|(_, leftover)| *leftover != Default::default()) {

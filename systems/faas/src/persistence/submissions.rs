@@ -1,7 +1,8 @@
-//! Accepts one core's part of a submission. See `api/submissions.rs` for how the cores agree to accept or reject the whole submission.
+//! Accepts one core's part of a submission, which is a client's request to create tasks. See `api/submissions.rs` for how the cores agree
+//! to accept or reject the whole submission.
 //!
-//! A part that must wait for other cores is *staged*. Staged calls count towards the limits, and their functions, data
-//! and inputs are not evicted, so a staged part can always be accepted.
+//! A part that must wait for other cores is *staged*. Staged calls count towards the limits, and their functions, large arguments and
+//! inputs (the results of other tasks) are not evicted, so a staged part can always be accepted.
 
 use super::Store;
 use super::record::{self, Record};
@@ -84,7 +85,7 @@ impl Staged {
 }
 
 impl Store {
-    /// Stages a part, and asks the owners of its inputs to check and pin them.
+    /// Stages a part, and asks the owners of its inputs to check that those inputs exist, and not to evict them.
     pub(crate) fn stage(&mut self, id: SubmissionId, part: Part) {
         let (CoreId(coordinator), number) = id;
         let missing_checks = self.watch(part.calls().flat_map(Call::inputs), Some((coordinator, number)));

@@ -37,7 +37,7 @@ class Reader(data.Reader):
         return self.values[number]
 
     def unpickle(self, payload: Any, hashes: list[str]) -> Any:
-        if not payload:  # The pickle is so large that it is stored as data. The last hash identifies it.
+        if not payload:  # The pickle is so large that it is stored in a file. The last hash is the file's name.
             *hashes, name = hashes
             with open(os.path.join(self.folder, name), "rb") as file:
                 payload = file.read()

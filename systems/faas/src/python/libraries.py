@@ -35,7 +35,7 @@ class Libraries:
         self.start_method = getattr(start_methods(), "_actual_context", None)
         tracker = resource_tracker()
         if tracker is not None:
-            tracker._fd = tracker._pid = None  # Do not share the zygote's tracker.
+            tracker._fd = tracker._pid = None  # Do not share the tracker of the process that forked this slot.
         self.root_handlers = logging.root.handlers[:]
         self.references = logs._handlerList[:]
         self.handlers = [reference() for reference in self.references]

@@ -1,4 +1,7 @@
-"""Lets the zygote read a slot's output while a task runs, without the task's help and without interrupting the task."""
+"""Lets the zygote read a slot's output while a task runs, without the task's help and without interrupting the task.
+
+The zygote is the process that forks the slots.
+"""
 
 from __future__ import annotations
 

@@ -47,7 +47,7 @@ class Relay:
         self.shared_client: Any = None
 
     def install(self, config: dict[str, Any]) -> None:
-        """Prepares the zygote."""
+        """Sets up the relay in the process that forks the slots, so that every slot inherits it."""
         self.path, self.has_network = os.path.join(config["directory"], "relay"), config["network"]
         with contextlib.suppress(FileNotFoundError):  # The socket does not exist under `faas doctor`.
             os.chmod(self.path, 0o666)  # Slots may run as other users. They authenticate with their secrets.

@@ -140,7 +140,10 @@ def loads(data: Any) -> Any:
 
 
 def dumps(value: Any, by: Any = None) -> bytes:
-    """Pickles by name if possible, and otherwise by value. `by` is the pickler that the client uses."""
+    """Pickles with the standard pickler, which refers to functions and classes by name.
+
+    If that fails, their definitions are included (pickled by value). `by` is the pickler that the client uses.
+    """
     try:
         return pickle.dumps(value, PROTOCOL)
     except Exception:

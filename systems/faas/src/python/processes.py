@@ -119,7 +119,7 @@ def end_group(pid: int) -> None:
 
 
 def end_strays(known: dict[int, int]) -> None:
-    """Kills processes that left their slot's process group. They became the zygote's children when the slot exited."""
+    """Kills processes that left their slot's process group. They became our children when the slot exited."""
     try:
         with open(f"/proc/self/task/{os.getpid()}/children") as file:
             pids = [int(pid) for pid in file.read().split()]

@@ -2,7 +2,7 @@
 
 Numbers are little-endian, sizes in parentheses are in bytes, and each record has a 4-byte length prefix.
 
-Hello, from the slot: launch number (8), secret (16).
+Hello, from the slot: launch number (8), which identifies the slot's process, and secret (16).
 
 Task, from the worker: task ID (16), attempt (4), function ID (16), flags (1), code length (4), code, and finally the
 pickled arguments. If the flag HAS_DATA is set, a count (2) and that many hashes (32 each) precede the arguments.
@@ -17,7 +17,8 @@ hashes (32 each), message, output, traceback, and finally the pickled value or e
 A report with the outcome PRINTED may precede the final report. Its value field holds the last part of the task's
 output, and its run time field holds the offset at which that part begins.
 
-On the relay's socket, the hello is followed by a task ID (16), whether the slot exits after that task (1), and the
+A task that submits tasks connects to a second socket, on which the worker relays requests to the service.
+On that socket, the hello is followed by a task ID (16), whether the slot exits after that task (1), and the
 connection's purpose (1). After that come either HTTP requests or the IDs (16 each) of submitted tasks.
 
 The hashes identify data that is stored in files. See data.py.

@@ -120,7 +120,7 @@ class Sandbox:
         return None
 
     def try_secrets(self) -> bool | str:
-        """Checks that a sandboxed process can read neither the hidden paths nor the zygote's environment.
+        """Checks that a sandboxed process can read neither the hidden paths nor its parent's environment.
 
         Returns True on success, and otherwise a message that names the readable path.
         """

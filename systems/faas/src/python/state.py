@@ -165,7 +165,7 @@ def settings() -> Iterator[Setting]:
 
 
 def noted_settings() -> Iterator[tuple[str, Setting]]:
-    """Yields the settings that can only be read through the kernel or libc.
+    """Yields the settings that are slow to read, such as those that the kernel or libc holds.
 
     Each setting comes with the name of the function that changes it, so that the slot can skip reading the setting
     unless the task called that function.
@@ -224,7 +224,7 @@ class State:
         self.stat = directory_stat()
 
     def restore(self, kept: set[str]) -> None:
-        """Restores the initial state. `kept` names the files that the worker has not taken yet."""
+        """Restores the initial state. `kept` names the files of large results that the worker has yet to read."""
         self.environment.restore()
         if [get() for get in self.getters] != self.values:
             restore_settings(self.settings, self.values)

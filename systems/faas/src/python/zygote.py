@@ -13,7 +13,7 @@ The zygote writes these events to the worker, one per line:
     ended LAUNCH exit|signal NUMBER
     gone LAUNCH
     unstarted LAUNCH MESSAGE
-    output LAUNCH TASK POSITION BASE64     (the last line of each answer has no bytes)
+    output LAUNCH TASK POSITION BASE64     (an answer ends with a line whose BASE64 is empty)
 """
 
 from __future__ import annotations

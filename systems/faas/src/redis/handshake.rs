@@ -1,5 +1,5 @@
-//! Establishes a session in three round trips: ask a Sentinel for the master, log in and check the server, and then load
-//! the scripts and subscribe.
+//! Connects to Redis in up to three round trips: ask a Sentinel for the master (if the URL names Sentinels), log in and check the server,
+//! and then load the scripts and subscribe.
 
 use super::diagnosis::{self, Failure};
 use super::socket::Socket;

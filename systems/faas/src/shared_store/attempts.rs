@@ -31,7 +31,7 @@ enum Report {
     Abandoned,
 }
 
-/// The entries of the cache that an attempt needs.
+/// The function and the large data that an attempt needs from this core's cache.
 #[derive(Debug, Default)]
 struct Held {
     function: Option<Uuid>,
@@ -91,7 +91,7 @@ impl Attempts {
         true
     }
 
-    /// Queues the report of an event, unless the attempt has been revoked.
+    /// Queues the report of an event, unless the store has taken the attempt away from this core.
     pub(super) fn report(&mut self, event: LeaseEvent, dispatcher: &mut Dispatcher, now: Instant) {
         let cache = &mut dispatcher.store;
         let (attempt, is_wanted) = match &event {
@@ -159,7 +159,7 @@ impl Attempts {
             bytes += match report {
                 Report::Event(LeaseEvent::Result(result)) => {
                     let TaskOutput { output, traceback, error } = &result.output;
-                    // Each data ID is sent once as bytes and once as text.
+                    // Each data ID is sent once as bytes and once as hexadecimal text, which is twice as long.
                     let data = 3 * size_of_val(&*result.data);
                     result.value.len() + output.len() + traceback.len() + error.len() + data
                 }
@@ -172,7 +172,7 @@ impl Attempts {
         self.sent == self.reports.len()
     }
 
-    /// Returns the tasks that have a result in the batch.
+    /// Returns the tasks whose results the latest exchange included.
     pub(super) fn ending(&self) -> Vec<Uuid> {
         let batch = self.reports.range(..self.sent);
         let results = batch.filter(|(_, report)| matches!(report, Report::Event(LeaseEvent::Result(_))));

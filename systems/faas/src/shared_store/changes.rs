@@ -28,8 +28,8 @@ impl Receipt {
     pub(crate) fn ids(self, chosen: &[Option<Uuid>]) -> Vec<Uuid> {
         let Uuid(bits) = self.0;
         let mut rng = Seed::new((bits >> 64) as u64).stream("batch");
-        // The seed, which is the upper half of the receipt, has only 60 random bits. Mix the lower half into each ID
-        // too, except for the two bits that hold the UUID variant.
+        // The seed, which is the upper half of the receipt, has only 60 random bits, because four bits hold the UUID version. Mix the lower
+        // half into each ID too, except for the two bits that hold the UUID variant.
         let mut draw = || Uuid(Uuid::random(&mut rng).0 ^ (bits & ((1 << 62) - 1)));
         chosen.iter().map(|id| id.unwrap_or_else(&mut draw)).collect()
     }
@@ -98,7 +98,7 @@ impl Operation {
         operation.failure("concurrent.futures.CancelledError", "the task was cancelled", config)
     }
 
-    /// The reply is `ok`, `not_dead` or `unknown`.
+    /// Retries a task that has used up its attempts (a *dead* task). The reply is `ok`, `not_dead` or `unknown`.
     pub(crate) fn retry(id: Uuid) -> Self {
         Self::new("retry").text(id)
     }
@@ -109,7 +109,7 @@ impl Operation {
     }
 }
 
-/// Returns the properties of a call that the script needs, or `None` if they all have their defaults.
+/// Returns the properties of a call that the store's Lua script needs, or `None` if they all have their defaults.
 fn options(call: &Call) -> Option<Value> {
     let CallOptions { retries, retry_delay_ms, delay_ms, priority, .. } = call.options;
     let level = Needs::new(None, call).version;

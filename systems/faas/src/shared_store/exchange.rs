@@ -1,9 +1,10 @@
-//! The exchange with the store, which commits reports, claims tasks and renews this core's lease in one round trip.
+//! An *exchange* is one request to the shared store (such as Redis). It reports results and other events of task attempts, claims new
+//! tasks, and renews this core's lease on its tasks.
 //!
 //! Only one exchange is in flight at a time. Reports accumulate in the meantime, so batches grow with the load. Exchanges are numbered, and
 //! each request includes the number of the last exchange whose reply this core has processed. If that number differs from the one that the
 //! store has recorded, the core compares the attempts that it holds with those that the store has recorded for it. That one mechanism
-//! covers lost replies, missed notices, an expired lease, and a store that has lost writes.
+//! covers lost replies, missed notices (the store's pub/sub messages), an expired lease, and a store that has lost writes.
 
 use super::attempts::Attempts;
 use super::offers::{Backlog, Offer, Offers};
@@ -39,7 +40,7 @@ struct Request {
     acknowledged: u64,
     lease: u64,
     idle_lease: u64,
-    /// The time until this core may reclaim the tasks of expired leases. After an outage, the other dispatchers need
+    /// The time until this core may reclaim the tasks of expired leases. After an outage, the other cores and services need
     /// time to reconnect and renew their leases.
     patience: u64,
     is_store_full: bool,

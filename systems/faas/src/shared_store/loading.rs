@@ -1,4 +1,5 @@
-//! Fetches the function, the inputs and the large data of each claimed task, and then lends the task to the dispatcher.
+//! Fetches the function, the inputs and the large data of each task that this core has claimed from the shared store. The task is then lent
+//! to the dispatcher, which assigns it to a worker. A task's inputs are results of other tasks.
 
 use super::attempts::Attempts;
 use super::records::{read_call, read_function, read_result};

@@ -45,8 +45,8 @@ impl<'a> Offers<'a> {
         let recent = dispatcher.store.functions.iter().filter(|(_, function)| function.used + RECENT > now);
         let run_times = recent.filter_map(|(id, function)| Some((id, function.run_us?))).collect();
         let mut offers = Self { by_kind: BTreeMap::new(), run_times, short_us: reserve.short_us() };
-        // Assume that every task is as slow as the slowest short function. A lower estimate could claim more tasks than
-        // the workers can take.
+        // Assume that every task is as slow as the slowest function that qualifies for the reserve. A lower estimate could claim more tasks
+        // than the workers can take.
         let run_us = offers.short().map(|(_, run_us)| *run_us).max();
         for (worker, _) in dispatcher.workers() {
             let offer = offers.by_kind.entry(worker.kind()).or_default();

@@ -153,7 +153,7 @@ impl From<Reply> for Output {
     }
 }
 
-/// A list that is read in pages, so that no run of the script takes long. Groups and functions come in any order, and
+/// A list that is read in pages, so that no run of the store's Lua script takes long. Groups and functions come in any order, and
 /// may be repeated.
 #[derive(Debug)]
 pub(crate) enum Listing {

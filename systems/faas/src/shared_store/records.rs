@@ -1,5 +1,5 @@
-//! The stored form of functions, calls and results, which the script treats as opaque bytes. If you change this encoding, you must also
-//! change `FORMAT` in `lua/main.lua`.
+//! The stored form of functions, calls and results, which the shared store's Lua script treats as opaque bytes. If you change this
+//! encoding, you must also change `FORMAT` in `lua/main.lua`.
 
 use super::script::Operation;
 use crate::config::Config;
@@ -43,7 +43,7 @@ pub(super) fn read_function(record: &Blob, now: Instant) -> Result<Function, Inv
     Ok(Function::new(&name, &python, tail(record, rest), settings, now))
 }
 
-/// Writes the parts of a call that a dispatcher needs. The scheduling options and the group are not included, because the script stores
+/// Writes the parts of a call that are needed to run it. The scheduling options and the group are not included, because the script stores
 /// them separately.
 pub(super) fn write_call(call: &Call, into: &mut Vec<u8>) {
     into.extend(call.function.0.to_be_bytes());

@@ -27,7 +27,7 @@ pub(super) const SOURCE: &str = concat!(
     include_str!("lua/main.lua"),
 );
 
-/// The maximum number of reports or inputs in one operation.
+/// One operation reports on at most this many task attempts, or fetches at most this many inputs of a task.
 pub(super) const STEP: usize = 1000;
 
 /// Longer arguments are sent and stored in parts, because `dht` limits a value to 16 MiB by default.

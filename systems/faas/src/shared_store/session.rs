@@ -1,4 +1,5 @@
-//! Sends operations to the store in order, and turns its replies and published messages into events.
+//! Sends operations to the store in order, and turns its replies and published messages (*notices*) into events. An *exchange* is the
+//! recurring operation in which a core reports results and claims tasks.
 
 use super::script::{self, Operation, Reply, split_ids};
 use crate::config::{Limits, RedisUrl};
@@ -15,7 +16,7 @@ const IN_FLIGHT_BYTES_MAX: usize = 16 * 1024 * 1024;
 const UNSENT_BYTES_MAX: usize = 256 * 1024 * 1024;
 const UNSENT_MAX: usize = 100_000;
 
-/// Identifies a request or a transfer. The store executes requests in the order of their tickets.
+/// Identifies a request, or an upload or download of large data. The store executes requests in the order of their tickets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Ticket(u64);
 
@@ -34,7 +35,7 @@ pub(super) enum Event {
     Ended(Vec<Uuid>),
     /// These tasks have new output.
     Output(Vec<Uuid>),
-    /// These tasks were taken from their dispatchers.
+    /// The store has taken these tasks away from the cores that held them.
     Revoked(Vec<Uuid>),
     /// The store was found empty.
     Reset,

@@ -1,5 +1,5 @@
-//! The workers that each dispatcher publishes in the store, so that any service can list them and explain why a task
-//! waits.
+//! Each core's dispatcher publishes a list of its workers in the shared store, so that any service can list all workers and explain why a
+//! task waits.
 
 use super::script::Reply;
 use crate::worker_kinds::{Needs, WorkerKind};
@@ -29,7 +29,7 @@ impl From<Reply> for WorkerList {
     }
 }
 
-/// A `WorkerKind` as the script reads it.
+/// A `WorkerKind` as the store's Lua script reads it.
 #[derive(Serialize, Deserialize)]
 struct Kind {
     level: u16,

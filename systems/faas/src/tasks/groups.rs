@@ -1,4 +1,4 @@
-//! Named groups. Each core indexes the members that it owns. A group exists for as long as it has a member.
+//! Named groups of tasks. Each core indexes the members that it owns. A group exists for as long as it has a member.
 
 use super::{Links, Task, TaskState, Tasks};
 use crate::uuid::Uuid;

@@ -18,7 +18,7 @@ pub(crate) struct Inputs {
 
 #[derive(Debug, Default)]
 struct Input {
-    /// The number of references from tasks and from staged calls.
+    /// The number of references from tasks and from submitted calls that have not been accepted yet.
     references: usize,
     result: Option<Box<TaskResult>>,
     /// The dependents that wait for the input to complete, in the order of their acceptance.
@@ -113,7 +113,7 @@ impl Tasks {
     pub(crate) fn acquire_input(&mut self, id: Uuid) -> bool {
         let input = self.inputs.by_id.entry(id).or_default();
         input.references += 1;
-        // Discard a stored failure. It may be out of date, because a client can retry a dead task.
+        // Discard a stored failure. It may be out of date, because a client can retry a task that has used up its attempts.
         if let Some(failure) = input.result.take_if(|result| result.outcome != Outcome::Completed) {
             self.data_uses.remove(&failure.data);
         }

@@ -15,7 +15,7 @@ pub(crate) struct Links {
     /// The tasks whose results the arguments refer to. An ID may occur more than once.
     pub inputs: Vec<Uuid>,
     pub group: Option<Membership>,
-    /// The results of the inputs, in order. Only the call of a leased task has them.
+    /// The results of the inputs, in order. They are filled in only when the task is leased to a worker.
     pub values: Vec<TaskInput>,
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct Membership {
 /// The result of a completed task, as an argument of another task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TaskInput {
-    /// The pickled value. If it is empty, the last ID in `data` identifies the value.
+    /// The pickled value. A large value is stored separately. This field is then empty, and the last ID in `data` identifies the value.
     pub value: Blob,
     /// The large data that the value refers to.
     pub data: Arc<[DataId]>,

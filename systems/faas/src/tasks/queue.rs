@@ -58,8 +58,8 @@ impl Tasks {
     pub(super) fn enqueue(&mut self, key: Key, call: &Call) -> Key {
         let next = self.lines.len() as u32;
         let group = *self.lines.entry(call.function).or_insert(next);
-        // Older workers cannot run tasks with inputs. Such tasks get a separate queue group, so that they do not block
-        // the other tasks of their function.
+        // Workers with an older protocol version cannot run tasks that take other tasks' results as inputs. Such tasks get a separate queue
+        // group, so that they do not block the other tasks of their function.
         let item = self.queue.add(2 * group + u32::from(call.has_inputs()), key.to_bits());
         if call.options.priority != 0 {
             self.queue.prioritize(item, call.options.priority);
@@ -128,8 +128,8 @@ impl Tasks {
         Some(LeasedTask { attempt, owner: Owner::Core(owner), call })
     }
 
-    /// Accepts a result from the lease holder and marks the task as ending. Any other result is counted as late and
-    /// ignored.
+    /// Accepts a result from the lease holder and moves the task to `Stage::Ending`, where it stays until the result is durable. Any other
+    /// result is counted as late and ignored.
     pub(crate) fn complete(&mut self, result: &AttemptResult, holder: LeaseHolder, wall: WallTime) -> bool {
         let Attempt { task: id, number } = result.attempt;
         let is_held = self.queue_key(id).is_some_and(|item| self.queue.done(item, number, holder));
@@ -161,7 +161,7 @@ impl Tasks {
     /// only attempts that started are counted.
     ///
     /// Reusing the number is safe, because no earlier report with that number can still be accepted. A worker reports
-    /// only once on each lease, and reports from an ended session are ignored.
+    /// only once on each lease, and reports from a worker's earlier connections are ignored.
     pub(crate) fn release_number(&mut self, attempt: Attempt) {
         let Some(item) = self.queue_key(attempt.task) else { return };
         let Some(task) = self.get_mut(attempt.task).filter(|task| task.attempts == attempt.number) else {

@@ -25,7 +25,8 @@ impl Tasks {
         self.data_uses.add(&result.data);
         let mut unused: Arc<[DataId]> = Arc::default();
         self.change(id, |task| {
-            // Free the arguments, unless the task is dead. A client can retry a dead task, and the retry needs the arguments.
+            // Free the arguments, unless the task is dead, which means that it has used up its attempts. A client can retry a dead task,
+            // and the retry needs the arguments.
             if result.outcome != Outcome::Dead {
                 task.call.payload = Blob::from(Vec::new());
                 unused = core::mem::take(&mut task.call.data);

@@ -14,7 +14,7 @@ use state::queue::State;
 pub(crate) const RESUME_GRACE: Duration = Duration::from_secs(5);
 
 impl Tasks {
-    /// Leases a task to `holder`, whose worker began this attempt in an earlier session. Returns `false` if the attempt
+    /// Leases a task to `holder`, whose worker began this attempt before it lost its connection. Returns `false` if the attempt
     /// has been reported, a later attempt has begun, or the task has ended or is unknown.
     pub(crate) fn reassign(&mut self, attempt: Attempt, holder: LeaseHolder, now: Now) -> bool {
         let Some(item) = self.queue_key(attempt.task) else { return false };
@@ -62,7 +62,7 @@ impl Tasks {
         }
     }
 
-    /// Requeues the tasks whose workers have not come back in time. Their attempts do not count towards the limit.
+    /// Requeues the tasks whose workers have not come back in time. Their attempts do not count towards `--max-attempts`.
     pub(super) fn end_grace(&mut self, now: Instant) {
         if self.grace_end().is_none_or(|end| end > now) {
             return;

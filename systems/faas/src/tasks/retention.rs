@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 /// The maximum number of results removed per call.
 const EXPIRE_MAX: usize = 1000;
 
-/// Eviction prefers fetched results only while they take up more than `1 / FETCHED_PART` of the count or size limit. Otherwise a full store
-/// would evict each result as soon as it is fetched, and the client could not use it as an input.
+/// Eviction prefers fetched results only while they take up more than `1 / FETCHED_PART` of the count or size limit. Without this
+/// threshold, a full store would evict each result as soon as it is fetched, and the client could not use it as an input.
 const FETCHED_PART: usize = 16;
 
 /// Ended tasks, keyed by a sequence number in the order in which they ended.
@@ -83,8 +83,8 @@ impl EndedTasks {
 }
 
 impl Tasks {
-    /// Records that a client has fetched the task's result. Does nothing if the task belongs to a group, because another client may fetch
-    /// the group's results later.
+    /// Records that a client has fetched the task's result, which makes the result a preferred candidate for eviction. Does nothing if the
+    /// task belongs to a group, because another client may fetch the group's results later.
     pub(crate) fn set_fetched(&mut self, id: Uuid) {
         let Self { by_id, tasks, ended, data_uses, .. } = self;
         let Some(task) = by_id.get(&id).and_then(|key| tasks.get(*key)) else { return };

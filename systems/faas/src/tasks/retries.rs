@@ -77,13 +77,13 @@ impl Tasks {
         }
     }
 
-    /// Marks delayed tasks as ready once their delay is over.
+    /// Marks delayed tasks as ready once their delay is over. Also requeues the tasks whose workers have not reconnected in time.
     pub(crate) fn end_pauses(&mut self, now: Instant) {
         self.queue.wake(now);
         self.end_grace(now);
     }
 
-    /// Returns when the next delay ends.
+    /// Returns when `end_pauses` must be called next.
     pub(crate) fn next_pause_end(&mut self) -> Option<Instant> {
         self.queue.next_due().into_iter().chain(self.grace_end()).min()
     }

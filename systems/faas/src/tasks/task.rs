@@ -35,7 +35,8 @@ impl Call {
         self.links.as_ref().map_or(&[], |links| &links.inputs)
     }
 
-    /// Whether the call has inputs, either as task IDs or as the results that replace those IDs in a leased task.
+    /// Whether the call takes the results of other tasks as arguments. These *inputs* are task IDs at first, and are replaced with the
+    /// results when the task is leased.
     pub(crate) fn has_inputs(&self) -> bool {
         !self.inputs().is_empty() || !self.values().is_empty()
     }
@@ -137,7 +138,7 @@ impl Task {
 /// A task's internal state.
 #[derive(Clone, Debug)]
 pub(crate) enum Stage {
-    /// The task is in the queue under this key: ready, delayed, leased or held.
+    /// The task is in the queue under this key: ready, delayed, leased, or held back for an input or a concurrency limit.
     Queued(Key),
     /// The task has ended, but its result is not durable yet. Clients still see it as running.
     Ending(Box<TaskResult>),
@@ -251,9 +252,9 @@ impl TaskResult {
         result
     }
 
-    /// If the value is so large that it is stored as data, returns the ID of that data. Such a result has an empty
-    /// `value`, and the last ID in `data` identifies the value. An empty `value` cannot mean anything else, because a
-    /// pickle is never empty.
+    /// If the value is so large that it is stored separately, like other large data, returns the ID of that data. Such a result has an
+    /// empty `value`, and the last ID in `data` identifies the value. An empty `value` cannot mean anything else, because a pickle is never
+    /// empty.
     pub(crate) fn value_data(&self) -> Option<DataId> {
         self.data.last().copied().filter(|_| self.value.is_empty())
     }

@@ -55,9 +55,8 @@ pub struct Settings {
     pub config: Config,
     /// The addresses that the worker tries, in order, when it loses the service at [`Config::service`].
     pub other_services: Vec<Address>,
-    /// The worker's labels, each of which names a queue. The worker runs the functions of these queues, and functions
-    /// without a queue. The service refuses a worker with more than [`ITEMS_MAX`](crate::dispatch::protocol::ITEMS_MAX)
-    /// labels.
+    /// The worker's labels, each of which names a queue. The worker runs the functions that were registered with one of these queues or
+    /// with no queue. The service refuses a worker with more than [`ITEMS_MAX`](crate::dispatch::protocol::ITEMS_MAX) labels.
     pub labels: Vec<Box<str>>,
 }
 

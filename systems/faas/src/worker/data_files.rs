@@ -1,4 +1,4 @@
-//! A cache of data from the service, kept in files that slots map into memory. Each piece of data is stored once, no
+//! A cache of large arguments (*data*) from the service, kept in files that slots map into memory. The same data is stored only once, no
 //! matter how many tasks use it. When the cache exceeds its size limit, the least recently used data that no task needs
 //! is evicted. The service resends evicted data on demand.
 
@@ -74,7 +74,7 @@ impl DataFiles {
         format!("{}/{id}", self.directory)
     }
 
-    /// Stores the next piece. An out-of-order piece is dropped.
+    /// Stores the next piece of the data that is being received. An out-of-order piece is dropped.
     pub(super) fn add_piece(&mut self, piece: &DataPiece<'_>) {
         let id = DataId(piece.id);
         if self.entries.contains_key(&id) {
@@ -143,7 +143,7 @@ impl DataFiles {
         self.entries.values_mut().for_each(|entry| entry.used = entry.used.or(Some(0)));
     }
 
-    /// Reads and removes result data from the directory of the slot with this launch number.
+    /// Reads and removes result data from a slot's directory. `launch` is the number that identifies the slot's process.
     pub(super) fn take_result(&self, base: &str, launch: u64, id: DataId) -> Result<Vec<u8>, String> {
         self.files.take(&format!("{base}/{launch}/data-out/{id}"))
     }

@@ -1,4 +1,5 @@
-//! Holds what the service sends before a task itself: the environment variables of the task's function, and the task's inputs.
+//! Holds what the service sends before a task itself: the environment variables of the task's function, and the task's inputs (the results
+//! of other tasks).
 
 use super::function_cache::Environment;
 use crate::data;

@@ -1,4 +1,5 @@
-//! The reports that the service has not acknowledged yet, kept because the worker may have to send them again in its next session.
+//! The worker's reports on its tasks, which are kept until the service acknowledges them. The worker may have to send them again after it
+//! reconnects.
 //!
 //! The total size of the reports is bounded, because the service assigns no tasks to a worker that has too many unacknowledged results.
 
@@ -15,7 +16,7 @@ pub(super) type ResultData = Vec<([u8; 32], Blob)>;
 pub(super) struct KeptReport {
     frame: Blob,
     data: ResultData,
-    /// Whether the report has the task's result, rather than returning the task or confirming its cancellation.
+    /// Whether the report has the task's result, rather than handing the task back to the service or confirming its cancellation.
     is_result: bool,
     is_sent: bool,
 }

@@ -8,7 +8,8 @@ pub(super) struct OutputStream {
     /// The offset of `pending` in the decoded text. That text is longer than the file if the file has invalid UTF-8.
     offset: u64,
     pending: Vec<u8>,
-    /// Whether the worker has asked the zygote for more output and has not received the whole answer yet.
+    /// Whether the worker has asked the zygote (the process that forks the slots) for more output and has not received the whole answer
+    /// yet.
     pub is_requested: bool,
 }
 

@@ -2,7 +2,8 @@
 //!
 //! A slot is normally sent one task at a time, so that no task waits behind a long one. The exception is functions with short run times
 //! (*quick* functions): a slot is sent several of their tasks in advance, so that it can start the next task without waiting for the
-//! worker. Every task must be reported exactly once, even if a slot, its connection, the zygote or the connection to the service fails.
+//! worker. Every task must be reported exactly once, even if a slot, its connection, the zygote (the process that forks the slots) or the
+//! connection to the service fails.
 
 mod connections;
 mod output;
@@ -104,8 +105,9 @@ impl SlotPool {
         self.waiting.len() + self.slots.iter().map(|slot| slot.sent.len()).sum::<usize>()
     }
 
-    /// Returns how many tasks the pool may hold. This is one task for each configured slot and each blocked task (see `sizing`), minus the
-    /// unreliable slots, plus `window` more while run times are short on average.
+    /// Returns how many tasks the pool may hold. Each configured slot allows one task, and so does each task that is waiting for other
+    /// tasks (see `sizing`). Slots that keep failing to start are not counted. While run times are short on average, `window` more tasks
+    /// are allowed.
     pub(super) fn capacity(&self, window: usize) -> usize {
         let slots =
             self.places().saturating_sub(self.slots.iter().filter(|slot| !slot.is_reliable()).count());
@@ -173,8 +175,8 @@ impl SlotPool {
         self.send_inputs(at, cx);
     }
 
-    /// Writes the inputs of the task that was last sent to a slot, and stops when the connection's buffer is full. The inputs cannot all be
-    /// written at once, because they may be larger than that buffer.
+    /// Writes the inputs (results of other tasks) of the task that was last sent to a slot, and stops when the connection's buffer is full.
+    /// The inputs cannot all be written at once, because they may be larger than that buffer.
     fn send_inputs(&mut self, at: usize, cx: &mut impl Context) {
         let slot = &mut self.slots[at];
         while slot.inputs_left > 0
@@ -200,7 +202,7 @@ impl SlotPool {
         self.report_with_data(task, report, ResultData::new(), cx);
     }
 
-    /// Reports on a task, unless it is cancelled and its session has ended.
+    /// Reports on a task, unless the task is cancelled and arrived over an earlier connection to the service.
     fn report_with_data(
         &mut self,
         task: &AssignedTask,

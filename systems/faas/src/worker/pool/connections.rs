@@ -52,7 +52,8 @@ impl SlotPool {
         }
     }
 
-    /// Attaches a connection to its slot. Returns `false` if no starting slot has this launch number and secret.
+    /// Attaches a connection to its slot. Returns `false` unless `hello` has the process number (`launch`) and the secret of a starting
+    /// slot.
     fn identify(&mut self, hello: Hello, conn: ConnId) -> bool {
         let slot = self.slots.iter_mut().find(|slot| {
             let is_starting = matches!(slot.stage, Stage::Starting(_));

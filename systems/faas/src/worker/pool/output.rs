@@ -1,5 +1,5 @@
-//! Sends the output of running tasks to the service. The zygote reads the output from the slots' files, so the tasks do no extra work.
-//! Nothing is read for a task that ends quickly.
+//! Sends the output of running tasks to the service. The zygote, which is the process that forks the slots, reads the output from the
+//! slots' files, so the tasks do no extra work. Nothing is read for a task that ends quickly.
 
 use super::SlotPool;
 use crate::worker::output_stream::OutputStream;

@@ -1,4 +1,4 @@
-//! Starts and kills slot processes through the zygote.
+//! Starts and kills slot processes through the zygote, which is the Python process that forks them.
 
 use super::SlotPool;
 use crate::dispatch::protocol::{AttemptEnd, ReturnReason};
@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 const STUCK: Duration = Duration::from_millis(50);
 
 impl SlotPool {
-    /// Handles input from the zygote, a slot or the relay.
+    /// Handles input from the zygote, a slot, or a connection that relays a task's requests to the service.
     pub(in crate::worker) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
         if self.relay.owns(conn) {
             return self.on_relay_bytes(conn, input, cx);
@@ -133,7 +133,7 @@ impl SlotPool {
         if zygote.is_some_and(|at| at <= now) {
             self.zygote.start(&self.config, cx);
         }
-        // No slot can start without a zygote, so ignore the start times of absent slots until the zygote is ready.
+        // No slot can start without a zygote, so ignore the start times of slots without a process until the zygote is ready.
         // `poll` runs again when the zygote reports that it is ready.
         let slots =
             self.slots.iter().filter(|slot| self.can_start() || !matches!(slot.stage, Stage::Absent(_)));

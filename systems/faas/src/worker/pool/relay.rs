@@ -1,9 +1,9 @@
 //! Relays the requests of tasks to the service, so that a task without network access or a token can submit tasks.
 //!
 //! A task connects to the relay's socket and authenticates with its slot's secret. For each such connection, the worker opens an upstream
-//! connection to the service's dispatch port. The service hands that connection over to its REST interface. A task is *blocked* while one
-//! of its requests waits for results. This rule detects every way in which a task can wait for a future, because the Python client sends
-//! such a request in the background whenever it has unfinished futures.
+//! connection to the service's dispatch port, which is the port for workers. The service hands that connection over to its REST interface.
+//! A task is *blocked* while one of its requests waits for results. This rule detects every way in which a task can wait for a future,
+//! because the Python client sends such a request in the background whenever it has unfinished futures.
 
 use super::SlotPool;
 use crate::dispatch::protocol::{OPENING, RELAY_OPENING};
@@ -176,7 +176,7 @@ impl SlotPool {
         true
     }
 
-    /// Forwards the bytes that a task has sent to the service. If a request is refused, returns the HTTP response for the task as the
+    /// Forwards a task's requests to the service. If a request is refused, returns the HTTP response for the task as the
     /// error.
     fn relay_requests(
         &mut self,

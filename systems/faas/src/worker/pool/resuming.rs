@@ -1,5 +1,5 @@
-//! Tasks that outlast the session in which they were received. Such tasks keep running, and the worker keeps their reports. When the worker
-//! has reconnected, the service decides for each task whether it is still wanted.
+//! Tasks that outlast the session (the connection to the service) in which they were received. Such tasks keep running, and the worker
+//! keeps their reports. When the worker has reconnected, the service decides for each task whether it is still wanted.
 
 use super::SlotPool;
 use crate::uuid::Uuid;

@@ -1,8 +1,8 @@
 //! Grows and shrinks the pool.
 //!
-//! A task needs a *place* to run, and there is one place for each configured slot. The pool needs more processes than
-//! places in two cases. A *blocked* task, which waits for other tasks, keeps its process but frees its place. Also, functions with
-//! different environment variables need different processes, because imported modules remember the variables that they have read.
+//! A task needs a *place* to run, and there is one place for each configured slot. The pool needs more processes than configured slots in
+//! two cases. A *blocked* task, which waits for other tasks, keeps its process but frees its place. Also, functions with different
+//! environment variables need different processes, because imported modules remember the variables that they have read.
 
 use super::SlotPool;
 use crate::worker::slot::{BLOCKED_MAX, KillReason, Slot, Stage};
@@ -25,7 +25,7 @@ impl SlotPool {
         self.blocked.min(BLOCKED_MAX)
     }
 
-    /// Returns the number of places, which limits how many processes have tasks at the same time.
+    /// Returns how many processes may have tasks at the same time: the configured places, plus those that blocked tasks have freed.
     pub(super) fn places(&self) -> usize {
         usize::from(self.config.slots) + self.freed_places()
     }
