@@ -17,7 +17,8 @@ const WORKER_WAIT: Duration = Duration::from_secs(3);
 /// reconnect.
 const WORKER_WAIT_AFTER_RESTART: Duration = Duration::from_secs(300);
 
-/// The first protocol version that supports large data, and the first that supports inputs and environment variables.
+/// The first protocol version that supports large data, and the first that supports inputs (results of other tasks as arguments) and
+/// environment variables.
 const WITH_DATA: u16 = 2;
 const WITH_INPUTS: u16 = 3;
 
@@ -97,7 +98,7 @@ impl<'a> Needs<'a> {
 #[derive(Debug)]
 pub(crate) struct WorkerKinds {
     by_core: Vec<BTreeSet<WorkerKind>>,
-    /// For each core, the kinds of workers that had room for more tasks when that core last announced its room.
+    /// For each core, the kinds of workers that had room for more tasks, as that core last announced.
     with_room: Vec<BTreeSet<WorkerKind>>,
     /// Every kind of worker seen since startup. If one of these kinds can run a task, the task keeps waiting, because a worker that has
     /// disconnected may come back. The kinds are stored without their labels.

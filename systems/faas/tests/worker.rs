@@ -1,4 +1,4 @@
-//! Simulation tests of the worker, with a scripted service, zygote and slots.
+//! Simulation tests of the worker, with a scripted service, scripted slots, and a scripted *zygote* (the process that forks the slots).
 
 use faas::Uuid;
 use faas::dispatch::WorkerMode;
@@ -100,7 +100,7 @@ impl Process for Zygote {
     }
 }
 
-/// A scripted service that sends the frames in `first` after its welcome.
+/// A scripted service that sends the frames in `first` after it has accepted the worker's registration.
 struct ScriptedService {
     has_opened: bool,
     first: Vec<u8>,

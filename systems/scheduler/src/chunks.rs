@@ -1,9 +1,9 @@
 //! The replicated store for the chunks of [file sets](crate::file_set).
 //!
-//! Every member keeps every chunk in its runtime's blob store, outside the Raft log. The log has only the
-//! [catalog](crate::state_machine::files), which lists the chunks. The node that receives a chunk offers it to the other nodes, and adds it
-//! to the catalog once a majority have fsynced it (module `writes`). Each node fetches the listed chunks that are not on its disk (module
-//! `repair`), and deletes the chunks on its disk that are not listed (module `sweep`).
+//! A *chunk* is a piece of up to 1 MiB of a job's input or output files. Every node keeps every chunk in its runtime's blob store, outside
+//! the Raft log. The log has only the [catalog](crate::state_machine::files), which lists the chunks. The node that receives a chunk offers
+//! it to the other nodes, and adds it to the catalog once a majority have fsynced it (module `writes`). Each node fetches the listed chunks
+//! that are not on its disk (module `repair`), and deletes the chunks on its disk that are not listed (module `sweep`).
 
 mod copies;
 mod repair;
@@ -52,7 +52,7 @@ pub(crate) enum Caller {
     Workspace(u64),
 }
 
-/// An HTTP status and a sentence. Status 503 means that a retry may succeed.
+/// An HTTP status and an error message. Status 503 means that a retry may succeed.
 pub(crate) type Failure = (u16, String);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,8 +80,8 @@ pub(crate) struct ChunkStore {
     sweeper: Sweeper,
     waiters: BTreeMap<Digest, Vec<Waiter>>,
     writes: Vec<Write>,
-    /// The number of the last round of offers (see `writes`). It starts at a random value, so that a restarted node does not reuse a
-    /// number.
+    /// Each attempt to offer a chunk to all nodes is a numbered *round* (see `writes`). This is the last number that was used. It starts at
+    /// a random value, so that a restarted node does not reuse a number.
     last_round: u64,
     /// For each node, the log index in its last [`ChunkMessage::Complete`]. That node has all chunks that were added up to this index.
     complete: BTreeMap<u16, u64>,
@@ -130,7 +130,7 @@ impl ChunkStore {
         self.wait_for(digest, Waiter::Read(caller), cx);
     }
 
-    /// Stores a chunk on a majority of the nodes, and then appends it to its upload.
+    /// Stores a chunk on a majority of the nodes, and then records it in the catalog as a part of its upload.
     pub(crate) fn write(&mut self, chunk: UploadedChunk, bytes: Blob, caller: Caller, cx: &impl Context) {
         self.writes.push(Write::new(chunk, bytes, caller, cx.now()));
     }
@@ -253,7 +253,7 @@ impl ChunkStore {
         }
     }
 
-    /// Deletes garbage, and returns the message that reports this node's copies to the leader.
+    /// Deletes the chunks that the catalog does not list. Returns the message with which this node reports its chunks to the leader.
     pub(crate) fn tick(
         &mut self,
         store: &JobStore,

@@ -1,8 +1,8 @@
 //! Encrypts secrets and the URLs of webhooks before they are proposed, so that no log entry or snapshot contains them.
 //!
 //! The cipher is XChaCha20-Poly1305, with a key that is derived from the cluster key. The nonce is an HMAC of the name and the value. Equal
-//! inputs therefore have equal ciphertexts, which keeps a repeated submission or `apply` idempotent. The ciphertexts reveal only whether
-//! two inputs are equal.
+//! inputs therefore have equal ciphertexts, which keeps a repeated submission or `scheduler apply` idempotent. The ciphertexts reveal only
+//! whether two inputs are equal.
 
 use chacha20poly1305::aead::{Aead as _, Payload};
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305};

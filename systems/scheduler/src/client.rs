@@ -1,5 +1,5 @@
-//! The client page, where users create payloads, submit them and watch their results arrive. A payload is a generated
-//! sample job. In a single-machine cluster, the process that serves this page also runs the nodes.
+//! The *client page*, a web page with its own server, where users create payloads, submit them and watch their results arrive. A payload is
+//! a generated sample job. In a single-machine cluster, the process that serves this page also runs the nodes.
 //!
 //! The page keeps no copy of the jobs. It polls whichever node responds, and proxies the JSON API to the nodes. The page must stay correct
 //! while the leader changes, so it keeps showing a job as executing until a node reports otherwise. If no node confirms a submission, the

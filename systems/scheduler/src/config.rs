@@ -15,7 +15,7 @@ use wire::cluster_auth::Key;
 pub struct ProcessHooks {
     /// Prints a log line.
     pub print_line: fn(&str),
-    /// Kills the process at a crash point, unless another node of the cluster has already crashed there.
+    /// Kills the process at a `CrashPoint` that a test has selected, unless another node of the cluster has already crashed there.
     pub crash: fn(CrashPoint),
     /// Prints a fatal error and exits the process.
     pub fail: fn(&str),
@@ -35,8 +35,8 @@ pub struct Config {
     pub first_leader: Option<NodeId>,
     /// The CPU (in thousandths of a CPU) and memory (in MiB) available to jobs on this node.
     pub resources: (u64, u64),
-    /// The command that reports the machine's load. Each line of its output has the CPU usage, memory usage and
-    /// pressure, in thousandths.
+    /// The command that reports the machine's load. Each line of its output has the CPU usage, memory usage and pressure (Linux PSI), in
+    /// thousandths.
     pub load_sensor: Option<Command>,
     /// The directory in which jobs get their working directories.
     pub work_dir: Box<str>,

@@ -41,8 +41,8 @@ impl EventLog {
     }
 }
 
-/// Tracks how much of each node's log has been received. For each node, it stores the boot ID and the number of the
-/// next expected line.
+/// Tracks how much of each node's log has been received. For each node, it stores the boot ID, which changes when the node restarts, and
+/// the number of the next expected line.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReceivedLines {
     next: BTreeMap<u16, (u64, u64)>,

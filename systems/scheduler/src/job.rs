@@ -36,7 +36,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 /// the history is full, old events are dropped, but the first event is always kept.
 pub const HISTORY_MAX: usize = 100;
 
-/// The maximum number of late results stored per job.
+/// The maximum number of `LateResult`s that are stored per job, not counting those that hold only the output of earlier attempts.
 pub const LATE_MAX: usize = 4;
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub struct Job {
     pub workers_lost: u32,
     /// The worker of the last attempt.
     pub worker: Option<u16>,
-    /// The boot ID that `worker` had when the last attempt was assigned.
+    /// The boot ID that `worker` had when the last attempt was assigned. A node's boot ID changes whenever its process restarts.
     pub worker_boot_id: u64,
     /// The index of the log entry that assigned the last attempt.
     pub assigned_index: u64,

@@ -28,8 +28,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// committed. The number is large enough for a batch of assignments to fill one disk write.
 const ASSIGNING_MAX: usize = 1024;
 
-/// In one pass over the queue, the leader skips up to this many unplaceable jobs one by one. After that, an unplaceable job makes it skip
-/// all jobs with the same *demand* (size and required labels) at once. Unplaceable jobs therefore never block the jobs behind them.
+/// In one pass over the queue, the leader skips up to this many unplaceable jobs one by one. After that, each further unplaceable job makes
+/// the leader skip all jobs with the same *demand* (size and required labels) at once. Unplaceable jobs therefore never block the jobs
+/// behind them.
 const SKIPPED_MAX: usize = 64;
 
 /// A proposal or message that has had no effect is repeated after this interval.
@@ -74,7 +75,8 @@ pub(crate) struct Leader {
     rng: Rng,
     me: u16,
     workers: BTreeMap<u16, WorkerStatus>,
-    /// The workers whose process has exited, each with its boot ID and the time at which the exit was noticed.
+    /// The workers whose process has exited, each with its boot ID and the time at which the exit was noticed. A *boot ID* identifies one
+    /// start of a node's process.
     exited: BTreeMap<u16, (u64, Instant)>,
     pub(crate) confirmations: Confirmations,
     /// Identifies the proposals that are in the log but have not been applied yet. Nodes resend a proposal that is slow to commit. This set

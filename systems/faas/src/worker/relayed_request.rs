@@ -1,4 +1,5 @@
-//! Checks and rewrites the HTTP requests that tasks send to the service.
+//! Checks and rewrites the HTTP requests that running tasks send to the service, for example to submit other tasks. The worker relays these
+//! requests.
 //!
 //! The worker writes a new head (the request line and headers) for each request, so the service sees only headers that the worker has
 //! chosen.

@@ -1,4 +1,5 @@
-//! The worker's `Service` implementation, which drives the connection to the service, the pool and shutdown.
+//! The worker's `Service` implementation, which drives the pool of slots, the shutdown, and the connection to the `faas` server. The
+//! comments below call that server "the service".
 
 use super::config::{Config, Settings};
 use super::function_cache::{CachedFunction, FunctionCache};
@@ -24,8 +25,8 @@ const TIMER: TimerId = TimerId(1);
 /// Running tasks are killed this long before the shutdown deadline.
 const STOP_BEFORE_END: Duration = Duration::from_millis(500);
 
-/// When the worker returns a task because data is missing, its report lists at most this many data IDs. If more are missing, the worker
-/// lists the rest when the service sends the task again.
+/// When the worker gives a task back to the service because it lacks some of the task's large data, its report lists at most this many data
+/// IDs. If more are missing, the worker lists the rest when the service sends the task again.
 const MISSING_MAX: usize = u16::MAX as usize;
 
 /// A worker. `C` is the type of its configuration: [`Config`] or [`Settings`].

@@ -1,5 +1,5 @@
-//! The connection to the service. When it closes, or the service is silent for too long, the worker tries its next
-//! address. The worker backs off exponentially after each round in which all addresses have failed.
+//! A worker's connection to the `faas` service. When the connection closes, or the service is silent for too long, the worker tries its
+//! next address. The worker backs off exponentially after each round in which all addresses have failed.
 
 use super::config::{Config, Settings};
 use super::kept_reports::{KeptReport, KeptReports, ResultData};
@@ -69,7 +69,7 @@ pub(super) struct ServiceConnection {
     last_heartbeat: Instant,
     /// The number of tasks that were requested but not received.
     requested: u32,
-    /// The number of blocked tasks that was last sent in this session.
+    /// The number of tasks that wait for other tasks, as last sent on this connection.
     blocked: u32,
     pub(super) kept: KeptReports,
     worker: Uuid,
@@ -119,7 +119,7 @@ impl ServiceConnection {
         }
     }
 
-    /// The session, while the worker is registered.
+    /// Returns the *session*, the number that the service has given to the current registration, or `None` if the worker is not registered.
     pub(super) fn session(&self) -> Option<Session> {
         match self.stage {
             Stage::Registered(_, session) => Some(session),
@@ -187,8 +187,8 @@ impl ServiceConnection {
         (self.failures, self.requested, self.last_received, self.last_heartbeat) = (0, 0, now, now);
     }
 
-    /// Completes the registration with a service that supports protocol version 3. Asks the service to resume the `open` attempts and the
-    /// attempts that have a kept report. Returns the total number of these attempts.
+    /// Completes the registration with a service that supports protocol version 3. Asks the service to resume the unfinished attempts in
+    /// `open`, and the attempts whose reports have not been acknowledged. Returns the total number of these attempts.
     pub(super) fn join(&self, open: Vec<(Uuid, u32)>, cx: &mut impl Context) -> usize {
         let Some(conn) = self.conn() else { return 0 };
         let held: Vec<_> = open.into_iter().chain(self.kept.attempts()).collect();
@@ -312,7 +312,8 @@ impl ServiceConnection {
         self.sender.takes_extensions()
     }
 
-    /// Opens another connection to the current service, unless that service is too old for relayed requests.
+    /// Opens another connection to the current service, for the HTTP requests of tasks. Returns `None` if the service's version does not
+    /// support them.
     pub(super) fn dial_relay(&self, cx: &mut impl Context) -> Option<ConnId> {
         let dial = Dial { to: self.address().clone(), from: None, tls: None, by: cx.now() + CONNECT_MAX };
         self.takes_extensions().then(|| cx.dial(dial))

@@ -16,7 +16,7 @@ use machine::{Blob, ConnId, Instant};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// The exit status of a slot whose connection was closed by a function.
+/// The exit status of a slot if a task's function has closed the slot's connection to the worker.
 const CONNECTION_CLOSED: i32 = 113;
 
 /// The signals with which the kernel enforces the limits on CPU time and file size.
@@ -38,7 +38,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 const FUNCTIONS_MAX: usize = 1024;
 
 /// A task that waits for other tasks keeps its process, and the worker starts an extra process so that another task can run in the
-/// meantime. The worker does this for at most this many waiting tasks.
+/// meantime. The worker starts extra processes for at most this many waiting tasks.
 pub(super) const BLOCKED_MAX: usize = 256;
 
 /// A task that the service has assigned to this worker.
@@ -46,14 +46,14 @@ pub(super) const BLOCKED_MAX: usize = 256;
 pub(super) struct AssignedTask {
     pub id: Uuid,
     pub attempt: u32,
-    /// The session in which the task was received or last resumed.
+    /// Identifies the connection to the service on which the task was received or last resumed.
     pub session: Session,
     pub function: Uuid,
     pub code: Blob,
     pub payload: Blob,
-    /// The large data that the arguments refer to.
+    /// The *large data* that the arguments refer to: values that are transferred separately, and identified by their hashes.
     pub data: Arc<[DataId]>,
-    /// The results of the tasks that the arguments refer to.
+    /// The *inputs*: results of other tasks that this task takes as arguments.
     pub inputs: Arc<[TaskInput]>,
     pub env: Environment,
     /// Whether the task's result may refer to large data.

@@ -1,4 +1,5 @@
-//! The records that the worker and a slot exchange over a Unix socket. `python/records.py` describes their layout.
+//! The records that the worker and a slot exchange over a Unix socket. `python/records.py` describes their layout. In this file, *data*
+//! means large values that are passed as files. A record contains only their hashes.
 
 use super::slot::AssignedTask;
 use crate::data::DataId;
@@ -41,13 +42,13 @@ pub(super) struct InvalidRecord;
 /// The first record of a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Hello {
-    /// The slot's launch number.
+    /// The number that the worker assigned to the slot's process when it started the process.
     pub launch: u64,
     /// The secret that only this slot was given.
     pub secret: [u8; 16],
 }
 
-/// The first bytes of a connection to the relay.
+/// The first bytes that a task sends on the worker's relay socket, through which tasks reach the service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RelayHello {
     pub slot: Hello,
@@ -117,7 +118,7 @@ pub(super) fn write_task(into: &mut Vec<u8>, assigned: &AssignedTask, (is_new, f
     into[start..start + 4].copy_from_slice(&(length as u32).to_le_bytes());
 }
 
-/// Appends an input's record without its value, which the caller must send next.
+/// Appends the record of an input, which is another task's result that is used as an argument. The caller must send the value next.
 pub(super) fn write_input(into: &mut Vec<u8>, input: &TaskInput) {
     let length = 2 + 32 * input.data.len() + input.value.len();
     into.extend_from_slice(&(length as u32).to_le_bytes());

@@ -28,7 +28,8 @@ pub struct Passed {
     pub has_cloudpickle: bool,
 }
 
-/// Returns the path of the socket to which the slot connects, and the line that makes a ready zygote fork the slot.
+/// Returns the path of the socket to which the slot connects, and the line that makes the zygote start the slot. The *zygote* is the Python
+/// process from which slots are forked, and it must be ready before it receives the line.
 #[must_use]
 pub fn launch(config: &Config) -> (String, String) {
     (zygote::socket(config), zygote::start_line(1, &[0; 16]))

@@ -40,7 +40,8 @@ pub enum ExitStatus {
     Signal(i32),
 }
 
-/// An event that the zygote reports. Slots are identified by their launch number.
+/// An event that the zygote reports. Slots are identified by their launch number, which the worker assigns to each slot process that it
+/// starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ZygoteEvent {
     /// The zygote is ready to fork slots.

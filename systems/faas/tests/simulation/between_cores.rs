@@ -1,4 +1,4 @@
-//! Tests that span cores: batches with idempotency keys, lending of tasks, and many clients waiting for one task.
+//! Tests that span cores: batches with idempotency keys, tasks that run on another core's workers, and many clients waiting for one task.
 
 use crate::data::path;
 use crate::http::{field, request, responses};

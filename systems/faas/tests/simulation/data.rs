@@ -101,7 +101,7 @@ fn data_over_half_of_the_total_limit_gets_413() {
 #[test]
 fn no_result_outlives_its_data() {
     for seed in 0..12 {
-        // Cut the power one simulation step later on each run, until a run finds that the result was durable.
+        // Cut the power one simulation step later on each run, until the result survives.
         let is_durable = |steps: usize| {
             let mut played = Played::new(seed, 3, Limits::default());
             let (function, worker) = (played.register(None), played.worker("3.11.7"));

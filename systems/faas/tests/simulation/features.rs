@@ -272,7 +272,7 @@ fn clients_get_503_within_a_second_of_a_full_disk() {
     played.complete(worker, task, b"value");
     let at = ids.iter().position(|id| *id == task.0.to_string()).expect("the task should be among `ids`");
     assert_eq!(played.response(waits[at]).0, 503, "the result cannot be made durable");
-    // Each connection may be accepted by a different core, and core 0 stores the data.
+    // Only core 0 stores uploaded data. Repeat the upload, so that the other cores probably receive it too.
     for _ in 0..6 {
         assert_eq!(played.ask("PUT", &format!("/data/{SHA256}"), json!("abc")).0, 503);
     }
@@ -324,7 +324,7 @@ fn cancel_queued_leaves_running_tasks_alone() {
 }
 
 /// The counts that are recovered from the log can be lower than the counts before the restart. When a counter drops, Prometheus assumes
-/// that it restarted from zero. If the counters included the recovered tasks, Prometheus would therefore count them twice.
+/// that it restarted from zero. If the counters included the recovered tasks, Prometheus would therefore count those tasks twice.
 #[test]
 fn counters_leave_out_recovered_tasks() {
     let mut played = Played::new(15, 2, Limits { results_max: 1, ..Limits::default() });

@@ -96,15 +96,15 @@ fn broken_runtime_guarantees_are_detected() {
         BrokenGuarantees { unchecked: 1000, ..BrokenGuarantees::none() },
         BrokenGuarantees { lose_tell: 20, ..BrokenGuarantees::none() },
     ] {
-        // Many seeds are needed, because a torn record makes the scenario fail for only about one seed in twenty. The search ends at the
-        // first failure.
+        // Many seeds are needed, because a partly written log record makes the scenario fail for only about one seed in twenty. The search
+        // ends at the first failure.
         assert!((0..200).any(|seed| run(seed, broken).is_err()), "{broken:?} was not detected");
     }
 }
 
-/// After a power cut, attempt numbers may be reused, so the service can recognize a late result only by the session that the result
-/// carries. This test checks that the scenario covers that case: the scenario must fail if its workers label late results with the current
-/// session.
+/// After a power cut, attempt numbers may be reused, so the service can recognize a late result only by its *session*, which identifies the
+/// connection on which the worker received the task. This test checks that the scenario covers that case: the scenario must fail if its
+/// workers label late results with the current session.
 #[test]
 fn late_result_that_carries_the_current_session_is_detected() {
     let run = |seed: &u64| {

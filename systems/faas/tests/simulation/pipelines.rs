@@ -1,4 +1,5 @@
-//! Pipelines, groups and concurrency limits, with crashes, snapshots and changes in the number of cores.
+//! Tests pipelines (tasks that take other tasks' results as *inputs*), groups of tasks and concurrency limits, with crashes, snapshots and
+//! changes in the number of cores.
 
 use crate::played::{Played, call, function};
 use crate::scenario::NODE;
@@ -59,7 +60,7 @@ impl Played {
     }
 }
 
-/// A task in the model.
+/// A task in the test's model of the graph. The model predicts the task's outcome.
 struct Node {
     inputs: Vec<usize>,
     is_limited: bool,

@@ -28,7 +28,7 @@ struct Worker {
     tasks: VecDeque<(Uuid, u32)>,
     data: Vec<u8>,
     inputs: BTreeMap<(Uuid, u32), Vec<Vec<u8>>>,
-    /// The service's answers to the attempts that the worker has asked to resume.
+    /// The attempts that the worker has asked to resume, each with whether the service agreed.
     answers: Vec<((Uuid, u32), bool)>,
     acks: Vec<(Uuid, u32)>,
 }
@@ -121,7 +121,7 @@ impl Played {
         self.worker_of(protocol::VERSION_WITH_PARTS, python, 1)
     }
 
-    /// Connects a version 3 worker that asks to resume the `held` attempts, and waits for the answers.
+    /// Connects a worker of protocol version 3 that asks to resume the `held` attempts, and waits for the answers.
     pub(crate) fn join(&mut self, slots: u16, labels: &[&str], held: &[(Uuid, u32)]) -> usize {
         let at = self.worker_of(protocol::VERSION_WITH_EXTENSIONS, "3.11.7", slots);
         for frame in [Extension::Held(held.to_vec()), Extension::Join { labels: labels.to_vec() }] {
@@ -257,7 +257,7 @@ impl Played {
         self.report(worker, task, AttemptEnd::Completed(value), "", &[]);
     }
 
-    /// Like `complete`, for a value that refers to data.
+    /// Like `complete`, for a value that refers to large data, which the worker sends separately.
     pub(crate) fn complete_with(&mut self, worker: usize, task: (Uuid, u32), id: [u8; 32], data: &[u8]) {
         let mut bytes = Vec::new();
         let piece = DataPiece { id, length: data.len() as u64, offset: 0, bytes: data };

@@ -1,4 +1,4 @@
-//! Labels and queues, with tasks and workers on different cores.
+//! Tests that a function with a `queue` runs only on workers with a label of that name, even if tasks and workers are on different cores.
 
 use crate::played::{Played, function};
 use faas::config::Limits;

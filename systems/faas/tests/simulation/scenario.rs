@@ -16,7 +16,7 @@ use wire::Outcome;
 pub(crate) const NODE: NodeId = NodeId(0);
 const CLIENTS: usize = 3;
 pub(crate) const WORKERS: usize = 3;
-/// The prefix of results from attempts whose lease had ended. No such result may be accepted.
+/// The prefix of results from attempts whose worker had already lost its connection. No such result may be accepted.
 const LATE: &str = "late ";
 /// The maximum size of a result, in bytes. It spans several disk sectors, so that a power cut can leave a result partly
 /// written.
@@ -69,8 +69,8 @@ pub(crate) struct Scenario {
     results: BTreeMap<String, String>,
     /// Results that workers have reported.
     reported: BTreeSet<String>,
-    /// The tasks that lost workers held, each with the session in which it was received. The scenario later sends late
-    /// reports on them.
+    /// The tasks that workers held when they were disconnected. Each comes with its *session*, which identifies the lost connection. The
+    /// scenario later sends late reports on these tasks.
     late: Vec<(Session, Uuid, u32)>,
     /// Whether late reports carry their original session, as a correct worker's do.
     pub(crate) names_old_session: bool,
@@ -211,7 +211,7 @@ impl Scenario {
         }
     }
 
-    /// Sends a late report on a task whose lease has ended. The report is sent even if the worker has since received the same task again.
+    /// Sends a late report on a task from a lost connection. The report is sent even if the worker has since received the same task again.
     fn report_late(&self, now: Session, (then, task, attempt): (Session, Uuid, u32), into: &mut Vec<u8>) {
         let mark = format!("{LATE}{task}/{attempt}");
         let mut frame = ReportFrame::begin(into, if self.names_old_session { then } else { now });

@@ -1,4 +1,4 @@
-//! The routes that store, list and delete files of definitions.
+//! The routes that store, list and delete files of definitions. Each such file defines named jobs and schedules.
 
 use super::definition_file::{check_name, parse};
 use super::routes::{Answer, Call, TopicRoute};

@@ -1,4 +1,4 @@
-//! The routes that upload inputs and download outputs.
+//! The routes that upload the input files of jobs and download their output files.
 //!
 //! An upload consists of several requests. Each request is self-contained and safe to retry, so a client may send it to any node.
 
@@ -85,8 +85,9 @@ fn manifest(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     Ok(Answer::ok(json!(download::JobFiles { manifest: manifest.clone(), ended_ms })))
 }
 
-/// Turns an upload into a file set. A client may first call this route with the parameter `probe`, before it has sent any chunks, to test
-/// whether the set is already stored. The client uploads the chunks only if the probe fails.
+/// Completes an upload. Its chunks become a *file set*, an immutable collection of files that is identified by its hash. A client may first
+/// call this route with the parameter `probe`, before it has sent any chunks, to test whether the set is already stored. The client uploads
+/// the chunks only if the probe fails.
 fn seal(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let upload = call.parameter("upload").parse().map_err(|_| malformed())?;
     let set = Digest::parse(call.parameter("set")).ok_or_else(malformed)?;

@@ -68,8 +68,8 @@ impl Api {
         node.request_read(cx.now(), request.id, id, kind);
     }
 
-    /// Responds to requests whose outcome is known, and sends new lines to log followers. Returns whether the node may
-    /// have new work.
+    /// Responds to requests whose outcome is known, and sends new log lines to the clients that stream the node's log. Returns whether the
+    /// node may have new work.
     pub(crate) fn respond(&mut self, node: &mut Node, cx: &mut impl Context) -> bool {
         let outcomes = core::mem::take(&mut node.outcomes);
         let had_any = !outcomes.is_empty();

@@ -26,7 +26,7 @@ fn add(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     Ok(propose(list, reply))
 }
 
-/// Checks a request to join that comes from the new node itself, whose disk is still empty.
+/// Checks a new node's own request to join. That node's disk is still empty.
 fn check_join(node: &Node, id: u16, check: &str, now: Instant) -> Result<(), Reply> {
     let key = node.settings.cluster_key.as_ref();
     if check != key_check(key) {

@@ -1,4 +1,4 @@
-//! The routes that list, show, cancel and retry runs.
+//! The routes that list, show, cancel and retry runs. A *run* is a group of jobs that were started together and may depend on each other.
 
 use super::listing::{self, Page};
 use super::routes::{Answer, Call, TopicRoute};

@@ -1,4 +1,4 @@
-//! The routes that show, pause and resume schedules, and that start runs of stored definitions.
+//! The routes that show, pause and resume schedules, and that start stored jobs on demand. The jobs that start together form a *run*.
 
 use super::routes::{Answer, Call, TopicRoute};
 use crate::node::Node;

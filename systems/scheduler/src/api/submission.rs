@@ -129,7 +129,7 @@ fn convert_durations(fields: &mut Map<String, Value>) -> Result<bool, String> {
     Ok(has_text)
 }
 
-/// Checks the JSON of a job as a node does. It does not check that the jobs, files and secrets to which the job refers exist.
+/// Checks the JSON of a job as a node does. It does not check whether the referenced jobs, files and secrets exist.
 ///
 /// # Errors
 /// Returns a message for the user if the job is invalid.
@@ -151,8 +151,8 @@ fn check_field(name: &str, value: &Value) -> Result<(), String> {
     }
 }
 
-/// Returns the known field that shares the longest prefix (at least three letters) with `name`, or else the known field
-/// that is an anagram of `name`.
+/// Returns a known field that begins with the same three letters as `name`, preferring a long common prefix and a similar length. If there
+/// is none, returns the known field that is an anagram of `name`.
 fn nearest(name: &str) -> Option<&'static str> {
     let name = name.to_lowercase();
     let sorted = |text: &str| {

@@ -1,5 +1,5 @@
-//! This node's copies of chunks. A chunk is read from the runtime's blob store. If it is missing or damaged there, it is
-//! fetched from another node, checked against its digest, and stored.
+//! This node's copies of *chunks*, the pieces in which the files of jobs are stored. A chunk is read from the runtime's blob store. If it
+//! is missing or damaged there, it is fetched from another node, checked against its digest, and stored.
 //!
 //! A node receives only the chunks that it has requested, and it requests a few at a time. Chunks therefore do not pile up in memory if its
 //! disk is slow.
@@ -266,7 +266,7 @@ impl Copies {
 
     pub(super) fn on_blob_store(&mut self, event: BlobEvent) {
         match event {
-            // If the directory cannot be listed, the repair fetches all chunks again and reports its own errors.
+            // If the directory cannot be listed, the module `repair` fetches all chunks again and reports its own errors.
             BlobEvent::Listed(keys) => {
                 self.present = keys.into_iter().flatten().map(Digest).collect();
                 self.is_listed = true;

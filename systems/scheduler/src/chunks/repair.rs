@@ -1,5 +1,5 @@
-//! Finds the chunks that the catalog lists but this node does not have. Chunks are missing, for example, after the node was down, lost its
-//! disk, or has just joined the cluster.
+//! Finds the chunks (pieces of jobs' files) that this node lacks, by comparing its disk with the *catalog*, the replicated list of all
+//! chunks. Chunks are missing, for example, after the node was down, lost its disk, or has just joined the cluster.
 
 use super::copies::{Copies, FETCHES_MAX, Outcome};
 use crate::file_set::Digest;

@@ -1,10 +1,11 @@
-//! Deletes the chunks that the catalog does not list.
+//! Deletes the chunks (pieces of jobs' files) that are not in the *catalog*, the replicated list of all chunks.
 //!
-//! A chunk that is still being written is not in the catalog either, and its writer may have counted this node's copy towards a majority.
-//! Deleting that copy at once would be unsafe. A node therefore first chooses candidates for deletion, then proposes a `Sweep` entry, and
-//! deletes the candidates only after it has applied that entry. If a candidate has entered the catalog by then, it is kept. Otherwise its
-//! writer must count the copies again, because the `Sweep` begins a new epoch, and the catalog does not accept a count from an earlier
-//! epoch (see `state_machine/files.rs`). If a writer offers a candidate to this node in the meantime, that chunk stops being a candidate.
+//! A chunk that is still being written is not in the catalog either, and the writing node may have counted this node's copy towards the
+//! majority of copies that a write needs. Deleting that copy at once would be unsafe. A node therefore first chooses candidates for
+//! deletion, then proposes a `Sweep` entry, and deletes the candidates only after it has applied that entry. If a candidate has entered the
+//! catalog by then, it is kept. Otherwise its writer must count the copies again, because the catalog does not accept a count that began
+//! before the latest `Sweep` (see `state_machine/files.rs`). If a writer offers a candidate to this node in the meantime, that chunk stops
+//! being a candidate.
 
 use super::copies::Copies;
 use crate::file_set::Digest;

@@ -1,8 +1,9 @@
-//! Writes a chunk to a majority of the nodes, and then adds it to the catalog.
+//! Writes a chunk (a piece of a job's files) to a majority of the nodes, and then adds it to the *catalog*, the replicated list of all
+//! chunks.
 //!
 //! The writer offers the chunk to every member, including itself. Each member fetches the chunk unless it already has an intact copy, and
-//! replies after the fsync. Until the chunk is in the catalog, a sweep for garbage may delete those copies. The catalog counts the sweeps
-//! in its *epoch*. When the epoch changes, the writer therefore discards the replies and starts a new *round* of offers.
+//! replies after the fsync. Until the chunk is in the catalog, a sweep for garbage may delete those copies. The catalog's *epoch* is the
+//! number of sweeps so far. When the epoch changes, the writer therefore discards the replies and starts a new *round* of offers.
 
 use super::copies::Outcome;
 use super::{Caller, ChunkStore, Failure, Member};
@@ -15,7 +16,7 @@ use std::collections::BTreeMap;
 /// An offer or a proposal is repeated if it has had no effect after this long.
 const REPEAT_AFTER: Duration = Duration::from_millis(500);
 
-/// The timeout of a client's write. It is shorter than the time for which the client page waits for a node's response.
+/// The timeout of a client's write. It is shorter than the timeout of the proxy in `client::failover`.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The timeout of a worker's write. It is long, because a timeout fails the job.

@@ -1,5 +1,5 @@
 //! The state that the client page shows: the jobs and nodes from the last poll, the submitted payloads that no node has listed as jobs yet,
-//! and any error.
+//! and any error. A *payload* is a sample job that the page generates.
 
 use super::payload::Payload;
 use crate::page;

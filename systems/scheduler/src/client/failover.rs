@@ -1,5 +1,5 @@
-//! Sends requests to the nodes. Each request uses its own connection, and fails over to the next node if a node does not respond or is
-//! unavailable. Resending is safe, because submissions carry an idempotency key and all other requests are idempotent.
+//! Sends HTTP requests to the scheduler's nodes. Each request uses its own connection, and fails over to the next node if a node does not
+//! respond or is unavailable. Resending is safe, because submissions carry an idempotency key and all other requests are idempotent.
 
 use crate::config::port;
 use core::time::Duration;
@@ -20,8 +20,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
 /// The overall timeout of a request, across all nodes.
 const TIMEOUT: Duration = Duration::from_secs(12);
 
-/// The timeouts of a PUT request grow by this much for each KiB of its body. The body may contain thousands of definitions, which the node
-/// must validate and replicate.
+/// The timeouts of a PUT request grow by this much for each KiB of its body. The body may contain thousands of job and schedule
+/// definitions, which the node must validate and replicate.
 const PUT_TIME_PER_KIB: Duration = Duration::from_millis(10);
 
 /// The pause after every node has been tried, before the next round.

@@ -1,5 +1,5 @@
 //! Runs the nodes of a single-machine cluster as child processes and relays their output. A node that exits is
-//! restarted after a delay, so that users can see the other nodes continue without it.
+//! restarted after a delay, so that users can watch how the cluster continues without that node.
 
 use crate::members::REMOVED;
 use core::time::Duration;

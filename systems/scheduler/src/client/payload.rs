@@ -1,4 +1,4 @@
-//! A payload: a sample job that the page generates so that users can try the cluster.
+//! A payload: a sample job that the scheduler's web page generates so that users can try the cluster.
 
 use crate::job::JobId;
 use machine::Rng;

@@ -1,5 +1,5 @@
-//! The client page's `Service` implementation, which routes events to the HTTP server, the HTTP client or the node
-//! supervisor. It polls the nodes while a page is open or a result is awaited.
+//! The `Service` behind the *client page*, the web page from which users submit and watch jobs. It routes events to the HTTP server, the
+//! HTTP client or the node supervisor. It polls the nodes while a page is open or a result is awaited.
 
 mod downloads;
 mod members;
@@ -63,7 +63,7 @@ pub struct ClientPage {
     known_nodes: members::KnownNodes,
     supervisor: NodeSupervisor,
     rng: Rng,
-    /// The payload that has been created but not sent yet.
+    /// The *payload* (a generated sample job) that has been created but not sent yet.
     payload: Option<Payload>,
     /// Payloads that no node accepted. They are resent at the next tick.
     refused: Vec<Payload>,

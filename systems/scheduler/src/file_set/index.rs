@@ -1,4 +1,5 @@
-//! The entries in the index chunks of a file set, and the rules that keep their paths inside the set.
+//! A *file set* is a tree of files that is stored in chunks. Its index chunks list the files, and its data chunks hold their contents. This
+//! module defines the entries of the index, and the rules that keep their paths inside the set.
 //!
 //! An entry is a tag byte, a 16-bit mode and a path, followed by the fields of its kind. Numbers are little-endian, and a path is preceded
 //! by its 16-bit length. No entry spans two chunks. Any client can upload an index, so decoding checks every path.

@@ -1,4 +1,5 @@
-//! Walks files and directories in sorted order, and cuts them into chunks.
+//! Walks files and directories in sorted order, and cuts them into the chunks of a *file set*. Index chunks list the files, and data chunks
+//! hold their contents.
 //!
 //! A node may have permission to read files that a job cannot read, and the job must not be able to obtain such files by passing them off
 //! as its outputs. The walk therefore opens each name relative to an open directory, never follows a symbolic link, and checks the owner of

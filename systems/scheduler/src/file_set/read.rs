@@ -1,4 +1,5 @@
-//! Reads selected entries of a file set. The caller supplies the chunks, and the reader checks each chunk against its digest.
+//! Reads selected entries of a *file set*, a tree of files that is stored in chunks. Index chunks list the entries, and data chunks hold
+//! their contents. The caller supplies the chunks, and the reader checks each chunk against its digest.
 
 use super::{Digest, Entry, EntryKind, Manifest, is_within};
 use machine::Blob;

@@ -1,4 +1,4 @@
-//! Writes the entries of a file set into a directory.
+//! Writes the entries of a file set (a job's input or output files) into a directory.
 //!
 //! Every name is created relative to an open directory, and no symbolic link is followed. A write therefore cannot be
 //! redirected, either by a link in the set or by a process that changes the directory concurrently.

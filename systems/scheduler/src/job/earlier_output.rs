@@ -1,7 +1,8 @@
 //! Stores the output of attempts that did not produce the job's result, because the job was retried or cancelled.
 //!
-//! The output is stored in `Job::late`, which otherwise holds results that arrived after their attempts were abandoned. To mark such an
-//! entry, `JobResult::why` is set to a value that no real result has. This keeps the stored format of jobs compatible across releases.
+//! The output is stored in `Job::late`, which otherwise holds results that arrived after their attempts were abandoned. To mark an entry
+//! that holds only output, `JobResult::why` is set to a value that no real result has. This keeps the stored format of jobs compatible
+//! across releases.
 
 use super::{Job, JobResult, LateResult};
 

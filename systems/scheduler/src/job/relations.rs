@@ -1,4 +1,5 @@
-//! A job's relations to other jobs: its prerequisites, its run and its array.
+//! A job's relations to other jobs: its prerequisites, its run and its array. A *run* is a group of jobs that were started together. An
+//! *array* is a job whose program runs once for each index, and each of these executions is a job of its own, called an *element*.
 //!
 //! The state machine records them as [options](JobSpec::option) when it accepts the job, so snapshots contain them.
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The maximum combined size of the program, its arguments and its environment, in bytes.
-/// Linux guarantees 128 KiB for them together, and the difference is left for secrets.
+/// Linux guarantees 128 KiB for them together, and the remaining 16 KiB are left for secrets.
 pub const COMMAND_BYTES_MAX: usize = 112 * 1024;
 
 /// The maximum size of standard input, in bytes. Every node stores a job's input, so standard input is not meant for bulk data.

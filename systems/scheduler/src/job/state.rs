@@ -14,7 +14,7 @@ pub enum JobState {
     Finished,
     /// The program failed.
     Failed,
-    /// The job lost too many workers in a row.
+    /// Too many attempts in a row ended with the loss of their worker.
     Dead,
     Cancelled,
     /// The job is `at_most_once`, and its worker was lost.

@@ -1,4 +1,4 @@
-//! Decides when an attempt is certain to have stopped, so that its job may start again.
+//! Decides when an attempt (one execution of a job) is certain to have stopped, so that the job may start again.
 
 use super::{Action, Leader, REPEAT_AFTER, Stamp};
 use crate::job::{Job, JobState};
@@ -56,7 +56,7 @@ impl Leader {
         })
     }
 
-    /// Whether the job's last attempt was cancelled, and may still be running or in its grace period.
+    /// Whether the job's last attempt was cancelled, and may still be running or in its grace period between SIGTERM and SIGKILL.
     pub(super) fn may_still_run(&self, now: Instant, job: &Job, store: &JobStore) -> bool {
         let Some(number) = job.worker.filter(|worker| !job.has_result_of((job.attempt, *worker))) else {
             return false;

@@ -13,7 +13,7 @@ use crate::state_machine::workers::Workers;
 use core::fmt::Write as _;
 use machine::Rng;
 
-/// The weights of free CPU, free memory and low pressure in a worker's score, in percent.
+/// The weights of free CPU, free memory and low pressure (Linux PSI) in a worker's score, in percent.
 const WEIGHTS: [u64; 3] = [50, 30, 20];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,7 +95,7 @@ pub(crate) fn exclude_leader(workers: &mut Vec<Candidate>, leader: u16) {
     }
 }
 
-/// Returns the workers that suit a demand. The leader is included only if no other worker suits it.
+/// Returns the workers that have the size and the labels that `demand` requires. The leader is included only if no other worker qualifies.
 pub(super) fn eligible(
     demand: &Demand,
     workers: &[Candidate],

@@ -50,7 +50,7 @@ fn silent_worker_keeps_its_jobs_until_its_lease_expires() {
     let assigned = Change::Assigned { id, attempt: 1, worker: 2, boot_id: 1, why: String::new() };
     let store = store([submitted("key", r#""cpu":1"#), assigned]);
     let job = store.job(id).expect("the job should exist");
-    // A worker's exit shortens the wait only if the exited process has the boot ID to which the job was assigned.
+    // A worker's exit shortens the wait only if the exited process is the one to which the job was assigned, as identified by its boot ID.
     for (exited_boot_id, lost_after_ms) in [(1, 150), (9, 1500)] {
         let mut leader = leader();
         leader.on_heartbeat(at(0), 2, heartbeat());

@@ -1,5 +1,5 @@
-//! Downloads through the client page. The page requests each chunk separately, so a download continues on another node if
-//! a node fails.
+//! Serves downloads of a job's output files from the server of the client web page. That server requests the list of the files' chunks (the
+//! *manifest*) from the nodes. It then requests each chunk separately, so a download continues on another node if a node fails.
 
 use super::requests::Endpoint;
 use super::{ClientPage, Purpose};

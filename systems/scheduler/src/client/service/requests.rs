@@ -32,7 +32,7 @@ pub(super) enum Endpoint {
 /// The event stream that updates open pages.
 pub(super) const UPDATES: u16 = 1;
 
-/// The maximum size of a forwarded PUT body, in bytes. The largest such body is a file of definitions.
+/// The maximum size of a forwarded PUT body, in bytes. The largest such body is a file of job and schedule definitions.
 const PUT_BYTES_MAX: usize = 16 << 20;
 
 const NOTHING_HERE: &str = "there is no such route";
