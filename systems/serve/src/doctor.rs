@@ -10,7 +10,7 @@ use reactor::doctor::{
 };
 use std::io::Write as _;
 
-/// The file descriptors that a core needs in addition to its connections: rings, eventfds, listeners and files.
+/// The file descriptors that a core needs in addition to its connections: io_uring instances, eventfds, listeners and files.
 const FILES_PER_CORE: usize = 64;
 
 fn needs(cores: usize, connections: usize) -> Needs {

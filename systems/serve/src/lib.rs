@@ -2,8 +2,8 @@
 //!
 //! This is the only crate that depends on both the systems and the reactor, and the only one that reads the command line, the
 //! environment and configuration files. It contains no request handling. All programs share the code that merges options from
-//! these sources, prints the READY line, writes the log and reports startup errors. Each program adds its own options and
-//! runtime configuration.
+//! these sources, prints the READY line (which announces a successful start and the bound ports), writes the log and reports startup
+//! errors. Each program adds its own options and runtime configuration.
 
 pub mod auth;
 #[cfg(feature = "balancer")]

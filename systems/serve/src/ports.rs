@@ -42,7 +42,7 @@ pub struct Ports {
     addresses: ListenAddresses,
     /// Whether `--insecure-open` was given.
     is_open: bool,
-    /// The policy of the ports for clients.
+    /// The TLS mode and the per-address connection limit of the ports for clients.
     policy: PortPolicy,
     /// The additional TLS port, if the main port is plain.
     tls_port: Option<u16>,
@@ -255,7 +255,7 @@ pub fn no_port() -> ExitError {
     ExitError::misuse("--port none leaves no port for clients: add --tls-port")
 }
 
-/// Formats the result of [`Ports::bind_tls`] as a field of the READY line, with a leading space.
+/// Formats the result of [`Ports::bind_tls`] with a leading space, as a field of the READY line that a program prints at startup.
 #[must_use]
 pub fn tls_field(at: Option<SocketAddr>) -> String {
     at.map_or_else(String::new, |at| format!(" tls={at}"))

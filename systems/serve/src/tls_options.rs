@@ -86,7 +86,7 @@ impl AcceptOptions {
         self.config_with(None)
     }
 
-    /// Like [`config`](Self::config), for a program that may also obtain certificates itself.
+    /// Like [`config`](Self::config), for a program that may also obtain certificates itself through ACME.
     pub(crate) fn config_with(&self, managed: Option<ManagedCertificates>) -> Result<TlsConfig, ExitError> {
         self.check(self.has_tls() || managed.is_some()).map_err(ExitError::misuse)?;
         let mut config = TlsConfig::default();

@@ -48,7 +48,7 @@ impl SecurityOptions {
         let mut config = self.tls.config()?;
         config.protocols = vec!["http/1.1".into(), "http/1.0".into()];
         // Outgoing TLS is set up only if a TLS option is given. The setup loads the operating system's certificate authorities,
-        // which would slow down the start of each of up to 60 processes.
+        // which would slow down the start of every unit's process. A network can have up to 60 such processes.
         if self.tls.has_tls() || self.dial.is_given() {
             config.dial = Some(self.dial.config()?);
         }

@@ -1,5 +1,5 @@
-//! Tests the real `balancer` process: replays the simulation's transcript, and checks the READY line, exit statuses,
-//! signals, logging and the configuration file.
+//! Tests the real `balancer` process: replays the transcript (requests with their expected responses) that the simulation tests also use,
+//! and checks the READY line, exit statuses, signals, logging and the configuration file.
 #![cfg(feature = "balancer")]
 
 mod program;

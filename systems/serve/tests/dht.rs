@@ -1,5 +1,5 @@
-//! Tests the real `dht` process: replays the simulation's transcripts, and checks the READY line, exit statuses and
-//! signals.
+//! Tests the real `dht` process: replays the transcripts (requests with their expected replies) that the simulation tests also use, and
+//! checks the READY line, exit statuses and signals.
 
 mod program;
 

@@ -194,7 +194,7 @@ fn export_and_import_keep_keys_and_expiries_across_core_counts() {
     let sorted = |bytes: &[u8]| {
         let text = String::from_utf8(bytes.to_vec()).expect("the text is UTF-8");
         let mut requests: Vec<String> = text.split("*").map(str::to_owned).collect();
-        // The end marker has a checksum, which depends on the order of the keys.
+        // Leave out the export's end marker, because its checksum depends on the order of the keys.
         assert!(requests.pop().is_some_and(|last| last.contains("dht export: end")));
         requests.sort();
         requests

@@ -54,7 +54,7 @@ pub(super) struct PortOptions {
     pub(super) tls: AcceptOptions,
 }
 
-/// The addresses that were bound. `Display` writes them as in the READY line.
+/// The addresses that were bound. `Display` writes them for the READY line, which the server prints once it has started.
 pub(super) struct Listeners {
     /// The RESP address. Its port is 0 if RESP is served only on the Unix socket.
     pub(super) resp: SocketAddr,

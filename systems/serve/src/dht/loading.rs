@@ -1,8 +1,9 @@
 //! Answers Redis clients and logs the progress while `dht serve` loads its data directory.
 //!
-//! As in Redis, the commands that libraries send when they connect succeed, `INFO` reports `loading:1`, and all other commands fail
-//! with `LOADING`. When loading ends, the open connections are handed over to the real server, but without their user, protocol
-//! version, database and transaction. A connection that has set any of these is therefore closed instead, and its client reconnects.
+//! As in Redis, the commands for setting up a connection (such as `HELLO` and `AUTH`) succeed, `INFO` reports `loading:1`, and all other
+//! commands fail with `LOADING`. When loading ends, the open connections are handed over to the real server, but without their user,
+//! protocol version, database, name and transaction. A connection that has set any of these is therefore closed instead, and its client
+//! reconnects.
 
 use crate::logs::{self, Level};
 use dht::{AccessControl, FullConfig};
@@ -25,7 +26,7 @@ const LOADING: &str = "LOADING Redis is loading the dataset in memory";
 const WRONGPASS: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 const NOAUTH: &str = "NOAUTH Authentication required.";
 
-/// The subcommands of `CLIENT` that libraries send when they connect, and that do not affect later commands.
+/// The subcommands of `CLIENT` that client libraries send when they connect, and that do not affect later commands.
 const IGNORED: [&[u8]; 4] = [b"SETINFO", b"MAINT_NOTIFICATIONS", b"NO-EVICT", b"NO-TOUCH"];
 
 pub(super) struct Loading {

@@ -1,5 +1,5 @@
-//! Reads the file that lists the static nodes. All nodes and clients use the same file:
-//! `{"0": {"ip": "127.0.0.1", "port": 5050}, "1": {"ip": "127.0.0.1", "port": 5051}}`.
+//! Reads the file that lists the static nodes (`--nodes`), a fixed set of unreplicated servers that divide the keys among themselves. All
+//! nodes and clients use the same file: `{"0": {"ip": "127.0.0.1", "port": 5050}, "1": {"ip": "127.0.0.1", "port": 5051}}`.
 //!
 //! `"port"` is the port for framed text. The optional field `"resp"` is the node's RESP port, to which other nodes redirect clients.
 //! The optional field `"cores"` is its number of cores (default 1). With `ring` placement, other nodes rely on both of these fields.
@@ -85,7 +85,7 @@ fn parse(text: &str) -> Result<(Vec<Node>, Vec<TlsAddress>), String> {
             return Err(format!("node {id} is listed twice"));
         }
     }
-    // There are as many distinct IDs as slots and all are in range, so every slot is filled.
+    // There are as many distinct IDs as elements of `nodes`, and all IDs are in range, so every element is `Some`.
     let (nodes, tls): (Vec<Node>, _) = nodes.into_iter().flatten().unzip();
     check_distinct(&nodes)?;
     Ok((nodes, tls))

@@ -79,8 +79,8 @@ impl ReplicationOptions {
         !self.join.is_empty()
     }
 
-    /// Fails if the links between nodes are plain but the RESP port accepts only TLS. Followers could then not forward requests to this
-    /// node.
+    /// Fails if TLS between nodes is off but the RESP port accepts only TLS. Without TLS between nodes, followers need a plain RESP port to
+    /// forward requests to this node.
     pub(super) fn check_ports(&self, ports: &Ports) -> Result<(), ExitError> {
         if self.is_enabled() && self.links.mode() == LinkTls::Off && ports.requires_tls() {
             return Err(ExitError::misuse(

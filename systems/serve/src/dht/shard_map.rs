@@ -38,7 +38,7 @@ pub(super) struct Member {
     pub(super) reachable: bool,
 }
 
-/// A rebalance or a drain.
+/// An operation that moves slots: a rebalance among the shards, or a drain, which moves all slots away from one shard.
 #[derive(Deserialize, Serialize)]
 pub(super) struct Operation {
     pub(super) id: u64,

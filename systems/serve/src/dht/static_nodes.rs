@@ -1,5 +1,5 @@
-//! Runs `dht serve` as one of several static nodes: finds this node in the list and checks the options against its
-//! entry.
+//! Runs `dht serve` as one of several static nodes, which are listed in the `--nodes` file. Finds this node in the list, and checks the
+//! options against the node's entry.
 //!
 //! Other nodes rely on the listed address and, with `ring` placement, on the listed number of cores. A command line
 //! that contradicts the list is therefore refused.

@@ -1,5 +1,6 @@
 //! The TLS options that are specific to `dht serve`. They set the addresses that are advertised to TLS clients, and configure the
-//! outgoing connections that the server opens to static nodes or for `--prompt`.
+//! outgoing connections that the server opens to static nodes (those in the `--nodes` file), to a Redis primary, or for `--prompt` (the
+//! built-in interactive client).
 
 use super::listeners::Listeners;
 use super::static_nodes::This;

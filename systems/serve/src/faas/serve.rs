@@ -232,7 +232,7 @@ impl ServiceOptions {
         Ok(config)
     }
 
-    /// Refuses options that contradict each other or the role.
+    /// Refuses options that contradict each other or this process's role (REST API, dispatcher, or both).
     fn check(&self, role: Role, has_shared_store: bool) -> Result<(), ExitError> {
         let worker_options = [
             ("--mode", self.mode != Mode::Local),

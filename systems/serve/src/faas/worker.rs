@@ -338,7 +338,7 @@ pub(super) fn check_python(config: &Config) -> Result<(), ExitError> {
     Err(ExitError::machine(format!("--python {} cannot run slots: {last}", config.python)))
 }
 
-/// The Python source is passed in one environment variable, and Linux limits the size of a variable.
+/// The Python code that runs the slots is passed to the interpreter in one environment variable, and Linux limits the size of a variable.
 const _: () = assert!(python::SOURCE.len() < 120 * 1024);
 
 #[cfg(test)]

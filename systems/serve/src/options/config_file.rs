@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 /// Options that take a single comma-separated list instead of being repeated.
 const COMMA_LISTS: &[&str] = &["client-output-buffer-limit", "cores", "health-status"];
 
-/// The name of the TOML table that holds the `[app.NAME]` sections. Only `PROGRAM_WITH_SECTIONS` accepts them.
+/// The name of the TOML table that holds the `[app.NAME]` sections, each of which configures one application. Only `PROGRAM_WITH_SECTIONS`
+/// accepts them.
 pub(super) const SECTIONS: &str = "app";
 const PROGRAM_WITH_SECTIONS: &str = "balancer";
 
@@ -227,7 +228,7 @@ pub(super) fn with_defaults(command: Command, name: &str, id: Id, values: Vec<St
     // Clap needs `'static` strings. They are few and small, so they are leaked.
     let values: Vec<&'static str> = values.into_iter().map(|value| &*value.leak()).collect();
     let with_values = |arg: Arg| {
-        // Clap does not accept a default as the value of a required option. If the file sets such an option, it is therefore made
+        // Clap does not accept a default as the value of a required option. A required option that the file sets is therefore made
         // optional.
         let is_required = arg.is_required_set() && values.is_empty();
         arg.required(is_required).default_values(values)

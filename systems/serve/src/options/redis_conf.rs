@@ -74,7 +74,7 @@ const WITHOUT_OPTION: &str = "
     tls-session-cache-timeout tls-session-caching
     zset-max-listpack-entries zset-max-listpack-value";
 
-/// In a redis.conf, a name that looks like a misspelling of one of these settings is an error, because ignoring it would leave the
+/// In a redis.conf, a name that looks like a misspelling of one of these settings is an error, because ignoring the line would leave the
 /// server unprotected or lose data.
 const CRITICAL: &[&str] = &[
     "aclfile",
@@ -228,7 +228,7 @@ impl Persistence {
     fn apply(self, options: &mut Vec<Setting>) {
         let has_directory = options.iter().any(|(name, _)| name == "dir" || name == "data");
         match self {
-            // As in Redis, the default is the working directory.
+            // As in Redis, the data directory defaults to the working directory.
             Self::Log(_) | Self::Snapshots | Self::AtShutdown if !has_directory => {
                 options.push(("dir".to_owned(), ".".to_owned()));
             }

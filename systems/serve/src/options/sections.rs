@@ -1,5 +1,5 @@
-//! The `[app.NAME]` sections of a configuration file. Each section is parsed like a command line, but without defaults. The result has
-//! only the options that the section sets, so the caller can use them to override the top-level values.
+//! The `[app.NAME]` sections of the balancer's configuration file. Each section is parsed like a command line, but without defaults. The
+//! result has only the options that the section sets, so the caller can use them to override the top-level values.
 
 use super::config_file::{
     SECTIONS, arrays, has_name, located, one_line, read_text, settings, suggestion, values_of,

@@ -1,6 +1,6 @@
-//! Parses the nodes of `--cluster`, such as `1=10.0.0.1:3002` or `5=10.0.0.2:3003/log`. Nodes connect to each other on their link
-//! ports. A node's link port is its HTTP port plus 10,000, unless the entry gives the link port after a slash, as in
-//! `1=10.0.0.1:3002/13002`.
+//! Parses the nodes of `--cluster`, such as `1=10.0.0.1:3002` or `5=10.0.0.2:3003/log`. The suffix `/log` marks a node that collects the
+//! logs of all nodes and runs no jobs. Nodes connect to each other on their link ports. A node's link port is its HTTP port plus 10,000,
+//! unless the entry gives the link port after a slash, as in `1=10.0.0.1:3002/13002`.
 
 use crate::values;
 use machine::Address;

@@ -1,5 +1,5 @@
-//! The client subcommands. Each sends one or more HTTP requests to a node or the client page, and prints the response
-//! in a readable form.
+//! The client subcommands. Each sends one or more HTTP requests to a node or to the client page (the cluster's web front end), and prints
+//! the response in a readable form.
 
 mod apply;
 mod crontab;
@@ -42,7 +42,8 @@ use std::time::Duration;
 use tls::Credentials;
 use web::client::{BlockingResponse, ClientError, ClientRequest, percent_encode};
 
-/// The timeout for connecting and reading. It must be longer than the time that a node waits for a majority.
+/// The timeout for connecting and reading. It must be longer than the time that a node waits for a majority of the nodes to commit a
+/// change.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The interval at which a job is polled while waiting for it.
@@ -302,7 +303,7 @@ fn report_truncation(answer: &Value) {
     }
 }
 
-/// Prints a note to standard error if the response shows that the attempt has ended and none of its output is stored.
+/// Prints a note to standard error if the response shows that an attempt to run the job has ended and none of its output is stored.
 fn report_missing(answer: &Value) {
     if answer["missing"] == true {
         follow::note("the output of this attempt was not kept, so anything printed above may be incomplete");

@@ -63,8 +63,8 @@ impl JobSettings {
     }
 }
 
-/// Returns an identifier that two nodes share only if they see the same process IDs. It consists of the IDs of the running kernel, the
-/// PID namespace and the user. The user matters because `/proc` may hide the processes of other users.
+/// Returns an identifier that two nodes share only if they see the same process IDs. It consists of the kernel's boot ID, the PID namespace
+/// and the user ID. The user matters because `/proc` may hide the processes of other users.
 fn pid_space() -> Option<String> {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let namespace = fs::read_link("/proc/self/ns/pid").ok()?;

@@ -168,7 +168,7 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     let job_users = isolation.prepared_users();
     let supervisor = ProcessSupervisor::fork_with_isolation(1, isolation)?;
     let http = ports.bind(option, "http", SocketAddr::new(ip, me.http.port()), guard)?;
-    // Under `scheduler up`, the client page binds `--tls-port`, so the nodes must not bind it.
+    // Under `scheduler up`, the parent process binds `--tls-port` for its web page, so the nodes must not bind it.
     let tls = if args.page_socket.is_some() { None } else { ports.bind_tls_of_node(http, guard)? };
     let link = ports.bind(option, "link", SocketAddr::new(ip, me.link.port()), link_guard)?;
     if let Some(token) = &args.crash_token {

@@ -1,4 +1,5 @@
-//! `scheduler up` runs a whole cluster on one machine, and `scheduler client` runs only the client page.
+//! `scheduler up` runs a whole cluster on one machine, and `scheduler client` runs only the client page, which is the cluster's web front
+//! end.
 //!
 //! Every node must know the ports of all others before it starts. The `up` process therefore chooses the ports, binds each one
 //! briefly to check that it is free, and releases it for a node to bind. Free ports are chosen below the kernel's ephemeral
@@ -243,7 +244,7 @@ fn node_address(text: &str) -> Result<NodeAddress, String> {
     values::socket(&address).and(values::address(&address)).map(|at| NodeAddress { at, is_https })
 }
 
-/// Assigns IDs and ports to the initial leader, the workers and the event log.
+/// Assigns IDs and ports to the initial leader, the workers and the event log (the node that collects the logs of all nodes).
 fn nodes(args: &Up, ports: &mut Ports, directory: &DataDirectory) -> Result<Vec<ClusterNode>, ExitError> {
     let fixed = |port: Option<u16>, default: u16| port.or((!args.picks_ports()).then_some(default));
     let first = fixed(args.node_port, 3002);

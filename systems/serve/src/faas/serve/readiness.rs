@@ -1,7 +1,7 @@
-//! Prints the READY line when the last of several threads is ready.
+//! Prints the READY line, for which scripts wait at startup, when the last of several threads is ready.
 //!
-//! With a shared store, the line is not printed until each core has tried to connect to the store. Otherwise, a script's first request
-//! could get status 503 from a healthy service.
+//! With a shared store (Redis, Valkey or dht), the line is not printed until each core has tried to connect to the store. Otherwise, a
+//! script's first request could get status 503 from a healthy service.
 
 use crate::logs;
 use std::sync::OnceLock;

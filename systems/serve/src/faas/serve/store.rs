@@ -62,7 +62,7 @@ impl StoreOptions {
         url.as_ref().ok()
     }
 
-    /// Returns the settings of the shared store, or `None` if the store is embedded.
+    /// Returns the settings of the shared store, or `None` if `--store` is `memory` or `log`.
     pub(super) fn shared(&self) -> Result<Option<SharedStore>, ExitError> {
         let Store::Shared(url) = &self.store else {
             return match self.store_password_file {

@@ -48,8 +48,8 @@ fn take(path: &Path) -> io::Result<Vec<u8>> {
     let no_file = || io::Error::other("it is not a regular file in the slot's directory");
     let (folder, name) = path.parent().zip(path.file_name()).ok_or_else(no_file)?;
     let (slot, folder_name) = folder.parent().zip(folder.file_name()).ok_or_else(no_file)?;
-    // A slot can replace entries in its directory, but not the directory itself. Symbolic links can therefore be trusted in the path of
-    // that directory, but not below it.
+    // A slot can replace entries in its directory, but not the directory itself. Symbolic links on the way to the slot's directory can
+    // therefore be trusted, but links inside that directory cannot.
     let real_folder = slot.canonicalize()?.join(folder_name);
     let folder = open_exactly(folder, &real_folder)?;
     let path = fd_path(&folder).join(name);

@@ -17,7 +17,7 @@ pub(super) const PATHS: [&str; 6] = [
 const OTHERS: [&str; 3] = ["tls-auth-clients", "tls-port", "tls-protocols"];
 
 /// Renames the certificate settings to the options for outgoing connections. This is for a node that accepts no TLS clients, but
-/// connects to its primary with TLS.
+/// uses TLS to connect to the Redis server that it follows with `replicaof`.
 fn keep_for_dialling(settings: &mut [Setting]) {
     let has_client_certificate = value_of(settings, "tls-client-cert-file").is_some();
     for (name, _) in settings {

@@ -17,8 +17,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use web::client::ClientRequest;
 
-/// How long `apply` waits for the cluster. The client page forwards the request to a node with a timeout of its own. This value exceeds
-/// that timeout, even for the largest file.
+/// How long `apply` waits for the cluster. The cluster's web front end applies its own timeout when it forwards the request to a node. This
+/// value exceeds that timeout, even for the largest file.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(180);
 
 #[derive(Args)]

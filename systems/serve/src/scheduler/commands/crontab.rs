@@ -128,8 +128,8 @@ fn search_path() -> String {
     path.unwrap_or(PATH).to_owned()
 }
 
-/// Returns the name under which the converted file will be applied. It consists of the crontab's file name or owner, and the host name,
-/// so that the crontabs of different users and machines do not replace each other.
+/// Returns the name under which the converted file will be applied. It is the crontab's file name (or else its owner) followed by the host
+/// name, so that the crontabs of different users and machines do not replace each other.
 fn stored_name(file: &Path, owner: &str, host: &str) -> String {
     let name = file.file_name().filter(|_| file.is_file()).unwrap_or_default().to_string_lossy();
     let name = slug(name.trim_end_matches(".txt").trim_end_matches(".cron"));

@@ -24,7 +24,8 @@ const UPLOADERS: usize = 4;
 const RETRY_FOR: Duration = Duration::from_secs(60);
 const RETRY_EVERY: Duration = Duration::from_millis(500);
 
-/// The maximum size of a response, in bytes. The largest manifest has 17 MiB.
+/// The maximum size of a response, in bytes. It leaves room for the largest manifest (the list of the chunks in a set of files), which has
+/// 17 MiB.
 const RESPONSE_BYTES_MAX: u64 = 32 << 20;
 
 #[derive(Args)]
@@ -135,7 +136,7 @@ pub(super) fn upload(server: &Server, base: &Path, paths: &[PathBuf]) -> Result<
     }
     let upload = format!("/api/v1/uploads/{}", random());
     let packer = Packer::of_inputs(base, paths).map_err(bad_input)?;
-    // The ID is computed again, because the files may have changed since the first pass.
+    // `send_chunks` computes the ID again, because the files may have changed since `set_id` read them.
     let id = send_chunks(server, &upload, packer)
         .inspect_err(|_| drop(server.json(ClientRequest::new(Method::Delete, &upload))))?;
     exchange(server, &ClientRequest::post(format!("{upload}/seal/{id}"))).map(|_| id)

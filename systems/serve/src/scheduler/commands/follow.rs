@@ -8,7 +8,7 @@ use std::io::Write as _;
 /// Failed requests are retried, because some fail while the leader changes. The command gives up after this many retries in a row.
 const FAILURES_MAX: u32 = 100;
 
-/// The attempt that is being followed, and how many bytes of each stream have been printed.
+/// The attempt (one execution of the job) that is being followed, and how many bytes of each output stream have been printed.
 struct Position {
     attempt: u64,
     stdout: u64,
@@ -84,8 +84,8 @@ pub(super) fn follow(server: &Server, id: &str) -> Result<(), ExitError> {
                 }
                 new_reason(&job, &mut reported).into_iter().for_each(note);
             }
-            // This client refused the certificate of the job's worker, or the worker refused the client's certificate. A retry would
-            // not help.
+            // Status 2 means that this client refused the TLS certificate of the job's worker, or the worker refused the client's
+            // certificate. A retry would not help.
             Err(why) if why.status == 2 => return Err(unreachable_error(id, why)),
             // A node that is shutting down stops responding while its jobs finish, so the request for output fails. Such a failure
             // does not count towards `FAILURES_MAX` if the other nodes still report the job as assigned or running.

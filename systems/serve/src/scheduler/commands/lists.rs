@@ -156,8 +156,8 @@ fn cell(value: &Value) -> String {
     }
 }
 
-/// Formats a job's row and the remarks below it. The remarks show the progress if the job is an array, and the reason if the job is
-/// waiting or was skipped.
+/// Formats a job's row and the remarks below it. The remarks show the progress if the job is an array (a program that runs once per index),
+/// and the reason if the job is waiting or was skipped.
 fn job_lines(job: &mut Value, now_ms: u64) -> String {
     if let Some(at) = job["accepted_at"].as_u64() {
         job["accepted"] = wire::http::timestamp(at)[5..16].replace('T', " ").into();
@@ -166,7 +166,7 @@ fn job_lines(job: &mut Value, now_ms: u64) -> String {
     let since = job["started_at"].as_u64().filter(|_| is_running);
     let ran_ms = job["took_ms"].as_u64().or_else(|| Some(now_ms.saturating_sub(since?)));
     job["ran"] = ran_ms.map(duration).into();
-    // A job without a name is labelled with its key, if the user chose one.
+    // A job without a name is labelled with its idempotency key, if the user chose one.
     let key = job["key"].as_str().filter(|key| !is_generated(key));
     let index = job["index"].as_u64().map(|index| format!("[{index}]")).unwrap_or_default();
     job["label"] = shortened(&format!("{}{index}", job["name"].as_str().or(key).unwrap_or("-"))).into();
@@ -177,7 +177,7 @@ fn job_lines(job: &mut Value, now_ms: u64) -> String {
     line(JOB_COLUMNS, |_, field| cell(&job[field])) + &remarks
 }
 
-/// Whether this idempotency key was generated. A node or the client page generates a key when a job is submitted without one.
+/// Whether this idempotency key was generated. A node or the web front end generates a key when a job is submitted without one.
 fn is_generated(key: &str) -> bool {
     let is_random = |end: &str| end.len() == 32 && end.bytes().all(|byte| byte.is_ascii_hexdigit());
     ["client-", "node-", "log-"].iter().any(|prefix| key.starts_with(prefix))

@@ -1,4 +1,5 @@
-//! The options of `submit` for dependencies and arrays, and the output of a whole array.
+//! The options of `submit` for dependencies and arrays, and the output of a whole array. An array is a job that runs its program once for
+//! each index in a list.
 
 use super::follow::note;
 use super::{Server, exit_status, print_output};

@@ -16,7 +16,7 @@ use web::client::ClientRequest;
 /// The longest job name that nodes accept, in bytes.
 const NAME_MAX: usize = 100;
 
-/// Maps file extensions to interpreters. Python is not listed, because it is the default. The client page has the same table.
+/// Maps file extensions to interpreters. Python is not listed, because it is the default. The cluster's web page has the same table.
 const INTERPRETERS: [(&str, &str); 8] = [
     ("awk", "awk -f"),
     ("bash", "bash"),
@@ -105,7 +105,7 @@ fn read_bytes(path: &Path) -> Result<Vec<u8>, ExitError> {
     read.map(|_| bytes).map_err(|error| unreadable(path, &error))
 }
 
-/// Reads a job file or a crontab. It accepts the same encodings and line endings as for configuration files.
+/// Reads a crontab or a TOML file for `scheduler apply`. The accepted encodings and line endings are those of configuration files.
 pub(super) fn read_text(path: &Path) -> Result<String, ExitError> {
     crate::options::config_text::decode(&read_bytes(path)?).map_err(|why| unreadable(path, &why))
 }

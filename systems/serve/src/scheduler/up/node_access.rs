@@ -1,4 +1,5 @@
-//! Applies the TLS options of `scheduler up` to its nodes, and keeps the nodes reachable for the client page.
+//! Applies the TLS options of `scheduler up` to its nodes, and keeps the nodes reachable for the client page. The client page is the web
+//! server in the `up` process, which forwards requests to the nodes.
 //!
 //! If the nodes use TLS, tokens or a connection limit, a TCP connection from the page to a node could fail. The page might lack a
 //! client certificate that the node accepts, and the node's certificate might not be valid for a local address. Other local

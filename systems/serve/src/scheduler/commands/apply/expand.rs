@@ -1,6 +1,6 @@
-//! Turns a parsed job file into the JSON that the cluster stores. This step applies the defaults, reads the programs and expands the
-//! `schedule` shorthand. It also runs the same checks that the cluster will run, so that their errors can be reported with a line
-//! number.
+//! Turns a parsed job file into the JSON that the cluster stores. This step applies the defaults, reads the programs and expands each
+//! `schedule = "CRON"` key into a full schedule. It also runs the same checks that the cluster will run, so that their errors can be
+//! reported with a line number.
 
 use super::super::submit::{interpreter, read};
 use super::document::{Document, FileError, Section, Setting};

@@ -156,7 +156,7 @@ impl<'a> Converter<'a> {
         let is_scheduled = self.check_times(&times)?;
         let (user, written) =
             if self.source.has_user_column { split_word(rest) } else { (&*self.source.user, rest) };
-        // In cronie, `-n` only suppresses mail.
+        // In cronie (Red Hat's cron), `-n` only suppresses mail, so it can be dropped.
         let written = written.strip_prefix("-n ").unwrap_or(written);
         let (mut command, input) = split_input(written);
         if command.is_empty() {
@@ -189,7 +189,7 @@ impl<'a> Converter<'a> {
         let why = match scheduler::check_schedule(times, "UTC") {
             Ok(()) => return Ok(true),
             Err(_) if times.eq_ignore_ascii_case("@reboot") => "@reboot is not supported".to_owned(),
-            // People disable a line by giving it a date such as 30 February.
+            // People disable a line by giving it a date such as 30 February, so this is not an error.
             Err(why) if why.contains("never matches") => format!("{times:?} never matches"),
             Err(why) => return Err(why),
         };

@@ -28,7 +28,7 @@ impl<'a> Line<'a> {
         {
             return Ok(Self::Variable(unquote(name)?, unquote(value.trim_start())?));
         }
-        // In cronie, a leading dash only disables logging.
+        // In cronie (Red Hat's cron), a leading dash only disables logging, so it can be dropped.
         let mut rest = line.strip_prefix('-').unwrap_or(line);
         if !rest.starts_with(|first: char| first.is_ascii_digit() || "*@~".contains(first)) {
             return Err("expected five time fields and a command, NAME=VALUE, or a comment".into());
