@@ -2,8 +2,9 @@
 //!
 //! The lease makes it safe to reassign a job. The worker measures its timeout from when it *sent* its last acknowledged heartbeat
 //! ([`OwnLease`]). When the timeout expires, the worker's process supervisor stops the programs. The leader measures the same timeout from
-//! when the last heartbeat *arrived* ([`WorkerStatus`]), and also waits for the grace period and a margin. Provided that the two clocks'
-//! rates differ by less than 5 %, the programs therefore stop before the leader reassigns their jobs, however long messages take.
+//! when the last heartbeat *arrived* ([`WorkerStatus`]), and also waits for the job's grace period (the time from SIGTERM to SIGKILL) and a
+//! margin. Provided that the two clocks' rates differ by less than 5 %, the programs therefore stop before the leader reassigns their jobs,
+//! however long messages take.
 //!
 //! A deposed leader must not extend a lease, because the new leader measures a silent worker's timeout from the time of the election, and
 //! would not know of the extension. An acknowledgement therefore states how long ago a majority last confirmed the leader's term
@@ -60,9 +61,9 @@ impl WorkerTimeout {
 pub(crate) struct Confirmations {
     /// For each node, the time at which the leader sent the last `ConfirmTerm` request that the node has confirmed.
     asked_at: BTreeMap<u16, Instant>,
-    /// The last time at which no job depended on the leader's leases. It is treated as if a majority had confirmed the leader's term then.
-    /// That is safe even if the leader had already been replaced by then, because none of its later assignments can commit, so no job can
-    /// run under its leases.
+    /// The last time at which no job depended on the leases that this leader grants. That moment counts as a confirmation by a majority.
+    /// This is safe even if the leader had already been replaced: a replaced leader cannot commit new assignments, so no job can start
+    /// under its leases.
     pub(crate) unneeded_at: Option<Instant>,
 }
 

@@ -103,8 +103,8 @@ impl ListedNode {
 }
 
 /// Returns the value of `key_check` in a request to join. The value lets the cluster refuse a node that has the wrong
-/// key before adding it to the list. The value grants no access, because the links between nodes verify the key
-/// themselves.
+/// key before adding it to the list. The value is a short hash of the cluster key. It grants no access, because the links between nodes
+/// verify the key themselves.
 #[must_use]
 pub fn key_check(key: Option<&Key>) -> String {
     key.map_or_else(String::new, |key| {

@@ -65,7 +65,7 @@ pub enum Message {
         origin: Origin,
         json: Vec<u8>,
     },
-    /// Asks a worker to start an attempt, unless the worker has already started it. `index` is the log entry that
+    /// Asks a worker to start an attempt (one execution of a job), unless the worker has already started it. `index` is the log entry that
     /// assigned the attempt to this worker.
     RunJob {
         id: JobId,
@@ -73,7 +73,7 @@ pub enum Message {
         index: u64,
         boot_id: u64,
     },
-    /// Sends the sender's log lines, starting at number `first`, to a log node.
+    /// Sends the sender's log lines, starting at number `first`, to a node that collects the lines of all nodes (`NodeKind::Log`).
     LogLines {
         boot_id: u64,
         first: u64,
@@ -97,7 +97,7 @@ pub struct Heartbeat {
     pub given_up: Vec<(JobId, u32)>,
 }
 
-/// A message about a chunk of a job's files, whose key is its SHA-256.
+/// A message about a chunk, which is a piece of a job's files. A chunk's key is the SHA-256 hash of its bytes.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
 #[non_exhaustive]
 pub enum ChunkMessage {
@@ -120,6 +120,6 @@ pub enum ChunkMessage {
         offset: u32,
         is_last: bool,
     },
-    /// The sender has every chunk that was added to the catalog at or before this log index.
+    /// The sender has every chunk that was added to the replicated list of chunks (`Catalog`) at or before this log index.
     Complete(u64),
 }

@@ -2,7 +2,7 @@
 //!
 //! Ordering matters. A client may be answered only after its entry is committed and applied, and a leader may make
 //! decisions only after it has applied all previously committed entries. One loop, [`Node::advance`], guarantees both.
-//! It handles the Raft group's effects in order, and only then lets the leader and the worker act.
+//! It handles the Raft group's outputs (such as committed entries) in order, and only then lets the leader and the worker act.
 
 pub(crate) mod bulk;
 mod clock;
@@ -71,7 +71,8 @@ pub(crate) const TICK: TimerId = TimerId(3);
 const TICK_EVERY: Duration = Duration::from_millis(100);
 
 /// The tick interval while the cluster is idle. It is longer than `TICK_EVERY`, because each heartbeat wakes every other node. It is less
-/// than half of `LEASE`, so that idle nodes are not taken for dead. When a job arrives in an idle cluster, all nodes tick immediately.
+/// than half of `LEASE`, the period of silence after which a node is considered dead. When a job arrives in an idle cluster, all nodes tick
+/// immediately.
 const IDLE_TICK_EVERY: Duration = Duration::from_millis(700);
 
 /// The factor by which Raft's own heartbeats slow down while the cluster is idle. The election timeout, which is up to
@@ -202,7 +203,7 @@ impl Node {
         &self.raft
     }
 
-    /// Returns the worker, or `None` on a log node.
+    /// Returns the worker, or `None` if this node runs no programs (`NodeKind::Log`).
     pub(crate) fn worker(&self) -> Option<&Worker> {
         self.worker.as_ref()
     }
@@ -303,7 +304,7 @@ impl Node {
         }
     }
 
-    /// Registers a pipe of the load sensor or of a job's program.
+    /// Registers a pipe of a child process. The child is either a job's program or the load sensor, which reports the machine's load.
     pub(crate) fn on_pipe(&mut self, conn: ConnId, (child, kind): (ChildId, PipeKind), cx: &mut impl Cx) {
         if !self.load_sensor.on_open(conn, child)
             && let Some(worker) = &mut self.worker

@@ -37,7 +37,8 @@ pub(crate) fn node_page(name: &str, overview: &Value, summary: &str) -> String {
     fill(include_str!("page/node.html"), &places)
 }
 
-/// The client page. `payload` is the id and the program of a job that was created and not yet sent.
+/// Renders the client page, on which users submit and manage jobs. `payload` is the id and the program of a job that was created and not
+/// yet sent.
 pub(crate) fn client_page(
     payload: Option<(&str, &str)>,
     jobs: &Value,

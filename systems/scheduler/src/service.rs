@@ -114,7 +114,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Scheduler<C> {
             self.api.on_bytes(conn, input, node, cx);
             self.finish_event(cx);
         } else if !node.workspaces.is_empty() {
-            // The bytes came from a child's pipe. If its job has `keep_output`, they must be written to a file in the job's workspace.
+            // The bytes came from a child's pipe. If its job has `keep_output`, `advance` must write them to a file in the job's directory.
             node.schedule_advance(cx);
         }
     }
@@ -168,7 +168,8 @@ impl<C: Clone + Into<Settings> + 'static> Service for Scheduler<C> {
             other => assert!(self.api.server.on_timer(other, cx), "unknown timer {other:?}"),
         }
         if self.api.respond(node, cx) {
-            // Handling an outcome may create a proposal, because a retry request first reads the job and then proposes the retry.
+            // `respond` may have created a Raft proposal, which `advance` must send. A request to retry a job first reads the job, and
+            // proposes the retry only when that read has completed.
             node.schedule_advance(cx);
         }
     }

@@ -76,7 +76,7 @@ pub struct JobStore {
     pub(crate) topics: Topics,
     /// The jobs that [`settle`](Self::settle) has to examine. The list is non-empty only while a log entry is being applied.
     unsettled: VecDeque<JobId>,
-    /// All jobs except the elements of arrays, by the index of the entry that accepted them.
+    /// The jobs, by the index of the entry that accepted them. A job array is listed once, without the jobs that it creates (its elements).
     accepted: BTreeSet<(u64, JobId)>,
     /// The jobs of `accepted` that have a name, by that name.
     named: BTreeSet<(String, u64, JobId)>,
@@ -90,7 +90,7 @@ pub struct JobStore {
     earlier_output_bytes: usize,
     late: u64,
     /// The nodes that are shutting down and their boot IDs, in order of announcement. Snapshots omit this list, because
-    /// no change to a job depends on it. A leader that has lost the list learns of a shutdown again when the stopping
-    /// node returns a job.
+    /// no change to a job depends on it. A leader that has lost the list learns of a shutdown again when the stopping node hands back a job
+    /// that it has not started.
     stopping: Vec<(u16, u64)>,
 }

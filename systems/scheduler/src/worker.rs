@@ -1,10 +1,9 @@
 //! The worker role. While a worker holds a lease, it runs the programs of the jobs that are assigned to it. It reports each
 //! result repeatedly, until the result appears in this node's job store.
 //!
-//! Each attempt must start at most once, but a `RunJob` message may be duplicated, late, or from a former leader. The
-//! message is therefore only a hint. An attempt starts only if three conditions hold: this node has applied the entry
-//! that assigned the attempt, the job store still shows the attempt as assigned to this worker, and the attempt has not
-//! run here before.
+//! An *attempt* is one execution of a job. Each attempt must start at most once, but a `RunJob` message may be duplicated, late, or from a
+//! former leader. The message is therefore only a hint. An attempt starts only if three conditions hold: this node has applied the entry
+//! that assigned the attempt, the job store still shows the attempt as assigned to this worker, and the attempt has not run here before.
 
 mod attempt;
 mod kept_output;
@@ -35,7 +34,7 @@ const LATE_REPORTS_MAX: u32 = 5;
 /// An attempt: its job and its number.
 type AttemptId = (JobId, u32);
 
-/// A step in an attempt's progress, used for log lines and crash points.
+/// A step in an attempt's progress, used for log lines and for deliberate crashes in tests (`CrashPoint`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WorkerEvent {
     Received(JobId),
@@ -290,8 +289,8 @@ impl Worker {
         }
         let result = run.result()?;
         if run.was_stopped() && is_own {
-            // The worker itself stopped this program, so the result must not end the job. It is reported as a late
-            // result once the leader has reclaimed the job.
+            // The worker itself stopped this program, so the result must not end the job. The result is held back until the leader has
+            // taken the job away from this worker. Reporting it then no longer changes the job's state.
             return None;
         }
         let is_done = run.stop_reason == Some(StopReason::Shutdown)

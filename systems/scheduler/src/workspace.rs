@@ -31,7 +31,7 @@ type AttemptId = (JobId, u32);
 #[derive(Debug)]
 pub(crate) struct Workspaces {
     parent: Box<str>,
-    /// Yields the user ID for each new workspace, by cycling through `Settings::job_users`.
+    /// Yields the Unix user ID that will own each new workspace, by cycling through `Settings::job_users`.
     users: core::iter::Cycle<Range<u32>>,
     rng: Rng,
     all: BTreeMap<AttemptId, Workspace>,
@@ -121,7 +121,8 @@ impl Workspaces {
             workspace.abandon_upload(chunks);
             let env = vec![(DISCARD.into(), "".into())];
             cx.spawn(Command { dir: Some(workspace.path.as_str().into()), env, ..Command::default() });
-            // Closing a large log file frees its disk blocks, which is slow, so it runs on the thread pool.
+            // The files with the program's output are already unlinked, so closing them frees their disk blocks. That is slow for a large
+            // file, so the workspace is dropped on the thread pool.
             let close = move || {
                 drop(workspace);
                 Phase::Ended(None)

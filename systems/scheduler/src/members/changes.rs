@@ -25,8 +25,8 @@ pub(crate) struct NewNode {
     log: bool,
     /// Present if the request comes from the new node itself, and not from an operator. See [`key_check`](super::key_check).
     pub(crate) key_check: Option<String>,
-    /// If the new node is on another machine, the address at which it reached the cluster. The host of this address replaces any wildcard
-    /// address (such as `0.0.0.0`) in the member list.
+    /// The address at which the new node reached the cluster. It is set if the new node is on another machine. The host of this address
+    /// replaces any wildcard address (such as `0.0.0.0`) in the member list.
     via: Option<NodeAddress>,
 }
 
@@ -167,7 +167,7 @@ mod tests {
         list.add(&serde_json::from_value(body).unwrap()).map_err(|(status, _)| status)
     }
 
-    /// Returns a list of `count` voters, of which the third is a log node.
+    /// Returns a list of `count` voters, of which the third is a `NodeKind::Log`.
     fn voters(count: u16) -> MemberList {
         let mut list = MemberList::default();
         for id in 1..=count {

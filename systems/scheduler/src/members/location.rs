@@ -12,7 +12,8 @@ const HOST_MAX: usize = 253;
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Location {
     pub(crate) http: NodeAddress,
-    /// `None` if the address is only in the runtime's configuration, as in a simulation.
+    /// The address on which the member accepts connections from other nodes. It is `None` if only the runtime's configuration has the
+    /// address, as in a simulation.
     pub(crate) link: Option<NodeAddress>,
 }
 

@@ -1,7 +1,7 @@
 //! The cluster's time, which is the median of the nodes' wall clocks.
 //!
-//! Schedules and the timestamps of log entries use this time. Wrong clocks on a minority of the nodes therefore cannot start a run or
-//! expire a result too early, even if the leader's clock is among them.
+//! Schedules and the timestamps of log entries use this time. Wrong clocks on a minority of the nodes therefore cannot make a scheduled job
+//! start or a result expire too early, even if the leader's clock is among them.
 
 use super::Node;
 use core::time::Duration;
@@ -36,7 +36,7 @@ impl Node {
             readings.extend(known.filter(|(age, _)| *age >= READING_TTL).min().map(|(_, at_ms)| at_ms));
         }
         readings.sort_unstable();
-        // If there are still two middle readings, use the earlier. A slow clock is safer, because it only delays runs.
+        // If there are still two middle readings, use the earlier. A slow clock is safer, because it only delays scheduled jobs.
         let median_ms = readings[(readings.len() - 1) / 2];
         Some(if own_ms.abs_diff(median_ms) <= TOLERANCE_MS { own_ms } else { median_ms })
     }

@@ -101,7 +101,7 @@ impl Node {
         self.announce(cx);
     }
 
-    /// Updates the configured members, the peers, the links and the Raft group's roster from the list.
+    /// Applies the member list to `config.members`, the peers, the links, and the set of nodes that the Raft group admits.
     pub(super) fn connect_members(&mut self, cx: &mut impl Cx) {
         self.config.members.clear();
         for node in &self.discovery.list.nodes {

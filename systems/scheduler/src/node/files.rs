@@ -16,12 +16,12 @@ use machine::{Instant, NodeId};
 pub(super) struct CopyGoal {
     /// The version of the member list for which the goal was set.
     version: u64,
-    /// The chunks that were added to the catalog at or before this log index must be copied.
+    /// The chunks that were added to the replicated list of chunks (`Catalog`) at or before this log index must be copied.
     index: u64,
 }
 
 impl Node {
-    /// Continues all transfers of files. Returns whether another round is due at once.
+    /// Continues all transfers of files. Returns whether this method should be called again at once.
     pub(super) fn step_files(&mut self, cx: &mut impl Cx) -> bool {
         let mut is_due = false;
         if !self.chunks.is_idle(&self.store) {

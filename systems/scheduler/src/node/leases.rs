@@ -9,8 +9,8 @@ use core::time::Duration;
 use machine::{Instant, NodeId};
 
 impl Node {
-    /// Proposes this worker's profile (its labels, timeout and process ID), unless the job store already has the profile for the current
-    /// boot ID.
+    /// Proposes this worker's profile (its labels, timeout and process ID), unless the job store already has a profile with the current
+    /// `boot_id`, which changes at each start of the node.
     pub(super) fn register_worker(&mut self, now: Instant) {
         let replaces = self.store.topics.workers.boot_id(self.me.node.0);
         let is_due = replaces != Some(self.boot_id) && self.raft.leader().is_some() && self.is_active();

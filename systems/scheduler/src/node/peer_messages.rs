@@ -31,7 +31,7 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    /// Returns the peer's position in the shutdown order, if it is shutting down.
+    /// If the peer is shutting down, returns its position among the nodes that have announced a shutdown, earliest first.
     pub(super) fn stopping_position(&self, node: u16, store: &JobStore) -> Option<usize> {
         let (_, heartbeat) = self.heartbeat.as_ref()?;
         store.stopping_position(node, heartbeat.boot_id)
@@ -161,8 +161,8 @@ impl Node {
 
     fn on_heartbeat(&mut self, from: NodeId, heartbeat: Heartbeat, cx: &mut impl Cx) {
         // Nodes exchange Raft greetings, which identify the disk that each node currently has. This node may have missed the sender's
-        // greeting, because it ignores greetings while it is stopped or its disk is full. If the sender does not count as a voter, greet it
-        // again.
+        // greeting, because it ignores greetings while it simulates a crash (`is_stopped`) or its disk is full. If the sender does not
+        // count as a voter, greet it again.
         if !self.is_voter(from) {
             self.raft.greet(from);
         }

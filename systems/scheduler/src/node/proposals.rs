@@ -60,8 +60,8 @@ impl Proposals {
         self.unsent.push(self.last_number);
     }
 
-    /// Like [`Self::add`], but skips a change that is already pending. Workers repeat their reports until the job store
-    /// shows them, and a result can be large.
+    /// Like [`Self::add`], but skips a change that is already pending. A worker repeats its report of a job's start or result until the job
+    /// store shows it. A result can be large, so queuing every repetition would be costly.
     pub(super) fn add_report(&mut self, now: Instant, change: impl Into<Proposal>) {
         let change = change.into();
         if !self.pending.values().any(|each| each.request.is_none() && each.change == change) {
@@ -69,7 +69,7 @@ impl Proposals {
         }
     }
 
-    /// Resends all proposals, because the leader or the link to it has changed.
+    /// Marks all proposals for resending, because the leader or the link to it has changed.
     pub(super) fn send_all_again(&mut self) {
         self.unsent = self.pending.keys().copied().collect();
     }

@@ -85,7 +85,7 @@ impl Node {
         self.schedule_advance(cx);
     }
 
-    /// Handles the Raft group's effects in order. Returns whether there were any.
+    /// Handles the Raft group's outputs, such as messages to send and committed entries, in order. Returns whether there were any.
     pub(super) fn handle_raft_effects(&mut self, cx: &mut impl Cx) -> bool {
         let effects = self.raft.effects(&mut |record| self.storage.append(record, cx));
         let had_any = !effects.is_empty();

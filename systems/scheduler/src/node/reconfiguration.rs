@@ -105,7 +105,7 @@ impl Node {
         }
     }
 
-    /// Transfers the leadership to the node with the longest log among the reachable voters that are neither leaving nor log nodes.
+    /// Transfers the leadership to the node with the longest log among the reachable voters that can run jobs and are not leaving.
     fn hand_over(&mut self, now: Instant) {
         let is_eligible =
             |node: &ListedNode| !node.is_log && node.plan != Plan::Leave && self.is_up(node.id, now);

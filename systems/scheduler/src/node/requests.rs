@@ -1,4 +1,4 @@
-//! Client requests. A write is answered once it has been applied on this node. A read is answered once this node's copy
+//! Client requests. A write is answered once it has been applied on this node. A read is answered once this node's copy of the jobs
 //! includes everything committed before the request. A request that cannot be served is rejected with a reason.
 
 use super::Node;

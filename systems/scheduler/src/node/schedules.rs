@@ -1,7 +1,7 @@
-//! The leader's timer for schedules. It groups the due steps into batches, and proposes each batch only after the previous batch has been
-//! applied.
+//! The leader's timer for schedules, which start jobs at the times given by cron expressions.
 //!
-//! A *step* advances one schedule to the present, and starts the runs that are due. See `schedule/position.rs`.
+//! A *step* advances one schedule to the present, and starts the jobs that are due (see `schedule/position.rs`). The leader groups steps
+//! into batches, and normally proposes a batch only after the previous batch has been applied.
 
 use super::Node;
 use crate::state_machine::{DefinitionChange, Operation};
@@ -12,7 +12,8 @@ use std::sync::Arc;
 /// Steps that have had no effect after this long are computed and proposed again.
 const REPEAT_AFTER: Duration = Duration::from_secs(5);
 
-/// The minimum interval between two searches for queued occurrences that can start.
+/// A schedule may queue a start until the jobs of its previous start have ended. This is the minimum interval between two periodic searches
+/// of those queues.
 const QUEUES_EVERY: Duration = Duration::from_millis(100);
 
 /// The timer is never set further ahead than this. A jump of the wall clock is noticed well before then, because the node's regular ticks

@@ -104,8 +104,8 @@ impl Node {
         unstarted.map(|job| Change::Returned { id: job.id, attempt: job.attempt, worker: me }).collect()
     }
 
-    /// If this node is the leader, returns its successor, which is the server that will shut down last. Returns `None`
-    /// if no server will shut down after this node.
+    /// If this node is the leader, returns its successor, which is the `NodeKind::Server` node that will shut down last. Returns `None` if
+    /// no such node will outlast this one.
     fn successor(&self, now: Instant) -> Option<NodeId> {
         if self.raft.leader() != Some(self.me.node) {
             return None;

@@ -9,7 +9,7 @@ use core::cell::OnceCell;
 use machine::Instant;
 use std::collections::BTreeMap;
 
-/// A job that is further back in the queue is reported as having this many jobs ahead of it. An exact figure would not help the user.
+/// The reported number of jobs ahead of a queued job is capped at this value. Beyond it, an exact figure would not help the user.
 const AHEAD_MAX: usize = 1000;
 
 /// Computes the waiting reasons for one response. State that all jobs share is computed once, and only if needed.
@@ -44,7 +44,7 @@ impl WaitingReasons<'_> {
             return Some(why);
         }
         if let Some(array) = store.array(job.id) {
-            // An array waits only while none of its elements has a worker.
+            // A job array runs one job (an element) for each index. The array counts as waiting only while no element has a worker.
             let elements = || array.unfinished().filter_map(|id| store.job(id));
             let is_waiting = elements().all(|each| each.state == JobState::Accepted);
             return self.of(elements().find(|each| is_waiting && !store.is_blocked(each))?);

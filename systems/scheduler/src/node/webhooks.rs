@@ -14,8 +14,8 @@ use web::client::{ClientConfig, ClientError, ClientErrorKind, ClientRequest, Cli
 /// The time limit of one request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The maximum number of requests in flight. A retry after a failure starts only while fewer than half as many are in flight, which leaves
-/// room for healthy webhooks.
+/// The maximum number of requests in flight. A retry after a failure starts only while fewer than `SENDING_MAX / 2` requests are in flight,
+/// which leaves room for healthy webhooks.
 const SENDING_MAX: usize = 256;
 
 /// The maximum size of a response's body in bytes.

@@ -11,10 +11,10 @@ use web::{HttpServer, Request, RequestId, Response};
 /// that the log is live, and short enough for clients that wait for the end of the response.
 const FOLLOW_FOR: Duration = Duration::from_secs(3);
 
-/// The maximum number of lines per write to a follower.
+/// The maximum number of lines per write to a client that streams the log as text.
 const LINES_MAX: usize = 500;
 
-/// The event stream of log lines.
+/// Identifies the event stream of log lines in `HttpServer`.
 const LINES: u16 = 2;
 
 /// A client that is streaming the log as text.

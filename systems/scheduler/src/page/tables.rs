@@ -44,7 +44,8 @@ pub(super) fn job_rows(all: &[Value], has_buttons: bool) -> String {
         let progress = match state.as_str() {
             _ if job["array"].is_object() => &element_counts(job, &id, has_buttons),
             "sending" | "accepted" | "assigned" => "<small>once a worker starts it</small>",
-            // Only the client page can show live output, because only that page forwards requests to the node that has the output.
+            // `has_buttons` is set for the client page, on which users submit jobs. Only that page can show live output, because only its
+            // server forwards requests to the node that has the output.
             "running" if has_buttons => "<pre class=\"live\"></pre>",
             _ => "",
         };
@@ -77,7 +78,7 @@ fn run_link(job: &Value) -> String {
     job["run"].as_str().map(link).unwrap_or_default()
 }
 
-/// Renders the number of an array's elements in each state. On the client page, each number links to those elements.
+/// Renders the number of an array's elements in each state. With `has_links`, each number links to those elements.
 fn element_counts(job: &Value, id: &str, has_links: bool) -> String {
     let mut html = String::new();
     for (state, count) in job["array"]["states"].as_object().into_iter().flatten() {

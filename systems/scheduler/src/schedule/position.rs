@@ -1,5 +1,5 @@
-//! A schedule's *position* is the time up to which its occurrences have been processed. A *step* moves the position to
-//! the present, and returns the occurrences that are due.
+//! An *occurrence* is a time that matches a schedule's cron expression. A schedule's *position* is the time up to which its occurrences
+//! have been processed. A *step* moves the position to the present, and returns the occurrences that are due.
 //!
 //! If a position could only move forward, no occurrence would ever run twice. However, a clock that was a year ahead for a moment would
 //! then stop the schedule for a year. A position is therefore rewound when the clock jumps far back. So that a rewind does not repeat runs,
@@ -66,14 +66,14 @@ pub(crate) struct Position {
 pub(crate) struct Step {
     pub(crate) position: Position,
     pub(crate) missed: Vec<Occurrences>,
-    /// The occurrences to start, oldest first. The overlap policy has not been applied to them.
+    /// The occurrences to start, oldest first. `OverlapPolicy` may still skip or queue them, if an earlier run has not ended.
     pub(crate) due: Vec<Occurrence>,
-    /// Whether `due` includes a late occurrence.
+    /// Whether `due` includes an occurrence that is at least `missed_after_s` seconds late.
     pub(crate) is_late: bool,
 }
 
 impl Step {
-    /// Estimates how many calendar searches were needed to compute this step.
+    /// Estimates how many searches for a next occurrence were needed to compute this step.
     pub(crate) fn cost(&self) -> usize {
         let days = |missed: &Occurrences| missed.count.min((missed.last_ms - missed.first_ms) / DAY_MS);
         1 + self.due.len() + self.missed.iter().map(|missed| 20 + days(missed) as usize).sum::<usize>()

@@ -3,7 +3,7 @@
 use super::timetable::{Timetable, check_schedule};
 use serde::{Deserialize, Serialize};
 
-/// The default for `missed_after_s`. An election or a restart takes less time than this, so it does not cause an occurrence to be missed.
+/// The default for `missed_after_s`. It is longer than an election or a restart, so that neither causes a scheduled start to be missed.
 const MISSED_AFTER_S: u64 = 60;
 const MISSED_AFTER_MAX_S: u64 = 7 * 24 * 3600;
 
@@ -33,7 +33,7 @@ pub(crate) enum MissedPolicy {
 pub(crate) struct ScheduleSpec {
     pub(crate) cron: String,
     pub(crate) timezone: String,
-    /// The jobs to run. Their prerequisites are included automatically. `None` selects all jobs of the file.
+    /// The jobs to run. Their prerequisites are included automatically. `None` selects all jobs of the file that defines the schedule.
     pub(crate) jobs: Option<Vec<String>>,
     /// Whether a run also includes the jobs that depend on `jobs`.
     pub(crate) dependents: bool,

@@ -22,7 +22,7 @@ const PARALLEL_MAX: u32 = 4096;
 #[derive(Serialize, Deserialize, Clone, Debug)]
 pub(crate) struct Array {
     pub(crate) indexes: Indexes,
-    /// The specification of an element while no worker holds it.
+    /// The specification that an element has while it is not assigned to a worker. It omits the program, to save memory.
     idle_spec: JobSpec,
     /// The next index to run, or `None` if all have had their turn or the array has ended.
     cursor: Option<u32>,
@@ -169,8 +169,8 @@ impl JobStore {
         nearby.filter(move |job| job.element().is_some_and(|(own, _)| own == array))
     }
 
-    /// If `job` is an element, returns its array's job, which holds the program, the prerequisites and the run. Otherwise returns `job`
-    /// itself.
+    /// If `job` is an element, returns its array's job, which holds the program, the prerequisites and the ID of the enclosing `Run`.
+    /// Otherwise returns `job` itself.
     pub(crate) fn array_or_self<'a>(&'a self, job: &'a Job) -> &'a Job {
         job.element().and_then(|(array, _)| self.job(array)).unwrap_or(job)
     }

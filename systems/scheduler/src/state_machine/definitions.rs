@@ -1,7 +1,8 @@
 //! Stored definitions of jobs and schedules, grouped by the file that they came from.
 //!
 //! A file may be too large for one log entry, so it is uploaded in parts. The parts are staged as they arrive, and the entry with the last
-//! part replaces the old file. A run therefore never sees a mixture of two versions, and an interrupted upload changes nothing.
+//! part replaces the old file. The jobs that are started together (a *run*) therefore never come from two versions of a file, and an
+//! interrupted upload changes nothing.
 
 mod file;
 mod history;

@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 /// For each job that has not succeeded yet, the edges to its prerequisites. The graph is derived from the stored jobs.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Graph {
-    /// Maps each pair `(prerequisite, dependent)` to [`Prerequisite::is_any`].
+    /// Maps each pair `(prerequisite, dependent)` to [`Prerequisite::is_any`], which is true if the prerequisite only has to end and need
+    /// not succeed.
     edges: BTreeMap<(JobId, JobId), bool>,
     unmet: BTreeMap<JobId, Unmet>,
 }
@@ -99,8 +100,8 @@ impl JobStore {
             let Some(prerequisite) = self.job(id) else { continue };
             unmet.add(prerequisite.state, is_any, 1);
             self.graph.edges.insert((id, job.id), is_any);
-            // Pinning keeps the prerequisite from being removed. That is unnecessary within a run, whose jobs are
-            // removed together.
+            // Pinning keeps the prerequisite from being removed. Jobs that were started together as a `Run` need no pin, because they are
+            // also removed together.
             if !is_in_run {
                 self.pin(id, 1);
             }

@@ -1,4 +1,5 @@
-//! The catalog of stored files. It lists the chunks of each file set, and never contains their bytes.
+//! The catalog of stored files. A *file set*, such as a job's inputs, is stored in pieces called *chunks*. The catalog lists the chunks of
+//! each set, and never contains their bytes.
 //!
 //! A chunk enters the catalog after a majority of the nodes have stored it. Until then, it looks like garbage to those nodes, and they
 //! might delete it. *Epochs* resolve this race without clocks. A node deletes chunks only after it has proposed and applied a `Sweep`

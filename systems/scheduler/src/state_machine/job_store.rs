@@ -22,7 +22,8 @@ pub struct Counts {
 }
 
 impl JobStore {
-    /// Adds the jobs of a snapshot that was taken after the entry at `applied`. The topics must already be restored.
+    /// Adds the jobs of a snapshot that was taken after the entry at `applied`. The rest of the state (`self.topics`) must already be
+    /// restored.
     pub(super) fn restore(&mut self, applied: u64, now_ms: u64, jobs: impl IntoIterator<Item = Job>) {
         self.applied = applied;
         self.now_ms = now_ms;
@@ -87,7 +88,7 @@ impl JobStore {
         self.waiting.iter().filter_map(|id| self.job(id))
     }
 
-    /// Returns the IDs of the waiting jobs whose demand satisfies `fits`.
+    /// Returns the IDs of the waiting jobs whose demand (the CPU, memory and labels that they require) satisfies `fits`.
     pub(crate) fn waiting_that(&self, fits: impl Fn(&Demand) -> bool) -> Fitting<'_> {
         self.waiting.fitting(fits)
     }
@@ -253,7 +254,7 @@ impl JobStore {
     pub(super) fn accept(&mut self, at: AppliedEntry, job: Job) {
         let id = job.id;
         if self.topics.arrays.expired.contains(&id) {
-            // The key of an expired array is being reused.
+            // The new job reuses the idempotency key, and so the ID, of an expired array. Remove that array's remaining elements first.
             self.sweep_array(id, usize::MAX);
         }
         self.topics.arrays.add(&job);

@@ -4,8 +4,7 @@ use super::Origin;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// The origins of this many operations are remembered. A duplicate that follows its original by more operations is not
-/// recognized, and is applied again.
+/// This many of the latest operations are remembered. A duplicate of an older operation is not recognized, and is applied again.
 const ORIGINS_MAX: usize = 4096;
 
 /// The fields of an [`Origin`].

@@ -115,8 +115,8 @@ impl JobStore {
         }
     }
 
-    /// Queues a notification if a job that has just ended is failed, dead or lost. An array gets one notification as a whole, and
-    /// its elements get none.
+    /// Queues a notification if a job has just ended in the state `Failed`, `Dead` or `Lost`. An array gets one notification as a whole,
+    /// and its elements get none.
     pub(super) fn notify_if_failed(&mut self, id: JobId) {
         let has_failed = |state| matches!(state, JobState::Failed | JobState::Dead | JobState::Lost);
         let Some(job) = self.job(id).filter(|job| has_failed(job.state) && job.element().is_none()) else {

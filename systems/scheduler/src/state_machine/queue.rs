@@ -1,7 +1,7 @@
 //! The queue of jobs that are waiting for a worker. It is ordered by acceptance, so a job that lost its worker keeps
 //! its place ahead of newer jobs.
 //!
-//! Jobs are also indexed by their demand, which is the size and the labels that they require of a worker. The leader scans the
+//! Jobs are also indexed by their demand, which is the CPU, the memory and the labels that they require of a worker. The leader scans the
 //! queue after every event, and must be able to skip thousands of jobs that fit no worker.
 
 use crate::job::{Demand, Job, JobId};

@@ -1,4 +1,5 @@
-//! Decides how long ended jobs are stored, and bounds the size of the store.
+//! Decides how long ended jobs are stored, and bounds the size of the store. A *run* is a set of jobs that were started together, and an
+//! *array* is a job that creates one job (an *element*) for each index.
 //!
 //! An ended job is in one of three classes. Each has its own limits, so that no class can displace another:
 //!
@@ -32,9 +33,8 @@ const FAILED_RUN_EXTRA_MS: u64 = 7 * 24 * 3600 * 1000;
 /// The approximate maximum size of failed runs, in bytes. The oldest are removed.
 const FAILED_RUN_BYTES_MAX: usize = 256 << 20;
 
-/// When pinned jobs exceed this many bytes, ended arrays are removed early. If there is no ended array to remove, the new result
-/// of a pinned job keeps only the end of its output. If pinned jobs reach twice this size, new runs, arrays and dependent jobs
-/// are refused.
+/// When pinned jobs exceed this many bytes, ended arrays are removed early. If there is no ended array to remove, each further result of a
+/// pinned job is cut down to the end of its output. If pinned jobs reach twice this size, new runs, arrays and dependent jobs are refused.
 pub(super) const PINNED_BYTES_MAX: usize = 512 << 20;
 
 /// A new array is refused if the unfinished arrays would take more than this many bytes once all their elements are stored. The

@@ -116,7 +116,7 @@ impl Job {
         ApplyResult::Changed(self.id)
     }
 
-    /// Returns the wait before the next attempt, measured from the job's last event. The result is a duration and not a
+    /// Returns the wait before the next attempt, measured from the job's last change of state. The result is a duration and not a
     /// time, so that each node can measure the wait on its own clock.
     pub(crate) fn back_off(&self) -> Duration {
         let last = self.last_transition();

@@ -15,7 +15,7 @@ pub(crate) enum RunState {
     Running,
     /// Every job succeeded.
     Finished,
-    /// At least one job is failed, dead or lost.
+    /// At least one job ended as `Failed`, `Dead` or `Lost`.
     Failed,
     /// A job was cancelled, and none failed.
     Cancelled,
@@ -105,8 +105,8 @@ impl JobStore {
         name: &str,
         mut templates: Vec<(String, JobSpec)>,
     ) -> Result<JobId, Reply> {
-        // The keys of jobs arrive in an HTTP header, which cannot contain a line break. The line break therefore keeps the run's
-        // key distinct from every job's key.
+        // The idempotency keys of jobs arrive in an HTTP header, which cannot contain a line break. The line break therefore keeps the
+        // run's key distinct from every job's key.
         let id = JobId::from_key(&format!("run\n{key}"));
         if let Some(run) = self.run(id) {
             return if run.name == name { Ok(id) } else { Err(Rejection::KeyInUse.into()) };

@@ -13,13 +13,12 @@ use std::vec::IntoIter;
 /// The approximate size of a part, in bytes. It is large enough to make the overhead per part negligible.
 const PART_BYTES: usize = 256 << 10;
 
-/// The tag of the snapshot part that holds the store's clock. The part consists of this tag and an 8-byte time. No
-/// archive of jobs is 9 bytes long, so this part cannot be mistaken for one. Snapshots from earlier releases lack this
-/// part.
+/// The tag of the snapshot part that holds the store's clock. The part consists of this tag and an 8-byte time. A part that holds jobs is
+/// never 9 bytes long, so the two kinds cannot be confused. Snapshots from earlier releases lack this part.
 const CLOCK: u8 = b'T';
 
-/// The parts of a point-in-time snapshot. Each is serialized on demand, because serializing all of them at once could
-/// take longer than a worker's lease.
+/// The parts of a point-in-time snapshot. Each is serialized on demand, because serializing all of them at once could block the node for so
+/// long that workers' leases expire.
 #[derive(Debug)]
 pub(crate) struct SnapshotParts {
     now_ms: Option<u64>,

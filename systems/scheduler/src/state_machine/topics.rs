@@ -1,5 +1,5 @@
-//! Connects the topics to the log, to snapshots, and to the life cycle of jobs. A topic is a feature with replicated
-//! state of its own.
+//! A *topic* is a feature with replicated state of its own, such as secrets or the member list. This module connects the topics to the log,
+//! to snapshots, and to the life cycle of jobs.
 //!
 //! Operations and snapshot parts are stored as JSON. Their variants and fields must therefore keep their names, and a
 //! new field needs a default. Applying an operation must be deterministic.

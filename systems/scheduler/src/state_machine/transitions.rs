@@ -128,8 +128,8 @@ impl Job {
         }
     }
 
-    /// Whether the job has already recorded this attempt's result. It may be recorded as the job's final result, as a late
-    /// result, or as a failure that was retried.
+    /// Whether the job has already recorded this attempt's result. It may be recorded as the job's final result, as the result of an
+    /// abandoned attempt (in `late`), or as a failure that was retried.
     pub(crate) fn has_result_of(&self, by: AttemptOf) -> bool {
         let is_failure = |event: &JobEvent| {
             event.what == JobState::Failed.name() && (event.attempt, event.worker) == (by.0, Some(by.1))

@@ -1,5 +1,5 @@
-//! The settings of each worker that a leader must know. They are replicated, because a new leader needs the timeout of
-//! a worker that it has never reached. A worker gets no job until its current profile is stored.
+//! The settings of each worker that a leader must know. They are replicated, because a new leader must know how long to wait before it
+//! reassigns a worker's jobs, even if it has never reached that worker. A worker gets no job until its current profile is stored.
 
 use crate::job::labels::Labels;
 use crate::lease::WorkerTimeout;
@@ -21,8 +21,8 @@ pub(crate) struct Profile {
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Registration {
     pub(crate) worker: u16,
-    /// The boot ID of the profile to replace. If the stored profile has another boot ID, the registration is ignored. A delayed
-    /// registration from before the worker's restart therefore cannot overwrite the current profile.
+    /// The boot ID of the profile to replace. A worker gets a new boot ID at each start. If the stored profile has another boot ID, the
+    /// registration is ignored. A delayed registration from before the worker's restart therefore cannot overwrite the current profile.
     pub(crate) replaces: Option<u64>,
     pub(crate) profile: Profile,
 }

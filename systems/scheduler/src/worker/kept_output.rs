@@ -1,5 +1,5 @@
-//! The worker's side of `keep_output`: it passes a program's output to the attempt's workspace, and stops reading the program's
-//! pipes while the disk cannot keep up.
+//! Supports the job option `keep_output`, which stores a program's full output in files. The worker buffers the output until the job's
+//! `Workspace` (its directory) takes it for writing, and stops reading the program's pipes while the disk cannot keep up.
 
 use machine::{ConnId, Context};
 

@@ -1,4 +1,5 @@
-//! The disk operations of a workspace. They all block, so they run on the thread pool.
+//! The disk operations of a workspace, which is the directory of a job that has input or output files. The operations all block, so they
+//! run on the thread pool.
 
 use crate::file_set::{OnClash, Packer, Unpacker};
 use crate::job::files::LOG_NAMES;

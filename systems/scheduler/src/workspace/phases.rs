@@ -1,4 +1,5 @@
-//! The life of one workspace: it is created, receives its inputs, records the program's output, and is packed.
+//! The life of one workspace, which is the directory of a job that has input or output files. The directory is created, and the inputs are
+//! unpacked into it. After the program has run, its output files are packed into *chunks*, the pieces in which the cluster stores files.
 //!
 //! A workspace has at most one closure on the thread pool. That closure owns the open files, and returns them as part of
 //! the next [`Phase`].
@@ -44,13 +45,13 @@ pub(super) enum Phase {
     New,
     /// Blocking work is in progress.
     Working,
-    /// The directory is ready for the next source.
+    /// The directory is ready for the next set of input files.
     Filling(Directory),
     Unpacking(Box<Unpacking>),
     Running(Directory),
     /// The packer has returned this chunk, or `None` if it has no more chunks.
     Packing(Box<Packer>, Option<Chunk>),
-    /// The outputs are being added to the catalog.
+    /// The outputs are being added to the catalog, which is the replicated list of stored files.
     Attaching {
         outputs: Outputs,
         chunks: usize,

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The number of server nodes. The cluster also has one log node.
+/// The number of nodes that run jobs. The cluster also has one `NodeKind::Log` node, which votes but runs no jobs.
 pub(crate) const SERVERS: u16 = 4;
 pub(crate) const NODES: u16 = SERVERS + 1;
 

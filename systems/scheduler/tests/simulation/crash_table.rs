@@ -249,7 +249,8 @@ fn large_snapshot_is_written_in_steps_and_survives_a_power_cut() {
             submission.stdin = "x".repeat(100_000);
             cluster.submit(submission, None);
         }
-        // Each job takes three or four entries, and a snapshot is due after 60. Each snapshot part holds three of these large jobs.
+        // Each job takes three or four entries, and a snapshot is due after 60. By then there are about 15 jobs or more. Each step of a
+        // snapshot writes three of these large jobs, so the snapshot takes at least five steps.
         cluster.run_until("every node has written its snapshot", |cluster| {
             let steps = |node| cluster.simulation.shard(NodeId(node), CoreId(0)).snapshot_steps;
             (0..NODES).all(|node| steps(node) >= 5)

@@ -1,4 +1,4 @@
-//! Uploads chunks under random faults, while the nodes are about to delete abandoned copies of the same chunks.
+//! Uploads chunks (pieces of files) under random faults, while the nodes are about to delete abandoned copies of the same chunks.
 
 use crate::cluster::{Cluster, NODES, config, member};
 use crate::faulty_node::{Defect, FaultyConfig};

@@ -122,8 +122,8 @@ impl Cluster {
         self.ask("POST", "jobs", job)["id"].as_str().and_then(JobId::parse).expect("the response has an ID")
     }
 
-    /// Starts a webhook, and returns the bodies that it receives. The webhook fails its first request, and never
-    /// responds on any path other than `/default`.
+    /// Starts a mock webhook server, and returns the bodies that it receives. The server answers its first request with status 500, and
+    /// never responds on any path other than `/default`.
     fn start_receiver(&mut self) -> Rc<RefCell<Vec<Value>>> {
         let requests = Rc::new(RefCell::new(Vec::<Value>::new()));
         let received = requests.clone();
@@ -208,7 +208,8 @@ fn a_deposed_leader_does_not_extend_a_lease() {
         let leader = cluster.until(Cluster::find_leader);
         let id = cluster.submit(&endless("stubborn"));
         let worker = cluster.running(id, 1);
-        // The leader wakes up long after its successor was elected, and finds the worker's heartbeats.
+        // The leader wakes up long after its successor was elected, and finds the worker's queued heartbeats. Its replies must not extend
+        // the worker's lease.
         cluster.0.pause(NodeId(leader), SECOND * 3);
         cluster.partition(&[leader, worker], SECOND * 20);
         cluster.running(id, 2);

@@ -1,4 +1,4 @@
-//! Runs a pipeline with an array while every kind of fault is injected.
+//! Runs a chain of dependent jobs, one of which is a job array, while every kind of fault is injected.
 
 use crate::cluster::{Cluster, Submission};
 use crate::faulty_node::Defect;

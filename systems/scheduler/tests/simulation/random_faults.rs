@@ -10,7 +10,7 @@ use std::time::Duration;
 
 const SEEDS: u64 = 10;
 
-/// Each defect must be detected within this many seeds.
+/// Each deliberately injected defect must be detected within this many seeds.
 const DEFECT_SEEDS: u64 = 60;
 
 const JOBS: usize = 8;

@@ -33,7 +33,7 @@ struct Operator {
 impl Operator {
     fn new(seed: u64, founders: u16, faults: Faults) -> Self {
         let mut config = FaultyConfig::new(config(), Defect::None);
-        // Use small values, so that new nodes need snapshots of many parts.
+        // Use small values, so that a new node needs a snapshot to catch up, and the snapshot has many parts.
         config.config.snapshot_every = 10;
         config.config.raft.tail = 5;
         config.config.raft.part_max = 1024;

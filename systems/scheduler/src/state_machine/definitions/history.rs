@@ -1,4 +1,4 @@
-//! The recent events of a schedule, and the counts of all its occurrences.
+//! The recent events of a schedule, and the counts of all its occurrences (the times at which it was due).
 
 use crate::job::JobId;
 use crate::schedule::Occurrences;

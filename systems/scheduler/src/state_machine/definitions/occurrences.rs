@@ -1,8 +1,9 @@
-//! Turns the occurrences of schedules, and the requests of users, into runs.
+//! Turns the occurrences of schedules, and the requests of users, into runs. An *occurrence* is a time at which a schedule is due, and a
+//! *run* is a set of jobs that are started together.
 //!
-//! One log entry both moves a schedule's position and starts its runs. The entry includes the version of the schedule from which the leader
-//! computed it, and has no effect if the schedule has another version by the time the entry is applied. Even if two leaders propose the
-//! same occurrence, it therefore starts exactly one run.
+//! A *step* marks a schedule's occurrences up to the present as processed, and starts their runs in the same log entry. The step includes
+//! the version of the schedule that the leader saw, and has no effect if the version has changed since. An occurrence therefore starts
+//! exactly one run, even if two leaders propose it.
 
 use super::history::{Event, EventKind};
 use super::schedules::Schedule;

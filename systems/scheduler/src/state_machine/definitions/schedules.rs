@@ -68,8 +68,8 @@ impl Schedules {
         self.by_due_time.first().map(|(due_ms, _)| *due_ms)
     }
 
-    /// Returns first the schedules whose position is so far ahead of the clock that it must be rewound, and then the schedules that are
-    /// due.
+    /// Returns first the schedules that must be rewound, and then those that are due. A schedule is rewound if the time up to which it has
+    /// been processed (its `position`) is far ahead of the clock.
     pub(super) fn needing_step(&self, now_ms: u64) -> impl Iterator<Item = &Arc<Schedule>> {
         let ahead =
             self.by_position.iter().rev().take_while(move |(at_ms, _)| *at_ms > now_ms + REWIND_AFTER_MS);
