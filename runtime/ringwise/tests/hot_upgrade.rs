@@ -116,6 +116,7 @@ fn main() {
         let ended = match &mode[..] {
             "serve" => runtime.metrics(metrics_address(at)).run::<WhoAmI>(),
             "early" | "stall" => runtime.run::<WhoAmI>(),
+            "drain" => runtime.shutdown_timeout(4 * TIMEOUT).run::<NeverExits>(),
             _ => runtime.shutdown_timeout(SHUTDOWN).with(may_stay).run::<NeverExits>(),
         };
         return ended.unwrap_or_else(|error| panic!("{error:?}"));
@@ -130,6 +131,7 @@ fn main() {
         trial("a_new_process_takes_over_listeners_and_state", takes_over),
         trial("an_upgrade_requested_during_startup_begins_afterwards", upgrades_after_startup),
         trial("clients_of_the_old_process_may_stay_longer_than_in_a_shutdown", may_stay_longer),
+        trial("only_the_second_signal_interrupts_the_old_process", drains_after_one_signal),
         trial("a_client_that_connects_just_before_the_old_process_stops_accepting_is_served", serves_last),
     ];
     libtest_mimic::run(&Arguments::from_args(), trials).exit();
@@ -235,6 +237,25 @@ fn may_stay_longer() {
     assert_eq!(query_on(&client), Some((first_id, 0)), "the old process should outlive the new one");
     signal("-TERM", first_id);
     assert!(first.0.wait().expect("the old process exits").success());
+}
+
+fn drains_after_one_signal() {
+    let (mut first, at) = start("drain");
+    let first_id = first.0.id();
+    let client = TcpStream::connect(at).expect("the server is listening");
+    assert_eq!(query_on(&client), Some((first_id, 0)));
+    signal("-USR2", first_id);
+    let second_id = wait_for(|| query(at).map(|(own, _)| own).filter(|own| *own != first_id));
+    // The address becomes free once both processes have begun to shut down.
+    signal("-TERM", second_id);
+    wait_for(|| TcpListener::bind(at).ok());
+    signal("-KILL", second_id);
+    signal("-TERM", first_id);
+    // This gives the old process time to handle the signal.
+    std::thread::sleep(SHUTDOWN);
+    assert_eq!(query_on(&client), Some((first_id, 0)), "the first signal has interrupted the client");
+    signal("-INT", first_id);
+    assert!(wait_for(|| first.0.try_wait().expect("the old process is our child")).success());
 }
 
 /// Tests a race at the end of an upgrade. A client connects while the cores of the old process are stalled, and the kernel wakes only that

@@ -76,6 +76,8 @@ struct State {
     complete: usize,
     /// The shutdown deadline, or `None` if no shutdown has begun.
     ends_at: Option<Instant>,
+    /// Whether SIGTERM or SIGINT has arrived. After a hot upgrade, the shutdown begins without such a signal.
+    was_signalled: bool,
     failure: Option<ExitError>,
     restart_reason: Option<String>,
     /// Whether SIGUSR2 arrived during startup, before every core had reported `Started`. The upgrade then begins after
@@ -141,7 +143,7 @@ impl<C: Clone> MainThread<'_, C> {
             self.wait_for_abandoned_cores(is_exiting);
             return Ok(if is_exiting { outcome } else { Outcome::Restart });
         }
-        let unfinished = self.wait_for_cores(state.failure.as_ref(), state.ends_at.is_some());
+        let unfinished = self.wait_for_cores(state.failure.as_ref(), state.was_signalled);
         match (state.failure, unfinished.first()) {
             (Some(failure), _) => Err(failure),
             (None, Some(core)) if self.config.must_complete => {
@@ -189,13 +191,24 @@ impl<C: Clone> MainThread<'_, C> {
             }
             libc::SIGUSR2 if state.started < self.cores.len() => state.is_upgrade_deferred = true,
             libc::SIGUSR2 => self.start_upgrade(&mut state.upgrade),
-            _ if state.ends_at.is_some() => state.ends_at = state.ends_at.map(|at| self.end_sooner(at)),
+            _ => return self.handle_termination_signal(state),
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Handles SIGTERM or SIGINT. The first signal requests a graceful shutdown, and the second ends the process immediately.
+    fn handle_termination_signal(&self, state: &mut State) -> ControlFlow<()> {
+        if std::mem::replace(&mut state.was_signalled, true) {
+            std::process::exit(0);
+        }
+        match state.ends_at {
+            Some(at) => state.ends_at = Some(self.end_sooner(at)),
             // During recovery there is no work to finish, and recovery may take a long time, so abort it.
-            _ if self.give_up_start("the process received a termination signal") => {
+            None if self.give_up_start("the process received a termination signal") => {
                 state.ends_at = Some(Instant::now());
                 return ControlFlow::Break(());
             }
-            _ => state.ends_at = Some(self.stop_accepting(self.config.shutdown_timeout)),
+            None => state.ends_at = Some(self.stop_accepting(self.config.shutdown_timeout)),
         }
         ControlFlow::Continue(())
     }
@@ -313,12 +326,11 @@ impl<C: Clone> MainThread<'_, C> {
         clock::instant() + left.saturating_sub(self.grace() / 2)
     }
 
-    /// Handles a termination signal during a shutdown. If more than `shutdown_timeout` remains, the remaining time is
-    /// cut to `shutdown_timeout`. Otherwise the process exits immediately.
+    /// Limits the rest of a shutdown that a hot upgrade has begun to `shutdown_timeout`, and returns the new deadline.
     fn end_sooner(&self, ends_at: Instant) -> Instant {
         let sooner = self.end_within(self.config.shutdown_timeout);
         if ends_at <= sooner {
-            std::process::exit(0);
+            return ends_at;
         }
         let by = self.finish_by(sooner);
         self.command_all(|| CoreCommand::ShortenShutdown(by));
