@@ -61,7 +61,8 @@ fn name(arg: &Arg) -> String {
 
 /// Lists the argument's possible values with their descriptions.
 fn values(arg: &Arg) -> String {
-    let values = if arg.get_action().takes_values() { arg.get_possible_values() } else { Vec::new() };
+    let is_listed = arg.get_action().takes_values() && !arg.is_hide_possible_values_set();
+    let values = if is_listed { arg.get_possible_values() } else { Vec::new() };
     let each = values.iter().filter(|value| !value.is_hide_set()).map(|value| match value.get_help() {
         Some(help) => format!("{}: {help}", code(value.get_name())),
         None => code(value.get_name()),
