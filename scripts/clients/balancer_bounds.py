@@ -58,9 +58,9 @@ def static(*replicas):
     return options
 
 
-def at_once(balancer, count, path="/x"):
+def at_once(balancer, count, path="/x", answers=None):
     """So many requests at the same time: their statuses and headers."""
-    answers = []
+    answers = [] if answers is None else answers
 
     def ask():
         connection = http.client.HTTPConnection(*balancer.http, timeout=30)
@@ -88,18 +88,17 @@ def test_a_replica_never_has_more_in_flight_than_it_may_and_the_rest_wait():
 
 
 def test_who_waits_too_long_in_the_queue_is_told_when_to_come_again():
-    replica = Counted(wait=5)
+    replica = Counted(wait=30)
     with Balancer(*static(replica), "--replica-max", "2", "--queue-timeout", "300ms") as balancer:
         balancer.settled(1)
-        begun = time.monotonic()
         answers = []
-        asking = threading.Thread(target=lambda: answers.extend(at_once(balancer, 6)))
+        asking = threading.Thread(target=lambda: at_once(balancer, 6, answers=answers))
         asking.start()
-        time.sleep(1)
+        until(lambda: len(answers) >= 4, "four requests have left the queue")
         replica.gate.set()
         asking.join()
         refused = [each for each in answers if each[0] == 503]
-        assert len(refused) == 4 and time.monotonic() - begun < 5, [each[0] for each in answers]
+        assert len(refused) == 4 and len(answers) == 6, [each[0] for each in answers]
         status, headers, body = refused[0]
         assert headers["Retry-After"].isdigit(), headers
         assert json.loads(body)["status"] == "failure" and json.loads(body)["message"].startswith("<Error> "), body

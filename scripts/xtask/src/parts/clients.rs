@@ -22,6 +22,7 @@ const DHT: &str = "dht";
 const LONG: &[(&str, &str)] = &[
     ("balancer_", "balancer"),
     ("bench_", DHT),
+    ("dht_tls", DHT),
     ("documents", DHT),
     ("durable_", DHT),
     ("faas_", "faas"),
@@ -35,6 +36,7 @@ const LONG: &[(&str, &str)] = &[
     ("request_costs", DHT),
     ("scale_", DHT),
     ("scheduler_", "scheduler"),
+    ("sentinel_", DHT),
     ("shard_", DHT),
     ("waves_", "waves"),
 ];

@@ -31,7 +31,12 @@ fn tool(root: &Path) -> Result<String, String> {
         // Downloading takes seconds, whereas building takes minutes. If the download fails, the tool is built.
         let create =
             ["create", "--quiet", "--yes", "--channel", "conda-forge", "cargo-deny>=0.19", "--prefix"];
-        let _ = run(with(program("micromamba"), |command| command.args(create).arg(&prefix)));
+        let mut command = program("micromamba");
+        // The package cache is separate, because the client tests may be running micromamba too.
+        command.args(create).arg(&prefix).env("CONDA_PKGS_DIRS", root.join("target/tools/packages"));
+        if run(command).is_err() {
+            let _ = std::fs::remove_dir_all(&prefix);
+        }
     }
     if installed.exists() {
         return Ok(installed.display().to_string());
