@@ -85,7 +85,7 @@ def test_a_long_command_causes_no_election(cluster):
 
 
 if __name__ == "__main__":
-    # With one core, the long command runs on the core that sends the heartbeats.
+    # `--cores 0` gives each node a single core, on CPU 0, so the long command blocks the core that sends heartbeats.
     with Cluster(sys.argv[1], "--checksum-interval", "300ms", "--cores", "0") as three:
         three.form()
         for test in (test_a_long_command_causes_no_election, test_a_changed_value_raises_an_alarm_for_its_node_alone):

@@ -37,7 +37,7 @@ impl User {
         if std::fs::hard_link(program, &own).is_err() {
             std::fs::copy(program, &own).expect("a copy");
         }
-        chown(folder.path(), id, id).expect("the owner changes only under root");
+        chown(folder.path(), id, id).expect("cannot give the directory to the test user");
         Self { id, folder, program: own }
     }
 

@@ -34,12 +34,12 @@ pub(super) fn measure(root: &Path, options: &Options) -> Result<Results, String>
         name: "driver".to_owned(),
         title: "Ways to use io_uring".to_owned(),
         method: format!(
-            "A closed-loop client loads a server that counts requests and replies to each with the same 39 bytes. Each \
-             cell has the requests per CPU-second of the server thread, relative to the reactor's variant in the same \
-             round: the median (lowest to highest) of {} rounds of {} ms. Each variant is named by how it differs from the \
-             reactor's, which uses multishot receives into 1,024 provided buffers of 16 KiB, one send system call per \
-             connection after all available completions, and SINGLE_ISSUER with DEFER_TASKRUN. Server on core {first}, \
-             load on core {last}.",
+            "A closed-loop client loads a server that counts requests and replies to each with the same 39 bytes. The baseline is the \
+             reactor's variant. It uses multishot receives into 1,024 provided buffers of 16 KiB, and SINGLE_ISSUER with DEFER_TASKRUN. \
+             It handles all available completions, and then makes one send system call per connection. Each other variant is named after \
+             its difference from the baseline. Throughput is measured in requests per CPU-second of the server thread, and divided by \
+             the baseline's throughput in the same round. Each cell shows the median of these ratios over {} rounds of {} ms, with their \
+             range in parentheses. Server on core {first}, load on core {last}.",
             options.rounds, options.milliseconds
         ),
         table: Table { columns: vec!["variant", "50", "50 × 16", "1,000", "9,000"], rows: rows(&lines) },

@@ -61,8 +61,8 @@ pub(crate) struct Step {
     pub(crate) events: Vec<Event>,
     /// Operations in each second of the measurement, if known.
     pub(crate) timeline: Vec<f64>,
-    /// The time at which the timeline begins, in seconds since the measurement began. The timeline starts at a whole second of
-    /// the load, so after a warm-up of 1.25 s, for example, this is 0.75.
+    /// The time at which the timeline begins, in seconds since the measurement began. The timeline uses whole seconds, counted from the
+    /// start of the warm-up. For example, after a warm-up of 1.25 s, the next whole second begins 0.75 s into the measurement.
     #[serde(default)]
     pub(crate) timeline_start: f64,
     /// The longest response time in each second of the timeline.

@@ -35,7 +35,7 @@ pub(super) const CLIENT: &[&str] = &[
     "UNPAUSE",
     "    Stop the current client pause, resuming traffic.",
     "PAUSE <timeout> [WRITE|ALL]",
-    "    Suspend all, or just write, clients for <timeout> milliseconds.",
+    "    Suspend clients for <timeout> milliseconds. With WRITE, only writes are suspended.",
     "REPLY (ON|OFF|SKIP)",
     "    Control the replies sent to the current connection.",
     "SETNAME <name>",
@@ -202,7 +202,7 @@ pub(super) const CLUSTER: &[&str] = &[
     "    Return information about slot range mappings and the nodes associated with them.",
     "SLOTS",
     "    Return information about slots range mappings. Each range is made of:",
-    "    start, end, master and replicas IP addresses, ports and ids",
+    "    first slot, last slot, then the IP address, port and ID of the master and of each replica",
     "HELP",
     "    Prints this help.",
 ];

@@ -79,8 +79,8 @@ impl ShardMap {
     pub(crate) fn begin_operation(&mut self, goal: Goal, rate: u64, mut moves: Vec<Move>) -> u64 {
         assert!(self.operation.is_none(), "only one operation runs at a time");
         let id = self.epoch + 1;
-        // Moves are numbered from the operation's epoch. The epoch grows whenever a move ends, so the moves of the next operation get
-        // higher numbers than any move that has run.
+        // The moves get the numbers `id`, `id + 1`, and so on. Each move that ends increments the epoch, so the next operation's `id` is
+        // higher than the number of any move that has run.
         for (order, number) in moves.iter_mut().zip(id..) {
             order.id = number;
             self.shard_mut(order.target).usage = Usage::Active;

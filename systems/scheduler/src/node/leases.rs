@@ -57,7 +57,8 @@ impl Node {
         }
     }
 
-    /// If this node may grant leases, returns how long ago it was last certain to be the only leader.
+    /// Returns the time since a majority last confirmed this leader's term. While no confirmation is needed, the term counts as confirmed.
+    /// Returns `None` if this node may not grant leases.
     pub(super) fn unconfirmed_for(&mut self, now: Instant) -> Option<Duration> {
         if !self.needs_confirmation() {
             self.leader.as_mut()?.confirmations.unneeded_at = Some(now);

@@ -123,6 +123,7 @@ impl Node {
             Effect::Leads { term: _ } => {
                 let rng = Seed::new(self.rng.next_u64()).stream("leader");
                 self.leader = Some(Leader::new(self.me.node.0, cx.now(), rng));
+                // This message means that the node has become the leader. Its wording is part of the scheduler's interface.
                 self.log("Is master container");
                 self.proposals.send_all_again();
                 self.send_heartbeat(cx);

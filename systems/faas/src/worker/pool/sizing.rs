@@ -15,8 +15,8 @@ const SPARE_MAX: usize = 8;
 /// A surplus process is stopped after it has been idle for this long.
 const IDLE_MAX: Duration = Duration::from_secs(2);
 
-/// Blocked tasks free at most `BLOCKED_MAX` places, so further blocked tasks can come to occupy all places. If no task then ends for this
-/// long, the worker fails the most recently started blocked task to free a place.
+/// Once `BLOCKED_MAX` tasks are blocked, any further task that blocks keeps its place. If such tasks occupy all places and no task ends for
+/// this long, the worker fails the most recently started blocked task to free a place.
 const DEADLOCK_AFTER: Duration = Duration::from_secs(30);
 
 impl SlotPool {

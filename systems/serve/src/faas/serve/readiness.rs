@@ -1,4 +1,4 @@
-//! Prints the READY line, for which scripts wait at startup, when the last of several threads is ready.
+//! Prints the READY line once several threads have all reported that they are ready. Scripts wait for this line at startup.
 //!
 //! With a shared store (Redis, Valkey or dht), the line is not printed until each core has tried to connect to the store. Otherwise, a
 //! script's first request could get status 503 from a healthy service.

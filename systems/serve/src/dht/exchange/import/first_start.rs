@@ -57,7 +57,7 @@ impl<'a> RedisFiles<'a> {
         let data =
             self.data.or(temporary.as_ref().map(TempDir::path)).expect("there is one of the two directories");
         let Some(snapshot) = FirstSnapshot::begin(data, node, "dht", dht::LOG_VERSION)? else {
-            self.warn("only the first start loads it, and the directory has data of dht");
+            self.warn("dht has already run with this data directory");
             return Ok(None);
         };
         let shown = path.display();
