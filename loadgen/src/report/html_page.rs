@@ -27,7 +27,7 @@ fn page(folder: &Path) -> Result<String, String> {
     let title;
     if let Ok(text) = fs::read_to_string(folder.join("sweep.json")) {
         let curve: Curve = serde_json::from_str(&text).map_err(|error| format!("sweep.json: {error}"))?;
-        title = format!("Response times in a sweep over {}", curve.over);
+        title = format!("Response times by {}", curve.over);
         sweep(&curve, &mut body);
     } else {
         let run: Value =

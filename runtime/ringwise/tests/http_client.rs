@@ -238,7 +238,7 @@ fn responses_are_framed_and_only_clean_connections_are_reused() {
     check(Get, "fine\n\n", stay, "not HTTP", 2);
     check(Get, "101 Switch\n\n", stay, "not HTTP", 2);
     check(Get, &"100 Continue\n\nHTTP/1.1 ".repeat(17), stay, "too many 1xx", 2);
-    check(Get, &format!("200 OK\nX: {}", "x".repeat(70_000)), stay, "head is too long", 2);
+    check(Get, &format!("200 OK\nX: {}", "x".repeat(70_000)), stay, "headers are too long", 2);
 }
 
 #[test]

@@ -47,7 +47,7 @@ const showOperation = (kit, operation) => {
     `${kit.whole(operation.keys_done)} keys`,
     kit.bytes(operation.bytes_done),
   ];
-  if (operation.move) parts.push(`now from ${operation.move.source} to ${operation.move.target}`);
+  if (operation.move) parts.push(`current move: shard ${operation.move.source} to shard ${operation.move.target}`);
   kit.say("operation-summary", parts.join(" · "));
   const fraction = operation.slots === 0 ? 1 : operation.slots_done / operation.slots;
   document.getElementById("operation-progress")?.setAttribute("value", String(fraction));

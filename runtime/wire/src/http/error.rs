@@ -70,9 +70,9 @@ faults! {
     /// NUL or another control byte in a field's value.
     ValueByte => 400, 9110, "5.5", "a header value contains a control byte";
     /// The head is longer than `head_max`.
-    HeadTooLong => 431, 6585, "5", "the head is too long";
+    HeadTooLong => 431, 6585, "5", "the headers are too long";
     /// More fields than `fields_max`.
-    TooManyFields => 431, 6585, "5", "the head has too many headers";
+    TooManyFields => 431, 6585, "5", "there are too many headers";
     /// An HTTP/1.1 request has no Host header.
     HostMissing => 400, 9112, "3.2", "the Host header is missing";
     /// More than one Host.

@@ -116,7 +116,7 @@ impl Proxy {
         if wait_ns == 0 {
             self.place(conn, cx);
         } else {
-            self.send_retry_later(conn, 429, "The rate limit is exceeded", Duration::from_nanos(wait_ns), cx);
+            self.send_retry_later(conn, 429, "Rate limit exceeded", Duration::from_nanos(wait_ns), cx);
         }
     }
 }

@@ -33,7 +33,7 @@ impl Rules {
             _ if maintenance.is_some() => "We are working on this site. Please come back later.",
             404 => "There is no site at this address. Please check its spelling.",
             429 => "You have sent too many requests. Please wait a moment and try again.",
-            431 => "Your browser sent too much data. Deleting the cookies of this site may help.",
+            431 => "Your browser sent too much data. Clearing your cookies for this site may help.",
             500.. => "The site cannot respond at the moment. Please try again shortly.",
             _ => "The request could not be processed.",
         };

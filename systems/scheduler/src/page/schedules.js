@@ -11,12 +11,12 @@ const NEXT_FORMAT = new Intl.DateTimeFormat([], { dateStyle: "short", timeStyle:
 
 function next_time(/** @type {Schedule} */ { paused, next_ms }) {
   if (paused) return kit.element("b", { class: "warn" }, "paused");
-  return next_ms ? `next ${NEXT_FORMAT.format(next_ms)}` : "no next time";
+  return next_ms ? `next ${NEXT_FORMAT.format(next_ms)}` : "no upcoming run";
 }
 
 function last_outcome(/** @type {Schedule} */ { last_run, last_state }) {
   if (last_run && last_state) return link(last_state, opening(last_run), `state ${last_state}`);
-  return kit.element("small", {}, "no run");
+  return kit.element("small", {}, "no runs");
 }
 
 function row(/** @type {Schedule} */ schedule) {

@@ -73,7 +73,7 @@ export function show_problem(/** @type {unknown} */ problem) {
 export async function request(path, options) {
   // A relative URL would inherit credentials from the page's URL, which `fetch` refuses.
   const response = await fetch(new URL(path, location.origin), { redirect: "manual", ...options }).catch(() => {
-    throw new Error("The server does not answer.");
+    throw new Error("The server is not responding.");
   });
   const body = await response.json().catch(() => ({}));
   if (response.status >= 400) throw new Error(body.error ?? `The server responded with status ${response.status}.`);

@@ -57,7 +57,7 @@ pub(super) fn page(findings: &Findings, curves: &[Curve<'_>], flames: &[Flame]) 
         text += &panel("Flame graphs", &flames.iter().map(flame).collect::<String>());
     }
     if let Some(kinds) = tables::kinds(findings) {
-        text += &panel("By kind of operation", &table(&kinds));
+        text += &panel("Results by operation", &table(&kinds));
     }
     let advice = findings
         .machines

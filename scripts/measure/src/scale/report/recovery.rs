@@ -162,16 +162,16 @@ pub(super) fn summary(step: &Step) -> Vec<String> {
 pub(super) fn error_notes(step: &Step) -> Vec<String> {
     let note = |(kind, count): (&str, u64)| {
         let meaning = match (kind, &step.first_refusal) {
-            ("dial_refused", _) => " Nothing listened on the node's port.",
+            ("dial_refused", _) => " No process was listening on the node's port.",
             ("dial_timeout" | "dial_failed", _) => " The node's machine was unreachable.",
             ("reset" | "closed" | "broken" | "lost", _) => {
                 " A connection ended, so its requests may or may not have been executed."
             }
             ("timeout", _) => {
-                " No reply arrived in time. Without a `rate`, the whole load waits for a silent node."
+                " No reply arrived in time. Without a `rate`, an unresponsive node blocks all load."
             }
             ("missing", _) => {
-                " A key that had been written was gone, as after the restart of a node without `--data`."
+                " A written key was missing. This can happen when a node restarts without `--data`."
             }
             ("unsent", _) => " Requests were still waiting for a connection at the end.",
             ("refused", Some(message)) => &format!(" The first error reply was \"{message}\"."),

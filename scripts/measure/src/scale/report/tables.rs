@@ -145,7 +145,7 @@ pub(super) fn law(curve: &Curve<'_>) -> Vec<String> {
     let Some(fit) = curve.fit() else {
         let count = curve.points(true).len();
         return vec![format!(
-            "{with}Fitting a curve needs three valid steps that differ in {over}; this run has {count}."
+            "{with}Fitting a curve needs three valid steps with different numbers of {over}; this run has {count}."
         )];
     };
     let error = fit.error().map_or_else(

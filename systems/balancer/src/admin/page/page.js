@@ -90,7 +90,7 @@ function show_replicas(all) {
     }
     const { cells } = rows.get(each.hostname);
     const is_failing = each.failed_starts > 0 && !is_static;
-    kit.say(cells[1], is_failing ? "fails to start" : each.state);
+    kit.say(cells[1], is_failing ? "failed to start" : each.state);
     cells[1].className = is_failing ? "bad" : KINDS[each.state] || "";
     cells[1].title = each.trouble || "";
     kit.say(cells[2], `${each.since_s} s`);
@@ -214,10 +214,10 @@ function show(data, app) {
   const healthy = all.filter((each) => each.state === "healthy").length;
   kit.say("algorithm", `Algorithm: ${data.ring}. Hash key: ${data.key}.`);
   kit.say("rate", kit.number(rate(name, traffic.requests, at_ms)));
-  kit.say("rate-more", `${kit.whole(traffic.requests)} since the start`);
+  kit.say("rate-more", `${kit.whole(traffic.requests)} since startup`);
   kit.say("p50", latency(traffic.p50_us));
   kit.say("p99", latency(traffic.p99_us));
-  kit.say("p99-more", app ? "over the last few seconds" : `${latency(data.p99_ever_us)} since the start`);
+  kit.say("p99-more", app ? "over the last few seconds" : `${latency(data.p99_ever_us)} since startup`);
   kit.say("clients", kit.whole(data.clients));
   kit.say("clients-more", `${kit.whole(data.waiting)} waiting for a replica`);
   kit.say("failed", kit.whole(data.failed));
@@ -258,7 +258,7 @@ function show_all({ apps, app, data, output, certificates, held_back }) {
   show_problems([
     ...replica_problems(data.replicas),
     ...(app?.last_failure ? [`${app.name}: ${app.last_failure}`] : []),
-    ...(!app && data.maintenance ? ["The maintenance mode is on."] : []),
+    ...(!app && data.maintenance ? ["Maintenance mode is on."] : []),
     ...overview.certificate_problems(certificates),
     ...held_back.map((each) => `Not in effect: ${each}.`),
   ]);

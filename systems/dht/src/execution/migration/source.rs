@@ -234,7 +234,7 @@ impl Source {
         } else if step.is_disk_full() {
             self.obstacle = Some("the disks of the source are full: free some space");
         } else if !step.has_link(order.target) {
-            self.obstacle = Some("the source cannot reach a leader of the target");
+            self.obstacle = Some("the source shard cannot reach the target shard's leader");
         } else if step.has_reached(self.retry_at) {
             self.begin_transfer(order, &remaining, step);
         }

@@ -101,7 +101,7 @@ async function refresh() {
     const [missing] = await Promise.all([refresh_workers(), refresh_tasks(), refresh_summary(), refresh_functions(), refresh_groups()]);
     show_message("trouble", missing);
   } catch (error) {
-    show_message("trouble", error instanceof TypeError ? "The service does not respond." : error);
+    show_message("trouble", error instanceof TypeError ? "The service is not responding." : error);
   }
 }
 

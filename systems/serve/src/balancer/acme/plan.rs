@@ -123,7 +123,7 @@ fn obstacle(host: &str, is_public_authority: bool) -> Option<&'static str> {
     if host.starts_with('*') {
         Some("a wildcard certificate requires a DNS challenge, which the balancer does not support")
     } else if host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok() {
-        Some("the balancer orders no certificates for IP addresses")
+        Some("the balancer does not request certificates for IP addresses")
     } else if !host.split('.').all(is_label) {
         Some("a name in a certificate may contain only letters, digits, hyphens and dots")
     } else if is_private && is_public_authority {
