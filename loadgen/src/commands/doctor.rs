@@ -24,7 +24,7 @@ pub(super) fn doctor(args: &DoctorArgs) -> u8 {
     let mut findings = examine(&needs(args.connections, default_cores().len()));
     findings.extend([ports(args.connections, sources, args.targets), backlog(), governor(), steal()]);
     for Finding { name, ok, found, mend: fix } in &findings {
-        let mark = if *ok { "ok   " } else { "short" };
+        let mark = if *ok { "ok   " } else { "check" };
         println!("{mark} {name}: {found}");
         if let Some(fix) = fix {
             println!("      {fix}");

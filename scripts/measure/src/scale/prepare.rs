@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn advice_omits_passed_checks() {
         let output_text =
-            "ok    cores: 2\nshort steal: 1.6 %\n      measure elsewhere\nok    ports: enough\n";
-        assert_eq!(advice(output_text), ["short steal: 1.6 %: measure elsewhere"]);
+            "ok    cores: 2\ncheck steal: 1.6 %\n      measure elsewhere\nok    ports: enough\n";
+        assert_eq!(advice(output_text), ["check steal: 1.6 %: measure elsewhere"]);
     }
 }
