@@ -300,6 +300,19 @@ def test_an_export_is_input_for_redis_cli():
                 assert b"errors: 0" in done.stdout and contents(target) == contents(source), done
 
 
+def test_an_export_fails_if_an_expiry_needs_the_clock_and_time_is_denied():
+    # Without PEXPIRETIME, the server looks like Redis 6.
+    with Redis(**{"rename-command PEXPIRETIME": "hidden"}) as server, connect(server) as wire:
+        ask_all(wire, [["SET", "lasting", 1], ["ACL", "SETUSER", "default", "-time"]])
+        assert dht("export", place(server))[0] == 0
+        ask_all(wire, [["SET", "expiring", 1, "EX", 1000]])
+        status, _, messages = dht("export", place(server))
+        assert status != 0 and "TIME failed: NOPERM" in messages, messages
+        ask_all(wire, [["ACL", "SETUSER", "default", "+time"]])
+        status, export, messages = dht("export", place(server))
+        assert status == 0 and b"expiring" in export, messages
+
+
 def test_redis_is_reached_by_its_unix_socket_and_requires_its_password():
     with tempfile.TemporaryDirectory() as directory:
         socket = os.path.join(directory, "redis.sock")

@@ -45,9 +45,9 @@ impl Source {
 
     /// Returns the expiry in milliseconds since 1970, or `NEVER` or `GONE`.
     pub(super) fn receive_expiry(&mut self) -> Result<Replied<i64>, ExitError> {
-        let now = if self.has_expiretime { 0 } else { self.server.receive(time)? };
+        let now = if self.has_expiretime { Ok(0) } else { self.server.receive(time)? };
         self.server.receive(|reply| match reply {
-            Reply::Integer(millis @ 0..) => Ok(now + millis),
+            Reply::Integer(millis @ 0..) => Ok(now.clone()? + millis),
             Reply::Integer(other) => Ok(other),
             other => Err(describe(other)),
         })
@@ -66,15 +66,12 @@ fn is_same_expiry(before: i64, after: i64, apart_max: u64) -> bool {
     }
 }
 
-/// Converts the reply of TIME into milliseconds. Returns 0 for an unexpected reply.
-pub(super) fn time(reply: Reply<'_>) -> i64 {
-    let Reply::Array(parts) = reply else { return 0 };
-    let mut parts = parts.iter().map(|part| match part {
-        Reply::Bulk(digits) => str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok()),
-        _ => None,
-    });
-    let mut part = || parts.next().flatten().unwrap_or(0);
-    part() * 1000 + part() / 1000
+/// Converts the reply of TIME into milliseconds since 1970.
+pub(super) fn time(reply: Reply<'_>) -> Replied<i64> {
+    let parts = strings(reply).map_err(|error| format!("TIME failed: {error}"))?;
+    let number = |index: usize| str::from_utf8(parts.get(index)?).ok()?.parse::<u32>().ok().map(i64::from);
+    let (seconds, micros) = number(0).zip(number(1)).ok_or_else(|| describe(reply))?;
+    Ok(seconds * 1000 + micros / 1000)
 }
 
 pub(super) fn string(reply: Reply<'_>) -> Replied<Option<Vec<u8>>> {

@@ -87,8 +87,9 @@ impl StreamReader {
             });
         }
         // XPENDING reports the idle time of each entry. Subtracting that from the server's clock gives the time of the delivery.
-        let now_ms = server.receive(time)? as u64;
+        let now_ms = server.receive(time)?;
         server.receive(|reply| {
+            let now_ms = now_ms.clone()? as u64;
             parse_pending(reply, |idle_ms| now_ms.saturating_sub(idle_ms)).map(StreamPage::Pending)
         })
     }
