@@ -41,8 +41,11 @@ pub(super) enum Source {
 enum Encoding {
     Resp,
     Frame,
-    /// A sequence of arguments, each stored as its full length, the number of copied bytes, and those bytes.
-    Words,
+    /// A sequence of arguments, each stored as its full length, the number of copied bytes, and those bytes. `total` includes the
+    /// arguments that were not copied.
+    Words {
+        total: u32,
+    },
 }
 
 /// The request with the highest weight in the current event.
@@ -56,7 +59,7 @@ pub(crate) struct SlowRequest {
 
 impl SlowRequest {
     pub(super) fn new() -> Self {
-        Self { weight: 0, source: None, encoding: Encoding::Words, bytes: Vec::with_capacity(COPY_MAX) }
+        Self { weight: 0, source: None, encoding: Encoding::Resp, bytes: Vec::with_capacity(COPY_MAX) }
     }
 
     /// Starts an event that reads a connection's input.
@@ -82,7 +85,7 @@ impl SlowRequest {
     pub(super) fn weigh_work(&mut self, command: &str, arguments: &[&[u8]], from: CoreId, weight: usize) {
         // If all requests are short, the first one is shown.
         if self.source.is_none() || weight > self.weight.max(COPY_MAX) {
-            self.replace(Source::Core(from), Encoding::Words, weight);
+            self.replace(Source::Core(from), Encoding::Words { total: 1 + arguments.len() as u32 }, weight);
             self.word(command.as_bytes());
             arguments.iter().take(WORDS_MAX).for_each(|argument| self.word(argument));
         }
@@ -135,7 +138,7 @@ fn words(encoding: Encoding, bytes: &[u8]) -> Vec<Vec<u8>> {
     let (mut words, total) = match encoding {
         Encoding::Resp => resp_words(bytes),
         Encoding::Frame => frame_words(bytes),
-        Encoding::Words => copied_words(bytes),
+        Encoding::Words { total } => (copied_words(bytes), total as usize),
     };
     let more = total.saturating_sub(if total > WORDS_MAX { WORDS_MAX - 1 } else { words.len() });
     if more > 0 {
@@ -201,7 +204,7 @@ fn frame_words(bytes: &[u8]) -> (Vec<Vec<u8>>, usize) {
     (words, total)
 }
 
-fn copied_words(mut bytes: &[u8]) -> (Vec<Vec<u8>>, usize) {
+fn copied_words(mut bytes: &[u8]) -> Vec<Vec<u8>> {
     let mut words = Vec::new();
     while let Some((length, rest)) = bytes.split_first_chunk::<8>() {
         let Some((copied, rest)) = rest.split_first() else { break };
@@ -209,8 +212,7 @@ fn copied_words(mut bytes: &[u8]) -> (Vec<Vec<u8>>, usize) {
         words.push(shown(word, u64::from_le_bytes(*length) as usize));
         bytes = rest;
     }
-    let total = words.len();
-    (words, total)
+    words
 }
 
 #[cfg(test)]
@@ -228,6 +230,9 @@ mod tests {
             let mut bytes = Vec::new();
             wire::resp::write_request(&mut bytes, request);
             assert_eq!(text(words(Encoding::Resp, &bytes)), expected);
+            let mut forwarded = SlowRequest::new();
+            forwarded.weigh_work(expected[0], &request[1..], CoreId(0), bytes.len());
+            assert_eq!(text(forwarded.words()), expected);
         }
         check(&[b"SET", b"k", b"v"], &["SET", "k", "v"]);
         let long = "x".repeat(200);
@@ -258,7 +263,8 @@ mod tests {
         let mut request = SlowRequest::new();
         request.weigh_work("set", &[b"key", &[b'v'; 200]], CoreId(0), 204);
         let copied = request.bytes.clone();
-        for (encoding, bytes) in [(Encoding::Resp, resp), (Encoding::Frame, frame), (Encoding::Words, copied)]
+        for (encoding, bytes) in
+            [(Encoding::Resp, resp), (Encoding::Frame, frame), (request.encoding, copied)]
         {
             let total = words(encoding, &bytes);
             for cut in 0..bytes.len() {
