@@ -61,20 +61,17 @@ impl Store {
             }
             SnapshotStage::Writing(began_at, left) => {
                 let began_at = *began_at;
-                let mut step = Vec::new();
-                while step.len() < STEP_MAX && cx.snapshot_bytes_free() > 0 {
-                    let Some(id) = left.pop_front() else { break };
-                    step.push(id);
-                }
-                let is_whole = left.is_empty();
-                for id in step {
+                let mut left = core::mem::take(left);
+                for _ in 0..STEP_MAX {
+                    let Some(id) = left.pop_front_if(|_| cx.snapshot_bytes_free() > 0) else { break };
                     self.write_task(id, cx);
                 }
-                if is_whole && self.continue_data_snapshot(cx) {
+                if left.is_empty() && self.continue_data_snapshot(cx) {
                     cx.commit_snapshot(began_at);
                     self.snapshot.stage = SnapshotStage::Written;
                     return None;
                 }
+                self.snapshot.stage = SnapshotStage::Writing(began_at, left);
                 Some(if cx.snapshot_bytes_free() > 0 { cx.now() } else { cx.now() + PAUSE })
             }
         }

@@ -305,3 +305,21 @@ fn snapshot_keeps_links_causes_and_settings() {
     assert_eq!(played.ask("GET", "/groups/g", Value::Null).1["task_ids"], json!([id(2), id(3)]));
     assert_eq!(played.ask("GET", "/functions", Value::Null).1["functions"][0]["concurrency"], 1);
 }
+
+/// Each waiting task fills the write buffer of the simulated disk, so the snapshot must pause for 5 ms after each task.
+#[test]
+fn snapshot_waits_for_the_disk_between_tasks() {
+    let mut played = Played::new(1, 1, Limits::default());
+    let f = played.register_limited(1);
+    for _ in 0..900 {
+        played.call(&f, json!({"payload": "!".repeat(2048)}));
+    }
+    for _ in 0..16 {
+        let task = played.call(&f, json!({"payload": "!".repeat(4 << 20)}));
+        played.ask("DELETE", &format!("/task/{task}"), Value::Null);
+    }
+    played.simulation.run_for(2 * SECOND);
+    assert_eq!(played.simulation.counts().of("on_stored saved"), 0, "the snapshot has not waited");
+    played.simulation.run_for(60 * SECOND);
+    assert_eq!(played.simulation.counts().of("on_stored saved"), 1);
+}
