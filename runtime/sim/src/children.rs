@@ -120,6 +120,10 @@ pub(crate) struct Child {
     pub(crate) started: machine::Instant,
     pub(crate) running: bool,
     pub(crate) stopped: bool,
+    /// Signals that have arrived while the child was stopped. As on Linux, each signal is pending at most once.
+    pub(crate) pending_signals: Vec<Signal>,
+    /// The number of a timer that has expired while the child was stopped.
+    pub(crate) pending_wake: Option<u64>,
     pub(crate) has_lost_lease: bool,
     pub(crate) wakes: u64,
     pub(crate) fate: Fate,

@@ -180,8 +180,10 @@ impl<S: Service> Simulation<S> {
     }
 
     pub(super) fn child_wakes(&mut self, node: NodeId, child: ChildId, number: u64) {
-        if self.node(node).children.get(&child).is_some_and(|found| found.wakes == number) {
-            self.act(node, child, |process, stage| process.on_wake(stage));
+        match self.node_mut(node).children.get_mut(&child).filter(|found| found.wakes == number) {
+            Some(found) if found.stopped => found.pending_wake = Some(number),
+            Some(_) => self.act(node, child, |process, stage| process.on_wake(stage)),
+            None => {}
         }
     }
 
@@ -235,16 +237,28 @@ impl<S: Service> Simulation<S> {
         match signal {
             Signal::Kill => self.schedule_death(node, child, Fate::Killed(9)),
             Signal::Stop => found.stopped = true,
-            Signal::Continue => {
-                found.stopped = false;
-                for (kind, wire) in found.pipes.clone() {
-                    if kind == PipeKind::Input {
-                        self.child_receives(node, child, wire, 1);
-                    }
-                }
-                self.act(node, child, |process, stage| process.on_room(stage));
-            }
+            Signal::Continue => self.continue_child(node, child),
+            _ if found.pending_signals.contains(&signal) => {}
+            _ if found.stopped => found.pending_signals.push(signal),
             _ => self.act(node, child, |process, stage| process.on_signal(signal, stage)),
         }
+    }
+
+    /// Resumes a child, and delivers the events that it has missed while it was stopped.
+    fn continue_child(&mut self, node: NodeId, child: ChildId) {
+        let Some(found) = self.node_mut(node).children.get_mut(&child) else { return };
+        found.stopped = false;
+        let pipes = found.pipes.clone();
+        let wake = found.pending_wake.take();
+        for signal in core::mem::take(&mut found.pending_signals) {
+            self.signal(node, child, signal);
+        }
+        if let Some(number) = wake {
+            self.child_wakes(node, child, number);
+        }
+        for (_, wire) in pipes.into_iter().filter(|(kind, _)| *kind == PipeKind::Input) {
+            self.child_receives(node, child, wire, 1);
+        }
+        self.act(node, child, |process, stage| process.on_room(stage));
     }
 }
