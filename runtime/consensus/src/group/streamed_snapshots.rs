@@ -72,6 +72,8 @@ impl Group {
     ///
     /// After storing the record, pass no messages or timer events to the group until you have called
     /// [`restore_streamed`](Self::restore_streamed).
+    ///
+    /// The group must come from [`resume`](Self::resume). The record omits the identity that other constructors can give a node.
     #[must_use]
     pub fn restoration(&self, SnapshotPosition(meta): &SnapshotPosition) -> Option<Vec<u8>> {
         let node = self.running_node()?;
