@@ -17,8 +17,13 @@ BOTH = [("--balancer", "none"), ("--balancer", "none", "--processes")]
 
 def each(check):
     for options in BOTH:
-        with Waves(*options) as net:
+        with Waves(*options, "--edge-timeout", "10s") as net:
             check(net)
+
+
+def test_processes_listen_below_the_ephemeral_ports():
+    with Waves("--processes") as net:
+        assert len(set(net.ports)) == 8 and max(net.ports) < 32768, net.ports
 
 
 def test_a_unit_says_what_it_is_and_takes_tasks():

@@ -2,6 +2,7 @@
 //! address that other machines can reach requires authentication or `--insecure-open`. The TLS options and the limit on connections per
 //! client address likewise apply to every port for clients.
 
+use crate::free_ports::{self, LASTING};
 use crate::logs::{self, Level};
 use crate::options::Common;
 use crate::tls_options::{self, AcceptOptions};
@@ -222,6 +223,25 @@ impl Ports {
         let bind =
             |core: usize| self.bind("--listen", name, (listen, port(core).ok_or_else(none)?).into(), guard);
         (0..count).map(bind).collect()
+    }
+
+    /// Binds `count` free ports below the ephemeral range. The kernel does not assign these ports to other sockets, so they can be
+    /// released and bound again later.
+    ///
+    /// # Errors
+    /// Fails if too few ports are free, or if [`bind`](Self::bind) fails.
+    pub fn bind_lasting(
+        &self,
+        name: &str,
+        listen: IpAddr,
+        count: usize,
+        guard: Guard,
+    ) -> Result<Vec<SocketAddr>, ExitError> {
+        let mut free = free_ports::find(listen, LASTING);
+        let too_few = || ExitError::machine(format!("fewer than {count} of the ports {LASTING:?} are free"));
+        (0..count)
+            .map(|_| self.bind("--listen", name, (listen, free.next().ok_or_else(too_few)?).into(), guard))
+            .collect()
     }
 
     /// Returns the bound addresses for the reactor to listen on.

@@ -261,7 +261,11 @@ fn bind_unit_ports(
         let found: Result<Vec<_>, _> = network.units()[..count].iter().map(bind).collect();
         return Ok((network, found?));
     }
-    let found = ports.bind_each("unit", args.common.listen, 0, count, guard)?;
+    // A unit's port is unbound until the unit's process has started, and again while the unit is dead.
+    let found = match args.processes {
+        true => ports.bind_lasting("unit", args.common.listen, count, guard)?,
+        false => ports.bind_each("unit", args.common.listen, 0, count, guard)?,
+    };
     let mut units: Vec<UnitSpec> = network.units().to_vec();
     for (unit, at) in units.iter_mut().zip(&found) {
         unit.port = at.port();
