@@ -13,6 +13,9 @@ pub(super) fn check(root: &Path) -> Result<(), String> {
     let script = r#"git ls-files -z --cached --others --exclude-standard |
         tar --create --null --ignore-failed-read --files-from - | tar --extract --directory "$0""#;
     run(with(program("sh"), |command| command.args(["-c", script]).arg(&copy).current_dir(root)))?;
+    // The copy is inside the tree, so Cargo would combine both configurations. The doubled `rustflags` would make it compile every
+    // dependency again.
+    std::fs::remove_dir_all(copy.join(".cargo")).map_err(|error| format!("{}: {error}", copy.display()))?;
     crate::new_system::write(&copy, "tally")?;
     // Both trees share a target directory, so that only the new code and its users are compiled.
     let in_copy = |words: &[&str]| {
