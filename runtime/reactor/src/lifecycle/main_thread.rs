@@ -3,8 +3,7 @@
 //!
 //! The first termination signal starts a shutdown, and the second signal makes the process exit immediately. After a
 //! hot upgrade, the old process shuts down without a signal, and may be configured to take longer. If a termination
-//! signal arrives during that shutdown, the remaining time is cut to the normal shutdown timeout. If no more than that
-//! timeout remains, the process exits immediately.
+//! signal arrives during that shutdown, the remaining time is limited to the normal shutdown timeout.
 
 use super::commands::{CoreCommand, CoreReport};
 use super::fatal::{self, ExitError};
