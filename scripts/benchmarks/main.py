@@ -99,7 +99,10 @@ def busy_share() -> float:
 
 
 def objections(arguments: argparse.Namespace, rounds: int, busy: float) -> list[str]:
+    commit = provenance(arguments)["commit"]
     conditions = {
+        f"the commit of its programs is {commit}": commit == "unknown" or commit.endswith("(modified)"),
+        "options for loadgen have changed the loads": arguments.loadgen_options,
         f"other processes used {busy:.0%} of the CPUs": busy > BUSY_SHARE_MAX,
         f"it has fewer than {results.ROUNDS_MIN} rounds": rounds < results.ROUNDS_MIN,
         f"it ended after {rounds} of {arguments.rounds} rounds": rounds < arguments.rounds,
@@ -202,6 +205,8 @@ def measure(arguments: argparse.Namespace) -> int:
         if not run:
             return 1
         warnings = objections(arguments, turn + 1, statistics.median(shares))
+        if failures:
+            warnings.append("some of its rows failed")
         for result in run.values():
             result.objections = warnings
         results.save(run, path)

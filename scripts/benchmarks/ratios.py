@@ -104,10 +104,17 @@ def beside(samples: dict[str, list[Sample]], peer: str, unit: str) -> Figure:
     )
 
 
+def against_best(per_peer: list[Figure]) -> Figure:
+    """Returns the figure with the lowest ratio, with its interval extended down to the lowest bound of any peer.
+
+    A peer with noisy results may really be the best one, so a lead counts only if it holds against every peer.
+    """
+    best = min(per_peer, key=lambda figure: figure.ratio)
+    return best._replace(low=min(figure.low for figure in per_peer))
+
+
 def figures(samples: dict[str, list[Sample]]) -> dict[str, Figure]:
     """For each unit, returns the figure that compares our program with the peer that is best in that unit."""
     ours, *peers = samples
     units = [unit for unit in samples[ours][0] if unit != INVALID]
-    return {
-        unit: min((beside(samples, peer, unit) for peer in peers), key=lambda figure: figure.ratio) for unit in units
-    }
+    return {unit: against_best([beside(samples, peer, unit) for peer in peers]) for unit in units}

@@ -110,7 +110,7 @@ SETUPS = [
         Row("dht-replicated-set", "SET", partial(replicated_writes, depth=1), "valkey-benchmark"),
         Row("dht-replicated-set16", "SET, depth 16", partial(replicated_writes, depth=16), "valkey-benchmark"),
         # This row must be the last of its set-up, because it replaces the leader.
-        Row("dht-failover", "outage after kill -9 of the leader", loads.failover, has_profile=False),
+        Row("dht-failover", "failover (Sentinel waits 1 s)", loads.failover, has_profile=False),
     ]),
     Setup("all cores", STORES, store, [Row("dht-memory", "memory per key", loads.memory, has_profile=False)]),
     Setup("all cores", STORES, store, [
@@ -126,11 +126,11 @@ SETUPS = [
               partial(throughput, options="--reconnect", has_tls=True, length=3)),
     ]),
     Setup("with its log", ["faas", "Celery"], task_service, tools="Redis", rows=[
-        Row("faas-batch", "tasks in a batch", tasks, "Celery"),
+        Row("faas-batch", "a batch (Celery sends tasks singly)", tasks, "Celery"),
         Row("faas-single", "median latency of a single task", partial(tasks, mode="single"), "Celery"),
     ]),
     Setup("on Redis", ["faas", "Celery"], partial(task_service, shares_store=True), tools="Redis", rows=[
-        Extra("faas-redis-batch", "tasks in a batch", tasks, "Celery"),
+        Extra("faas-redis-batch", "a batch (Celery sends tasks singly)", tasks, "Celery"),
     ]),
 ]  # fmt: skip
 NAMES = [row.name for setup in SETUPS for row in setup.rows]

@@ -126,6 +126,9 @@ def outages(servers: Cluster | Valkey, fault: Callable, rounds: int, loadgen: st
                 time.sleep(LINGER_SECONDS)
                 periods.append((start, time.time()))
         servers.settle()
+    _, last_end = periods[-1]
+    for outage in report["outages"]:
+        assert outage["recovered"] or outage["start_unix"] >= last_end, f"writes never resumed after a fault: {outage}"
     gaps = [(outage["start_unix"], outage["seconds"]) for outage in report["outages"]]
     times = sorted(
         max((length for at, length in gaps if at < end and at + length > start), default=GAP_SECONDS_MIN)

@@ -52,7 +52,8 @@ def test_rows_are_measured_and_saved():
     bench("--programs", Path(sys.argv[1]).parent, "--save", saved, *options.split(), *amount.split())
     units = {name: list(row.figures) for name, row in results.load(saved).items()}
     assert units == {name: [ratios.PER_CPU_SECOND, ratios.PER_SECOND] for name in names}
-    assert "fewer than 3 rounds" in bench("--record", saved, status=2)
+    refusal = bench("--record", saved, status=2)
+    assert all(text in refusal for text in ["fewer than 3 rounds", "is unknown", "options for loadgen"]), refusal
 
 
 def test_idle_server_is_suspended_or_reported():
@@ -101,6 +102,13 @@ def test_ratio_is_relative_to_the_best_peer():
     for unit, expected in {ratios.PER_SECOND: ("Valkey", 2), ratios.MILLISECONDS: ("Redis", 0.25)}.items():
         figure = result([100, 400], unit).figures[unit]
         assert (figure.peer, round(figure.ratio, 6)) == expected
+
+
+def test_interval_includes_a_noisy_peer_that_may_be_the_best():
+    row = result([120] * 3)
+    row.samples["Redis"] = [{ratios.PER_SECOND: value} for value in (50, 130, 130)]
+    figure = row.figures[ratios.PER_SECOND]
+    assert figure.peer == "Valkey" and figure.low < 1 < figure.ratio
 
 
 def test_utilization_excludes_the_warm_up():
