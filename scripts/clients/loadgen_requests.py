@@ -10,6 +10,7 @@ import sys
 import tempfile
 import threading
 
+from _replicas import until
 from _server import run
 
 WAIT_SECONDS_MAX = 60
@@ -169,6 +170,17 @@ def test_text_files_are_read_in_every_common_encoding():
                 path.write_bytes(text.replace("\n", line_end).encode(encoding))
             done = server.record([sys.argv[1], "scenario", str(scenario)])
             assert server.requests == expected, (encoding, server.requests, done)
+
+
+def test_a_trial_without_measured_requests_does_not_meet_the_objective():
+    with Server() as server:
+        server.requests, server.responses = [], []
+        command = [sys.argv[1], "saturate", server.url, "-c", "1", "--start", "100", "--warm-up", "100s"]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+            until(lambda: len(server.requests) > 3, "the warm-up has begun")
+            process.terminate()
+            table, _ = process.communicate(timeout=WAIT_SECONDS_MAX)
+        assert "100/s, Unsure" in table, table
 
 
 if __name__ == "__main__":

@@ -101,7 +101,8 @@ fn judge(report: &Report, slo: Objective) -> Trial {
     let (latencies, verdict) = (&report.statistics.latencies, &report.verdict);
     let is_late = |times: &Histogram<u64>| times.value_at_quantile(slo.quantile) > slo.max_us;
     let failed = report.statistics.errors.sum() * 100 > report.statistics.answered;
-    if verdict.has(InvalidReason::Incomplete) {
+    let is_empty = !failed && latencies.response.is_empty();
+    if is_empty || verdict.has(InvalidReason::Incomplete) {
         Trial::Unsure
     } else if !failed && !is_late(&latencies.response) {
         Trial::Kept
