@@ -151,8 +151,13 @@ def main():
             load.stop()
         assert set(load.answers) <= {201, 429, 503, "no answer"}, load.answers
         states = judge(load.acknowledged)
-        nodes = ask(1, "GET", "/api/v1/nodes")[1]["nodes"]
-        assert len(nodes) == NODES and all(node["state"] == "alive" for node in nodes), nodes
+        nodes = []
+
+        def are_alive():
+            nodes[:] = ask(1, "GET", "/api/v1/nodes")[1]["nodes"]
+            return len(nodes) == NODES and all(node["state"] == "alive" for node in nodes)
+
+        until(are_alive, lambda: f"all nodes alive: {nodes}")
     print(f"  faults: {dict(chaos.counts)}; answers: {dict(load.answers)}")
     print(f"scheduler_chaos: {len(load.acknowledged)} acknowledged jobs, each with one end: {dict(states)}")
 

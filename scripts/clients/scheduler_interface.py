@@ -118,7 +118,7 @@ def changes(scheduler):
     status, _ = scheduler.json("GET", f"/api/v1/jobs/{job}/result")
     assert status == 409, status
     status, answer = scheduler.json("POST", f"/api/v1/jobs/{job}/retry")
-    assert status == 200 and answer["state"] == "accepted", (status, answer)
+    assert status == 200 and answer["state"] in ("accepted", "assigned", "running"), (status, answer)
     again = scheduler.wait(job, "running")
     attempt_is(again, 2)
     status, answer = scheduler.json("GET", f"/api/v1/jobs/{job}/result")
@@ -138,7 +138,13 @@ def changes(scheduler):
 
 def nodes(scheduler):
     for at in scheduler.nodes + [scheduler.log, scheduler.client]:
-        found = scheduler.all_nodes(at)
+        found = []
+
+        def is_settled():
+            found[:] = scheduler.all_nodes(at)
+            return all(node["state"] == "alive" for node in found) and any(node["role"] == "leader" for node in found)
+
+        until(is_settled, lambda: f"a leader and all nodes alive at {at}: {found}")
         assert len(found) == scheduler.workers + 2, found
         roles = sorted(node["role"] for node in found)
         assert roles == ["leader", "log"] + ["worker"] * scheduler.workers, roles
@@ -172,10 +178,10 @@ def pages(scheduler):
     row = re.search(rf'<tr data-id="{created}".*?</tr>', text, re.DOTALL)[0]
     assert "executing" in row and "time.sleep" in row, row
     until(lambda: scheduler.job(created)["state"] == "running", "the payload runs")
-    lines = "\n".join(scheduler.lines)
-    assert f"client,Created payload: {created}" in lines, lines
-    assert f"client,Sent payload: {created} for execution to port: " in lines, lines
+    for line in [f"client,Created payload: {created}", f"client,Sent payload: {created} for execution to port: "]:
+        until(lambda: line in "\n".join(scheduler.lines), f"{line!r} on the terminal")
     scheduler.json("POST", f"/api/v1/jobs/{created}/cancel")
+    scheduler.wait(created, at=scheduler.nodes[0])
     status, text = scheduler.ask("GET", "/", at=scheduler.nodes[0])
     assert status == 200 and created in text, text[:300]
     return created
@@ -199,6 +205,7 @@ def logs(scheduler, created):
     assert any(re.fullmatch(rf"{worker['id']},The CPU usage is: [\d.]+", line) for line in scheduler.lines)
     assert any(re.fullmatch(rf"{worker['id']},RAM memory /%/ used: [\d.]+", line) for line in scheduler.lines)
     until(lambda: any(re.fullmatch(rf"[\w-]+,Sent result: {job} for client to port: \d+", line) for line in scheduler.lines), "to the client")
+    until(lambda: f"{worker['id']}: Received payload: {job}" in scheduler.ask("GET", "/logging", at=scheduler.log)[1], "the event log")
     status, text = scheduler.ask("GET", "/logging", at=scheduler.log)
     assert status == 200
     line = rf"<Log \d+, Container {worker['id']}: Received payload: {job}>"
@@ -225,16 +232,15 @@ def live(scheduler):
         assert answer.status == 200 and answer.getheader("Content-Type") == "text/event-stream", answer.status
         for line in answer:
             heard.append(line.decode())
-            if "Received result: " + job in heard[-1]:
+            if job and any("Received result: " + job in each for each in heard):
                 return
 
-    job = "none yet"
+    job = None
     listener = threading.Thread(target=listen, args=(scheduler.log, "text/event-stream"), daemon=True)
     listener.start()
     until(lambda: heard, "the log begins")
     job = scheduler.send("print(2)")
-    listener.join(timeout=30)
-    assert not listener.is_alive(), heard[-5:]
+    until(lambda: any("Received result: " + job in line for line in heard), lambda: heard[-5:])
 
 
 def stop(scheduler):
@@ -295,7 +301,7 @@ def command_line(scheduler):
     assert job in run("list", *server) and "finished" in run("list", *server)
     assert json.loads(run("show", *server, job))["state"] == "finished"
     assert "leader" in run("nodes", *server)
-    assert "Received payload: " + job in run("logs", *server)
+    until(lambda: "Received payload: " + job in run("logs", *server), "the job in the event log")
     run("result", *server, "0123456789abcdef", status=1)
     for word in ("show", "result", "cancel", "retry"):
         run(word, *server, "", status=2)

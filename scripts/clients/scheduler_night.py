@@ -58,7 +58,14 @@ def night(scheduler, texts):
     jobs = [scheduler.send(text.format(number), name=f"night-{number}") for number, text in enumerate(texts)]
     until(lambda: sum(scheduler.job(job)["state"] == "running" for job in jobs) >= 6, "six jobs run")
     leader = scheduler.leader()
-    busy = [node for node in scheduler.all_nodes() if node["role"] == "worker" and node["holds"]]
+    busy = []
+
+    def two_are_busy():
+        # The `holds` field comes from heartbeats, so it can lag behind the states of the jobs.
+        busy[:] = [node for node in scheduler.all_nodes() if node["role"] == "worker" and node["holds"]]
+        return len(busy) >= 2
+
+    until(two_are_busy, "two busy workers")
     stopped, killed = busy[0], busy[1]
     kill(leader, signal.SIGTERM)
     time.sleep(1)

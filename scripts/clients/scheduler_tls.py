@@ -39,6 +39,8 @@ def start_job(server, script):
 
 def check_redirect(node, job):
     """Checks that `node` redirects a request for the job's output. `node` must not be the job's worker."""
+    # A request for the job waits until the node has caught up. A request for its output does not.
+    until(lambda: get(f"{node}/api/v1/jobs/{job}").ok, "the node to catch up")
     response = get(f"{node}/api/v1/jobs/{job}/output")
     assert [each.status_code for each in response.history] == [307]
     assert response.url.startswith(node.rsplit(":", 1)[0]), response.url
