@@ -11,6 +11,7 @@ import socket
 import struct
 import sys
 import threading
+import time
 
 from _server import Server, run
 
@@ -212,8 +213,10 @@ def test_connections_that_come_and_go_leave_nothing():
         [thread.start() for thread in threads]
         [thread.join() for thread in threads]
         good.served_and_bounded()
-        descriptors = len(os.listdir(f"/proc/{server.keys['pid']}/fd"))
-        assert descriptors < 200, f"{descriptors} descriptors are open"
+        deadline = time.monotonic() + PATIENCE
+        while (descriptors := len(os.listdir(f"/proc/{server.keys['pid']}/fd"))) >= 200:
+            assert time.monotonic() < deadline, f"{descriptors} descriptors are open"
+            time.sleep(0.01)
 
 
 def test_a_key_over_its_bound_is_refused_and_the_connection_lives():

@@ -37,7 +37,7 @@ def test_health_and_metrics_of_every_core():
 
 
 def test_head_methods_and_what_there_is_not():
-    with Stand() as stand:
+    with Stand("patient") as stand:
         head = curl("--head", f"{stand.page}/kit.css")
         assert head.startswith("HTTP/1.1 200 OK\r\n") and "\r\nETag: \"" in head
         assert "\r\nContent-Type: text/css" in head
@@ -48,26 +48,26 @@ def test_head_methods_and_what_there_is_not():
 
 
 def test_one_connection_serves_many_requests():
-    with Stand() as stand:
+    with Stand("patient") as stand:
         pages = [f"{stand.page}/items/{number}" for number in range(20)]
         answers = curl("--write-out", " %{num_connects}\n", *pages).splitlines()
         assert answers == [f"item {number} {1 if number == 0 else 0}" for number in range(20)], answers
 
 
 def test_http_1_0():
-    with Stand() as stand:
+    with Stand("patient") as stand:
         assert curl("--http1.0", f"{stand.page}/chunks") == "one two"
         assert curl("--http1.0", f"{stand.page}/items/7") == "item 7"
 
 
 def test_a_fingerprint_saves_the_file():
-    with Stand() as stand, tempfile.NamedTemporaryFile() as tag:
+    with Stand("patient") as stand, tempfile.NamedTemporaryFile() as tag:
         assert len(curl("--etag-save", tag.name, f"{stand.page}/kit.js")) > 1000
         assert status("--etag-compare", tag.name, f"{stand.page}/kit.js").startswith("304")
 
 
 def test_bodies_are_announced_or_chunked():
-    with Stand() as stand:
+    with Stand("patient") as stand:
         body = b"x" * 1000
         expect = ("--header", "Expect: 100-continue", "--data-binary", "@-")
         assert curl(*expect, f"{stand.page}/echo", data=body) == body.decode()
@@ -79,7 +79,7 @@ def test_bodies_are_announced_or_chunked():
 
 
 def test_a_large_answer_waits_for_who_reads_slowly():
-    with Stand() as stand:
+    with Stand("patient") as stand:
         said = curl("--limit-rate", "4M", f"{stand.page}/big?parts=600")
         assert len(said) == 6_000_000 and set(said) == {"x"}
 

@@ -142,8 +142,11 @@ def scheduler(browser):
         client, node = keys["client"], "{}:{}".format(*addresses(keys["nodes"])[0])
         job = ask(client, "/api/v1/jobs", "POST", {"program": "import time; time.sleep(600)", "timeout_s": 600})["id"]
 
-        while ask(node, "/healthz") == 503:  # the node has no leader yet
-            time.sleep(0.05)
+        def wait_for_leader():
+            deadline = time.monotonic() + WAIT_SECONDS_MAX
+            while ask(node, "/healthz") == 503:
+                assert time.monotonic() < deadline, "the node has no leader"
+                time.sleep(0.05)
 
         def state():
             jobs = ask(client, "/api/v1/jobs")["jobs"]
@@ -156,8 +159,10 @@ def scheduler(browser):
 
         body = json.dumps({"program": "print(1)"})
         routes = [(method, named(path, job)) for method, path in changing("scheduler/src/api.rs")]
+        wait_for_leader()
         withstands(browser, node, routes, state, ("GET", "/stop"), body)
         ask(node, "/stop")
+        wait_for_leader()
         routes = [
             (method, named(path, "node-1" if path.startswith("/nodes") else job))
             for method, path in changing("scheduler/src/client/service/requests.rs")

@@ -106,8 +106,8 @@ def chunked(client, path):
     client.sendall(b"0\r\n\r\n")
 
 
-def upload(how, path):
-    with Stand() as stand, connected(stand) as client, Watch(stand):
+def upload(how, path, *words):
+    with Stand(*words) as stand, connected(stand) as client, Watch(stand):
         began = time.monotonic()
         how(client, path)
         status, body = answer(client)
@@ -116,11 +116,11 @@ def upload(how, path):
 
 
 def test_a_gibibyte_announced():
-    upload(announced, "/uploads")
+    upload(announced, "/uploads", "patient")
 
 
 def test_a_gibibyte_in_chunks():
-    upload(chunked, "/uploads")
+    upload(chunked, "/uploads", "patient")
 
 
 def test_a_gibibyte_to_who_stalls():

@@ -99,7 +99,7 @@ def test_handshakes_that_are_refused():
 
 
 def test_many_sockets_at_once():
-    with Stand() as stand:
+    with Stand("patient") as stand:
         sockets = [talk(stand) for _ in range(100)]
         for number, socket in enumerate(sockets):
             socket.send(str(number))

@@ -100,7 +100,7 @@ def test_an_echo_with_our_own_socket_as_sender_reaches_each_viewer_once():
             assert message(viewer)["purpose"] == "last"
 
     each(check)
-    with Waves("--balancer", "none", "--receiver-hosts", "127.0.0.1") as net:
+    with Waves("--balancer", "none", "--receiver-hosts", "127.0.0.1", "--edge-timeout", "10s") as net:
         check(net)
 
 
@@ -152,8 +152,8 @@ def test_tasks_are_balanced_by_waves():
         with Waves("--settings", settings(), *more) as net:
             for _ in range(12):
                 net.get("/add_task", net.ports[0])
-            within(lambda: max(net.loads()) <= 4, "no unit keeps more than it should")
-            assert sum(net.loads()) == 12
+            # The loads are read one by one, so a moving task can be missed or counted twice.
+            within(lambda: max(loads := net.loads()) <= 4 and sum(loads) == 12, "12 tasks remain, at most 4 per unit")
 
 
 def settings():

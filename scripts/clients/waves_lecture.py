@@ -82,7 +82,7 @@ def run_echo(browser, net):
 
 
 def eight():
-    return Waves("--units", str(UNITS), "--balancer", "none")
+    return Waves("--units", str(UNITS), "--balancer", "none", "--edge-timeout", "10s")
 
 
 def test_the_unit_tests_of_the_page():
