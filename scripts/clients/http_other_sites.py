@@ -151,7 +151,8 @@ def scheduler(browser):
         def state():
             jobs = ask(client, "/api/v1/jobs")["jobs"]
             ended = [each["id"] for each in jobs if each["state"] in ("cancelled", "finished", "failed")]
-            return len(jobs), ended, ask(node, "/healthz")
+            # A running node returns 200, or 503 during an election. A stopped node returns 418.
+            return len(jobs), ended, ask(node, "/healthz") in (200, 503)
 
         def named(path, name):
             act = {"{id}": name, "{act}": "cancel", "{rest..}": "v1/jobs"}
