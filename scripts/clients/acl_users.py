@@ -127,6 +127,10 @@ class ClusterWithUsers(Cluster):
 
         return until(connect, f"a write through node {node}")
 
+    def await_requirepass(self, node: int) -> None:
+        """Waits until a starting node has applied `requirepass`, which is the test's last change to the users."""
+        until(lambda: ask(self.addresses[node], "PING").startswith(b"NOAUTH"), f"requirepass on node {node}")
+
     def check_users(self) -> None:
         for node in self.processes:
             address = self.addresses[node]
@@ -149,6 +153,8 @@ def test_users_are_replicated_and_survive_failovers_and_restarts():
         idle, subscriber = (Client(cluster.addresses[follower], "old olives") for _ in range(2))
         subscriber("SUBSCRIBE news")
         anonymous = Client(cluster.addresses[follower])
+        # The follower must accept this connection before the password is set.
+        assert anonymous("PING") == b"PONG"
         cluster.kill(lagging)
         admin = cluster.admin(follower)
         assert admin("ACL SETUSER app on >apples ~app:* +@all -@admin") == b"OK"
@@ -156,6 +162,7 @@ def test_users_are_replicated_and_survive_failovers_and_restarts():
         assert idle.until_closed() == subscriber.until_closed() == anonymous.until_closed() == b""
         cluster.check_users()
         cluster.start(lagging)
+        cluster.await_requirepass(lagging)
         cluster.check_users()
         cluster.kill(leader)
         cluster.check_users()
@@ -167,6 +174,8 @@ def test_users_are_replicated_and_survive_failovers_and_restarts():
             cluster.start(node)
         cluster.add(4, through=follower)
         until(lambda: ask(cluster.addresses[4], "AUTH", "app", "apples") == b"OK", "the users of the new node")
+        for node in cluster.members:
+            cluster.await_requirepass(node)
         cluster.check_users()
         assert "override the configuration of these users: default, old" in cluster.log(follower).read_text()
 

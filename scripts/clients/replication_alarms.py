@@ -54,6 +54,8 @@ def test_a_changed_value_raises_an_alarm_for_its_node_alone(cluster):
     with client(cluster, faulty) as reader:
         reader.execute_command("READONLY")
         until(lambda: reader.get("small") == VALUE, "the value on the follower")
+        # A follower that is still applying the large writes could free or reuse memory during the scan.
+        until(lambda: reader.exists("stream 10000"), "the last write on the follower")
         corrupt_memory(cluster.processes[faulty].pid, VALUE, VALUE.upper())
         assert reader.get("small") == VALUE.upper()
     until(lambda: differing(cluster, leader), "the alarm")
