@@ -150,12 +150,13 @@ def alive(pids):
 
 def say(where, data, wait=3.0):
     """Sends bytes and reads until the other side ends, or says nothing for a while."""
-    with socket.create_connection(where, timeout=wait) as conn:
+    with socket.create_connection(where, timeout=max(wait, 3.0)) as conn:
         conn.sendall(data)
         heard = b""
         try:
             while part := conn.recv(65536):
                 heard += part
+                conn.settimeout(wait)
         except (TimeoutError, ConnectionResetError):
             return heard, False
         return heard, True

@@ -214,11 +214,13 @@ def test_a_replica_that_answers_nonsense_or_nothing():
             time.sleep(3)
         conn.sendall(answers.get(path, (b"",))[0])
 
-    with beside(Origin(serve), "--response-timeout", "300ms") as balancer:
+    with beside(Origin(serve), "--response-timeout", "10s") as balancer:
         balancer.settled(1)
         for path, (_, status) in answers.items():
             found, body = balancer.ask("POST", path.decode())
             assert str(found).encode() == status and '"status":"failure"' in body, (path, found, body)
+    with beside(Origin(serve), "--response-timeout", "300ms") as balancer:
+        balancer.settled(1)
         assert balancer.ask("GET", "/slow")[0] == 504
 
 

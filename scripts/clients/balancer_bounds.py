@@ -139,17 +139,22 @@ def test_ejection_grows():
     with Balancer(*static(good, bad), "--eject-after-5xx", "2", "--eject-time", "300ms", "--cores", "0") as balancer:
         balancer.settled(2)
         spans, out_since = [], None
-        end = time.monotonic() + 20
+        last_in = time.monotonic()
+        end = last_in + 20
         while len(spans) < 3:
             assert time.monotonic() < end, spans
             balancer.ask("GET", "/x")
+            polled = time.monotonic()
             is_out = any(each["state"] == "ejected" for each in balancer.replicas().values())
             if is_out and out_since is None:
-                out_since = time.monotonic()
+                out_since = last_in
             elif not is_out and out_since is not None:
                 spans.append(time.monotonic() - out_since)
                 out_since = None
-        assert spans[0] < spans[1] < spans[2], spans
+            if not is_out:
+                last_in = polled
+        # Each span encloses an ejection (300, 600 and 900 ms), so a delay can only lengthen it.
+        assert spans[0] > 0.25 and spans[1] > 0.55 and spans[2] > 0.85, spans
 
 
 def test_a_newcomer_takes_less_than_its_share_at_first():

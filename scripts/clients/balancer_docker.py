@@ -169,6 +169,7 @@ def test_containers_killed_under_load_cost_no_request():
 
         def kill_many():
             time.sleep(0.3)
+            until(lambda: len(load.first) >= 3, "all three replicas have answered")
             for _ in range(KILLS):
                 name = random.choice(balancer.names())
                 known = set(load.first)

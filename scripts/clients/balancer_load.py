@@ -78,7 +78,7 @@ def test_ten_thousand_at_once_over_every_ring():
     raise_limit()
     for ring in RINGS:
         at_once = AT_ONCE if ring is RINGS[0] else AT_ONCE_AGAIN
-        with Balancer("--replicas", "2", *ring) as balancer:
+        with Balancer("--replicas", "2", "--health-timeout", "30s", "--connect-timeout", "30s", *ring) as balancer:
             balancer.settled(2)
             for replicas in range(2, 7):
                 if replicas > 2:

@@ -95,6 +95,7 @@ def test_a_new_command_is_held_back_until_every_replica_runs_it():
             assert {body[0] for _, body in responses} == {"2"}, responses
             assert report(balancer)["failed"] == 0, report(balancer)
             balancer.settled(2)
+            until(lambda: (balancer.folder / "log").read_text().count("hello on standard output") >= 4, "the output")
             log = (balancer.folder / "log").read_text()
             assert log.count("hello on standard output") == 4, (log, report(balancer))
         finally:

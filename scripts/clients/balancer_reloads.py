@@ -53,6 +53,8 @@ class Answers(http.server.BaseHTTPRequestHandler):
 def answering(addresses):
     """Runs servers at these addresses in a separate process, because the clients keep this process busy."""
     servers = [http.server.ThreadingHTTPServer(address, Answers) for address in addresses]
+    for server in servers:
+        server.socket.listen(128)
 
     def serve():
         threads = [threading.Thread(target=server.serve_forever) for server in servers]

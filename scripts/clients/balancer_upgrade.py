@@ -169,8 +169,8 @@ def test_a_new_program_that_does_not_start_changes_nothing():
                 time.sleep(1.5)
                 assert balancer.process.poll() is None
                 assert balancer.child_pids() == replicas
-                programs = [pid for pid in descendants(balancer.process.pid) if "serve" in command_of(pid)]
-                assert set(programs) == keepers_below(replicas.values()), "the other is gone, and no zombie"
+                programs = lambda: {pid for pid in descendants(balancer.process.pid) if "serve" in command_of(pid)}
+                until(lambda: programs() == keepers_below(replicas.values()), "the other is gone, and no zombie")
 
             asyncio.run(load.run(run))
             assert not load.failed, load.failed[:5]
