@@ -68,9 +68,11 @@ def test_states_while_it_waits_and_runs():
         body = faas.get(f"/result/{task}").json()
         assert body == {"task_id": task, "status": "QUEUED", "result": ""}, body
         assert faas.get(f"/status/{task}").json()["status"] == "QUEUED"
-        faas.worker()
-        eventually(lambda: faas.get(f"/status/{task}").json()["status"] == "RUNNING")
+        given = []
+        worker = faas.worker(run=lambda *call: given.append(call))
+        eventually(lambda: given and faas.get(f"/status/{task}").json()["status"] == "RUNNING")
         assert faas.get(f"/result/{task}").json()["result"] == ""
+        worker.call(*given[0])
         assert faas.result(task) == ("COMPLETED", 0.5)
 
 
@@ -147,6 +149,7 @@ def test_a_slash_at_the_end_and_who_we_are():
         task = faas.post("/execute_function/", json={"function_id": function, "payload": pickled(((1,), {}))}).json()["task_id"]
         assert faas.result(task) == ("COMPLETED", 2)
         assert faas.get(f"/status/{task}/").status_code == 200
+        eventually(lambda: faas.get("/").json()["workers"])
         about = faas.get("/").json()
         assert about["name"] == "faas" and about["version"] and about["functions"] == 1
         assert about["tasks"]["accepted"] == 1 and about["workers"] == 1

@@ -174,7 +174,7 @@ def test_only_who_shows_a_token_is_served():
                         with Worker(f"tcp://{host}:{port}", *other, mode=f"--{mode}") as stranger:
                             eventually(lambda: any("refuses this worker" in line for line in stranger.said))
                             assert "--auth-file" in " ".join(stranger.said) and "second" not in " ".join(stranger.said)
-                    assert len(http.get(base + "/workers").json()["workers"]) == 1
+                    assert len(eventually(lambda: http.get(base + "/workers").json()["workers"])) == 1
                 assert whole.call(whole.register(lambda n: n + 1), 1) == ("COMPLETED", 2)
         none = subprocess.run(
             [sys.argv[1], "serve", "--port", "0", "--store", "memory", "--auth-file", os.devnull], capture_output=True, text=True

@@ -32,13 +32,21 @@ SLEEP = code(lambda seconds: __import__("time").sleep(seconds))
 PID = code(lambda: __import__("os").getpid())
 
 
+def wait_until_removed(path):
+    import os
+    import time
+
+    while os.path.exists(path):
+        time.sleep(0.01)
+
+
 def descendants(pid):
     found = []
     try:
         for task in pathlib.Path(f"/proc/{pid}/task").iterdir():
             for child in (task / "children").read_text().split():
                 found += [int(child), *descendants(int(child))]
-    except FileNotFoundError:
+    except (FileNotFoundError, ProcessLookupError):
         pass
     return found
 
@@ -46,7 +54,7 @@ def descendants(pid):
 def command(pid):
     try:
         return pathlib.Path(f"/proc/{pid}/cmdline").read_bytes().decode(errors="replace")
-    except FileNotFoundError:
+    except (FileNotFoundError, ProcessLookupError):
         return ""
 
 
@@ -57,7 +65,7 @@ def pythons(worker):
 def is_running(pid):
     try:
         return pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0] != "Z"
-    except FileNotFoundError:
+    except (FileNotFoundError, ProcessLookupError):
         return False
 
 
@@ -113,11 +121,13 @@ def test_a_worker_that_asks_is_never_asked_for_more_than_it_has_room_for():
 
 def test_what_waits_behind_long_tasks_goes_back():
     dispatcher = Dispatcher()
-    with Worker(dispatcher.address):
+    with Worker(dispatcher.address), tempfile.NamedTemporaryFile() as gate:
         conn = dispatcher.worker()
-        tasks = conn.give((SLEEP, 1), (SLEEP, 1), (ADD, 1, 2), (ADD, 3, 4))
+        long = (code(wait_until_removed), gate.name)
+        tasks = conn.give(long, long, (ADD, 1, 2), (ADD, 3, 4))
         reports = [conn.report(task) for task in tasks[2:]]
         assert [report.outcome for report in reports] == [RETURNED, RETURNED]
+        gate.close()
         assert [conn.report(task).outcome for task in tasks[:2]] == [0, 0]
 
 
@@ -319,14 +329,18 @@ def test_a_service_that_is_silent_is_left():
 def test_sigterm_lets_running_tasks_finish():
     dispatcher = Dispatcher()
     place = tempfile.mkdtemp()
-    with Worker(dispatcher.address, slots=1, env={"TMPDIR": place}) as worker:
+    with Worker(dispatcher.address, slots=1, env={"TMPDIR": place}) as worker, tempfile.NamedTemporaryFile() as gate:
         conn = dispatcher.worker()
-        (task,) = conn.give((SLEEP, 0.5))
-        time.sleep(0.1)
+        assert conn.run(ADD, 1, 2).value() == 3
+        # The slot is ready, so the return of the second task shows that the slot has the first.
+        task, excess = conn.give((code(wait_until_removed), gate.name), (SLEEP, 0))
+        assert conn.report(excess).outcome == RETURNED
         worker.process.send_signal(signal.SIGTERM)
         conn.wait_for(lambda: any(leaving for _, _, leaving in conn.beats))
         (late,) = conn.give((ADD, 1, 2))
         assert conn.report(late).outcome == RETURNED
+        time.sleep(0.3)  # A worker that stops its tasks too early does so now.
+        gate.close()
         assert conn.report(task).value() is None
         assert worker.process.wait(30) == 0
         os.rmdir(place)  # Fails if the worker left something there.

@@ -117,8 +117,8 @@ def test_a_remote_traceback_shows_local_source_lines(client):
 
 
 def test_retries_delay_and_output(client):
-    future = client.function(shout, retries=1, retry_delay=0.5, delay=0.5).submit("here")
     began = time.monotonic()
+    future = client.function(shout, retries=1, retry_delay=0.5, delay=0.5).submit("here")
     assert isinstance(future.exception(30), LookupError)
     assert time.monotonic() - began > 0.9 and future.output == "here\n"
     with pytest.raises(ringwise.ServiceError, match="less than or equal to 10"):
