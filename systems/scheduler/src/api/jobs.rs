@@ -3,7 +3,7 @@
 use super::parameters::idempotency_key;
 use super::{Api, Endpoint, submission, views};
 use crate::job::secrets::seal_webhook;
-use crate::job::{Job, JobId};
+use crate::job::{Job, JobId, JobState};
 use crate::node::{Node, ReadKind, RequestOutcome};
 use crate::state_machine::{ApplyResult, Change, Operation, Rejection, Reply, UNFINISHED_BYTES_MAX};
 use machine::Context;
@@ -98,7 +98,12 @@ impl Api {
     ) {
         match result {
             ApplyResult::Changed(id) | ApplyResult::AlreadyDone(id) | ApplyResult::LateResult(id) => {
-                let state = node.store().job(id).map_or("forgotten", Job::state_name);
+                let is_new = status == 201 && result == ApplyResult::Changed(id);
+                let state = match node.store().job(id) {
+                    // A node that lags behind applies the submission together with the entries that start the job.
+                    Some(job) if is_new && job.attempt > 0 => JobState::Accepted.name(),
+                    job => job.map_or("forgotten", Job::state_name),
+                };
                 let body = json!({"id": id.to_string(), "state": state}).to_string();
                 let location = format!("/api/v1/jobs/{id}");
                 let fields = [("Location", location.as_str())];
