@@ -15,7 +15,6 @@ pub mod dht;
 pub mod doctor;
 #[cfg(feature = "faas")]
 pub mod faas;
-#[cfg(any(feature = "dht", feature = "scheduler"))]
 mod free_ports;
 #[cfg(any(feature = "dht", feature = "scheduler"))]
 mod key_file;
