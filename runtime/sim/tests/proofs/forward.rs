@@ -253,7 +253,7 @@ fn both_ways_real() {
     exchange(&server, &origin, [64 << 20; 2], [Duration::ZERO; 2]);
     let before = server.memory_peak();
     exchange(&server, &origin, [1 << 30; 2], [stall; 2]);
-    let grown = server.memory_peak() - before;
+    let grown = server.memory_peak().saturating_sub(before);
     assert!(grown < PAIR_MAX, "one pair of connections used {grown} bytes");
     assert!(server.stop(), "the server did not exit successfully");
 }

@@ -177,7 +177,7 @@ fn real() {
             std::thread::sleep(Duration::from_millis(300));
         }
     }
-    let grown = server.memory_peak() - warm.expect("the warm-up never finished");
+    let grown = server.memory_peak().saturating_sub(warm.expect("the warm-up never finished"));
     assert!(grown < 4 << 20, "memory grew during a stall by {grown} bytes");
     drop(reader);
     assert!(server.ends(), "the server should kill the child and then exit successfully");

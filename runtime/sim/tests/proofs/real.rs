@@ -64,7 +64,8 @@ impl Server {
         self.process.id()
     }
 
-    /// Returns the peak resident memory in bytes.
+    /// Returns the peak resident memory in bytes. A later call may return slightly less, because the kernel records the
+    /// peak only occasionally and from approximate counters.
     pub(crate) fn memory_peak(&self) -> usize {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.process.id()));
         let status = status.expect("cannot read the server's status file");
