@@ -1,5 +1,4 @@
-//! Rolls back the changes of a script that has reached its time limit, or that must run again with the stores of all cores or on a pool
-//! thread (see `Retry`).
+//! Rolls back the changes of a script that has to start again elsewhere, or that has reached its time limit.
 //!
 //! Each key is saved before its first change. Saving a large collection is cheap, because the copy shares the original's chunks of memory.
 //! A long string has no chunks, so when part of it changes, only the overwritten bytes are saved. Likewise, ZADD on a large sorted set
@@ -94,8 +93,7 @@ impl Keyspace<'_> {
                 store.attach(key.database, key.location, key.name, entry);
             }
         }
-        // Individual scores and bytes are saved only until the whole entry is saved. The entry restored above therefore still contains
-        // those earlier changes. Undo them now, newest first.
+        // Changes are undone in reverse order. Any scores or bytes were saved before the whole entry, so they are restored after the entry.
         for (member, score) in scores.iter().rev() {
             let place = self.find_stored(key).expect("the sorted set exists again");
             let seed = self.store(key).hash_seed;
