@@ -5,24 +5,23 @@ use reactor::RuntimeConfig;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Mutex;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const SLOW: Duration = Duration::from_millis(40);
+/// The runtime times events with the CPU's timestamp counter, which may differ slightly from the kernel's clock.
+const CLOCK_ERROR: Duration = Duration::from_millis(1);
 
-/// Echoes its input. If the input contains `s`, the service first spins until it has used [`SLOW`] of CPU time. Wall-clock time
-/// would not do, because the runtime does not warn about time that is lost to preemption.
+/// Echoes its input. If the input contains `s`, the service first spins for [`SLOW`] plus its thread's total run delay. The runtime
+/// subtracts the run delay before it decides to warn, and that may include delay from before the event.
 struct Worker {
     events: Vec<EventTiming>,
 }
 
-/// Returns this thread's CPU time.
-fn cpu_time() -> Duration {
+/// Returns the total time that this thread has waited for a CPU.
+fn run_delay() -> Duration {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").expect("cannot read schedstat");
     Duration::from_nanos(
-        text.split(' ')
-            .next()
-            .and_then(|nanos| nanos.parse().ok())
-            .expect("schedstat does not start with a number"),
+        text.split(' ').nth(1).and_then(|nanos| nanos.parse().ok()).expect("schedstat has no run delay"),
     )
 }
 
@@ -37,8 +36,8 @@ impl Service for Worker {
 
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = ()>) {
         if input.bytes().contains(&b's') {
-            let began = cpu_time();
-            while cpu_time().saturating_sub(began) < SLOW {
+            let began = Instant::now();
+            while began.elapsed() < SLOW + CLOCK_ERROR + run_delay() {
                 std::hint::spin_loop();
             }
         }

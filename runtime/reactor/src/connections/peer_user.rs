@@ -125,6 +125,7 @@ mod tests {
     use super::*;
     use std::net::{Shutdown, TcpListener, TcpStream};
     use std::os::fd::AsFd as _;
+    use std::time::{Duration, Instant};
 
     #[test]
     fn finds_the_user_of_a_local_client_until_it_closes() {
@@ -146,7 +147,13 @@ mod tests {
             client.shutdown(Shutdown::Write).expect("the client should be connected");
             assert_eq!(user_of(server.as_fd()), User::Own, "the client is only half-closed");
             drop(client);
-            assert_eq!(user_of(server.as_fd()), User::Other, "the client has closed its socket");
+            // A process that a parallel test spawns holds a copy of the socket until its `exec`. The timeout must be well below
+            // the 60 s for which the kernel lists a closed socket.
+            let until = Instant::now() + Duration::from_secs(5);
+            while user_of(server.as_fd()) != User::Other {
+                assert!(Instant::now() < until, "a closed socket should have no owner");
+                std::thread::sleep(Duration::from_millis(1));
+            }
         }
         let (one, _other) = std::os::unix::net::UnixStream::pair().expect("cannot create a socket pair");
         assert_eq!(user_of(one.as_fd()), User::Own);

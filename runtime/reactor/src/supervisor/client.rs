@@ -334,6 +334,8 @@ mod tests {
         client.flush();
         report(&supervisor, started, ChildEvent::Started { pid: NOBODY }, Vec::new());
         assert_eq!(client.receive().unwrap().what, ChildEvent::Started { pid: NOBODY });
+        // Closing is not enough, because a process that a parallel test spawns holds a copy of the socket until its `exec`.
+        socket2::SockRef::from(&supervisor).shutdown(std::net::Shutdown::Both).unwrap();
         drop(supervisor);
         client.spawn(later, &command(String::new()));
         client.flush();

@@ -144,6 +144,8 @@ mod tests {
         let (one, other) = pair(1 << 16).unwrap();
         let mut buffer = [0; 4];
         send(&one, b"last", &[]).unwrap();
+        // Closing is not enough, because a process that a parallel test spawns holds a copy of the socket until its `exec`.
+        socket2::SockRef::from(&one).shutdown(std::net::Shutdown::Both).unwrap();
         drop(one);
         assert_eq!(receive(&other, &mut buffer).unwrap().length, 4);
         assert_eq!(receive(&other, &mut buffer).unwrap().length, 0);
