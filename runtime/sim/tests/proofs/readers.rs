@@ -30,8 +30,10 @@ fn closed(server: &Server) -> TcpStream {
     let data = TcpStream::connect(server.addresses[1]).expect("connect failed");
     control.write_all(b"await open d0\r\n").expect("write failed");
     control.read_exact(&mut [0; 9]).expect("the probe did not report the connection");
-    let commands = format!("write d0 {BYTES}\r\nclose d0 flushed\r\n");
+    let commands = format!("write d0 {BYTES}\r\nclose d0 flushed\r\nawait open d0\r\n");
     control.write_all(commands.as_bytes()).expect("write failed");
+    // Wait for the reply to the last command, so that a SIGTERM from the caller cannot overtake the commands.
+    control.read_exact(&mut [0; 9]).expect("the probe did not run the commands");
     data
 }
 
