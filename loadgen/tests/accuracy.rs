@@ -103,6 +103,10 @@ fn loadgen(target: SocketAddr, options: &str, name: &str) -> (serde_json::Value,
 /// Tests that measure time run one at a time.
 static ALONE: Mutex<()> = Mutex::new(());
 
+/// Each connection of the reference client sends at least this many requests, even if the machine stalls. Without stalls, they take
+/// just under five seconds.
+const REFERENCE_REQUESTS_MIN: usize = 48;
+
 /// Starts a minimal reference client. Each connection has a thread that writes a request every `interval`, blocks in
 /// `read`, and reads the clock before and after. The returned function stops the client and returns the duration of
 /// each request in µs.
@@ -127,7 +131,7 @@ fn request_times(target: SocketAddr, interval: Duration, stop: &AtomicBool) -> V
     stream.set_nodelay(true).unwrap();
     let mut took = Vec::new();
     let mut reply = [0; 64];
-    while !stop.load(Ordering::Relaxed) {
+    while !stop.load(Ordering::Relaxed) || took.len() < REFERENCE_REQUESTS_MIN {
         let sent_at = Instant::now();
         stream.write_all(b"*2\r\n$3\r\nGET\r\n$16\r\nk000000000000001\r\n").unwrap();
         let count = stream.read(&mut reply).unwrap();
@@ -170,7 +174,8 @@ fn an_open_loop_measures_a_stall_that_a_closed_loop_misses() {
     let _alone = ALONE.lock();
     let (period, silent) = (Duration::from_secs(2), Duration::from_millis(200));
     let (target, written) = serve(Delay::Stalls { period, silent });
-    let (json, _) = loadgen(target, "-c 20 --rate 1000 -d 20s", "stalls");
+    // The run ends during a stall. With `--duration`, the requests that are still waiting for a connection would never be sent.
+    let (json, _) = loadgen(target, "-c 20 --rate 1000 -n 20000", "stalls");
     let response = |name: &str| json["latency_us"]["response"][name].as_u64().unwrap();
     let (p50, p99, p99_9, max) = (response("p50"), response("p99"), response("p99_9"), response("max"));
     // The machine can prolong a stall, and can delay the reading of a reply.

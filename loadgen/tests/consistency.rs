@@ -6,6 +6,7 @@ mod support;
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
 use std::process::Output;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use support::{run_json, serve_replies, temporary_path};
@@ -19,23 +20,48 @@ struct Store {
     old_copy: Option<Values>,
 }
 
-type SharedStore = Arc<Mutex<Store>>;
-
-fn serve(store: &SharedStore) -> SocketAddr {
-    let store = store.clone();
-    serve_replies(move |command| {
-        let store = &mut *store.lock().unwrap();
+impl Store {
+    fn execute(&mut self, command: &[String]) -> String {
         match &command[0][..] {
             "SET" => {
-                store.values.insert(command[1].clone(), command[2].clone());
+                self.values.insert(command[1].clone(), command[2].clone());
                 "+OK\r\n".to_owned()
             }
-            "GET" => match store.old_copy.as_ref().unwrap_or(&store.values).get(&command[1]) {
+            "GET" => match self.old_copy.as_ref().unwrap_or(&self.values).get(&command[1]) {
                 Some(value) => format!("${}\r\n{value}\r\n", value.len()),
                 None => "$-1\r\n".to_owned(),
             },
             _ => "-ERR unknown\r\n".to_owned(),
         }
+    }
+}
+
+type SharedStore = Arc<Mutex<Store>>;
+
+fn serve(store: &SharedStore) -> SocketAddr {
+    let store = store.clone();
+    serve_replies(move |command| store.lock().unwrap().execute(command))
+}
+
+/// Starts a server that sends an event to `events` after 1,500 reads. If `forgets` is set, it then also loses the writes that arrived
+/// during the last 250 reads. Counting reads keeps the loss within the run, however long the startup and the preload take.
+fn serve_with_disturbance(events: SocketAddr, forgets: bool) -> SocketAddr {
+    let store = SharedStore::default();
+    let saved = Mutex::new(Values::new());
+    let reads = AtomicUsize::new(0);
+    serve_replies(move |command| {
+        let mut store = store.lock().unwrap();
+        match (command[0] == "GET").then(|| reads.fetch_add(1, Ordering::Relaxed)) {
+            Some(1_250) => saved.lock().unwrap().clone_from(&store.values),
+            Some(1_500) => {
+                if forgets {
+                    store.values = std::mem::take(&mut *saved.lock().unwrap());
+                }
+                UdpSocket::bind("127.0.0.1:0").unwrap().send_to(b"went back", events).unwrap();
+            }
+            _ => {}
+        }
+        store.execute(command)
     })
 }
 
@@ -83,26 +109,16 @@ fn a_server_that_answers_from_an_old_copy_is_not_linearizable() {
 #[test]
 fn lost_acknowledged_writes_are_counted() {
     for forgets in [false, true] {
-        let store = SharedStore::default();
-        let (target, out) = (serve(&store), temporary_path(if forgets { "forgets" } else { "remembers" }));
+        let out = temporary_path(if forgets { "forgets" } else { "remembers" });
         let free = UdpSocket::bind("127.0.0.1:0").unwrap();
         let events = free.local_addr().unwrap();
         drop(free);
-        let forgetting = std::thread::spawn(move || {
-            std::thread::sleep(Duration::from_millis(2_500));
-            let old = store.lock().unwrap().values.clone();
-            std::thread::sleep(Duration::from_millis(500));
-            if forgets {
-                store.lock().unwrap().values = old;
-            }
-            UdpSocket::bind("127.0.0.1:0").unwrap().send_to(b"went back", events).unwrap();
-        });
+        let target = serve_with_disturbance(events, forgets);
         // With few writes to many keys, most lost writes are not overwritten before the run ends.
         let run = loadgen(&format!(
             "run resp://{target} -c 8 -k 2000 -m get=50,set=50 -d 4s --rate 1k --seed 1 --events {events} -o {}",
             out.display()
         ));
-        forgetting.join().unwrap();
         assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stderr));
         let writes = &run_json(&out)["writes"];
         assert!(writes["acknowledged"].as_u64() > Some(1_500), "{writes}");
