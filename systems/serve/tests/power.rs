@@ -5,7 +5,8 @@
 
 mod kept;
 
-use kept::{Connection, WriterHistory, load, scratch, start, times, verify};
+use kept::program::Program;
+use kept::{Connection, WriterHistory, load_until, scratch, start, times, verify};
 use machine::{Rng, Seed};
 use reactor::log::calls::{self, Call};
 use reactor::log::power_cut::PowerCutDisk;
@@ -15,6 +16,9 @@ use std::time::Duration;
 
 /// The default number of power cuts that a test simulates.
 const CUTS: usize = 60;
+/// The load continues until this many groups of log writes are durable. The checks need at least five, which a slow disk may not
+/// flush in the planned time.
+const GROUPS_MIN: usize = 10;
 
 /// The record of one run under load: a trace of the server's disk calls, which this file calls the *journal*, and the requests that each
 /// writer sent. A moment of the run is identified by a byte offset in the journal.
@@ -24,15 +28,23 @@ struct Recording {
     histories: Vec<WriterHistory>,
 }
 
+fn finished_snapshots(server: &Program) -> u64 {
+    let info = Connection::to(server).text("INFO persistence");
+    let saves = info.lines().find_map(|line| line.strip_prefix("rdb_saves:")).expect("INFO has the field");
+    saves.trim().parse().expect("a number")
+}
+
 fn record(scratch: &Path, durability: &str) -> Recording {
     let (data, journal) = (scratch.join("data"), scratch.join("journal"));
     let calls = journal.display().to_string();
     let options = ["--durability", durability, "--log-calls", &calls, "--snapshot-after", "150kb"];
     let server = start(&data, &options);
-    let histories = load(&server, Some(&journal), Duration::from_millis(800), false);
-    let info = Connection::to(&server).text("INFO persistence");
-    let saves = info.lines().find_map(|line| line.strip_prefix("rdb_saves:")).expect("INFO has the field");
-    assert!(saves.trim().parse::<u64>().expect("a number") > 0, "no snapshot was made: {info}");
+    let is_enough = || {
+        finished_snapshots(&server) > 0
+            && groups(&fs::read(&journal).expect("the file was written")).len() >= GROUPS_MIN
+    };
+    let histories = load_until(&server, Some(&journal), Duration::from_millis(800), false, is_enough);
+    assert!(finished_snapshots(&server) > 0, "no snapshot was made");
     drop(server);
     let journal = fs::read(&journal).expect("the file was written");
     let era =

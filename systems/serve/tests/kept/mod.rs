@@ -220,6 +220,17 @@ pub(crate) fn load(
     span: Duration,
     kills: bool,
 ) -> Vec<WriterHistory> {
+    load_until(server, journal, span, kills, || true)
+}
+
+/// Like [`load`], but also extends the run until `is_enough` returns true or [`REPLIES_TIMEOUT`] has passed.
+pub(crate) fn load_until(
+    server: &Program,
+    journal: Option<&Path>,
+    span: Duration,
+    kills: bool,
+    is_enough: impl Fn() -> bool,
+) -> Vec<WriterHistory> {
     let stop = AtomicBool::new(false);
     let acknowledged = [const { AtomicUsize::new(0) }; WRITERS];
     std::thread::scope(|scope| {
@@ -239,6 +250,9 @@ pub(crate) fn load(
         while acknowledged.iter().any(|acknowledged| acknowledged.load(Ordering::Relaxed) < REPLIES_MIN) {
             assert!(Instant::now() < until, "the server does not answer: {acknowledged:?}");
             std::thread::sleep(Duration::from_millis(5));
+        }
+        while !is_enough() && Instant::now() < until {
+            std::thread::sleep(Duration::from_millis(50));
         }
         match kills {
             true => {
