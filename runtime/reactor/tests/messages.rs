@@ -180,9 +180,8 @@ fn half_closed_client_receives_the_last_reply() {
     server.stop();
 }
 
-/// Returns the lower quartile of the latencies of thirty requests, each sent after a pause in which every core falls asleep. On a busy
-/// machine, more than half of the requests may have to wait for a CPU.
-fn latency_after_silence(mut ask: impl FnMut()) -> Duration {
+/// Returns the median latency of thirty requests, each sent after a pause in which every core falls asleep.
+fn median_after_silence(mut ask: impl FnMut()) -> Duration {
     let mut took: Vec<Duration> = (0..30)
         .map(|_| {
             std::thread::sleep(Duration::from_millis(12));
@@ -192,7 +191,7 @@ fn latency_after_silence(mut ask: impl FnMut()) -> Duration {
         })
         .collect();
     took.sort();
-    took[took.len() / 4]
+    took[took.len() / 2]
 }
 
 /// One core wakes another by writing to an eventfd, which completes a read on the sleeping core's io_uring. An io_uring can announce its
@@ -203,14 +202,14 @@ fn sleeping_core_is_woken_promptly_by_another_core() {
     let server = Running::start();
     let mut stream = server.connect();
     stream.set_nodelay(true).unwrap();
-    let hop = latency_after_silence(|| {
+    let hop = median_after_silence(|| {
         stream.write_all(b"hop word\n").unwrap();
         line(&mut stream);
     });
     let (there, requests) = std::sync::mpsc::channel::<()>();
     let (back, answers) = std::sync::mpsc::channel();
     std::thread::spawn(move || requests.iter().for_each(|()| back.send(()).unwrap()));
-    let threads = latency_after_silence(|| {
+    let threads = median_after_silence(|| {
         there.send(()).unwrap();
         answers.recv().unwrap();
     });
