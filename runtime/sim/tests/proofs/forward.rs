@@ -9,7 +9,7 @@ use machine::{
 };
 use sim::{Client, Counts, Faults, Limits, Say, Server as Script, Setup, Simulation, for_seeds};
 use std::collections::BTreeMap;
-use std::io::{Read as _, Write as _};
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
@@ -272,6 +272,7 @@ fn refused_real() {
     let mut client = TcpStream::connect(server.addresses[0]).expect("connect failed");
     client.set_read_timeout(Some(DEADLINE)).expect("the timeout is not zero");
     // The connection may end with either a close or a reset.
-    assert!(matches!(client.read(&mut [0]), Ok(0) | Err(_)));
+    let end = client.read(&mut [0]).map_err(|error| error.kind());
+    assert!(matches!(end, Ok(0) | Err(ErrorKind::ConnectionReset)), "{end:?}");
     assert!(server.stop(), "the server did not exit successfully");
 }
