@@ -68,15 +68,15 @@ pub(crate) enum Command {
 #[derive(Args, Clone, Debug)]
 #[command(args_override_self = true)] // options typed after those of a scenario replace them
 pub(crate) struct RunArgs {
-    /// The server, or several servers of the same kind separated by commas:
-    /// http://HOST:PORT/PATH - see the options that begin with HTTP;
-    /// redis://USER:PASSWORD@HOST:PORT/DATABASE or resp://... - only the host is required;
-    /// https://... and rediss://... - the same with TLS;
-    /// resp-cluster://HOST:PORT - a cluster: each request goes to the node that owns its key;
-    /// frame://HOST:PORT - framed text;
-    /// jobs://HOST:PORT - a scheduler: each request submits a job (`true`, or --body) and succeeds when it is acknowledged;
-    /// faas://HOST:PORT/FUNCTION-ID - each request calls the function, with --body as its arguments, and waits for its result;
-    /// waves://HOST:PORT - a network of units: each request starts an echo wave and waits for the resulting tree.
+    /// URL of the server, or several URLs of the same kind separated by commas.
+    /// http://HOST:PORT/PATH is a web server; see the options marked "HTTP:".
+    /// redis://USER:PASSWORD@HOST:PORT/DATABASE (or resp://...) is a Redis server. Only the host is required.
+    /// https://... and rediss://... connect with TLS.
+    /// resp-cluster://HOST:PORT is a Redis cluster. Each request goes to the node that owns its key.
+    /// frame://HOST:PORT uses the framed text protocol of dht.
+    /// jobs://HOST:PORT is a scheduler. Each request submits a job (`true`, or --body) and succeeds when it is acknowledged.
+    /// faas://HOST:PORT/FUNCTION-ID is a function. Each request calls it, with --body as its arguments, and waits for the result.
+    /// waves://HOST:PORT is a waves network. Each request starts an echo wave and waits for the resulting tree.
     #[arg(verbatim_doc_comment)]
     pub(crate) target: String,
 
@@ -93,7 +93,7 @@ pub(crate) struct RunArgs {
     #[arg(short = 'r', long, value_parser = units::rate)]
     pub(crate) rate: Option<Rate>,
 
-    /// How requests at a --rate are spaced: evenly, or at random, like requests from many independent users.
+    /// How requests are spaced in time with --rate. Use poisson to model many independent users.
     #[arg(long, value_enum, default_value = "constant")]
     pub(crate) arrival: Arrival,
 
@@ -158,8 +158,8 @@ pub(crate) struct RunArgs {
     #[arg(long, value_parser = units::cores)]
     pub(crate) cores: Option<List<usize>>,
 
-    /// How long an idle worker spins before it sleeps. Waking takes about 20 µs, which adds to the read delay [default:
-    /// 1ms if --cores gives this program dedicated CPUs, otherwise 0s]
+    /// How long an idle worker spins before it sleeps. Waking takes about 20 µs, which delays the reading of a response [default: 1ms if
+    /// --cores gives this program dedicated CPUs, otherwise 0s]
     #[arg(long, value_parser = units::duration)]
     pub(crate) spin: Option<Duration>,
 
@@ -197,7 +197,8 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     pub(crate) no_check: bool,
 
-    /// Disable kernel receive timestamps. The read delay is then unknown.
+    /// Disable kernel receive timestamps. The report then cannot show how long responses waited in the kernel before loadgen read them (the
+    /// read delay).
     #[arg(long, alias = "no-stamps")]
     pub(crate) no_rx_timestamps: bool,
 
@@ -222,7 +223,8 @@ pub(crate) struct RunArgs {
     #[arg(long, value_parser = fail_if::parse)]
     pub(crate) fail_if: Vec<FailIf>,
 
-    /// Print the result as JSON, the same as run.json, instead of the table. A sweep prints its points.
+    /// Print the result as JSON, the same as run.json, instead of the table. `loadgen sweep` prints a summary of each run, the same as
+    /// sweep.json.
     #[arg(long)]
     pub(crate) json: bool,
 

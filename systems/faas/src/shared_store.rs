@@ -1,10 +1,10 @@
 //! The shared store: it keeps functions, tasks, results and large data in Redis, Valkey or `dht`, where any number of services can use
 //! them.
 //!
-//! All state lives in the store, and every change is one run of the Lua script in `shared_store/lua`. Each core has
-//! its own connection, and one lease that covers all tasks that the core holds. The core's dispatcher, which assigns tasks to workers,
-//! treats the store like another core that owns tasks: it borrows tasks from the store, and reports what happens to them as `LeaseEvent`s.
-//! When a shared store is in use, the core's embedded store (`persistence::Store`) holds no tasks and only caches functions and data.
+//! All state lives in the store, and every change is one run of the Lua script in `shared_store/lua`. Each core has its own connection to
+//! the store. A core claims tasks under a single *lease*, which it must renew to keep them. The core's dispatcher assigns the claimed tasks
+//! to workers and reports their progress as `LeaseEvent`s, as it does for tasks borrowed from another core. When a shared store is in use,
+//! the core's embedded store (`persistence::Store`) holds no tasks and only caches functions and data.
 //!
 //! A core reports results, claims tasks and renews its lease in a single request, called an *exchange*. The store
 //! publishes *notices* about changes, for example when a task becomes ready or ends.
@@ -76,8 +76,8 @@ pub(crate) struct SharedStore {
     attempts: Attempts,
     loader: Loader,
     exchange: Exchange,
-    /// Tasks that the store has taken away from their holders during the current exchange. The core checks whether it holds them only after
-    /// the exchange's reply has arrived, because that reply may still lend them to this core.
+    /// Tasks that the store has revoked, from any core, during the current exchange. They are processed after the exchange's reply, because
+    /// a revocation can arrive before the reply that assigns the same task to this core.
     revoked: Vec<Uuid>,
     /// The reason why the local worker is not running, as last published.
     missing_worker: Option<String>,
@@ -197,8 +197,8 @@ impl SharedStore {
                     self.events.push_back(Event::Unknown);
                 }
                 session::Event::Answer(ticket, answer) => self.on_answer(ticket, answer, dispatcher, cx),
-                // This core's own request made the tasks ready, and that request was either the latest exchange or an earlier request. The
-                // exchange has therefore already seen the tasks, and the notice can be ignored.
+                // Ignore a notice caused by this core's latest exchange or by one of its earlier requests. The tasks were already ready for
+                // that exchange to claim, so no further exchange is needed.
                 session::Event::Work(Some(cause)) if cause <= self.exchange.ticket => {}
                 session::Event::Work(_) => self.expect_work(),
                 session::Event::Ended(tasks) => self.events.push_back(Event::Ended(tasks)),

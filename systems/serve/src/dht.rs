@@ -72,9 +72,9 @@ struct Serve {
     ports: PortOptions,
     #[command(flatten)]
     tls: TlsSetupOptions,
-    /// Whether the server presents itself as a Redis cluster in which each core is a node. With `no` it answers like a
-    /// standalone Redis, for clients that would otherwise switch to cluster mode [default: yes; with --key-file, the default
-    /// is no unless --shard is given or the cluster has several shards]
+    /// Whether the server presents itself to clients as a Redis cluster. Without --key-file, each core appears as one node. With `no`, the
+    /// server answers like a standalone Redis, so clients do not switch to cluster mode. A cluster with several shards always uses `yes`
+    /// [default: no with --key-file and without --shard, otherwise yes]
     #[arg(long, env = "RINGWISE_CLUSTER_ENABLED", value_name = "yes|no", action = ArgAction::Set,
           value_parser = yes_or_no)]
     cluster_enabled: Option<bool>,

@@ -52,8 +52,9 @@ pub struct Common {
     /// container's CPU quota covers]
     #[arg(long, env = "RINGWISE_CORES", value_parser = values::cores)]
     pub cores: Option<Cores>,
-    /// Directory for persistent data. Without this option, dht stores nothing on disk, while faas and `scheduler up` use a directory
-    /// under ~/.local/state/ringwise. The balancer uses this directory as its --state-directory, and waves stores no data
+    /// Directory for persistent data. Without this option, dht stores nothing on disk, while faas and `scheduler up` use a directory under
+    /// `$XDG_STATE_HOME/ringwise` or ~/.local/state/ringwise. The balancer uses this directory as its --state-directory, and waves stores
+    /// no data
     #[arg(long, env = "RINGWISE_DATA", value_name = "DIR")]
     pub data: Option<PathBuf>,
     /// Configuration file. It can set any option; the key is the option's name without the leading dashes, as in port = 6379

@@ -44,13 +44,13 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Action {
-    /// Run a whole cluster on this machine until SIGTERM: nodes, event log, client page
+    /// Run a whole cluster on this machine until SIGTERM: the nodes, the event log and the web front end
     Up(Box<up::Up>),
     /// Run one node, which can be the leader or a worker
     Node(Box<node::NodeOptions>),
     /// Run the event log, a node that votes in leader elections and collects the logs of all nodes, but runs no jobs
     Log(Box<node::NodeOptions>),
-    /// Run the client page
+    /// Run the web front end (the client page), which shows the jobs and forwards API requests to the nodes
     Client(Box<up::ClientOptions>),
     /// Store the jobs, dependencies and schedules of a TOML file in the cluster
     Apply(commands::Apply),

@@ -25,10 +25,10 @@ const fn class_of(block: usize) -> usize {
     1 + (power - BLOCK_MIN.ilog2()) as usize * 4 + (last_byte >> (power - 2)) % 4
 }
 
-/// The memory that one large entry uses in its own allocations, outside its segment's chunks.
+/// The heap memory of one large entry. Small entries are packed into their segment's chunks, but a large entry has its own allocations.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Footprint {
-    /// Most of the entry is stored in heap blocks of this many bytes. This size selects the class in which all of `bytes` is counted.
+    /// The size in bytes of the allocations that hold most of the entry. All of `bytes` is counted in the class of this size.
     pub(super) block: usize,
     pub(super) bytes: usize,
 }

@@ -1,4 +1,5 @@
-//! Rolls back the changes of a script that has to start again elsewhere, or that has reached its time limit.
+//! Rolls back the changes of a script that has reached its time limit, or that must run again with the stores of all cores or on a pool
+//! thread (see `Retry`).
 //!
 //! Each key is saved before its first change. Saving a large collection is cheap, because the copy shares the original's chunks of memory.
 //! A long string has no chunks, so when part of it changes, only the overwritten bytes are saved. Likewise, ZADD on a large sorted set
@@ -93,7 +94,8 @@ impl Keyspace<'_> {
                 store.attach(key.database, key.location, key.name, entry);
             }
         }
-        // Changes are undone in reverse order. Any scores or bytes were saved before the whole entry, so they are restored after the entry.
+        // Individual scores and bytes are saved only until the whole entry is saved. The entry restored above therefore still contains
+        // those earlier changes. Undo them now, newest first.
         for (member, score) in scores.iter().rev() {
             let place = self.find_stored(key).expect("the sorted set exists again");
             let seed = self.store(key).hash_seed;

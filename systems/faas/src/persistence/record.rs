@@ -23,7 +23,8 @@ pub(crate) enum Record<'a> {
     Sent { id: Uuid, attempt: u32 },
     /// An attempt was returned to the queue before it started, so the next attempt has the same number.
     Returned { id: Uuid, attempt: u32 },
-    /// An attempt was lost. `attempts` is the number of attempts that now count against the task.
+    /// An attempt's worker or slot was lost, and the task will run again. `attempts` is the number of attempts used so far, out of
+    /// `attempts_max`.
     Lost { id: Uuid, attempts: u32 },
     /// A client has retried a task that had used up its attempts.
     Retried { id: Uuid },

@@ -209,7 +209,7 @@ fn tasks_fail_if_a_crash_loses_their_input_and_nobody_resubmits_it() {
         assert_eq!(played.result(&id(orphan))["cause"], id(0));
         true
     };
-    assert!((0..500).any(has_orphans), "no crash kept only a part of the batch");
+    assert!((0..500).any(has_orphans), "no seed lost the input task but kept a dependent task");
 }
 
 #[test]

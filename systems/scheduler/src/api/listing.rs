@@ -146,8 +146,8 @@ fn list(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
         (None, Some(id)) => {
             let found = JobId::parse(&id).and_then(|id| store.job(id).zip(store.array(id)));
             let (job, array) = found.ok_or_else(|| Reply::error(404, "there is no such array"))?;
-            // An array is a job that runs once for each index. Its elements that have not been created as jobs yet differ only in their
-            // index, so the filter is applied to just one of them.
+            // An array is a job that runs once for each index. Some elements may not exist as jobs yet. These planned elements are
+            // identical except for their index, so the filter is evaluated once for all of them.
             let mut allows_planned = None;
             let keys = array.indexes.iter_from(first).map(|index| (u64::from(index), job.id.element(index)));
             let keys = keys.filter(|(_, id)| match store.job(*id) {

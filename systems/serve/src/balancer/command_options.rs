@@ -22,7 +22,7 @@ pub(super) enum AppCommand {
     Rollback {
         #[command(flatten)]
         target: Target,
-        /// Return to this earlier version instead; `status APP` lists the versions
+        /// Return to this version instead of the previous one; `status APP` lists the versions
         #[arg(long, value_name = "VERSION")]
         to: Option<u32>,
     },

@@ -61,7 +61,7 @@ pub(super) struct Engine {
     /// Socket of the Docker Engine, for --driver docker
     #[arg(long, env = "RINGWISE_DOCKER_SOCKET", default_value = "/var/run/docker.sock", value_name = "PATH")]
     pub(super) docker_socket: String,
-    /// Docker network for replicas; created if it does not exist
+    /// Docker network of the replicas. `balancer serve` creates it if it does not exist
     #[arg(long, env = "RINGWISE_DOCKER_NETWORK", default_value = "ringwise")]
     pub(super) docker_network: String,
 }
@@ -182,8 +182,9 @@ pub(super) struct Serve {
     pub(super) rules: RuleOptions,
     #[command(flatten)]
     pub(super) log: AccessLogOptions,
-    /// Directory for the versions and output of applications, and for certificates [default: a subdirectory for this
-    /// configuration file in $STATE_DIRECTORY, in /var/lib/ringwise/balancer for root, or in ~/.local/state/ringwise/balancer]
+    /// Directory for the versions and output of applications, and for certificates [default: --data, or else one subdirectory per
+    /// configuration file under the first that applies: $STATE_DIRECTORY, `$XDG_STATE_HOME/ringwise/balancer`, /var/lib/ringwise/balancer
+    /// (for root), ~/.local/state/ringwise/balancer]
     #[arg(long, env = "RINGWISE_STATE_DIRECTORY", value_name = "DIR")]
     pub(super) state_directory: Option<PathBuf>,
     /// The `[app.NAME]` sections. `None` means that there are no sections, and the top-level options describe a single

@@ -261,7 +261,8 @@ fn bind_unit_ports(
         let found: Result<Vec<_>, _> = network.units()[..count].iter().map(bind).collect();
         return Ok((network, found?));
     }
-    // A unit's port is unbound until the unit's process has started, and again while the unit is dead.
+    // With --processes, a unit's port is unbound whenever its process is not running. Choose ports below the ephemeral range, so that the
+    // kernel does not give them to other sockets in the meantime.
     let found = match args.processes {
         true => ports.bind_lasting("unit", args.common.listen, count, guard)?,
         false => ports.bind_each("unit", args.common.listen, 0, count, guard)?,

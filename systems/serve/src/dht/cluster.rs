@@ -60,8 +60,8 @@ enum Action {
         /// Print JSON instead of a table
         #[arg(long)]
         json: bool,
-        /// Wait up to this long until all members are up to date, no slots are moving, and the cluster survives the failure of a node. Exits with
-        /// status 1 if that does not happen
+        /// Wait up to this long until all members are up to date, no slots are moving, and the cluster could survive the failure of a node.
+        /// Exits with status 1 on timeout
         #[arg(long, value_name = "TIME", value_parser = values::span)]
         wait: Option<Duration>,
         /// Show only this shard

@@ -57,8 +57,8 @@ pub struct LimitOptions {
     /// minute, unless they occurred because the CPU was running another process
     #[arg(long, alias = "stall", env = "RINGWISE_STALL_THRESHOLD", default_value = "10ms", value_parser = crate::values::span)]
     pub stall_threshold: Duration,
-    /// Which acknowledged writes survive a crash (a kill or a power failure); batch and sync require --data [default:
-    /// sync with --key-file, batch with --data, otherwise memory]
+    /// When writes are saved to disk, which determines how many a crash or a power failure can lose; batch and sync require --data
+    /// [default: sync with --key-file, batch with --data, otherwise memory]
     #[arg(long, env = "RINGWISE_DURABILITY", value_parser = one_of(DURABILITIES))]
     pub durability: Option<Durability>,
     /// Size of a write-ahead log segment. Two segments are created at the first start-up
@@ -79,8 +79,7 @@ pub struct LimitOptions {
     /// The default user's password. Meant for configuration files, because other users can read a command line
     #[arg(long, hide = true, value_name = "PASSWORD")]
     pub requirepass: Option<String>,
-    /// Which ports are advertised to cluster clients: each core's own port (with --key-file, the cluster client port), or
-    /// the node's shared port
+    /// Which ports the server advertises to Redis cluster clients
     #[arg(long, env = "RINGWISE_CLUSTER_ANNOUNCE", default_value = "core", value_parser = one_of(ANNOUNCED))]
     pub cluster_announce: Announce,
     /// Address advertised to cluster clients; a host name is resolved at start-up [default: the --listen address; for a
@@ -90,18 +89,14 @@ pub struct LimitOptions {
 }
 
 const ANNOUNCED: &[(&str, &str, Announce)] = &[
-    ("core", "Each core serves its slots on its own port", Announce::Cores),
-    ("node", "Cores have no ports of their own", Announce::Node),
+    ("core", "One port per core, or --cluster-client-port with --key-file", Announce::Cores),
+    ("node", "Only the main port, which all cores share", Announce::Node),
 ];
 
 const DURABILITIES: &[(&str, &str, Durability)] = &[
-    (
-        "memory",
-        "Only those in the last snapshot, which SAVE and a graceful shutdown write if --data is set",
-        Durability::Memory,
-    ),
-    ("batch", "All except those of the last 10 ms and of a disk sync in progress", Durability::Batch),
-    ("sync", "All, because a write is on disk before it is acknowledged", Durability::Sync),
+    ("memory", "Data is saved only by SAVE or a graceful shutdown, and only with --data", Durability::Memory),
+    ("batch", "A crash can lose the last 10 ms of writes, plus any being synced", Durability::Batch),
+    ("sync", "Every write is on disk before it is acknowledged", Durability::Sync),
 ];
 
 impl LimitOptions {

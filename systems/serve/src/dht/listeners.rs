@@ -34,20 +34,19 @@ pub(super) struct PortOptions {
     /// --frame-port or --metrics-port explicitly [default: 6379, or the port in --nodes]
     #[arg(long, env = "RINGWISE_PORT", value_name = "PORT")]
     port: Option<MainPort>,
-    /// Port for the framed text protocol [default: 5050, or a free port with --port 0; with --key-file, it shifts with
-    /// --port]
+    /// Port for the framed text protocol, which `dht client` uses [default: 5050; with --key-file, --port minus 1329; with --port 0, a free
+    /// port]
     #[arg(long, env = "RINGWISE_FRAME_PORT", value_name = "PORT")]
     pub(super) frame_port: Option<u16>,
     /// Port of the first core, for Redis cluster clients; further cores use consecutive ports [default: 7000, or free ports
     /// with --port 0]
     #[arg(long, env = "RINGWISE_CORE_PORT", value_name = "PORT")]
     pub(super) core_port: Option<u16>,
-    /// Port for Redis cluster clients of a node with --key-file. CLUSTER SLOTS reports this port, and clients that connect to it are
-    /// redirected with MOVED [default: 7000, shifted with --port, or a free port if that one is taken]
+    /// Port for Redis cluster clients of a replicated node (--key-file). CLUSTER SLOTS reports this port, and clients that connect to it
+    /// are redirected with MOVED [default: --port plus 621, normally 7000; a free port if that port is taken or --port is 0]
     #[arg(long, env = "RINGWISE_CLUSTER_CLIENT_PORT", value_name = "PORT")]
     pub(super) cluster_client_port: Option<u16>,
-    /// Port for the status page, /metrics and /healthz [default: 9121, or a free port with --port 0; with --key-file, it
-    /// shifts with --port]
+    /// Port for the status page, /metrics and /healthz [default: 9121; with --key-file, --port plus 2742; with --port 0, a free port]
     #[arg(long, env = "RINGWISE_METRICS_PORT", value_name = "PORT")]
     metrics_port: Option<u16>,
     #[command(flatten)]

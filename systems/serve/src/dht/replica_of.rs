@@ -11,14 +11,13 @@ pub(super) struct ReplicaOfOptions {
     /// server's data. HOST:PORT is accepted too
     #[arg(long, env = "RINGWISE_REPLICAOF", num_args = 1..=2, action = ArgAction::Set, value_names = ["HOST", "PORT"])]
     replicaof: Vec<String>,
-    /// User for logging in to the server that this node follows [default: the default user]
+    /// User for logging in to the --replicaof server [default: the default user]
     #[arg(long, env = "RINGWISE_MASTERUSER", value_name = "USER")]
     masteruser: Option<String>,
-    /// Password for the server that this node follows. Set it in the environment or a configuration file, because other users
-    /// can read a command line
+    /// Password for the --replicaof server. Set it in the environment or a configuration file, because other users can read a command line
     #[arg(long, env = "RINGWISE_MASTERAUTH", hide_env_values = true, value_name = "PASSWORD")]
     masterauth: Option<String>,
-    /// Whether to use TLS for the server that this node follows; see --tls-ca and --tls-client-cert
+    /// Whether to use TLS for the --replicaof server; see --tls-ca and --tls-client-cert
     #[arg(long, env = "RINGWISE_TLS_REPLICATION", default_value = "no", value_name = "yes|no", action = ArgAction::Set,
           value_parser = yes_or_no)]
     tls_replication: bool,

@@ -61,9 +61,9 @@ pub(super) struct ReplicationOptions {
     /// Name under which Sentinel clients find the cluster. It must be the same on all nodes
     #[arg(long, env = "RINGWISE_SENTINEL_NAME", default_value = "mymaster", value_name = "NAME", value_parser = sentinel_name)]
     sentinel_name: Box<str>,
-    /// Glob patterns of the lists that are job queues, such as 'celery*,queue:*'. After a failover, the new leader returns jobs to
-    /// their queues if BLPOP or BRPOP may not have delivered them, so a few jobs can run twice. The patterns must be the same on all
-    /// nodes. Repeatable
+    /// Glob patterns of the lists that are job queues, such as 'celery*,queue:*'. A failover can lose the reply to BLPOP or BRPOP, so the
+    /// new leader pushes recently popped jobs back onto these lists. A few jobs can therefore run twice. The patterns must be the same on
+    /// all nodes. Repeatable
     #[arg(long, env = "RINGWISE_JOB_QUEUES", value_delimiter = ',', value_name = "PATTERN")]
     job_queues: Vec<String>,
     #[command(flatten)]

@@ -17,7 +17,8 @@ use tls::{Credentials, DialConfig, TlsConfig, TlsVersions};
 #[derive(Args)]
 pub(super) struct TlsSetupOptions {
     /// Host name that this node advertises to cluster and Sentinel clients that use TLS. The certificate must contain this name
-    /// [default: for cluster clients of a single node, the name that they requested; otherwise the host that plain clients get]
+    /// [default: the host advertised to clients without TLS; a single node without --cluster-announce-ip gives cluster clients the name
+    /// that they connected to]
     #[arg(long, env = "RINGWISE_CLUSTER_ANNOUNCE_HOSTNAME", value_name = "NAME", value_parser = values::host_name)]
     cluster_announce_hostname: Option<Box<str>>,
     /// Port that is advertised to cluster and Sentinel clients instead of this node's TLS port, for use behind a port mapping; 0 for

@@ -49,7 +49,7 @@ fn sentence(facts: &PythonInfo, passed: Passed) -> String {
     let pickler = if passed.has_cloudpickle {
         ""
     } else {
-        "; the Python client also needs `pip install cloudpickle` there"
+        "; to run tasks from the Python client, this interpreter needs `pip install cloudpickle`"
     };
     format!("Python {} ran a trial task, with {available}{others}{pickler}", facts.python)
 }

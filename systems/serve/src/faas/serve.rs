@@ -62,7 +62,7 @@ struct ServiceOptions {
     /// number of cores]
     #[arg(short, long, env = "RINGWISE_WORKERS")]
     workers: Option<u16>,
-    /// Port for workers in pull and push mode [default: 5555, or a free port with --port 0]
+    /// Port for workers in pull and push mode [default: 5555; `faas serve --port 0` picks a free port]
     #[arg(short = 'p', long, env = "RINGWISE_DISPATCH_PORT")]
     dispatch_port: Option<u16>,
     #[command(flatten)]
@@ -101,8 +101,8 @@ struct ServiceOptions {
     /// Let functions of local workers use the network
     #[arg(long, env = "RINGWISE_ALLOW_NETWORK")]
     allow_network: bool,
-    /// Let local workers run functions even if the sandbox cannot stop them from reading the token file (--auth-file) or any
-    /// other file. By default, workers refuse to run functions in that case
+    /// Let local workers run functions even if this machine's sandbox cannot protect private files. Functions may then be able to read the
+    /// token file (--auth-file), TLS keys and other users' files
     #[arg(long, env = "RINGWISE_ALLOW_UNRESTRICTED")]
     allow_unrestricted: bool,
     /// Additional command-line arguments for local workers, such as "--slot-memory-mib 8192 --slot-cpu 1h". Repeatable

@@ -130,8 +130,8 @@ struct SandboxLimits {
     /// Like --hide, but takes a single path, which may contain colons
     #[arg(long, hide = true, value_name = "PLACE")]
     hide_whole: Vec<PathBuf>,
-    /// Run functions even if the sandbox cannot stop them from reading the token file (--auth-file) or any other file. By
-    /// default, the worker refuses to run functions in that case
+    /// Run functions even if this machine's sandbox cannot protect private files. Functions may then be able to read the token file
+    /// (--auth-file), TLS keys and other users' files
     #[arg(long, env = "RINGWISE_ALLOW_UNRESTRICTED")]
     allow_unrestricted: bool,
     /// If root starts the worker, slots run under a range of 65,536 user IDs. This option sets the first ID of that range

@@ -55,7 +55,8 @@ const SILENT_POLLS: u32 = 20;
 /// Options for connecting to a cluster.
 #[derive(Args, Clone)]
 pub(super) struct Server {
-    /// Address of a node or of the client page. For TLS, use https://HOST:PORT or any --tls option
+    /// Address of any node, or of the web front end of `scheduler up` or `scheduler client`. For TLS, use https://HOST:PORT or any --tls
+    /// option
     #[arg(long, env = "RINGWISE_SERVER", default_value = "127.0.0.1:3001", value_name = "ADDR:PORT")]
     server: String,
     /// File of tokens; the client authenticates with the first token

@@ -41,7 +41,7 @@ pub(super) struct Up {
     /// Number of workers. One additional node starts as the leader. Later, any worker can be elected leader
     #[arg(long, env = "RINGWISE_WORKERS", default_value_t = WORKERS, value_parser = clap::value_parser!(u16).range(1..=32))]
     workers: u16,
-    /// Port for the client page; 0 picks free ports for everything, shown in the READY line; with none, only --tls-port is opened
+    /// Port for the web front end; 0 picks free ports for everything, shown in the READY line; with none, only --tls-port is opened
     #[arg(long, env = "RINGWISE_PORT", default_value = CLIENT_PORT)]
     port: MainPort,
     /// Port of the initial leader. The first worker uses this port plus 2, and further workers use consecutive ports
@@ -69,10 +69,10 @@ pub(super) struct Up {
 pub(super) struct ClientOptions {
     #[command(flatten)]
     common: Common,
-    /// Port for the page; 0 picks a free port, shown in the READY line; with none, only --tls-port is opened
+    /// Port for the web front end; 0 picks a free port, shown in the READY line; with none, only --tls-port is opened
     #[arg(long, env = "RINGWISE_PORT", default_value = CLIENT_PORT)]
     port: MainPort,
-    /// The HTTP addresses of the nodes, which are tried in turn. If one begins with https://, all are dialled with TLS
+    /// The HTTP addresses of the nodes, which are tried in turn. If one begins with https://, all connections use TLS
     #[arg(long, env = "RINGWISE_NODES", value_delimiter = ',', value_name = "HOST:PORT", value_parser = node_address, default_values = ["127.0.0.1:3002", "127.0.0.1:3004", "127.0.0.1:3005", "127.0.0.1:3006"])]
     nodes: Vec<NodeAddress>,
     /// File of tokens, one per line. Clients must send one of them: Authorization: Bearer TOKEN

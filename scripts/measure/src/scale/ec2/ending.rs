@@ -40,7 +40,7 @@ for kind in instances groups; do
     until attempt; do
         if [ "$waited" -ge "$patience" ]; then
             cat "$folder/error" >&2
-            echo "$kind may be left: $known; scripts/scale sweep --on ec2 --region $region removes them" >&2
+            echo "timed out, so EC2 $kind may be left: $known; to remove them, run scripts/scale sweep --on ec2 --region $region" >&2
             status=1
             continue 2
         fi

@@ -12,7 +12,8 @@ use super::limits::charge_values;
 use crate::call::{Call, register, register_on_stack};
 use mlua::{Lua, Result, Table, Value};
 
-/// The cost of `cjson.new()` for the time limit. Creating an instance's functions takes about as long as converting this many values.
+/// A call of `cjson.new()` counts toward the script's time limit as much as encoding or decoding this many JSON values, which takes about
+/// as long.
 const INSTANCE_COST_VALUES: usize = 100;
 
 /// Creates an instance of the library whose functions use `settings`.

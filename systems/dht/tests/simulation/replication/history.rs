@@ -82,7 +82,7 @@ fn place<'a>(
             Step::Read { found: Some(found) } => {
                 assert!(
                     lists[*list].starts_with(found),
-                    "{index} has read no prefix of list {list}, {:?}: {transaction:?}",
+                    "the read of transaction {index} is not a prefix of list {list} ({:?}): {transaction:?}",
                     lists[*list]
                 );
                 placed.reads.push((*list, found.len()));

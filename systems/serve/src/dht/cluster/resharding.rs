@@ -25,7 +25,8 @@ pub(super) struct MoveOptions {
     /// Show the plan, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask for confirmation when the keys are first divided among shards. After that, commands on several slots fail with CROSSSLOT
+    /// Do not ask for confirmation before dividing the keys among shards for the first time. Once the keys are divided, a command whose
+    /// keys are in different slots fails with CROSSSLOT
     #[arg(long, short)]
     yes: bool,
     /// Bytes to move per second, such as 50mb, or 0 for no limit. Also changes the rate of a running operation [default: 16mb]

@@ -38,7 +38,7 @@ pub(in crate::scheduler) struct ImportCrontab {
     /// Time zone of the lines that have no `CRON_TZ`, such as Europe/Berlin [default: this machine's zone]
     #[arg(long, value_name = "ZONE")]
     timezone: Option<String>,
-    /// User who runs the node on that machine [default: the current user]
+    /// User account of the scheduler node that will run the imported jobs [default: the current user]
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
 }
@@ -160,7 +160,7 @@ fn detect_user_column(file: &Path, text: &str, accounts: &[Account<'_>]) -> bool
     if has_users {
         logs::say(
             Level::Warn,
-            "the word before each command is read as a user; if it is not, pass --no-system",
+            "assuming that each line has a user name before its command; if not, pass --no-system",
         );
     }
     has_users

@@ -34,8 +34,8 @@ pub(in crate::scheduler) struct Submit {
     server: Server,
     /// File with the program's source; - for standard input
     file: PathBuf,
-    /// Arguments for the submitted program. Put the options of this command before the file, because most words after the file are
-    /// passed to the program
+    /// Arguments for the submitted program. Everything from the first of these arguments onward is passed to the program, so put the
+    /// options of `scheduler submit` before FILE
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     args: Vec<String>,
     /// Name of the job in lists [default: the file name]

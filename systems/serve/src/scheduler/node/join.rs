@@ -35,7 +35,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 #[derive(Args)]
 pub(super) struct JoinOptions {
-    /// Join a running cluster through its client page or any of its nodes. Only the first start uses these addresses
+    /// Join a running cluster through the address of any node or of its web front end. The address is used only when this node first starts
     #[arg(long, env = "RINGWISE_JOIN", value_delimiter = ',', value_name = "HOST:PORT", conflicts_with = "cluster", value_parser = seed)]
     join: Vec<String>,
     /// With --join, the node's HTTP port; 0 picks a free port and keeps it [default: 3002, or 0 on a loopback address]
