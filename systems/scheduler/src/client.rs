@@ -17,7 +17,7 @@ pub use service::ClientPage;
 use core::time::Duration;
 use machine::Address;
 
-/// The configuration of the client page.
+/// The configuration of the front end.
 #[derive(Clone, Debug)]
 pub struct ClientPageConfig {
     /// The address to listen on.
@@ -43,7 +43,7 @@ pub struct ClientPageConfig {
 }
 
 impl ClientPageConfig {
-    /// Returns the default configuration for a client page of these nodes.
+    /// Returns the default configuration for a front end of these nodes.
     #[must_use]
     pub fn new(http: Address, nodes: Vec<(Box<str>, Address)>) -> Self {
         Self {

@@ -1,6 +1,6 @@
-//! Streams a job's output files as HTTP responses, for both the nodes and the client page.
+//! Streams a job's output files as HTTP responses, for both the nodes and the front end.
 //!
-//! The files are stored in chunks. The *owner*, which is the node's API or the client page, supplies those chunks. A download asks for its
+//! The files are stored in chunks. The *owner*, which is the node's API or the front end, supplies those chunks. A download asks for its
 //! next chunk only when the connection can take more data, so each download holds at most a few chunks in memory. If a download fails after
 //! its response has begun, the connection is reset, so that the client cannot mistake a truncated download for a complete one.
 

@@ -27,7 +27,7 @@ const CLIENTS: usize = 1000;
 /// The default number of workers for `up`.
 const WORKERS: u16 = 3;
 
-/// The default port of the client page.
+/// The default port of the front end.
 const CLIENT_PORT: &str = "3001";
 
 #[derive(Parser)]
@@ -50,7 +50,7 @@ enum Action {
     Node(Box<node::NodeOptions>),
     /// Run the event log, a node that votes in leader elections and collects the logs of all nodes, but runs no jobs
     Log(Box<node::NodeOptions>),
-    /// Run the web front end (the client page), which shows the jobs and forwards API requests to the nodes
+    /// Run the web front end, which shows the jobs and forwards API requests to the nodes
     Client(Box<up::ClientOptions>),
     /// Store the jobs, dependencies and schedules of a TOML file in the cluster
     Apply(commands::Apply),
@@ -173,7 +173,7 @@ pub fn main() -> ! {
         Action::Secrets(command) => commands::secrets(&command),
         Action::Webhook(command) => commands::webhook(&command),
         Action::Logs(args) => commands::logs(&args),
-        // `up` runs one process for the client page, and one child process each for the initial leader, the workers and the
+        // `up` runs one process for the front end, and one child process each for the initial leader, the workers and the
         // event log.
         Action::Doctor(certificates) => {
             let mut findings = certificates.findings::<Cli>()?;

@@ -1,4 +1,4 @@
-//! The client subcommands. Each sends one or more HTTP requests to a node or to the client page (the cluster's web front end), and prints
+//! The client subcommands. Each sends one or more HTTP requests to a node or to the web front end, and prints
 //! the response in a readable form.
 
 mod apply;

@@ -57,7 +57,7 @@ pub(super) struct NodeOptions {
     /// Directory to hide from jobs, in addition to the tokens, the key and the data
     #[arg(long, hide = true, value_name = "DIR")]
     pub(super) hide: Vec<PathBuf>,
-    /// Unix socket through which the client page of `scheduler up` reaches this node
+    /// Unix socket through which the front end of `scheduler up` reaches this node
     #[arg(long, hide = true, value_name = "PATH")]
     page_socket: Option<String>,
 }

@@ -425,7 +425,7 @@ fn serve(
     let chosen = common.cores();
     let count = if chosen.is_empty() { allowed_cores().len() } else { chosen.len() };
     let mut plan = common.runtime("scheduler", config, addresses);
-    // The client page needs only one core. It takes the last core, because the nodes take cores from the start of the list.
+    // The front end needs only one core. It takes the last core, because the nodes take cores from the start of the list.
     plan.use_one_core(&chosen, count.saturating_sub(1));
     plan.supervisor = supervisor;
     plan.limits.buffers = 1024;
