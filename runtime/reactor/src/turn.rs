@@ -9,7 +9,7 @@ mod pending_events;
 
 use crate::ExitError;
 use crate::context::{CoreContext, deliver, report_timing};
-use crate::cores::channels::CoreDelivery;
+use crate::cores::channels::{CoreDelivery, Moved};
 use crate::cores::coalescing::Coalescing;
 use crate::io_uring::{COMPLETIONS_MAX, Completion, Op, ReceiveBuffers, Tag};
 use crate::lifecycle::commands::{CoreCommand, CoreReport};
@@ -17,7 +17,7 @@ use crate::stall_detector::Step;
 use crate::timers::{RuntimeTimer, clock};
 use flume::{Receiver, Sender};
 use machine::forward::ForwardedCall;
-use machine::{Archived, Event, Parcel, Peer, Service};
+use machine::{Archived, Event, Peer, Service};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -197,16 +197,12 @@ impl<S: Service> Core<S> {
         if let Some(sent_at) = delivery.sent_at {
             self.cx.stall_detector.received_from_core(sent_at);
         }
-        for call in std::mem::take(&mut delivery.calls) {
-            self.deliver_call(call);
-        }
-        let mut count = 0;
+        let mut untimed = 0;
         let mut blobs = std::mem::take(&mut delivery.blobs).into_iter();
-        let mut parcels = std::mem::take(&mut delivery.parcels).into_iter().peekable();
+        let mut moved = std::mem::take(&mut delivery.moved).into_iter().peekable();
         for (index, envelope) in delivery.batch.envelopes().enumerate() {
-            while let Some((_, parcel)) = parcels.next_if(|(preceding, _)| *preceding == index) {
-                self.deliver_parcel(delivery.from, parcel);
-                count += 1;
+            while let Some((_, value)) = moved.next_if(|(preceding, _)| *preceding == index) {
+                self.deliver_moved(delivery.from, value, &mut untimed);
             }
             let blob = if envelope.blob { blobs.next() } else { None };
             // SAFETY: the batch was either written by `Message::write` for this type in this process, or validated when
@@ -218,21 +214,34 @@ impl<S: Service> Core<S> {
                     self.service.on_message_with_blob(delivery.from, message, blob, &mut self.cx);
                 }
             }
-            count += 1;
+            untimed += 1;
         }
-        for (_, parcel) in parcels {
-            self.deliver_parcel(delivery.from, parcel);
-            count += 1;
+        for (_, value) in moved {
+            self.deliver_moved(delivery.from, value, &mut untimed);
         }
-        if count > 0 {
-            report_timing(&mut self.service, &mut self.cx, Event::Peer, count);
-        }
+        self.report_message_timing(untimed);
         self.cx.channels.received(&delivery);
     }
 
-    fn deliver_parcel(&mut self, from: Peer, parcel: Parcel) {
-        let Peer::Core(from) = from else { unreachable!("parcels stay within a node") };
-        self.service.on_parcel(from, parcel, &mut self.cx);
+    /// `untimed` counts the delivered messages and parcels whose duration has not been reported yet.
+    fn deliver_moved(&mut self, from: Peer, value: Moved, untimed: &mut u32) {
+        match value {
+            Moved::Parcel(parcel) => {
+                let Peer::Core(from) = from else { unreachable!("parcels stay within a node") };
+                self.service.on_parcel(from, parcel, &mut self.cx);
+                *untimed += 1;
+            }
+            Moved::Call(call) => {
+                self.report_message_timing(std::mem::take(untimed));
+                self.deliver_call(call);
+            }
+        }
+    }
+
+    fn report_message_timing(&mut self, count: u32) {
+        if count > 0 {
+            report_timing(&mut self.service, &mut self.cx, Event::Peer, count);
+        }
     }
 
     fn deliver_call(&mut self, call: ForwardedCall) {

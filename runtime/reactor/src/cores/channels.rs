@@ -30,14 +30,11 @@ pub(crate) struct CoreDelivery {
     pub(crate) from: Peer,
     /// If the messages come from another node, the number that identifies the link over which they arrived.
     pub(crate) link: Option<u64>,
-    /// Calls that a library component, such as the HTTP server, has forwarded to the core that owns a connection (see `machine::forward`).
-    /// They are delivered before the messages.
-    pub(crate) calls: Vec<ForwardedCall>,
     pub(crate) batch: Batch,
     /// The blobs attached to the messages, in order.
     pub(crate) blobs: Vec<Blob>,
-    /// Parcels in order, each with the number of messages that precede it.
-    pub(crate) parcels: Vec<(usize, Parcel)>,
+    /// Parcels and calls in order, each with the number of messages that precede it.
+    pub(crate) moved: Vec<(usize, Moved)>,
     /// For causal delivery, the receiver must wait until the sender's `published` counter reaches this value. It is 0
     /// if the receiver need not wait.
     publication: u64,
@@ -46,6 +43,13 @@ pub(crate) struct CoreDelivery {
     /// The time of sending, for the latency metric. It is `None` if the delivery has only lazy parcels, because no
     /// client waits for them.
     pub(crate) sent_at: Option<Instant>,
+}
+
+/// A value that is moved to another core without being serialized.
+pub(crate) enum Moved {
+    Parcel(Parcel),
+    /// See [`machine::forward`].
+    Call(ForwardedCall),
 }
 
 /// The state of a core that other cores can access. It is aligned so that cores do not share cache lines.
@@ -159,10 +163,9 @@ pub(crate) struct CoreChannels {
 
 #[derive(Default)]
 struct Outgoing {
-    calls: Vec<ForwardedCall>,
     batch: Batch,
     blobs: Vec<Blob>,
-    parcels: Vec<(usize, Parcel)>,
+    moved: Vec<(usize, Moved)>,
     /// Bytes of the calls, the blobs and the parcels.
     attached_bytes: usize,
     lazy_parcels: usize,
@@ -170,11 +173,11 @@ struct Outgoing {
 
 impl Outgoing {
     fn is_empty(&self) -> bool {
-        self.batch.is_empty() && self.calls.is_empty() && self.parcels.is_empty()
+        self.batch.is_empty() && self.moved.is_empty()
     }
 
     fn is_lazy(&self) -> bool {
-        self.batch.is_empty() && self.calls.is_empty() && self.lazy_parcels == self.parcels.len()
+        self.batch.is_empty() && self.lazy_parcels == self.moved.len()
     }
 
     fn bytes(&self) -> usize {
@@ -218,29 +221,22 @@ impl CoreChannels {
     }
 
     pub(crate) fn send_parcel(&mut self, to: CoreId, parcel: Parcel, is_lazy: bool) {
-        let outgoing = &mut self.outgoing[to.index()];
-        if outgoing.is_empty() {
-            self.touched.push(to);
-        }
-        outgoing.attached_bytes += parcel.bytes();
-        outgoing.lazy_parcels += usize::from(is_lazy);
-        outgoing.parcels.push((outgoing.batch.count(), parcel));
-        self.messages += 1;
+        self.send_moved(to, parcel.bytes(), Moved::Parcel(parcel));
+        self.outgoing[to.index()].lazy_parcels += usize::from(is_lazy);
     }
 
     /// Forwards a call to the core `to`. The call keeps its place in the order of the messages to that core.
     pub(crate) fn forward(&mut self, to: CoreId, call: ForwardedCall) {
-        // A delivery's calls are handled before its messages. Flush any earlier messages, so that this call cannot overtake them.
-        let Outgoing { batch, parcels, .. } = &self.outgoing[to.index()];
-        if !batch.is_empty() || !parcels.is_empty() {
-            self.flush(false);
-        }
+        self.send_moved(to, call.bytes, Moved::Call(call));
+    }
+
+    fn send_moved(&mut self, to: CoreId, bytes: usize, value: Moved) {
         let outgoing = &mut self.outgoing[to.index()];
         if outgoing.is_empty() {
             self.touched.push(to);
         }
-        outgoing.attached_bytes += call.bytes;
-        outgoing.calls.push(call);
+        outgoing.attached_bytes += bytes;
+        outgoing.moved.push((outgoing.batch.count(), value));
         self.messages += 1;
     }
 
@@ -268,9 +264,9 @@ impl CoreChannels {
             let bytes = outgoing.bytes();
             let is_lazy = is_causal && outgoing.is_lazy();
             let sent_at = (!is_lazy).then_some(now);
-            let Outgoing { calls, batch, blobs, parcels, .. } = outgoing;
+            let Outgoing { batch, blobs, moved, .. } = outgoing;
             let delivery =
-                CoreDelivery { from, link: None, calls, batch, blobs, parcels, publication, bytes, sent_at };
+                CoreDelivery { from, link: None, batch, blobs, moved, publication, bytes, sent_at };
             let queued = self.enqueue(*to, delivery);
             !is_lazy || queued >= LAZY_BYTES_MAX.min(self.low)
         });
@@ -293,10 +289,9 @@ impl CoreChannels {
         let delivery = CoreDelivery {
             from,
             link,
-            calls: Vec::new(),
             batch,
             blobs,
-            parcels: Vec::new(),
+            moved: Vec::new(),
             publication: 0,
             bytes,
             sent_at: Some(clock::instant()),

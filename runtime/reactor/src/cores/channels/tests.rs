@@ -1,4 +1,4 @@
-//! Tests back-pressure and wake-ups between three cores, on one thread.
+//! Tests back-pressure, wake-ups and message order between three cores, on one thread.
 
 use super::*;
 
@@ -42,4 +42,16 @@ fn lazy_parcels_cause_no_wake_up_while_the_queue_is_short() {
     assert_eq!(wakes(&[(LAZY_BYTES_MAX, true)], true), 1);
     assert_eq!(wakes(&[(1, false), (1, true)], true), 1);
     assert_eq!(wakes(&[(1, true)], false), 1);
+}
+
+#[test]
+fn forwarded_call_keeps_its_order_and_publishes_nothing_before_the_flush() {
+    let mut cores = three_cores(4 << 20, 1 << 20);
+    let conn = machine::ConnId::from_bits(1);
+    cores[0].send(CoreId(1), &(), None);
+    cores[0].send_parcel(CoreId(1), Parcel::new((), 1), false);
+    cores[0].forward(CoreId(1), ForwardedCall { conn, timer: TimerId(0), bytes: 1, call: Box::new(()) });
+    assert!(cores[1].is_empty());
+    cores[0].flush(true);
+    assert!(matches!(cores[1].receive().unwrap().moved[..], [(1, Moved::Parcel(_)), (1, Moved::Call(_))]));
 }
