@@ -93,9 +93,10 @@ pub(crate) struct Tasks {
     by_id: UuidMap<Key>,
     tasks: Slab<Task>,
     queue: Queue<LeaseHolder>,
-    /// A number for each function, which determines the queue groups that hold the function's tasks. The queue serves its groups
-    /// round-robin. Queue groups are unrelated to the named groups in `groups`.
-    lines: UuidMap<u32>,
+    /// Each function has two queue groups: the one stored here, and the next. The queue serves its groups round-robin. Queue groups are
+    /// unrelated to the named groups in `groups`.
+    queue_groups: UuidMap<u32>,
+    last_queue_group: u32,
     groups: Groups,
     /// The tasks that wait for their worker to reconnect (`LeaseHolder::Absent`), and the time at which they stop waiting.
     absent: BTreeSet<Uuid>,

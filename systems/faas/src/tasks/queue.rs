@@ -10,6 +10,9 @@ use machine::id::Key;
 use machine::{CoreId, Now, WallTime};
 use state::queue::State;
 
+/// The number of unused entries that `Tasks::queue_groups` may always keep, so that pruning is rare.
+const SPARE_QUEUE_GROUPS: usize = 1024;
+
 impl Tasks {
     /// Adds a task that was accepted at `accepted` (Unix microseconds). An existing task is left unchanged. To apply
     /// the task's delay, call [`pause`](Self::pause) afterwards.
@@ -56,15 +59,28 @@ impl Tasks {
 
     /// Adds a task to the queue, and returns its key in the queue.
     pub(super) fn enqueue(&mut self, key: Key, call: &Call) -> Key {
-        let next = self.lines.len() as u32;
-        let group = *self.lines.entry(call.function).or_insert(next);
+        let group = self.queue_group(call.function);
         // Workers with an older protocol version cannot run tasks that take other tasks' results as inputs. Such tasks get a separate queue
         // group, so that they do not block the other tasks of their function.
-        let item = self.queue.add(2 * group + u32::from(call.has_inputs()), key.to_bits());
+        let item = self.queue.add(group + u32::from(call.has_inputs()), key.to_bits());
         if call.options.priority != 0 {
             self.queue.prioritize(item, call.options.priority);
         }
         item
+    }
+
+    /// Returns the first queue group of a function. Clients may create any number of functions over time, so this
+    /// occasionally removes the entries of functions that have no tasks.
+    fn queue_group(&mut self, function: Uuid) -> u32 {
+        if self.queue_groups.len() > 2 * self.tasks.len() + SPARE_QUEUE_GROUPS {
+            let used = self.tasks.iter().map(|(_, task)| task.call.function);
+            self.queue_groups =
+                used.filter_map(|function| self.queue_groups.remove_entry(&function)).collect();
+        }
+        *self.queue_groups.entry(function).or_insert_with(|| {
+            self.last_queue_group = self.last_queue_group.wrapping_add(2);
+            self.last_queue_group
+        })
     }
 
     /// Keeps a task from being leased until [`end_hold`](Self::end_hold) is called. Does nothing if the task is already leased. A held task
@@ -177,4 +193,31 @@ impl Tasks {
 /// Returns the reason why a task of a function with a concurrency limit is not running.
 pub(crate) fn at_concurrency_limit(function: &str, limit: u32) -> String {
     format!("the function {function} has reached its concurrency limit of {limit}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_functions_without_tasks_lose_their_queue_group() {
+        let call = |function| Call {
+            function,
+            payload: Vec::new().into(),
+            timeout_ms: 0,
+            options: Default::default(),
+            data: [].into(),
+            links: None,
+        };
+        let mut tasks = Tasks::default();
+        tasks.accept(Uuid(0), call(Uuid(0)), 0);
+        let group = tasks.queue_group(Uuid(0));
+        for id in (1..10 * SPARE_QUEUE_GROUPS as u128).map(Uuid) {
+            tasks.accept(id, call(id), 0);
+            assert_ne!(tasks.queue_group(id), group);
+            tasks.remove(id);
+        }
+        assert!(tasks.queue_groups.len() < 2 * SPARE_QUEUE_GROUPS);
+        assert_eq!(tasks.queue_group(Uuid(0)), group);
+    }
 }
