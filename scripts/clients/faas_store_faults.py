@@ -201,6 +201,22 @@ def test_another_service_lists_the_worker_and_cancels_its_task():
         assert eventually(lambda: manual.worker.cancelled) == [(uuid.UUID(task).bytes, 1)]
 
 
+def test_task_waits_for_a_newer_worker_but_not_for_another_python():
+    with Site() as site:
+        service = ManualWorker(site, site.redis().at).service
+
+        def call_with(**settings):
+            reply = service.post("/register_function", json={"name": "f", "payload": pickled(abs), **settings})
+            return service.execute(reply.json()["function_id"], -1)
+
+        task = call_with(env={"A": "b"})
+        # The store examines one kind of task at a time, so the first failure alone would prove nothing.
+        for _ in range(2):
+            status, error = service.result(call_with(python="3.8"))
+            assert status == "FAILED" and "another Python" in str(error), error
+        assert "upgrade the workers" in service.get(f"/status/{task}").json()["missing"]
+
+
 def test_priorities_come_first_and_functions_take_turns():
     with Site() as site:
         server = site.redis()

@@ -9,8 +9,8 @@ local KIND_TTL = 24 * 3600 * SECOND
 -- After a new kind of worker has appeared, other kinds get this long to connect before their tasks fail.
 local KIND_WAIT = 3 * SECOND
 
-local function has_runtime(kind, route)
-  return kind.level >= route.level and (route.python == '' or route.python == kind.python)
+local function has_python(kind, route)
+  return route.python == '' or route.python == kind.python
 end
 
 local function can_run(kind, route)
@@ -18,7 +18,7 @@ local function can_run(kind, route)
   for _, label in ipairs(kind.labels) do
     has_label = has_label or label == route.label
   end
-  return has_label and has_runtime(kind, route)
+  return has_label and kind.level >= route.level and has_python(kind, route)
 end
 
 local function load_routes()
@@ -107,7 +107,7 @@ local function record_kinds(kinds)
   end
 end
 
--- Returns a route with tasks whose runtime no worker has had. A missing label never fails a task.
+-- Returns a route with tasks whose Python version no worker has had. Tasks that need a label or a newer worker keep waiting.
 local function find_hopeless_route(routes)
   local seen
   for _, route in ipairs(routes) do
@@ -115,7 +115,7 @@ local function find_hopeless_route(routes)
     if not has_worker then
       seen = seen or call('ZRANGE', 'seen_kinds', '0', '-1')
       for _, kind in ipairs(seen) do
-        has_worker = has_worker or has_runtime(parse_route(kind), route)
+        has_worker = has_worker or has_python(parse_route(kind), route)
       end
     end
     if not has_worker and route.label == '' then
