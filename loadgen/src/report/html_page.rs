@@ -36,7 +36,7 @@ fn page(folder: &Path) -> Result<String, String> {
         summary(&run, &mut body);
         body += "<h2>Percentiles</h2>\n";
         body += &spectrum(folder)?.draw();
-        timeline(folder, &mut body)?;
+        timeline(folder, &run, &mut body)?;
         environment(&run, &mut body);
     }
     Ok(format!(
@@ -185,8 +185,29 @@ fn events(folder: &Path) -> Vec<Mark> {
     text.lines().filter_map(row).collect()
 }
 
-fn timeline(folder: &Path, body: &mut String) -> Result<(), String> {
+/// Returns a chart point for each second before `end`. A second without a count, as during an outage, has the value 0.
+fn every_second(counts: &BTreeMap<u64, f64>, end: f64) -> Vec<(f64, f64)> {
+    (0..end.ceil() as u64).map(|at| (at as f64 + 0.5, counts.get(&at).copied().unwrap_or(0.0))).collect()
+}
+
+/// Like [`every_second`], but omits a final partial second, which would look like a drop in throughput. For a run of
+/// less than a second, the only point is the average rate.
+fn rates(counts: &BTreeMap<u64, f64>, end: f64) -> Vec<(f64, f64)> {
+    let mut points = every_second(counts, end);
+    match &mut points[..] {
+        [(_, count)] => *count /= end,
+        _ => points.truncate(end as usize),
+    }
+    points
+}
+
+fn timeline(folder: &Path, run: &Value, body: &mut String) -> Result<(), String> {
     let seconds = seconds(&read(folder, "timeline.csv")?);
+    let end = match (run["warm_up_seconds"].as_f64(), run["seconds"].as_f64()) {
+        (Some(warm_up), Some(measured)) if measured > 0.0 => warm_up + measured,
+        // The run ended during its warm-up, or an earlier version wrote the files.
+        _ => seconds.last().map_or(0.0, |second| second.at + 1.0),
+    };
     let warm_up_end = seconds.iter().rfind(|second| second.warm_up).map(|second| second.at + 1.0);
     let marks = || warm_up_end.map(Mark::WarmUp).into_iter().chain(events(folder)).collect::<Vec<_>>();
     let line = |colour: usize, name: &str, take: &dyn Fn(&Second) -> f64| Line {
@@ -194,7 +215,7 @@ fn timeline(folder: &Path, body: &mut String) -> Result<(), String> {
         points: seconds.iter().map(|second| (second.at + 0.5, take(second))).collect(),
         colour,
     };
-    let ends = || seconds.iter().map(|second| second.at + 1.0);
+    let ends = || seconds.iter().map(|second| second.at + 1.0).chain([end]);
     let across = || Axis::fitting("seconds", ends(), false, |value| value.to_string());
     *body += "<h2>Response time over the run</h2>\n";
     let lines = ["p50", "p99", "p99.9", "max"].iter().enumerate();
@@ -204,12 +225,18 @@ fn timeline(folder: &Path, body: &mut String) -> Result<(), String> {
     *body += &Chart { x: across(), y, lines: lines.collect(), marks: marks() }.draw();
     *body += "<h2>Requests answered per second</h2>\n";
     let count = |value: f64| format_count(value as u64);
-    let y = Axis::fitting("requests/s", seconds.iter().map(|second| second.requests), false, count);
-    let lines =
-        vec![line(0, "answered", &|second| second.requests), line(4, "errors", &|second| second.errors)];
+    let counts =
+        |take: fn(&Second) -> f64| seconds.iter().map(|second| (second.at as u64, take(second))).collect();
+    let answered = rates(&counts(|second| second.requests), end);
+    let errors = every_second(&counts(|second| second.errors), end);
+    let y = Axis::fitting("requests/s", answered.iter().chain(&errors).map(|point| point.1), false, count);
+    let lines = vec![
+        Line { name: "answered".to_owned(), points: answered, colour: 0 },
+        Line { name: "errors".to_owned(), points: errors, colour: 4 },
+    ];
     *body += &Chart { x: across(), y, lines, marks: marks() }.draw();
     // Earlier versions wrote no `errors.csv`.
-    let lines = error_lines(&read(folder, "errors.csv").unwrap_or_default(), &seconds);
+    let lines = error_lines(&read(folder, "errors.csv").unwrap_or_default(), end);
     if !lines.is_empty() {
         *body += "<h2>Errors per second by kind</h2>\n";
         let counts = lines.iter().flat_map(|line| &line.points).map(|point| point.1);
@@ -220,7 +247,7 @@ fn timeline(folder: &Path, body: &mut String) -> Result<(), String> {
 }
 
 /// Returns one chart line for each kind of error in `errors.csv`.
-fn error_lines(csv: &str, seconds: &[Second]) -> Vec<Line> {
+fn error_lines(csv: &str, end: f64) -> Vec<Line> {
     let mut kinds: BTreeMap<&str, BTreeMap<u64, f64>> = BTreeMap::new();
     for row in csv.lines() {
         if let [second, kind, count, ..] = row.split(',').collect::<Vec<_>>()[..]
@@ -229,10 +256,10 @@ fn error_lines(csv: &str, seconds: &[Second]) -> Vec<Line> {
             kinds.entry(kind).or_default().insert(second, count);
         }
     }
-    let lines = kinds.into_iter().zip((0..COLOURS).cycle()).map(|((kind, counts), colour)| {
-        let point =
-            |second: &Second| (second.at + 0.5, counts.get(&(second.at as u64)).copied().unwrap_or(0.0));
-        Line { name: kind.to_owned(), points: seconds.iter().map(point).collect(), colour }
+    let lines = kinds.into_iter().zip((0..COLOURS).cycle()).map(|((kind, counts), colour)| Line {
+        name: kind.to_owned(),
+        points: every_second(&counts, end),
+        colour,
     });
     lines.collect()
 }
@@ -328,6 +355,16 @@ mod tests {
             assert!(!page.contains(network), "{network}");
         }
         fs::remove_dir_all(folder).unwrap();
+    }
+
+    #[test]
+    fn rate_chart_shows_outages_but_no_drop_in_a_partial_second() {
+        let counts = BTreeMap::from([(0, 100.0), (2, 90.0), (3, 10.0)]);
+        let values = |end| rates(&counts, end).into_iter().map(|point| point.1).collect::<Vec<_>>();
+        assert_eq!(values(3.1), [100.0, 0.0, 90.0]);
+        assert_eq!(values(5.0), [100.0, 0.0, 90.0, 10.0, 0.0]);
+        assert_eq!(values(0.25), [400.0]);
+        assert!(values(0.0).is_empty());
     }
 
     #[test]

@@ -23,6 +23,7 @@ struct RunJson<'a> {
     first_refusal: Option<&'a str>,
     /// The number of HTTP responses with each status.
     statuses: BTreeMap<u16, u64>,
+    warm_up_seconds: f64,
     seconds: f64,
     rate: f64,
     bytes_per_second: Option<f64>,
@@ -60,6 +61,7 @@ pub(crate) fn run_json(report: &Report) -> String {
         errors: statistics.errors.named().collect(),
         first_refusal: statistics.first_refusal.as_deref(),
         statuses: statistics.statuses.all().collect(),
+        warm_up_seconds: report.plan.load.warm_up.as_secs_f64(),
         seconds: report.seconds(),
         rate: report.rate(),
         bytes_per_second: report.bytes_per_second(),
