@@ -66,20 +66,32 @@ class CpuTimer:
         return sum(map(cpu_seconds, self.pids)) - self.start
 
 
+def cpu_seconds_by_pid(pids: list[int]) -> dict[int, float]:
+    """Returns the CPU time of each process that still exists."""
+    times = {}
+    for pid in pids:
+        with contextlib.suppress(OSError):
+            times[pid] = cpu_seconds(pid)
+    return times
+
+
 def undisturbed(load: Callable[[], Sample], others: list[Server]) -> Sample:
     """Runs a load, and marks its sample as invalid if the servers in `others` used too much CPU time meanwhile.
 
     Servers with `may_spin` are suspended during the load. The remaining servers keep running, because a suspension
     would make their health checks and heartbeats fail.
     """
-    pids = [process.pid for server in others for process in server.processes if process.poll() is None]
+    running = [process for server in others for process in server.processes if process.poll() is None]
+    pids = [pid for process in running for pid in family(process)]
     with contextlib.ExitStack() as suspended:
         for process in (process for server in others if server.may_spin for process in server.processes):
             process.send_signal(signal.SIGSTOP)
             suspended.callback(process.send_signal, signal.SIGCONT)
-        start, used = time.monotonic(), sum(map(cpu_seconds, pids))
+        start = time.monotonic()
+        before = cpu_seconds_by_pid(pids)
         sample = load()
-        share = (sum(map(cpu_seconds, pids)) - used) / (time.monotonic() - start)
+        used = sum(after - before[pid] for pid, after in cpu_seconds_by_pid(list(before)).items())
+        share = used / (time.monotonic() - start)
     return sample | {INVALID: f"the other servers used {share:.0%} of a CPU"} if share > IDLE_SHARE_MAX else sample
 
 

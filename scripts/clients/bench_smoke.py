@@ -71,6 +71,14 @@ def test_idle_server_is_suspended_or_reported():
                 assert list(testbed.undisturbed(dict, [testbed.Server([idle], 0)])) == keys
 
 
+def test_busy_worker_of_an_idle_server_is_reported():
+    with testbed.Testbed({}, testbed.CPUS, 1, []) as bed:
+        master = bed.spawn(["sh", "-c", "sleep 600 & echo $!; wait"], bed.cpus, stdout=subprocess.PIPE)
+        readings = {master.pid: iter([0, 0]), int(master.stdout.readline()): iter([0, 1e6])}
+        with mock.patch("testbed.cpu_seconds", lambda pid: next(readings[pid])):
+            assert ratios.INVALID in testbed.undisturbed(dict, [testbed.Server([master], 0)])
+
+
 def test_disturbed_measurement_of_a_losing_peer_is_reported():
     row = result([120] * 3)
     row.samples["Redis"][0][ratios.INVALID] = "the machine stalled"
