@@ -121,8 +121,9 @@ pub(crate) struct RunArgs {
     #[arg(short = 'k', long, default_value = "100k", value_parser = units::count)]
     pub(crate) keys: u64,
 
-    /// Key distribution: uniform, zipfian or zipfian:THETA, hot-spot or hot-spot:KEYS%:OPERATIONS%, latest or
-    /// latest:THETA, or sequential.
+    /// Key distribution: uniform, zipfian or zipfian:THETA, hot-spot or hot-spot:KEYS%:OPERATIONS%, latest or latest:THETA, or sequential.
+    /// A higher THETA means more skew. With hot-spot:20:80, 20% of the keys get 80% of the operations. With latest, reads favour recently
+    /// written keys.
     #[arg(long, default_value = "uniform", value_parser = key_choice::parse)]
     pub(crate) key_choice: KeyChoice,
 
@@ -303,7 +304,7 @@ pub(crate) struct CompareArgs {
     #[arg(long, default_value = "0")]
     pub(crate) at_least: f64,
 
-    /// Random seed for the resampling.
+    /// Random seed for the bootstrap resampling that estimates the confidence intervals.
     #[arg(long, default_value = "1")]
     pub(crate) seed: u64,
 }
@@ -341,7 +342,7 @@ pub(crate) struct DoctorArgs {
     #[arg(long, value_parser = units::ip_addresses)]
     pub(crate) source: Option<List<IpAddr>>,
 
-    /// Number of target addresses.
+    /// Number of server addresses to connect to. It is used to check that there are enough source ports.
     #[arg(long, default_value = "1", value_parser = units::count)]
     pub(crate) targets: u64,
 }

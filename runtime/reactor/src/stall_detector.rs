@@ -213,7 +213,7 @@ impl StallDetector {
         );
         into.counter(
             "reactor_stalls_total",
-            "events and steps that took longer than the stall threshold",
+            "events and event loop steps that took longer than the stall threshold",
             self.stalls,
         );
         let (took, step, event) = self.longest;

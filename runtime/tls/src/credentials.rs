@@ -206,7 +206,7 @@ impl Provider for Credentials {
     fn metrics(&self, into: &mut Metrics) {
         let State { reloads, failed_reloads, .. } = *self.state();
         into.counter("tls_reloads_total", "times the certificates were reloaded", reloads);
-        into.counter("tls_reloads_failed_total", "reloads that found an unusable file", failed_reloads);
+        into.counter("tls_reloads_failed_total", "certificate reloads that failed", failed_reloads);
         for Expiry { file, unix_seconds, .. } in &self.loaded().expiries {
             let file = file.to_string_lossy().replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
             let name = format!("tls_certificate_expiry_timestamp_seconds{{file=\"{file}\"}}");

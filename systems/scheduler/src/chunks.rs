@@ -284,7 +284,7 @@ impl ChunkStore {
 
     pub(crate) fn metrics(&self, into: &mut Metrics) {
         for (name, help, count) in [
-            ("scheduler_file_chunks", "chunks of files on this node's disk", self.copies.present.len()),
+            ("scheduler_file_chunks", "chunks of job files on this node's disk", self.copies.present.len()),
             (
                 "scheduler_file_chunks_missing",
                 "chunks that this node has yet to copy",

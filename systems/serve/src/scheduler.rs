@@ -54,9 +54,9 @@ enum Action {
     Client(Box<up::ClientOptions>),
     /// Store the jobs, dependencies and schedules of a TOML file in the cluster
     Apply(commands::Apply),
-    /// Print a crontab as a file for `apply`
+    /// Convert a crontab to TOML for `scheduler apply`, and print the result
     ImportCrontab(commands::ImportCrontab),
-    /// List, show or delete the applied files
+    /// List, show or delete the files stored by `scheduler apply`
     Definitions(commands::Definitions),
     /// List schedules with their next times, or show, pause, resume or run one
     #[command(alias = "schedule")]
@@ -77,7 +77,7 @@ enum Action {
     Show(commands::Job),
     /// Cancel a job or an array, and skip the jobs that depend on it
     Cancel(commands::Job),
-    /// Run a failed, dead or cancelled job again, and then the jobs that it caused to be skipped
+    /// Run a failed, dead or cancelled job again, followed by the dependent jobs that were skipped
     Retry(commands::Job),
     /// List, add, remove or replace nodes
     Nodes(Box<commands::nodes::Nodes>),

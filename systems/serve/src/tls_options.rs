@@ -24,8 +24,8 @@ pub struct AcceptOptions {
     /// Whether TLS clients must present a certificate [default: yes with --tls-client-ca, otherwise no]
     #[arg(long, env = "RINGWISE_TLS_AUTH_CLIENTS", value_name = "WHEN", ignore_case = true)]
     pub tls_auth_clients: Option<ClientAuth>,
-    /// Serve TLS on this port, and keep the main port plain. The program's other ports then accept both. With `--port
-    /// none`, all ports require TLS. 0 picks a free port
+    /// Serve TLS on this port, and keep the main port plain. The program's other ports then accept both TLS and plain connections. With
+    /// `--port none`, all ports require TLS. 0 picks a free port
     #[arg(long, env = "RINGWISE_TLS_PORT")]
     pub tls_port: Option<u16>,
     /// TLS versions to allow

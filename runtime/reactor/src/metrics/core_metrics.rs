@@ -28,7 +28,7 @@ impl<M> CoreContext<M> {
             ("reactor_accepted_total", "connections accepted", accepted),
             (
                 "reactor_address_limit_refused_total",
-                "connections closed because their address had too many",
+                "connections closed because of --max-connections-per-address",
                 self.counters.refused_by_address,
             ),
             ("reactor_received_bytes_total", "bytes received", bytes_in),

@@ -55,12 +55,12 @@ pub(crate) fn write(stats: &CoreStats, into: &mut Metrics) {
     );
     into.counter(
         "ringwise_dht_requeued_jobs_total",
-        "elements of --job-queues pushed back after a change of the leader",
+        "jobs returned to their queues (--job-queues) after a leader change",
         stats.requeued_jobs,
     );
     into.counter(
         "ringwise_dht_unprotected_jobs_total",
-        "elements of --job-queues popped without a pending copy, because too many were pending",
+        "jobs popped from --job-queues with no copy kept for failover, because the copy buffer was full",
         stats.unprotected_jobs,
     );
     into.gauge("ringwise_dht_keys", "keys stored", stats.keys as i64);

@@ -137,16 +137,16 @@ impl ReplicaOfStatus {
             )
         };
         gauge("is_active", "1 while this node follows a Redis primary", 1);
-        gauge("is_link_up", "1 while the primary's commands arrive", (self.state == LinkState::Up).into());
+        gauge("is_link_up", "1 while the link to the primary is up", (self.state == LinkState::Up).into());
         let is_stopped = self.state == LinkState::Stopped;
-        gauge("is_stopped", "1 if a change of the primary could not be applied", is_stopped.into());
-        gauge("offset", "the primary's replication offset that has been applied", self.upstream.offset());
+        gauge("is_stopped", "1 if replication stopped on data it could not apply", is_stopped.into());
+        gauge("offset", "replication offset applied so far, in bytes", self.upstream.offset());
         gauge("lag_bytes", "bytes of commands that have been received but not applied", self.lag_bytes);
-        gauge("lag_seconds", "time since the link was last up with no backlog", self.lag_ms / 1000);
+        gauge("lag_seconds", "seconds since this replica was last caught up", self.lag_ms / 1000);
         let mut counter =
             |name, help, value| into.counter(format!("ringwise_dht_replicaof_{name}_total"), help, value);
-        counter("full_syncs", "snapshots that the primary has announced", self.counters.full_syncs);
-        counter("partial_syncs", "links that were resumed without a snapshot", self.counters.partial_syncs);
+        counter("full_syncs", "full resyncs started with the primary", self.counters.full_syncs);
+        counter("partial_syncs", "partial resyncs, which need no snapshot", self.counters.partial_syncs);
         counter("received_bytes", "bytes received from the primary", self.counters.received_bytes);
     }
 }

@@ -141,7 +141,7 @@ pub(crate) fn write_metrics(view: &View, into: &mut Metrics) {
     into.gauge("ringwise_dht_term", "the current Raft term", view.term as i64);
     into.gauge(
         "ringwise_dht_commit_index",
-        "the last log entry that is known to be committed",
+        "index of the last Raft log entry known to be committed",
         view.committed as i64,
     );
     into.counter(

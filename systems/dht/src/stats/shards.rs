@@ -19,11 +19,11 @@ pub(crate) fn write_metrics(topology: &Topology, into: &mut Metrics) {
         };
         gauge("slots", "slots that the shard owns", shard.slots.len() as i64);
         gauge("is_own", "1 if this node belongs to the shard", (shard.id == topology.own).into());
-        gauge("is_coordinator", "1 if the shard is the coordinator", (shard.id == map.coordinator).into());
+        gauge("is_coordinator", "1 if the shard manages the shard map", (shard.id == map.coordinator).into());
         gauge("has_leader", "1 if the shard has a reachable leader", state.leader.is_some().into());
         gauge(
             "tolerated_failures",
-            "further voters that the shard may lose",
+            "additional voting members that can fail without the shard losing its majority",
             state.tolerated_failures() as i64,
         );
     }
@@ -37,11 +37,11 @@ pub(crate) fn write_metrics(topology: &Topology, into: &mut Metrics) {
     gauge("is_running", "1 during a rebalance or a drain", |_| 1);
     gauge(
         "is_blocked",
-        "1 while an obstacle, such as a lack of memory, holds up the operation",
+        "1 while a rebalance or drain is blocked, for example by a lack of memory",
         |operation| operation.obstacle.is_some().into(),
     );
-    gauge("planned_slots", "slots that the running operation moves in total", |operation| operation.slots);
-    gauge("moved_slots", "slots that the running operation has moved", |operation| operation.slots_done);
-    gauge("moved_keys", "keys that the running operation has moved", |operation| operation.sent().keys);
-    gauge("moved_bytes", "bytes that the running operation has moved", |operation| operation.sent().bytes);
+    gauge("planned_slots", "total slots to move in this rebalance or drain", |operation| operation.slots);
+    gauge("moved_slots", "slots moved in this rebalance or drain", |operation| operation.slots_done);
+    gauge("moved_keys", "keys moved in this rebalance or drain", |operation| operation.sent().keys);
+    gauge("moved_bytes", "bytes moved in this rebalance or drain", |operation| operation.sent().bytes);
 }

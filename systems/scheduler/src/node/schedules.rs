@@ -69,7 +69,7 @@ impl Node {
         let active = definitions.schedules.count() - paused;
         into.gauge("scheduler_schedules{state=\"active\"}", "schedules by state", active as i64);
         into.gauge("scheduler_schedules{state=\"paused\"}", "schedules by state", paused as i64);
-        let help = "occurrences of all schedules of the cluster, by outcome";
+        let help = "scheduled runs that came due in the whole cluster, by outcome";
         into.counter("scheduler_occurrences_total{outcome=\"started\"}", help, definitions.totals.started);
         into.counter("scheduler_occurrences_total{outcome=\"skipped\"}", help, definitions.totals.skipped);
         into.counter("scheduler_occurrences_total{outcome=\"missed\"}", help, definitions.totals.missed);

@@ -64,7 +64,7 @@ impl Node {
             "late results, from attempts that had been abandoned",
             self.store.late(),
         );
-        into.counter("scheduler_acknowledged_total", "jobs acknowledged by this node", self.acknowledged);
+        into.counter("scheduler_acknowledged_total", "job submissions this node answered", self.acknowledged);
         into.gauge(
             "scheduler_applied_index",
             "index of the last applied Raft log entry",
@@ -80,7 +80,7 @@ impl Node {
         let totals = self.store.topics.outbox.totals;
         into.gauge(
             "scheduler_notifications_pending",
-            "notifications that wait for a webhook",
+            "webhook notifications waiting to be delivered",
             totals.pending() as i64,
         );
         into.counter(
@@ -90,7 +90,7 @@ impl Node {
         );
         into.counter(
             "scheduler_notifications_dropped_total",
-            "notifications that were given up",
+            "webhook notifications dropped without being delivered",
             totals.dropped,
         );
         let worker = self.worker.as_ref();

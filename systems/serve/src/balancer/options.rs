@@ -29,7 +29,7 @@ use std::time::Duration;
 pub(super) const REPLICAS: usize = 3;
 
 #[derive(Parser)]
-#[command(name = "balancer", version = options::VERSION, about = "An HTTP load balancer that owns its replicas")]
+#[command(name = "balancer", version = options::VERSION, about = "An HTTP load balancer that starts and supervises its replicas")]
 pub(super) struct Cli {
     #[command(subcommand)]
     pub(super) what: Action,
@@ -145,11 +145,12 @@ pub(super) struct Serve {
     #[arg(long, alias = "classic", env = "RINGWISE_CONTROL_ON_TRAFFIC_PORT", default_value = "on",
           action = ArgAction::Set, value_name = "on|off", value_parser = one_of(SWITCH))]
     pub(super) control_on_traffic_port: bool,
-    /// The part of a request that selects its replica: request-id, path, client-ip, header:NAME, or cookie for a cookie that the
-    /// balancer sets
+    /// The part of a request that selects its replica: request-id (no affinity), path, client-ip, header:NAME or cookie (set by the
+    /// balancer)
     #[arg(long, env = "RINGWISE_KEY", default_value = "request-id", value_parser = key)]
     pub(super) key: KeyOption,
-    /// Balancing algorithm [default: rendezvous for up to 64 replicas, maglev for more]
+    /// Balancing algorithm. rendezvous and maglev hash the request's --key. slots512 is a 512-slot hash ring, meant only for comparison.
+    /// p2c ignores the key and picks the less loaded of two replicas [default: rendezvous for up to 64 replicas, maglev for more]
     #[arg(long, env = "RINGWISE_RING", value_parser = one_of(RINGS))]
     pub(super) ring: Option<Algorithm>,
     /// Which hash functions --ring slots512 uses: 0, 1 or 2
@@ -262,12 +263,12 @@ pub(super) struct HealthOptions {
     /// Interval between health checks; at least 10ms
     #[arg(long, alias = "heartbeat-interval", env = "RINGWISE_HEALTH_INTERVAL", default_value = "1s", value_parser = interval)]
     pub(super) health_interval: Duration,
-    /// Timeout of a health check; at least 10ms. The default shown here does not apply to the built-in demo replicas, whose
-    /// default is --health-interval [default: 3s, or --health-interval if that is longer]
+    /// Timeout of a health check; at least 10ms [default: the longer of 3s and --health-interval; for the built-in demo replicas,
+    /// --health-interval]
     #[arg(long, env = "RINGWISE_HEALTH_TIMEOUT", value_parser = interval)]
     pub(super) health_timeout: Option<Duration>,
-    /// Time that a process or container may stay unhealthy before it is restarted; 0 for never. The default shown here does not
-    /// apply to the built-in demo replicas, whose default is 1s [default: 60s, or --response-timeout if that is longer]
+    /// Time that a process or container may stay unhealthy before it is restarted; 0 for never [default: the longer of 60s and
+    /// --response-timeout; for the built-in demo replicas, 1s]
     #[arg(long, env = "RINGWISE_RESTART_AFTER", value_parser = timeout)]
     pub(super) restart_after: Option<Duration>,
     /// Number of consecutive failed health checks after which a replica is unhealthy and gets no new requests

@@ -41,7 +41,7 @@ const SETTINGS: &str = "config.json";
 #[command(
     name = "waves",
     version = options::VERSION,
-    about = "A network of units, balanced by wave algorithms and watched live"
+    about = "A network of nodes (units) that balance tasks with wave algorithms, with a live web view"
 )]
 struct Cli {
     #[command(subcommand)]
@@ -112,7 +112,7 @@ struct Up {
     /// A second port for the page; 0 for none [default: 3000, or none with --port 0]
     #[arg(long, env = "RINGWISE_PAGE_PORT")]
     page_port: Option<u16>,
-    /// Number of units that get their own port
+    /// Maximum number of units that get their own port. The others are reachable at /units/PORT/ on the main port
     #[arg(long, env = "RINGWISE_UNIT_PORTS", default_value_t = 256)]
     unit_ports: usize,
     /// File that describes the units and links, as a tree or a graph [default: topology.json, if it exists and neither
@@ -127,7 +127,7 @@ struct Up {
     processes: bool,
     #[command(flatten)]
     graph: GraphOptions,
-    /// Algorithm that moves tasks every rebalance_interval seconds
+    /// Algorithm that moves tasks between units. It runs every rebalance_interval seconds (see --settings)
     #[arg(long, env = "RINGWISE_BALANCER", value_enum, default_value = "greedy")]
     balancer: Balancing,
     /// Origins of other web pages that are allowed to start waves and read responses (CORS)

@@ -98,7 +98,7 @@ enum Action {
     Transfer {
         /// The new leader's number or HOST:PORT [default: the follower with the most recent data]
         node: Option<String>,
-        /// The shard whose leader changes. With several shards, it is needed unless NODE is an address
+        /// The shard whose leader changes. Required if there are several shards, unless NODE is given as HOST:PORT
         #[arg(long, value_name = "NAME")]
         shard: Option<String>,
     },

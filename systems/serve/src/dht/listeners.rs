@@ -38,8 +38,8 @@ pub(super) struct PortOptions {
     /// port]
     #[arg(long, env = "RINGWISE_FRAME_PORT", value_name = "PORT")]
     pub(super) frame_port: Option<u16>,
-    /// Port of the first core, for Redis cluster clients; further cores use consecutive ports [default: 7000, or free ports
-    /// with --port 0]
+    /// Port of the first core, for Redis cluster clients; further cores use consecutive ports [default: 7000, or free ports if --port is 0
+    /// or the range would include --port or --tls-port]
     #[arg(long, env = "RINGWISE_CORE_PORT", value_name = "PORT")]
     pub(super) core_port: Option<u16>,
     /// Port for Redis cluster clients of a replicated node (--key-file). CLUSTER SLOTS reports this port, and clients that connect to it

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 #[derive(Args)]
 pub(super) struct RedisOptions {
-    /// Also accept Redis clients on a Unix socket at this path. With --port none, accept them only there
+    /// Also accept Redis clients on a Unix socket at this path. With --port none and no --tls-port, Redis clients can connect only through
+    /// this socket
     #[arg(long, env = "RINGWISE_UNIXSOCKET", value_name = "PATH")]
     pub(super) unixsocket: Option<String>,
     /// Permissions of the Unix socket in octal, such as 770; 0 leaves them to the umask

@@ -43,12 +43,12 @@ pub(super) struct ReplicationOptions {
     /// Port for links from the other nodes of a replicated cluster [default: --port plus 10000]
     #[arg(long, env = "RINGWISE_LINK_PORT", value_name = "PORT")]
     pub(super) link_port: Option<u16>,
-    /// Host name or address at which other nodes and Sentinel clients reach this node [default: the --listen address; for a
-    /// wildcard such as 0.0.0.0, the local address of the first link]
+    /// Host name or address at which other nodes and Sentinel clients reach this node [default: the --listen address; for a wildcard such
+    /// as 0.0.0.0, the local address of the first connection with another node]
     #[arg(long, env = "RINGWISE_ADVERTISE", value_name = "HOST", value_parser = advertised_host)]
     advertise: Option<Box<str>>,
-    /// A follower starts an election if it receives no message from the leader for between one and two times this duration. The value
-    /// must be the same on all nodes, and well above the round-trip time
+    /// Minimum time without a message from the leader before a follower starts an election. The actual wait is up to twice as long. The
+    /// value must be the same on all nodes, and well above the round-trip time
     #[arg(long, env = "RINGWISE_ELECTION_TIMEOUT", default_value = "250ms", value_parser = election_timeout)]
     election_timeout: Duration,
     /// Total size of the recent writes that are kept in memory, so that other nodes can catch up. A node that has missed more writes

@@ -58,8 +58,7 @@ struct ServiceOptions {
     /// wait until a `faas worker` connects. In pull mode, workers request tasks. In push mode, the service sends tasks to them
     #[arg(short, long, env = "RINGWISE_MODE", default_value = "local", value_parser = one_of(MODES))]
     mode: Mode,
-    /// Number of tasks that run at once in local mode, which is the total number of slots of all local workers [default: the
-    /// number of cores]
+    /// Total number of worker slots in local mode. A slot is a process that runs one task at a time [default: the number of cores]
     #[arg(short, long, env = "RINGWISE_WORKERS")]
     workers: Option<u16>,
     /// Port for workers in pull and push mode [default: 5555; `faas serve --port 0` picks a free port]
@@ -113,8 +112,8 @@ struct ServiceOptions {
 /// Options for the details of API responses.
 #[derive(Args)]
 struct CompatibilityOptions {
-    /// API behavior: strict follows the specification exactly; lax responds with 200 instead of 201 and accepts any
-    /// payload as a function
+    /// API compatibility mode. strict validates function payloads, and returns status 201 for a created function or task. lax accepts any
+    /// payload as a function, and returns 200
     #[arg(long, alias = "profile", env = "RINGWISE_API_PROFILE", default_value = "strict", value_parser = one_of(PROFILES))]
     api_profile: ApiCompatibility,
     /// HTTP status for a created function or task [default: 201, or 200 with --api-profile lax]

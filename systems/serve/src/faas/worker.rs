@@ -55,7 +55,7 @@ pub struct Worker {
     pub(super) python: Python,
     #[command(flatten)]
     sandbox: SandboxLimits,
-    /// Number of the CPU that the worker process runs on. The slots, which execute tasks, may run on any CPU
+    /// CPU to run the worker process on, as the kernel numbers it. The slots, which execute tasks, may run on any CPU
     #[arg(long, env = "RINGWISE_CORES", value_parser = values::cores)]
     cores: Option<Cores>,
     /// File of tokens; the worker authenticates to the service with the first token

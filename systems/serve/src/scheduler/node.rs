@@ -37,8 +37,9 @@ pub(super) struct NodeOptions {
     /// ID of this node in --cluster. With --join, the cluster chooses the ID by default
     #[arg(long, env = "RINGWISE_ID", value_name = "N")]
     pub(super) id: Option<u16>,
-    /// The initial nodes of the cluster, as `ID=ADDR:PORT[/LINK-PORT][/log],…`. The addresses may change later, but the IDs must stay
-    /// the same
+    /// The initial nodes of the cluster, as `ID=ADDR:PORT[/LINK-PORT][/log],…`. PORT is the HTTP port. LINK-PORT is for traffic between
+    /// nodes, and defaults to PORT plus 10000. `/log` marks an event log node (`scheduler log`). The addresses may change later, but the
+    /// IDs must stay the same
     #[arg(long, env = "RINGWISE_CLUSTER", value_delimiter = ',', value_name = "NODES", value_parser = cluster::parse_node)]
     pub(super) cluster: Vec<ClusterNode>,
     #[command(flatten)]

@@ -59,7 +59,7 @@ impl Coordinator {
         into.counter("waves_over_total", "finished waves", self.finished);
         into.counter(
             "waves_broken_total",
-            "waves in which a monitor found a violated property",
+            "waves that violated a correctness property of their algorithm",
             self.violated,
         );
     }

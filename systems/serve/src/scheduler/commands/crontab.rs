@@ -26,10 +26,11 @@ const ERRORS_MAX: usize = 20;
 pub(in crate::scheduler) struct ImportCrontab {
     /// The crontab; - for standard input, as in: crontab -l | scheduler import-crontab -
     file: PathBuf,
-    /// Each line has a user before its command, as in /etc/crontab [default: detected]
+    /// Read a system crontab, such as /etc/crontab, which has a user name before each command [default: detected from the file's path and
+    /// entries]
     #[arg(long)]
     system: bool,
-    /// No line has a user before its command
+    /// Read a user crontab, which has no user name before its commands
     #[arg(long, conflicts_with = "system")]
     no_system: bool,
     /// Host name of the machine that must run the jobs [default: this machine]

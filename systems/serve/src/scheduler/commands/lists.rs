@@ -20,7 +20,8 @@ const NAME_WIDTH: usize = 15;
 pub(in crate::scheduler) struct List {
     #[command(flatten)]
     server: Server,
-    /// Show only jobs in this state: accepted, assigned, running, finished, failed, dead, cancelled, lost or skipped
+    /// Show only jobs in this state: accepted, assigned, running, finished, failed, dead, cancelled, lost or skipped. A job is dead after
+    /// five consecutive attempts have lost their worker
     #[arg(long)]
     state: Option<String>,
     /// Show only jobs whose name matches this pattern; * matches any text

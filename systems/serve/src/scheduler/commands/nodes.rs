@@ -54,7 +54,8 @@ enum Change {
 
 #[derive(Args)]
 struct NewNode {
-    /// The new node, as `[ID=]HOST:PORT[/LINK-PORT][/log]`
+    /// The new node, as `[ID=]HOST:PORT[/LINK-PORT][/log]`. PORT is the HTTP port. LINK-PORT is for traffic between nodes, and defaults to
+    /// PORT plus 10000. `/log` marks an event log node (`scheduler log`)
     #[arg(value_parser = parse_entry)]
     address: Entry,
     /// Wait until the change is complete

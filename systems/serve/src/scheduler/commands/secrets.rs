@@ -63,7 +63,7 @@ pub(in crate::scheduler) enum Webhook {
 
 #[derive(Args)]
 pub(in crate::scheduler) struct Source {
-    /// File with the value; - for standard input. One line break at its end is removed
+    /// File with the value; - for standard input. One trailing newline is removed
     #[arg(long, default_value = "-", value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]

@@ -38,10 +38,10 @@ pub(super) struct JoinOptions {
     /// Join a running cluster through the address of any node or of its web front end. The address is used only when this node first starts
     #[arg(long, env = "RINGWISE_JOIN", value_delimiter = ',', value_name = "HOST:PORT", conflicts_with = "cluster", value_parser = seed)]
     join: Vec<String>,
-    /// With --join, the node's HTTP port; 0 picks a free port and keeps it [default: 3002, or 0 on a loopback address]
+    /// With --join, the node's HTTP port; 0 picks a free port and reuses it after a restart [default: 3002, or 0 on a loopback address]
     #[arg(long, env = "RINGWISE_PORT", value_name = "PORT")]
     port: Option<u16>,
-    /// With --join, the port for traffic between nodes [default: --port plus 10000]
+    /// With --join, the port for traffic between nodes [default: --port plus 10000, or a free port if --port is 0]
     #[arg(long, env = "RINGWISE_LINK_PORT", value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     link_port: Option<u16>,
     /// With --join, the host name or IP address at which others reach this node [default: the --listen address]
