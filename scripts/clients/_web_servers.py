@@ -2,7 +2,7 @@
 
 `with WebServer("gunicorn sync") as server:` provides `server.url` and, after the load, `server.answered()`. The servers
 handle connections differently. Some close the connection after each response, nginx closes it after a thousand
-responses, and the server "until close" closes it to mark the end of the body.
+responses, and the server named "until close" ends each body by closing the connection.
 """
 
 import contextlib

@@ -19,7 +19,7 @@ const CONNECTIONS_MAX: usize = 32_768;
 /// The number of registered file slots. It must be below the open file limit.
 const FILES: u32 = 10_000;
 
-const FULL: &str = "a closed loop never fills a socket";
+const FULL: &str = "the send buffer is full, although the client should wait for replies";
 
 /// A running server. It exits once `is_over` is set and its last connection has closed.
 pub(crate) struct Running {

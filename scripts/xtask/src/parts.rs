@@ -42,7 +42,7 @@ pub(crate) enum Which {
 const ALL_PACKAGES: &[&str] = &["--workspace"];
 const WITHOUT_MEASURE: &[&str] = &["--workspace", "--exclude", "measure"];
 
-/// Enables the optional modules of the library. Cargo commands that all pass this argument share their results.
+/// Enables the optional modules of the library. Passing the same features lets Cargo commands reuse each other's build artifacts.
 const LIBRARY_FEATURES: &str = "--features=ringwise/raft,ringwise/tls";
 
 /// All parts, each with the selections that include it. The parts of one lane run in this order.

@@ -87,7 +87,8 @@ impl Workspaces {
         Ok(())
     }
 
-    /// Takes the program's new stdout and stderr, unless earlier output is still waiting for the disk.
+    /// Moves the buffered stdout and stderr bytes from `streams` into the workspace. The bytes stay in `streams` if earlier output is still
+    /// waiting for the disk.
     pub(crate) fn keep_output(&mut self, id: AttemptId, streams: [&mut Vec<u8>; 2]) {
         if let Some(workspace) = self.all.get_mut(&id).filter(|workspace| !workspace.has_unwritten_output()) {
             workspace.unwritten = streams.map(core::mem::take);

@@ -234,7 +234,7 @@ impl LargeEntries {
     /// Removes and returns the entry at an index.
     pub(super) fn take(&mut self, place: usize) -> Large {
         let large = core::mem::replace(&mut self.places[place], Large::vacant());
-        assert!(!large.is_vacant(), "a record refers to an occupied index");
+        assert!(!large.is_vacant(), "a record refers to a vacant index");
         self.bytes -= large.cost();
         while self.places.last().is_some_and(Large::is_vacant) {
             self.places.pop();

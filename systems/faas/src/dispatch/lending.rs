@@ -14,9 +14,9 @@ use std::collections::{BTreeSet, VecDeque};
 /// The maximum number of tasks lent per event. Any remaining tasks are lent in later events.
 const LEND_MAX: usize = 1024;
 
-/// While all slots are busy, the only room is in the workers' *reserves*, the extra tasks that a worker queues behind its running ones. A
-/// core then announces this room only if it is at least `1 / ANNOUNCED_PART` of the number of tasks that the core's workers hold.
-/// Announcing after every task would wake two cores each time, and the workers have enough to do in the meantime.
+/// While all slots are busy, the only room is in the workers' *reserves*, the extra tasks that a worker queues behind its running ones. In
+/// that state, a core announces nothing until its workers have room for one more task for every `ANNOUNCED_PART` tasks that they already
+/// hold. Announcing after every task would wake two cores each time, and the workers have enough to do in the meantime.
 const ANNOUNCED_PART: u32 = 4;
 
 #[derive(Debug)]
@@ -37,8 +37,8 @@ struct Announced {
     /// The kinds of the workers that had room.
     kinds: BTreeSet<WorkerKind>,
     /// Whether this core has returned a borrowed task to the other core since the announcement. If so, the next announcement counts only
-    /// free slots, and not the room in the workers' reserves. A reserve accepts only short tasks, so announcing its room again could make
-    /// the other core lend the same long task, and get it back, forever.
+    /// free slots, and not the room in the workers' reserves. The returned task may be too long for a reserve, which accepts only short
+    /// tasks. If this core announced the reserves again, the two cores could pass that task back and forth forever.
     is_refused: bool,
 }
 
@@ -156,8 +156,8 @@ impl Dispatcher {
         true
     }
 
-    /// Answers an offer of room from `core` by lending it tasks whose priority is at least `priority_min`. Any room that remains unused is
-    /// given up.
+    /// Answers a one-time offer of room (see the module `urgent`) by lending `core` tasks whose priority is at least `priority_min`. This
+    /// core does not keep the unused room for later tasks.
     pub(super) fn answer_offer(&mut self, core: CoreId, priority_min: i8, cx: &mut impl Cx) {
         for _ in 0..LEND_MAX.min(self.lending.room[core.index()] as usize) {
             if self.store.next_priority_for(core) < Some(priority_min) || !self.lend_next(core, cx) {

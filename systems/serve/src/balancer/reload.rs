@@ -120,8 +120,8 @@ impl Reloader {
             publish_admin_url(&args, self.admin, &self.state);
             self.state.follow_containers(&args.replica.engine.docker_network);
         }
-        // Remember the current replica addresses. A later reload may ask for another driver. That change needs a restart, so the
-        // reload must then keep using these addresses.
+        // Remember the current replica addresses. If a later reload selects another driver, the current driver stays active until a
+        // restart, and still needs these addresses.
         self.first.replica.replica_address = args.replica.replica_address;
         for sentence in &config.needs_restart {
             logs::say(logs::Level::Warn, sentence);
@@ -205,8 +205,8 @@ impl Serve {
         let limit = first.shutdown_timeout();
         let shutdown = (drivers[0] == drivers[1] && self.shutdown_timeout() > limit).then(|| {
             format!(
-                "drain-timeout and stop-timeout have changed for individual replicas, but a full shutdown stays limited to \
-                 {limit:?} until a restart or SIGUSR2"
+                "the new drain-timeout or stop-timeout applies when a single replica is stopped, but the shutdown of the balancer \
+                 stays limited to {limit:?} until a restart or SIGUSR2"
             )
             .into()
         });

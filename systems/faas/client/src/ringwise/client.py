@@ -113,7 +113,8 @@ class Client(concurrent.futures.Executor, Tracker):
         """Runs `function(*args, **kwargs)` on a worker, and returns its future.
 
         If the arguments contain futures, the task waits for them and receives their results in their place.
-        In a child process, this method blocks until the service has accepted the call.
+        A process that was forked or started by `multiprocessing` may exit without sending its queued calls. In such a
+        process, this method blocks until the service has accepted the call.
         """
         plain, options = unwrapped(function)
         future = self._submit(self._prepare(plain, options), options.fields(), args, kwargs)
@@ -135,13 +136,13 @@ class Client(concurrent.futures.Executor, Tracker):
 
         With `buffersize`, at most that many tasks are submitted ahead of the results that have been read. Without
         `buffersize`, all items are submitted at once. The exception is an iterable without a length, which may be
-        infinite and is therefore read only 100,000 items ahead. `timeout` is in seconds from this call. `chunksize`
-        combines that many calls into one task, which helps if a call takes less than a millisecond. `progress` shows a
-        progress line on standard error.
+        infinite and is therefore read ahead by only 100,000 items or 4,096 chunks, whichever is more. `timeout` is in
+        seconds from this call. `chunksize` combines that many calls into one task, which helps if a call takes less
+        than a millisecond. `progress` shows a progress line on standard error.
 
         With `name`, the tasks form a group, which any process can look up with `Client.group`. The group replaces any
-        earlier group of this name. A named `map` returns only once the service has accepted every task. Neither Ctrl-C
-        nor leaving the iterator early cancels the tasks of a group.
+        earlier group of this name. A named `map` returns only once the service has accepted every task. After that,
+        neither Ctrl-C nor leaving the iterator early cancels the tasks. A `map` without items leaves no group.
         """
         until = None if timeout is None else time.monotonic() + timeout
         ahead = tasks_ahead(iterables, chunksize, buffersize)

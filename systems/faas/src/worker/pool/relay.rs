@@ -2,8 +2,8 @@
 //!
 //! A task connects to the relay's socket and authenticates with its slot's secret. For each such connection, the worker opens an upstream
 //! connection to the service's dispatch port, which is the port for workers. The service hands that connection over to its REST interface.
-//! A task is *blocked* while one of its requests waits for results. This rule detects every way in which a task can wait for a future,
-//! because the Python client sends such a request in the background whenever it has unfinished futures.
+//! A task is *blocked* while one of its requests waits for results. The Python client sends such a request in the background whenever it
+//! has unfinished futures. The relay therefore sees that a task is blocked, no matter which call the task uses to wait.
 
 use super::SlotPool;
 use crate::dispatch::protocol::{OPENING, RELAY_OPENING};
@@ -246,7 +246,7 @@ impl SlotPool {
         }
     }
 
-    /// Counts the blocked tasks, and sends the count to the service if it has changed.
+    /// Counts the blocked tasks, and sends `freed_places` to the service if that number has changed.
     pub(super) fn count_blocked(&mut self, cx: &mut impl Context) {
         let relay = &self.relay;
         if relay.tasks.is_empty() && self.blocked == 0 {

@@ -90,7 +90,7 @@ impl StoreOptions {
         let is_argument =
             std::env::args_os().any(|arg| arg.to_string_lossy().split('=').next() == Some("--store"));
         if url.has_password() && is_argument {
-            let warning = "functions and other users can read the password in the command line: \
+            let warning = "other users of this machine and submitted functions can read the password in the command line: \
                 use --store-password-file, or put the URL in RINGWISE_STORE";
             logs::say(Level::Warn, warning);
         }

@@ -31,7 +31,7 @@ pub(super) struct Target {
     batch_requests: usize,
     /// The database that the server was last asked to select.
     selected: u64,
-    /// Set if the server refused to select the database `selected`. The text describes that database's keys in the report.
+    /// Set if the server refused to select the database `selected`. The string is the label under which the report lists the skipped keys.
     unavailable: Option<String>,
     /// The keys whose replies have not been read yet. Each entry has the key's name, shortened for messages, and the number of replies
     /// to expect. `pending_replies` is the sum of these numbers.
