@@ -31,7 +31,7 @@ type AttemptId = (JobId, u32);
 #[derive(Debug)]
 pub(crate) struct Workspaces {
     parent: Box<str>,
-    /// Yields the Unix user ID that will own each new workspace, by cycling through `Settings::job_users`.
+    /// Cycles through the Unix user IDs in `Settings::job_users`. A new workspace is owned by the next ID that is not in use.
     users: core::iter::Cycle<Range<u32>>,
     rng: Rng,
     all: BTreeMap<AttemptId, Workspace>,

@@ -15,8 +15,8 @@ use std::collections::{BTreeSet, VecDeque};
 const LEND_MAX: usize = 1024;
 
 /// While all slots are busy, the only room is in the workers' *reserves*, the extra tasks that a worker queues behind its running ones. In
-/// that state, a core announces nothing until its workers have room for one more task for every `ANNOUNCED_PART` tasks that they already
-/// hold. Announcing after every task would wake two cores each time, and the workers have enough to do in the meantime.
+/// that state, a core announces nothing until the room is at least `1 / ANNOUNCED_PART` of the number of tasks that its workers hold.
+/// Announcing after every task would wake two cores each time, and the workers have enough to do in the meantime.
 const ANNOUNCED_PART: u32 = 4;
 
 #[derive(Debug)]
@@ -156,8 +156,8 @@ impl Dispatcher {
         true
     }
 
-    /// Answers a one-time offer of room (see the module `urgent`) by lending `core` tasks whose priority is at least `priority_min`. This
-    /// core does not keep the unused room for later tasks.
+    /// Answers a one-time offer of room from `core` (see the module `urgent_tasks`). Only tasks whose priority is at least `priority_min`
+    /// are lent. This core does not keep the unused room for later tasks.
     pub(super) fn answer_offer(&mut self, core: CoreId, priority_min: i8, cx: &mut impl Cx) {
         for _ in 0..LEND_MAX.min(self.lending.room[core.index()] as usize) {
             if self.store.next_priority_for(core) < Some(priority_min) || !self.lend_next(core, cx) {

@@ -132,8 +132,8 @@ impl Reloader {
     }
 }
 
-/// Returns the names of the applications that run a version. Applications that only redirect are omitted, because they have no
-/// running version to fall back on if their next configuration is broken.
+/// Returns the names of the applications that run a version. If the next reload cannot read the files of such an application, the reload
+/// still succeeds, and that version keeps running. Applications that only redirect have no running version, so they are omitted.
 fn names(settings: &Settings) -> Option<BTreeSet<Box<str>>> {
     let apps = settings.applications.as_ref()?.iter();
     Some(

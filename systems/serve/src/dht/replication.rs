@@ -28,7 +28,7 @@ const SHARD_NAME_MAX: usize = 63;
 
 #[derive(Args)]
 pub(super) struct ReplicationOptions {
-    /// Replicate the data among the nodes that have this secret key. The first node creates the file if it is missing.
+    /// Replicate the data among the nodes that share the secret key in this file. The first node creates the file if it is missing.
     /// Requires --data, and implies --durability sync
     #[arg(long, env = "RINGWISE_DHT_KEY_FILE", value_name = "FILE")]
     key_file: Option<PathBuf>,

@@ -246,7 +246,7 @@ impl SlotPool {
         }
     }
 
-    /// Counts the blocked tasks, and sends `freed_places` to the service if that number has changed.
+    /// Counts the blocked tasks, and sends the count (capped at `BLOCKED_MAX`) to the service if it has changed.
     pub(super) fn count_blocked(&mut self, cx: &mut impl Context) {
         let relay = &self.relay;
         if relay.tasks.is_empty() && self.blocked == 0 {
