@@ -1,6 +1,6 @@
-//! Starts a program as posix_spawn(3) does: the child shares the memory of its suspended parent until `exec`. The caller is a *watcher*,
-//! the process at the root of a sandboxed child's [process tree](super::process_tree). The watcher has itself just been forked, and a
-//! second fork would needlessly copy the page tables again.
+//! Starts a program as posix_spawn(3) does: the child shares the memory of its suspended parent until `exec`. The parent is a *watcher*,
+//! the process that starts a sandboxed program and keeps the program's descendants in one [process tree](super::process_tree). The watcher
+//! has itself just been forked, and a second fork would needlessly copy the page tables again.
 //!
 //! Nothing is allocated between the watcher's fork and the `exec`. Allocating there would be slow: after a fork, the
 //! first write to each page causes a fault, and if the allocator touched a new huge page, the kernel would have to

@@ -1,10 +1,9 @@
 //! Builds the graph of imports between the files of a crate.
 //!
 //! The files of a crate are found by following `mod` declarations from the crate root, as the compiler does. Test modules
-//! are skipped. A Rust path counts as an import of only the innermost file to which it leads.
-//! For example, `crate::a::b::C` imports `a/b.rs`. Using a re-exported name counts as an import of the file that declares
-//! the name. Dependencies that arise only through macros or traits are not detected. A path that resolves to no file is
-//! assumed to belong to another crate.
+//! are skipped. A Rust path may lead through several files, but only the last file counts as imported. For example, `crate::a::b::C`
+//! imports `a/b.rs`, but not `a.rs`. Using a re-exported name counts as an import of the file that declares the name. Dependencies that
+//! arise only through macros or traits are not detected. A path that resolves to no file is assumed to belong to another crate.
 
 use super::source::{self, Source, Sources, Token};
 

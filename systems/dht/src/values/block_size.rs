@@ -1,5 +1,5 @@
-//! The sizes of a collection's heap blocks. Compaction, which defragments the heap, watches the mean block size to detect that a
-//! collection's blocks now fall into another size class of the allocator.
+//! The sizes of a collection's heap blocks. Compaction, which defragments the heap, estimates the wasted memory in each of the allocator's
+//! size classes. A collection's mean block size determines the class in which its memory is counted.
 
 /// The bytes that the allocation of an `Arc` needs besides its contents: two reference counts.
 pub(super) const ARC_OVERHEAD: usize = 2 * size_of::<usize>();

@@ -60,7 +60,8 @@ impl Read {
         Self { request, keys, seen }
     }
 
-    /// Checks the reply against `writes`, which lists the keys of each write, and returns the latest write that has been seen.
+    /// Checks the reply against `writes`, which lists the keys of each write. Returns the number of the latest write in the reply, or
+    /// `self.seen` if that is higher.
     fn check(&self, reply: &Reply, writes: &[Vec<usize>]) -> usize {
         let values = if self.keys.len() == 1 { std::slice::from_ref(reply) } else { reply.items() };
         let seen = values.iter().map(|value| value.number() as usize).fold(self.seen, usize::max);

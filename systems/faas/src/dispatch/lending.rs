@@ -15,7 +15,7 @@ use std::collections::{BTreeSet, VecDeque};
 const LEND_MAX: usize = 1024;
 
 /// While all slots are busy, the only room is in the workers' *reserves*, the extra tasks that a worker queues behind its running ones. In
-/// that state, a core announces nothing until the room is at least `1 / ANNOUNCED_PART` of the number of tasks that its workers hold.
+/// that state, a core announces its room only once `room >= held / ANNOUNCED_PART`, where `held` is the number of tasks on its workers.
 /// Announcing after every task would wake two cores each time, and the workers have enough to do in the meantime.
 const ANNOUNCED_PART: u32 = 4;
 
@@ -37,8 +37,9 @@ struct Announced {
     /// The kinds of the workers that had room.
     kinds: BTreeSet<WorkerKind>,
     /// Whether this core has returned a borrowed task to the other core since the announcement. If so, the next announcement counts only
-    /// free slots, and not the room in the workers' reserves. The returned task may be too long for a reserve, which accepts only short
-    /// tasks. If this core announced the reserves again, the two cores could pass that task back and forth forever.
+    /// free slots, and not the room in the workers' reserves. A reserve accepts only tasks with a short run time, and the task may have
+    /// been returned because it would run too long. If this core announced the reserves again, the two cores could pass that task back and
+    /// forth forever.
     is_refused: bool,
 }
 

@@ -132,8 +132,9 @@ impl Reloader {
     }
 }
 
-/// Returns the names of the applications that run a version. If the next reload cannot read the files of such an application, the reload
-/// still succeeds, and that version keeps running. Applications that only redirect have no running version, so they are omitted.
+/// Returns the names of the applications that run a version. The next reload uses these names when it cannot read a file that an
+/// application's replicas need. If the application is listed, the reload still succeeds, and the current version keeps running.
+/// Applications that only redirect have no running version, so they are omitted.
 fn names(settings: &Settings) -> Option<BTreeSet<Box<str>>> {
     let apps = settings.applications.as_ref()?.iter();
     Some(
@@ -205,7 +206,7 @@ impl Serve {
         let limit = first.shutdown_timeout();
         let shutdown = (drivers[0] == drivers[1] && self.shutdown_timeout() > limit).then(|| {
             format!(
-                "the new drain-timeout or stop-timeout applies when a single replica is stopped, but the shutdown of the balancer \
+                "the new drain-timeout or stop-timeout already applies to stopping individual replicas, but the balancer's own shutdown \
                  stays limited to {limit:?} until a restart or SIGUSR2"
             )
             .into()

@@ -129,9 +129,9 @@ impl ReplicationOptions {
         Ok(Some(key))
     }
 
-    /// Creates the key file if it is missing. However, if `--join` lists an address that is not a loopback address, a missing file is an
-    /// error, because a node on another machine would not have the new key. Nodes on one machine share the file, so whichever node starts
-    /// first may create it.
+    /// Creates the key file if it is missing. However, a node that joins a node on another machine needs a copy of that machine's key. A
+    /// missing file is therefore an error if `--join` lists a non-loopback address. Nodes on one machine share the file, so whichever node
+    /// starts first may create it.
     fn provide_key_file(&self, path: &Path) -> Result<(), String> {
         if !self.join.iter().all(is_on_this_machine) && path.try_exists().is_ok_and(|exists| !exists) {
             return Err("the file does not exist: copy it from the node that --join names".to_owned());

@@ -136,9 +136,9 @@ class Client(concurrent.futures.Executor, Tracker):
 
         `chunksize` combines that many calls into one task, which helps if a call takes less than a millisecond. With
         `buffersize`, at most that many tasks are submitted ahead of the results that have been read. Without
-        `buffersize`, all items are submitted at once. However, an iterable without a length may be infinite, so `map`
-        reads ahead by only 100,000 items or 4,096 chunks, whichever is more. `timeout` is in seconds from this call.
-        `progress` shows a progress line on standard error.
+        `buffersize`, all items are submitted at once. The exception is an iterable without a length, which may be
+        infinite. For such an iterable, `map` reads ahead by only 100,000 items or 4,096 chunks, whichever is more.
+        `timeout` is in seconds from this call. `progress` shows a progress line on standard error.
 
         With `name`, the tasks form a group, which any process can look up with `Client.group`. The group replaces any
         earlier group of this name. A named `map` returns only once the service has accepted every task. After that,

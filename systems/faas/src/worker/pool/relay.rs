@@ -1,4 +1,5 @@
-//! Relays the requests of tasks to the service, so that a task without network access or a token can submit tasks.
+//! Relays HTTP requests from running tasks to the service. This lets a task submit other tasks, even if it has no network access and no
+//! token.
 //!
 //! A task connects to the relay's socket and authenticates with its slot's secret. For each such connection, the worker opens an upstream
 //! connection to the service's dispatch port, which is the port for workers. The service hands that connection over to its REST interface.

@@ -174,9 +174,9 @@ impl Target {
         self.push(&[b"EXEC"]);
         let replies = self.send_batch()?;
         let Outcome { mut error, was_missing } = self.receive_outcome(replies)?;
-        // If earlier parts were sent but the key did not exist when this part arrived, the server may have evicted the key. However, a
-        // hash also disappears if all fields sent so far have expired, and then nothing is lost. So report an error only if the server
-        // has evicted keys during the import.
+        // If earlier parts were sent but the key did not exist when this part arrived, the server may have evicted the key. There is also a
+        // harmless explanation: the key is a hash, and the server deleted it because all fields sent so far had expired. So report an error
+        // only if the server has evicted keys during the import.
         if index > 0 && was_missing && evicted_keys(&mut self.server)? > self.evicted_before {
             error.get_or_insert_with(|| "it was evicted before all its parts were sent".to_owned());
         }
