@@ -142,7 +142,7 @@ ALIASES = {"closed": "dht-core", "dht-closed": "dht-core"}
 def matching(pattern: str) -> list[str]:
     names = [pattern] if pattern in NAMES else [name for name in NAMES if ALIASES.get(pattern, pattern) in name]
     if not names:
-        raise Unusable(f"--only {pattern} matches nothing; the choices are stall, {', '.join(NAMES)}")
+        raise Unusable("\n  ".join([f"--only {pattern} matches nothing. The choices are:", *NAMES, "stall"]))
     return names
 
 
@@ -163,5 +163,6 @@ def select(patterns: list[str], peers: list[str], has_extras: bool) -> list[Setu
         if rows and others:
             chosen.append(dataclasses.replace(setup, rows=rows, contestants=[ours, *others]))
     if not chosen:
-        raise Unusable("None of the chosen rows has one of the chosen peers.")
+        suitable = {tool_of(peer) for setup in select(patterns, [], has_extras) for peer in setup.contestants[1:]}
+        raise Unusable(f"The chosen rows can only be compared with {', '.join(sorted(suitable))}. Change --peers.")
     return chosen

@@ -94,6 +94,8 @@ def test_table_is_aligned_for_a_terminal():
 def test_mistakes_are_explained():
     assert "warm-up cannot be changed" in bench("--", "--warm-up", "2s", status=2)
     assert "dht-core-get" in bench("--only", "nonsense", status=2)
+    assert "compared with Redis, Valkey" in bench("--only", "dht-core-get", "--peers", "nginx", status=2)
+    assert "Cannot read" in bench("--record", FOLDER / "missing.json", status=2)
     assert "not a saved run" in bench("--record", ROOT / "README.md", status=2)
     options = "--only dht-memory --peers redis --no-install --programs"
     assert "has no program dht" in bench(*options.split(), FOLDER, status=2)
