@@ -37,3 +37,4 @@ pub(crate) use percentiles::{Percentiles, histogram};
 pub(crate) use server_counters::{CounterComparison, CounterReading};
 pub(crate) use stalls::{StallDetector, TICK};
 pub(crate) use statistics::Statistics;
+pub(crate) use timeline::TIMELINE_SECONDS_MAX;

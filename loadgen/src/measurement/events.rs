@@ -97,7 +97,10 @@ pub(crate) fn relative_to_start(events: Vec<Event>, started: f64) -> Vec<Event> 
 
 /// Describes how the server recovered from `event`. `seconds` has one entry for each complete second of the run: the
 /// index of the second, the number of answered requests and the number of errors.
-pub(crate) fn recovery(event: &Event, seconds: &[(u64, u64, u64)]) -> String {
+///
+/// `events` lists all events of the run. An outage that begins only after a later event is not attributed to `event`. An outage that begins
+/// in the second of `event` or in the following second is always attributed to it, because the resolution is too low to separate them.
+pub(crate) fn recovery(event: &Event, events: &[Event], seconds: &[(u64, u64, u64)]) -> String {
     let at = event.at.floor() as u64;
     let mut before: Vec<u64> =
         seconds.iter().filter(|(second, ..)| *second < at).map(|(_, answered, _)| *answered).collect();
@@ -107,8 +110,13 @@ pub(crate) fn recovery(event: &Event, seconds: &[(u64, u64, u64)]) -> String {
     before.sort_unstable();
     let enough = before[before.len() / 2] as f64 * RECOVERED;
     let after: Vec<_> = seconds.iter().filter(|(second, ..)| *second >= at).collect();
+    if after.is_empty() {
+        return "too late in the run to measure recovery".to_owned();
+    }
+    let next_event = events.iter().filter(|other| other.at > event.at).map(|other| other.at as u64).min();
+    let until = next_event.map_or(u64::MAX, |next| next.max(at + 2));
     let good = |(_, answered, errors): &(u64, u64, u64)| *answered as f64 >= enough && *errors == 0;
-    let Some(first_bad) = after.iter().position(|second| !good(second)) else {
+    let Some(first_bad) = after.iter().position(|second| second.0 < until && !good(second)) else {
         return "no visible effect".to_owned();
     };
     let recovered =
@@ -147,7 +155,7 @@ mod tests {
         let check = |at: f64, counts: &[(u64, u64)], expected: &str| {
             let seconds: Vec<_> =
                 (0..).zip(counts).map(|(second, counts)| (second, counts.0, counts.1)).collect();
-            assert_eq!(recovery(&Event { at, description: String::new() }, &seconds), expected, "{at}");
+            assert_eq!(recovery(&Event { at, description: String::new() }, &[], &seconds), expected, "{at}");
         };
         let good = (100, 0);
         check(3.5, &[good; 9], "no visible effect");
@@ -158,5 +166,16 @@ mod tests {
             "not recovered by the end of the run",
         );
         check(2.5, &[good; 9], "too early in the run to measure recovery");
+        check(9.5, &[good; 9], "too late in the run to measure recovery");
+    }
+
+    #[test]
+    fn outage_is_not_attributed_to_an_earlier_harmless_event() {
+        let seconds: Vec<_> = (0..20).map(|second| (second, 100, u64::from(second == 10))).collect();
+        let events = [4.0, 9.9, 10.5].map(|at| Event { at, description: String::new() });
+        assert_eq!(
+            events.each_ref().map(|event| recovery(event, &events, &seconds)),
+            ["no visible effect", "recovered after 1.1 s", "recovered after 0.5 s"]
+        );
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// The maximum length of the timeline, which is four hours. Requests after that time count towards the run's totals, but do not appear in
 /// the timeline.
-const SECONDS_MAX: usize = 14_400;
+pub(crate) const TIMELINE_SECONDS_MAX: usize = 14_400;
 
 /// The errors of one kind in one second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -121,7 +121,7 @@ impl Timeline {
 
     #[cold]
     fn finish_second(&mut self, next: u64) {
-        if self.seconds.len() < SECONDS_MAX {
+        if self.seconds.len() < TIMELINE_SECONDS_MAX {
             let response = self.current.response.iter_recorded();
             let narrow = |wide: u64| u32::try_from(wide).unwrap_or(u32::MAX);
             self.seconds.push(Second {

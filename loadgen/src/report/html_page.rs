@@ -5,7 +5,7 @@
 use super::run_report::released_name;
 use super::series_table::Curve;
 use super::svg_chart::{Axis, Chart, Line, Mark, escaped};
-use crate::measurement::{Percentiles, WriteCounts};
+use crate::measurement::{Percentiles, TIMELINE_SECONDS_MAX, WriteCounts};
 use crate::options::{format_count, format_micros};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -185,7 +185,7 @@ fn events(folder: &Path) -> Vec<Mark> {
     text.lines().filter_map(row).collect()
 }
 
-/// Returns a chart point for each second before `end`. A second without a count, as during an outage, has the value 0.
+/// Returns a chart point for each second before `end`. A second without a count has the value 0.
 fn every_second(counts: &BTreeMap<u64, f64>, end: f64) -> Vec<(f64, f64)> {
     (0..end.ceil() as u64).map(|at| (at as f64 + 0.5, counts.get(&at).copied().unwrap_or(0.0))).collect()
 }
@@ -204,7 +204,9 @@ fn rates(counts: &BTreeMap<u64, f64>, end: f64) -> Vec<(f64, f64)> {
 fn timeline(folder: &Path, run: &Value, body: &mut String) -> Result<(), String> {
     let seconds = seconds(&read(folder, "timeline.csv")?);
     let end = match (run["warm_up_seconds"].as_f64(), run["seconds"].as_f64()) {
-        (Some(warm_up), Some(measured)) if measured > 0.0 => warm_up + measured,
+        (Some(warm_up), Some(measured)) if measured > 0.0 => {
+            (warm_up + measured).min(TIMELINE_SECONDS_MAX as f64)
+        }
         // The run ended during its warm-up, or an earlier version wrote the files.
         _ => seconds.last().map_or(0.0, |second| second.at + 1.0),
     };

@@ -5,7 +5,7 @@ use super::histogram_files::{hgrm, hlog};
 use super::html_page::write_page;
 use super::run_json::run_json;
 use super::run_report::{Report, released_name};
-use crate::measurement::{Event, Percentiles, recovery};
+use crate::measurement::{Event, Percentiles, TIMELINE_SECONDS_MAX, recovery};
 use crate::options::{shell_quoted, take_option};
 use hdrhistogram::Histogram;
 use std::fmt::Write as _;
@@ -72,21 +72,17 @@ fn errors_csv(report: &Report) -> String {
 /// Returns one line per event, with its time, its description and how the server recovered. An event is a disturbance that the user has
 /// reported, such as a killed node.
 pub(crate) fn events_csv(events: &[Event], report: &Report) -> String {
-    // One tuple for each second, including the warm-up: the second's index, the number of answered requests and the
-    // number of errors.
-    let mut seconds: Vec<(u64, u64, u64)> = Vec::new();
-    let end = report.whole_seconds_until();
-    let rows = report.statistics.timeline.rows().into_iter().filter(|row| row.second < end);
-    for row in rows {
-        // A second with neither replies nor errors has no row, so fill the gaps with zeros.
-        if let Some(&(last, ..)) = seconds.last() {
-            seconds.extend((last + 1..row.second).map(|silent| (silent, 0, 0)));
-        }
-        seconds.push((row.second, row.answered(), row.errors));
-    }
+    let rows = report.statistics.timeline.rows();
+    let end = report.whole_seconds_until().min(TIMELINE_SECONDS_MAX as u64);
+    let counts = |second| match rows.binary_search_by_key(&second, |row| row.second) {
+        Ok(index) => (second, rows[index].answered(), rows[index].errors),
+        // A second has no row if the generator was stalled, or was only waiting for the last replies.
+        Err(_) => (second, 0, 0),
+    };
+    let seconds: Vec<_> = (rows.first().map_or(end, |row| row.second)..end).map(counts).collect();
     let mut text = String::new();
     for event in events {
-        let _ = writeln!(text, "{},{}: {}", event.at, event.description, recovery(event, &seconds));
+        let _ = writeln!(text, "{},{}: {}", event.at, event.description, recovery(event, events, &seconds));
     }
     text
 }
@@ -126,6 +122,18 @@ mod tests {
     #[test]
     fn errors_are_listed_by_second_and_kind() {
         assert_eq!(errors_csv(&sample_report()), "second,kind,count,last_ms\n2,missing,2,0\n");
+    }
+
+    #[test]
+    fn missing_seconds_are_an_outage_only_within_the_timeline_limit() {
+        let mut report = sample_report();
+        report.statistics.measured = Some(std::time::Duration::from_secs(8));
+        let event = Event { at: 3.0, description: "stopped".to_owned() };
+        assert_eq!(events_csv(&[event], &report), "3,stopped: not recovered by the end of the run\n");
+
+        report.statistics.measured = Some(std::time::Duration::from_secs(30_000));
+        let event = Event { at: 20_000.0, description: "stopped".to_owned() };
+        assert_eq!(events_csv(&[event], &report), "20000,stopped: too late in the run to measure recovery\n");
     }
 
     #[test]
