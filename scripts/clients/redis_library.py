@@ -199,6 +199,19 @@ def test_keys():
         assert r.unlink("other", "copied") == 2
 
 
+def test_randomkey_finds_the_only_key_that_has_not_expired():
+    with Server() as server:
+        r = client(server)
+        # The pause keeps the expired keys in the tables.
+        transaction = r.pipeline().set("live", 1)
+        for number in range(10_000):
+            transaction.set(number, 1, px=500)
+        transaction.execute_command("CLIENT PAUSE", 600_000, "WRITE").execute()
+        while r.exists(0, 9_999):
+            time.sleep(0.05)
+        assert {r.randomkey() for _ in range(5)} == {b"live"}
+
+
 def test_databases():
     with Server() as server:
         first, fifth = client(server), client(server, db=5)

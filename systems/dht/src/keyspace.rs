@@ -186,13 +186,15 @@ impl<'a> Keyspace<'a> {
         Some(self.entry(key, place))
     }
 
-    /// The same as [`peek`](Self::peek), but counted as a hit or a miss.
+    /// Like [`peek`](Self::peek), for a command that only reads. An expired key stays stored while removals are suspended.
+    pub(crate) fn peek_for_read(&mut self, key: Key<'_>) -> Option<Entry<'_>> {
+        let place = self.find_for_read(key)?;
+        Some(self.entry(key, place))
+    }
+
+    /// The same as [`peek_for_read`](Self::peek_for_read), but counted as a hit or a miss.
     pub(crate) fn inspect(&mut self, key: Key<'_>) -> Option<Entry<'_>> {
-        let now = self.now;
-        let place = self.find_stored(key).and_then(|place| {
-            let is_live = self.entry(key, place).expiry.is_none_or(|expiry| expiry > now);
-            if is_live { Some(place) } else { self.expire_on_read(key, place) }
-        });
+        let place = self.find_for_read(key);
         self.count_look_up(key, place.is_some());
         Some(self.entry(key, place?))
     }
@@ -313,6 +315,13 @@ impl<'a> Keyspace<'a> {
             return self.expire(key, place);
         }
         Some(place)
+    }
+
+    #[inline]
+    fn find_for_read(&mut self, key: Key<'_>) -> Option<Place> {
+        let place = self.find_stored(key)?;
+        let is_live = self.entry(key, place).expiry.is_none_or(|expiry| expiry > self.now);
+        if is_live { Some(place) } else { self.expire_on_read(key, place) }
     }
 
     #[inline]

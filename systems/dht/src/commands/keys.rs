@@ -173,7 +173,7 @@ pub(super) fn describe_entry(
     reply: &mut Reply<'_>,
     describe: impl FnOnce(&Entry<'_>) -> Result<i64>,
 ) -> Result {
-    match keyspace.peek(args.key(1, keyspace)) {
+    match keyspace.peek_for_read(args.key(1, keyspace)) {
         Some(entry) => reply.integer(describe(&entry)?),
         None => reply.null(),
     }
@@ -211,7 +211,7 @@ fn reference_count(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Rep
 fn encoding(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     /// The longest string that Redis stores together with its header.
     const EMBEDDED_MAX: usize = 44;
-    let name = keyspace.peek(args.key(1, keyspace)).map(|entry| match ValueRef::of(&entry) {
+    let name = keyspace.peek_for_read(args.key(1, keyspace)).map(|entry| match ValueRef::of(&entry) {
         ValueRef::String(value) if wire::resp::integer(value.as_bytes()).is_some() => "int",
         ValueRef::String(value) if value.as_bytes().len() <= EMBEDDED_MAX => "embstr",
         ValueRef::String(_) => "raw",

@@ -82,7 +82,7 @@ impl Keyspace<'_> {
         let now_ms = self.now.millis();
         if self.store(key).may_have_due_fields(key.database, now_ms)
             && !self.journal.keeps_expired
-            && let Some(ValueRef::Hash(hash)) = self.peek(key).as_ref().map(ValueRef::of)
+            && let Some(ValueRef::Hash(hash)) = self.peek_for_read(key).as_ref().map(ValueRef::of)
             && hash.next_expiry().is_some_and(|due| due <= now_ms)
         {
             self.remove_expired_fields(key, usize::MAX)?;

@@ -3,7 +3,7 @@
 use super::Keyspace;
 use state::{Entry, Slot};
 
-/// The maximum number of keys that RANDOMKEY draws before it gives up. Each expired key that it draws is removed.
+/// The maximum number of keys that RANDOMKEY draws. If all of them have expired, it scans for a key that has not.
 const DRAWS_MAX: usize = 1024;
 
 /// A position in the keys of a node.
@@ -76,12 +76,17 @@ impl Keyspace<'_> {
             let table =
                 tables().find(|table| index.checked_sub(table.len()).map(|rest| index = rest).is_none())?;
             if let Some(name) = table.sample(&mut random).map(|(_, entry)| entry.key.to_vec())
-                && self.exists(self.key(&name))
+                && self.peek_for_read(self.key(&name)).is_some()
             {
                 return Some(name);
             }
         }
-        None
+        let mut name = None;
+        self.scan(Cursor::default(), |entry| {
+            name = Some(entry.key.to_vec());
+            false
+        });
+        name
     }
 
     /// The number of keys of a slot. A cluster has only database 0.
