@@ -32,6 +32,9 @@ pub fn add_addresses(
 /// Returns a message that describes why the address is invalid.
 pub fn parse_replica_address(text: &str) -> Result<Address, String> {
     let shown = || text.chars().take(HOST_MAX).flat_map(char::escape_debug).collect::<String>();
+    if text.contains("://") {
+        return Err(format!("`{}` is a URL: write only HOST:PORT", shown()));
+    }
     let Some((host, port)) = text.rsplit_once(':') else {
         return Err(format!("`{}` has no port: an address is HOST:PORT", shown()));
     };
@@ -78,7 +81,8 @@ mod tests {
             (":80", "neither"),
             ("a b:80", "neither"),
             ("10.1.0:80", "neither"),
-            ("http://web3:80", "IPv6"),
+            ("http://web3:80", "is a URL"),
+            ("http://web3/", "is a URL"),
         ] {
             let error = parse_replica_address(wrong).expect_err(wrong);
             assert!(error.contains(why), "{wrong}: {error}");
