@@ -191,7 +191,7 @@ def compare(before: Run, after: Run) -> bool:
     for objection in sorted({objection for result in everything for objection in result.objections}):
         print(f"One of the runs is in doubt: {objection}.")
     overlapping = sum(old.overlaps(new) for _, _, old, new in common)
-    print(f"{verdicts.count('agree')} of {len(common)} ratios agree. In {overlapping} cases, the 95 % intervals overlap.")
+    print(f"{verdicts.count('agree')} of {len(common)} ratios agree. {overlapping} pairs of 95 % intervals overlap.")
     print("The intervals of after / before have 95 % confidence for the whole table. A ratio agrees if its interval")
     print("includes 1, so any change within that interval remains possible. More rounds or fewer rows narrow it.")
     # Two runs of the same command select the same rows. If one of the runs lacks a row, that row must have failed.

@@ -117,6 +117,9 @@ SETUPS = [
         Row("dht-bullmq", "BullMQ jobs", loads.bullmq, "Node BullMQ"),
         Row("dht-celery", "Celery tasks", loads.celery, "Celery"),
     ]),
+    Setup("one core", STORES, store, has_one_core=True, rows=[
+        Extra("dht-celery-core", "Celery tasks", loads.celery, "Celery"),
+    ]),
     Setup("all cores", PROXIES, proxy, proxy_rows("balancer-default"), tools="nginx openssl"),
     Setup("one core", PROXIES, proxy, has_one_core=True, tools="nginx openssl", rows=[
         *proxy_rows("balancer-core"),
