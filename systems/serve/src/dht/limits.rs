@@ -94,7 +94,7 @@ const ANNOUNCED: &[(&str, &str, Announce)] = &[
 ];
 
 const DURABILITIES: &[(&str, &str, Durability)] = &[
-    ("memory", "Data is saved only by SAVE or a graceful shutdown, and only with --data", Durability::Memory),
+    ("memory", "With --data, only SAVE, BGSAVE and a graceful shutdown save the data", Durability::Memory),
     ("batch", "A crash can lose the last 10 ms of writes, plus any being synced", Durability::Batch),
     ("sync", "Every write is on disk before it is acknowledged", Durability::Sync),
 ];
