@@ -210,12 +210,12 @@ def test_sockets_variables_and_reloads():
             at = json.loads(site.run("status", "api", "--json"))["replicas"][0]["at"]
             site.configure(SHOP + api + f'[app.blog]\nhost = "blog.example"\nreplica-address = "{at}"\n')
             assert site.run("deploy", "blog") == "version 1 of blog is active\n"
-            until(lambda: site.get(host="blog.example") != 404, "the new route")
             assert site.get(host="blog.example")["pid"] == answer["pid"]
             site.configure(SHOP)
             site.release("two")
             assert "balancer deploy shop" in site.run("reload")
-            until(lambda: not alive([answer["pid"]]) and site.get(host="blog.example") == 404, "the removal")
+            assert site.get(host="blog.example") == 404
+            until(lambda: not alive([answer["pid"]]), "the removal")
             assert site.get("/rep") == shop
 
 

@@ -121,9 +121,7 @@ def test_simultaneous_requests_of_one_client_go_to_one_replica():
 
 def test_head_max_limits_requests_only_and_a_reload_reaches_open_connections():
     replica = Counted(answer=b"HTTP/1.1 200 OK\r\nSet-Cookie: %s\r\nContent-Length: 0\r\n\r\n" % (b"c" * 30_000))
-    # Use one core. With several cores, the response to a reload may arrive before the core that owns the open
-    # connection has applied the new configuration.
-    address = f'replica-address = "{replica.at}"\ncores = "{min(os.sched_getaffinity(0))}"'
+    address = f'replica-address = "{replica.at}"'
     with configured(address, 'head-max = "1kb"') as balancer:
         balancer.settled(1)
         connection = http.client.HTTPConnection(*balancer.http, timeout=30)

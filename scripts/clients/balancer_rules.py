@@ -159,7 +159,7 @@ def test_rules_apply_to_http2_over_tls():
 
 def test_a_reload_switches_maintenance_and_reads_pages_in_any_encoding():
     def shows(text):
-        until(lambda: text in get(balancer, Accept=HTML).text, text)
+        assert text in get(balancer, Accept=HTML).text, text
 
     with mirror() as replica, configured(replica) as balancer:
         closed = replica + 'maintenance = "on"\n'
@@ -175,6 +175,20 @@ def test_a_reload_switches_maintenance_and_reads_pages_in_any_encoding():
         shows("narrowest")
         assert reload(balancer, closed + 'maintenance-allow = "127.0.0.0/8"') == 200
         shows("X-Forwarded-For")
+
+
+def test_a_confirmed_reload_is_in_effect_on_every_core():
+    cpus = os.sched_getaffinity(0)
+    with mirror() as replica, configured(replica) as balancer, contextlib.ExitStack() as cleanup:
+        balancer.settled(1)
+        # The balancer's main thread passes the reload to the cores. If it shares a CPU with core 0 and the client,
+        # they often preempt it halfway.
+        cleanup.callback(os.sched_setaffinity, 0, cpus)
+        for pid in (balancer.process.pid, 0):
+            os.sched_setaffinity(pid, {min(cpus)})
+        for line, status in [("maintenance = true", 503), ("", 200)] * 50:
+            assert reload(balancer, replica + line) == 200
+            assert {balancer.ask("GET", "/")[0] for _ in range(3)} == {status}
 
 
 def test_check_reports_invalid_rules_with_their_line():

@@ -298,8 +298,11 @@ impl<C: Clone> MainThread<'_, C> {
         self.generations.is_some_and(|generations| generations.give_up(why))
     }
 
+    /// Sends a command to every core, and to core 0 last. Core 0 may confirm a reload to a client at once, even while this
+    /// thread is preempted. The other cores must already have the command then, so that they execute it before they handle that
+    /// client's next request.
     fn command_all(&self, command: impl Fn() -> CoreCommand) {
-        (0..self.cores.len()).for_each(|core| self.cores.command(CoreId(core as u16), command()));
+        (0..self.cores.len()).rev().for_each(|core| self.cores.command(CoreId(core as u16), command()));
     }
 
     /// Starts the first phase of a shutdown and returns the deadline. Cores are asked to finish only after all of them
