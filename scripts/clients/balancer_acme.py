@@ -254,7 +254,7 @@ def test_redirect_with_own_certificates_and_behind_a_proxy():
         config += 'https-redirect = "on"\n'
         site.configure(config)
         site.reload()
-        until(lambda: all(redirect("own.example", port=8080) for _ in range(16)), "all cores should redirect")
+        assert all(redirect("own.example", port=8080) for _ in range(16))
         forged = {"X-Forwarded-Proto": "https"}
         assert redirect("a.own.example:8080", "/", forged, 8080) == "https://a.own.example:8443/"
         assert not redirect("a.b.own.example", port=8080)

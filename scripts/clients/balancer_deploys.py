@@ -5,6 +5,7 @@ With `--full` after the program's path, the last test performs 50 deploys and ro
 
 import collections
 import contextlib
+import fcntl
 import http.client
 import itertools
 import json
@@ -217,6 +218,42 @@ def test_sockets_variables_and_reloads():
             assert site.get(host="blog.example") == 404
             until(lambda: not alive([answer["pid"]]), "the removal")
             assert site.get("/rep") == shop
+
+
+def test_a_request_does_not_get_the_outcome_of_an_earlier_reload():
+    def send(path):
+        connection = http.client.HTTPConnection(*balancer.admin, timeout=PATIENCE_SECONDS)
+        connection.request("POST", path)
+        return connection
+
+    def sighup():
+        balancer.process.send_signal(signal.SIGHUP)
+
+    def status_during(reload, path, settings, section=SHOP):
+        # The earlier reload reads the old configuration, and then opens the page. A write lease makes that call block
+        # until this process has closed the page.
+        site.configure(section + 'error-page = "page.html"')
+        with (site.folder / "page.html").open("w") as page:
+            fcntl.fcntl(page, fcntl.F_SETSIG, signal.SIGURG)  # The default, SIGIO, would end this process.
+            fcntl.fcntl(page, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+            reload()
+            until(lambda: fcntl.fcntl(page, fcntl.F_GETLEASE) != fcntl.F_WRLCK, "the reload opens the page")
+            site.configure(section + settings)
+            connection = send(path)
+            # This round trip gives the balancer time to read the request.
+            balancer.ask("GET", "/healthz", port=balancer.admin)
+        with contextlib.closing(connection):
+            return connection.getresponse().status
+
+    with new_site(SHOP) as site, site.serving() as balancer:
+        for name, reload in [("two", sighup), ("three", lambda: send("/reload").close())]:
+            assert status_during(reload, "/reload", "replicaz = 2") == 400
+            (site.folder / "env").write_text(f"APP_KEY={name}")
+            assert status_during(reload, "/apps/shop/deploy", 'replica-env-file = "env"') == 200
+            assert site.get()["env"] == {"APP_KEY": name}
+        blog = '[app.blog]\nhost = "blog.example"\n'
+        assert status_during(sighup, "/apps/blog/deploy", 'replica-env-file = "env"', blog) == 200
+        assert site.get(host="blog.example")["env"] == {"APP_KEY": "three"}
 
 
 def test_versions_keep_their_directory_and_variables():

@@ -87,7 +87,7 @@ def test_a_canary_is_sticky_by_cookie():
     with configured(f'[app.shop]\nreplica-command = "{command}"\nreplicas = 1\nkey = "cookie"') as balancer:
         cookies = [get(balancer, "/home").headers["Set-Cookie"].split(";")[0] for _ in range(40)]
         assert balancer.ask("POST", "/apps/shop/deploy?canary=50", port=balancer.admin)[0] == 200
-        until(lambda: len(set(greetings())) == 2, "both versions get requests")
+        assert len(set(greetings())) == 2
         assert greetings() == greetings()
 
 

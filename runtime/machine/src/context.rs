@@ -415,6 +415,14 @@ pub trait Context {
     /// Reloads the configuration, as SIGHUP does. Every core then receives `on_reload` or `on_reload_failed`.
     fn reload_config(&mut self);
 
+    /// Returns whether this core has called `reload_config` and has not received the outcome yet. If this is true during
+    /// `on_reload` or `on_reload_failed`, the event belongs to an earlier reload, such as one that SIGHUP has caused. In the
+    /// simulator, which ignores `reload_config`, this is always false.
+    #[doc(hidden)]
+    fn is_reload_pending(&self) -> bool {
+        false
+    }
+
     /// Collects the metrics of all cores of this node, including this core. `on_metrics` receives the metrics together
     /// with `ticket`, which the service chooses.
     ///

@@ -340,6 +340,10 @@ impl<M: Message> Context for CoreContext<M> {
         self.lifecycle.wants_reload = true;
     }
 
+    fn is_reload_pending(&self) -> bool {
+        self.lifecycle.wants_reload || self.lifecycle.reloads_in_progress > 0
+    }
+
     fn collect_metrics(&mut self, ticket: Ticket) {
         self.start_collection(ticket);
     }

@@ -19,6 +19,8 @@ pub(crate) struct CoreLifecycle {
     exit: Exit,
     pub(crate) exported_state: Option<Vec<u8>>,
     pub(crate) wants_reload: bool,
+    /// The number of reloads that this core has requested from the main thread, and whose outcome has not arrived.
+    pub(crate) reloads_in_progress: usize,
     pub(crate) failure: Option<String>,
     pub(crate) restart_reason: Option<String>,
     is_supervisor_loss_reported: bool,

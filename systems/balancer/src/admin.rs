@@ -118,8 +118,6 @@ fn parameter(query: &str, name: &str) -> Option<String> {
 pub(crate) struct AdminPort {
     waiting: BTreeMap<u64, (ConnId, Report)>,
     next_ticket: u64,
-    /// Connections that requested a configuration reload and are waiting for its outcome.
-    reloading: Vec<ConnId>,
     algorithm_shares: AlgorithmShares,
     rng: Rng,
 }
@@ -129,7 +127,6 @@ impl AdminPort {
         Self {
             waiting: BTreeMap::new(),
             next_ticket: 0,
-            reloading: Vec::new(),
             algorithm_shares: AlgorithmShares::default(),
             rng: seed.stream("draws"),
         }
@@ -206,10 +203,7 @@ impl AdminPort {
                 let report = proxy.https.report(cx.wall_time());
                 proxy.respond(conn, 200, JSON, report.as_bytes(), cx);
             }
-            Route::Reload => {
-                self.reloading.push(conn);
-                cx.reload_config();
-            }
+            Route::Reload => controller.request_reload(requester, None, cx)?,
             Route::Order(name, order) => controller.order(&name, order, requester, cx)?,
             Route::Output(name, query) => {
                 controller.app(&name)?;
@@ -218,25 +212,6 @@ impl AdminPort {
             Route::Error(status, message) => return Err((status, message.to_owned())),
         }
         Ok(())
-    }
-
-    /// Responds to the pending reload requests. If the reload succeeded, the response lists the configured settings that have
-    /// not taken effect. Otherwise it reports why the reload failed.
-    pub(crate) fn on_reload(
-        &mut self,
-        outcome: Result<Vec<Box<str>>, &str>,
-        proxy: &mut Proxy,
-        cx: &mut impl Context,
-    ) {
-        let (status, text) = match outcome {
-            Ok(held) => {
-                (200, format!("{}\n", json!({ "message": { "held_back": held }, "status": "successful" })))
-            }
-            Err(why) => (400, error_body(why)),
-        };
-        for conn in self.reloading.drain(..) {
-            proxy.respond(conn, status, JSON, text.as_bytes(), cx);
-        }
     }
 
     pub(crate) fn on_metrics(

@@ -12,6 +12,7 @@ mod hot_upgrade;
 mod operation;
 mod pool;
 mod processes;
+mod reloads;
 
 pub(crate) use applications::{App, Refusal};
 pub(crate) use operation::Order;
@@ -78,7 +79,7 @@ pub(crate) struct Controller {
     /// run and remove them.
     inherited_containers: Vec<Box<str>>,
     host_calls: HostCalls,
-    deploys: deploys::AwaitingReload,
+    reloads: reloads::ReloadQueue,
     /// Control requests that were forwarded to the new process after a hot upgrade.
     forwarding: Forwarding,
     /// The state that the previous process exported in a hot upgrade. It is kept here until [`Controller::begin`] uses it.
@@ -108,7 +109,7 @@ impl Controller {
             engine: None,
             inherited_containers: Vec::new(),
             host_calls: HostCalls::default(),
-            deploys: deploys::AwaitingReload::default(),
+            reloads: reloads::ReloadQueue::default(),
             forwarding: Forwarding::new(settings.admin_requires_tls),
             imported: Vec::new(),
             phase: Phase::Running,
@@ -121,30 +122,6 @@ impl Controller {
     pub(crate) fn begin(&mut self, cx: &mut impl Context) {
         self.take_over(cx);
         self.update_applications(true, cx);
-    }
-
-    pub(crate) fn reload(&mut self, settings: &Settings, cx: &mut impl Context) {
-        self.settings = settings.clone();
-        if settings.applications.is_none()
-            && let Some(pool) = self.pool_mut(PoolId::DEFAULT)
-        {
-            pool.reload(settings.clone(), cx.now());
-        }
-        if self.phase == Phase::Running {
-            let configured = settings.applications.as_deref().unwrap_or_default();
-            for app in configured.iter().filter(|app| !self.apps.contains_key(&app.name)) {
-                log(settings.config.inform, &app.name, "the application was added");
-            }
-            self.update_applications(!self.deploys.is_waiting(), cx);
-        }
-        // A reload retries failed certificate orders. Every deploy also begins with a reload, but that reload must not retry
-        // them: certificate authorities limit the number of failed validations, and frequent deploys would use up that limit.
-        if !self.deploys.is_waiting()
-            && let Some(certificates) = &settings.https.source
-        {
-            certificates.retry();
-        }
-        self.continue_deploys(Ok(()), cx);
     }
 
     /// Begins the shutdown. If the shutdown follows a hot upgrade, this process leaves two jobs to the new process from here

@@ -272,18 +272,15 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
         self.proxy.reload(&settings, cx.shard());
         self.proxy.place_unplaced(cx);
         if let Some(controller) = self.controller_mut() {
-            controller.reload(&settings, cx);
-            let held_back = controller.held_back();
-            self.admin.on_reload(Ok(held_back), &mut self.proxy, cx);
+            controller.on_reload(&settings, cx);
         }
         self.after_event(cx);
     }
 
     fn on_reload_failed(&mut self, why: &str, cx: &mut impl Context) {
         if let Some(controller) = self.controller_mut() {
-            controller.continue_deploys(Err(why), cx);
+            controller.on_reload_failed(why, cx);
         }
-        self.admin.on_reload(Err(why), &mut self.proxy, cx);
         self.after_event(cx);
     }
 

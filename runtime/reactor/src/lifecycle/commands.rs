@@ -20,9 +20,12 @@ pub(crate) enum CoreCommand {
     ShutDown(Instant),
     /// Replace the deadline of the current shutdown with this earlier deadline.
     ShortenShutdown(Instant),
-    /// The configuration was reloaded. The new value is in this core's configuration channel.
-    Reload,
-    ReloadFailed(Arc<str>),
+    /// A reload has ended. If it succeeded, the new value is in this core's configuration channel. `requester` is `None` if
+    /// SIGHUP caused the reload.
+    Reload {
+        requester: Option<CoreId>,
+        outcome: Result<(), Arc<str>>,
+    },
     /// A hot upgrade has begun. Export the service's state.
     Upgrade,
     /// The new process of a hot upgrade failed before it started serving.
@@ -72,7 +75,7 @@ pub(crate) enum CoreReport {
     Unfinished(CoreId),
     /// The core's state for the new process of a hot upgrade.
     ExportedState(CoreId, Vec<u8>),
-    ReloadRequested,
+    ReloadRequested(CoreId),
     /// The service requested a restart for the given reason, and its core has stopped running turns.
     RestartRequested(String),
     Failed(ExitError),

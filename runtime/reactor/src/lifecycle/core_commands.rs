@@ -16,7 +16,8 @@ impl<S: Service> Core<S> {
             let _ = self.reports.send(CoreReport::ExportedState(self.cx.shard.core, state));
         }
         if std::mem::take(&mut lifecycle.wants_reload) {
-            let _ = self.reports.send(CoreReport::ReloadRequested);
+            lifecycle.reloads_in_progress += 1;
+            let _ = self.reports.send(CoreReport::ReloadRequested(self.cx.shard.core));
         }
         if let Some(why) = lifecycle.failure.take() {
             let _ = self.reports.send(CoreReport::Failed(ExitError::machine(why)));
@@ -81,16 +82,16 @@ impl<S: Service> Core<S> {
                     shutdown.by = by;
                 }
             }
-            CoreCommand::Reload => {
-                let config = self.configs.try_recv();
-                deliver(service, cx, Event::Order, |service, cx| {
-                    if let Ok(config) = &config {
-                        service.on_reload(config, cx);
-                    }
+            CoreCommand::Reload { requester, outcome } => {
+                if requester == Some(cx.shard.core) {
+                    cx.lifecycle.reloads_in_progress -= 1;
+                }
+                let config =
+                    outcome.map(|()| self.configs.try_recv().expect("the configuration is sent first"));
+                deliver(service, cx, Event::Order, |service, cx| match &config {
+                    Ok(config) => service.on_reload(config, cx),
+                    Err(why) => service.on_reload_failed(why, cx),
                 });
-            }
-            CoreCommand::ReloadFailed(why) => {
-                deliver(service, cx, Event::Order, |service, cx| service.on_reload_failed(&why, cx));
             }
             CoreCommand::Upgrade => {
                 deliver(service, cx, Event::Order, |service, cx| service.on_upgrade(cx));

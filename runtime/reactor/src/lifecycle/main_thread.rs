@@ -184,7 +184,7 @@ impl<C: Clone> MainThread<'_, C> {
 
     fn handle_signal(&mut self, signal: i32, state: &mut State) -> ControlFlow<()> {
         match signal {
-            libc::SIGHUP => self.reload(),
+            libc::SIGHUP => self.reload(None),
             libc::SIGUSR2 if state.ends_at.is_some() => {
                 (self.config.warn)("a hot upgrade is not possible during shutdown");
             }
@@ -235,7 +235,7 @@ impl<C: Clone> MainThread<'_, C> {
             }
             CoreReport::ShutdownComplete => state.complete += 1,
             CoreReport::Unfinished(_) => unreachable!("no core has been stopped yet"),
-            CoreReport::ReloadRequested => self.reload(),
+            CoreReport::ReloadRequested(core) => self.reload(Some(core)),
             CoreReport::RestartRequested(why) => {
                 state.restart_reason = Some(why);
                 return ControlFlow::Break(());
@@ -351,7 +351,7 @@ impl<C: Clone> MainThread<'_, C> {
         }
     }
 
-    fn reload(&mut self) {
+    fn reload(&mut self, requester: Option<CoreId>) {
         self.reload_certificates(|provider| provider.reload());
         let Some(reload) = &mut self.config.reload else { return };
         match reload() {
@@ -360,12 +360,12 @@ impl<C: Clone> MainThread<'_, C> {
                     // The send fails only if the core has exited.
                     let _ = to.send(config.clone());
                 }
-                self.command_all(|| CoreCommand::Reload);
+                self.command_all(|| CoreCommand::Reload { requester, outcome: Ok(()) });
             }
             Err(error) => {
                 (self.config.warn)(&format!("nothing was reloaded: {}", error.sentence));
                 let why: Arc<str> = error.sentence.into();
-                self.command_all(|| CoreCommand::ReloadFailed(why.clone()));
+                self.command_all(|| CoreCommand::Reload { requester, outcome: Err(why.clone()) });
             }
         }
     }

@@ -9,6 +9,7 @@
 use super::applications::Refusal;
 use super::host_calls::Save;
 use super::operation::{Operation, Order, Stage};
+use super::reloads::WaitingDeploy;
 use super::{App, Controller, Phase, log};
 use crate::balancing::{Algorithm, hash_ring};
 use crate::config::{Canary, Config, Driver, HealthCheck, History, OutputQuery, Scale, Version};
@@ -27,41 +28,7 @@ const PROBATION: Duration = Duration::from_millis(500);
 /// The response to a failed operation includes up to this many lines of the replicas' output.
 const FAILURE_LINES: usize = 100;
 
-/// The maximum number of deploys that wait for the next reload.
-const WAITING_MAX: usize = 1024;
-
 const UNAVAILABLE: &str = "The balancer is being upgraded or stopped: repeat the command";
-
-/// The deploys that wait for the configuration to be reloaded, which is the first step of every deploy. The deploys in
-/// `current` wait for the reload in progress. That reload may have read the file before a later deploy was requested, so later
-/// deploys wait in `next` for another reload.
-#[derive(Debug, Default)]
-pub(super) struct AwaitingReload {
-    current: Vec<WaitingDeploy>,
-    next: Vec<WaitingDeploy>,
-}
-
-#[derive(Debug)]
-struct WaitingDeploy {
-    app: Box<str>,
-    order: Order,
-    requester: Requester,
-    /// Whether the application is new. If so, the reload itself adds the application and starts its first version.
-    is_new: bool,
-}
-
-impl AwaitingReload {
-    pub(super) fn is_waiting(&self) -> bool {
-        !self.current.is_empty()
-    }
-
-    fn reload_if_needed(&mut self, cx: &mut impl Context) {
-        if self.current.is_empty() && !self.next.is_empty() {
-            self.current = core::mem::take(&mut self.next);
-            cx.reload_config();
-        }
-    }
-}
 
 impl Controller {
     /// Begins an operation. Returns an error if the operation is refused at once. Otherwise `requester` gets the response when
@@ -76,33 +43,10 @@ impl Controller {
         if !matches!(order, Order::Deploy(_)) || self.phase != Phase::Running {
             return self.begin_operation(name, order, requester, false, cx);
         }
-        if self.deploys.next.len() >= WAITING_MAX {
-            return Err((503, "Too many deploys are waiting".to_owned()));
-        }
-        self.deploys.next.push(WaitingDeploy {
-            app: name.into(),
-            order,
-            requester,
-            is_new: !self.apps.contains_key(name),
-        });
-        self.deploys.reload_if_needed(cx);
-        Ok(())
+        self.request_reload(requester, Some(WaitingDeploy { app: name.into(), order }), cx)
     }
 
-    /// Continues the deploys that were waiting for the reload that has just ended. `reloaded` is the outcome of that reload.
-    pub(crate) fn continue_deploys(&mut self, reloaded: Result<(), &str>, cx: &mut impl Context) {
-        for WaitingDeploy { app, order, requester, is_new } in core::mem::take(&mut self.deploys.current) {
-            let begun = reloaded
-                .map_err(|why| (400, why.to_owned()))
-                .and_then(|()| self.begin_operation(&app, order, requester, is_new, cx));
-            if let Err((status, message)) = begun {
-                requester.respond(status, error_body(&message), cx);
-            }
-        }
-        self.deploys.reload_if_needed(cx);
-    }
-
-    fn begin_operation(
+    pub(super) fn begin_operation(
         &mut self,
         name: &str,
         order: Order,

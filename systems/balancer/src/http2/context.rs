@@ -163,6 +163,7 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
         fn core_queue_free(&self, core: CoreId) -> usize;
         fn snapshot_bytes_free(&self) -> usize;
         fn pending_work(&self) -> usize;
+        fn is_reload_pending(&self) -> bool;
         fn timer_waker(&self, timer: TimerId) -> Waker;
     }
 
