@@ -5,10 +5,12 @@ replication_members.py DHT
 
 from __future__ import annotations
 
+import json
 import shutil
 import socket
 import time
 
+import redis
 from _members import SECONDS_MAX, Machine, run_all
 from _ports import EPHEMERAL_FIRST
 from _server import address, ready, stop
@@ -86,6 +88,22 @@ def the_leader_can_be_removed(machine: Machine) -> None:
     machine.expect_data("d")
 
 
+def a_transfer_during_an_election_may_be_repeated(machine: Machine) -> None:
+    machine.start("a")
+    deadline = time.monotonic() + SECONDS_MAX
+    while json.loads(machine.client("a").execute_command("REPLICATION", "STATUS"))["leader"] is None:
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+    machine.client("a").set("apples", 5)
+    for _ in range(3):
+        machine.kill("a")
+        machine.start("a")
+        pipeline = machine.client("a").pipeline(transaction=False)
+        [reply] = pipeline.execute_command("REPLICATION", "TRANSFER", 1).execute(raise_on_error=False)
+        assert not isinstance(reply, redis.RedisError) or str(reply).endswith("try again"), reply
+        machine.expect_data("a")
+
+
 def a_survivor_recovers_only_on_request(machine: Machine) -> None:
     machine.start_three()
     machine.expect_data("c")
@@ -156,6 +174,7 @@ TESTS = [
     a_node_picks_new_ports_if_its_link_port_is_taken,
     foreign_nodes_are_refused_and_keep_their_data,
     the_leader_can_be_removed,
+    a_transfer_during_an_election_may_be_repeated,
     a_survivor_recovers_only_on_request,
     contradictory_options_are_refused,
 ]

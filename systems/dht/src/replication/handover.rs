@@ -21,7 +21,9 @@ impl Replica {
     /// Begins a handover to a member, or by default to the voter with the longest log. On failure, returns a message for the operator.
     pub(super) fn begin_handover(&mut self, to: Option<u16>, cx: &impl DhtContext) -> Result<(), String> {
         let successor = self.successor(to);
-        let leadership = self.leadership.as_mut().ok_or("this node is not the leader")?;
+        // The status names a newly elected leader before that node has committed its first entry and begun to lead. `dht cluster`
+        // repeats a request whose refusal ends with "try again".
+        let leadership = self.leadership.as_mut().ok_or("this node is not the leader: try again")?;
         if leadership.handover.is_some() {
             return Ok(());
         }
