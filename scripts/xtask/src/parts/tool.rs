@@ -18,9 +18,14 @@ pub(super) fn path(root: &Path, name: &str, version: &str) -> Result<String, Str
     }
     println!("{name} is not installed; building it into target/tools");
     let into = root.join("target/tools").display().to_string();
+    let mut install = cargo(root, &["install", version, "--locked", "--quiet", "--debug", "--root", &into]);
     // An unoptimized tool builds several times faster and is fast enough here. Some manifests optimize their dependencies even
-    // with `--debug`, so that setting is overridden too.
-    let unoptimized = r#"--config=profile.dev.package."*".opt-level=0"#;
-    run(cargo(root, &["install", version, "--locked", "--quiet", "--debug", unoptimized, "--root", &into]))?;
+    // with `--debug`, so those settings are overridden too. The tool is not under test, and its release build has no debug
+    // assertions or overflow checks either.
+    for setting in ["opt-level=0", "debug-assertions=false", "overflow-checks=false", "codegen-units=4"] {
+        install.arg(format!("--config=profile.dev.{setting}"));
+        install.arg(format!(r#"--config=profile.dev.package."*".{setting}"#));
+    }
+    run(install)?;
     Ok(ours.display().to_string())
 }
