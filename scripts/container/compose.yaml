@@ -1,7 +1,7 @@
 # Runs all programs, reachable only from this machine: scripts/package --only images, then docker compose up
 #
 #   redis-cli set apples 5           the hash table, as three replicated nodes at the ports 6379, 6380 and 6381
-#   curl localhost:5000/             the balancer, in front of three demo replicas
+#   curl localhost:5000/home         the balancer, in front of three demo replicas
 #   http://localhost:8000/ui/        functions, on three services behind a balancer, with the hash table as their store
 #   http://localhost:3001/           jobs
 #   http://localhost:7999/           waves
