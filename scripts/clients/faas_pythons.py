@@ -4,6 +4,7 @@ faas_pythons.py PROGRAM [PYTHON...]     PYTHON adds other interpreters, such as 
 """
 
 import base64
+import dataclasses
 import os
 import pathlib
 import pickle
@@ -54,20 +55,43 @@ def text(content):
     return base64.b64encode(content).decode()
 
 
+def execute(python, pythonpath, code, argument):
+    """Calls a pickled function on a new worker, and returns the service's response."""
+    with Faas("--workers", "1", "--python", python, "--pythonpath", pythonpath, mode="local") as faas:
+        function = {"name": "task", "payload": text(code)}
+        call = faas.http.post(f"{faas.base}/register_function", json=function, timeout=60).json()
+        call["payload"] = text(pickle.dumps(((argument,), {}), 4))
+        return faas.http.post(f"{faas.base}/execute_function?wait=50", json=call, timeout=60).json()
+
+
 def test_each_python_runs_its_own_functions():
     with tempfile.TemporaryDirectory() as home:
         os.chmod(home, 0o755)
         shutil.copytree(os.path.dirname(cloudpickle.__file__), f"{home}/cloudpickle")
         for python in pythons():
             code = subprocess.run([python, "-B", "-c", PICKLE_BY_VALUE], cwd=home, capture_output=True, check=True)
-            with Faas("--workers", "1", "--python", python, "--pythonpath", home, mode="local") as faas:
-                function = {"name": "task", "payload": text(code.stdout)}
-                call = faas.http.post(f"{faas.base}/register_function", json=function, timeout=60).json()
-                call["payload"] = text(pickle.dumps(((7,), {}), 4))
-                result = faas.http.post(f"{faas.base}/execute_function?wait=50", json=call, timeout=60).json()
+            result = execute(python, home, code.stdout, 7)
             assert (result["status"], result.get("output")) == ("COMPLETED", "printed\n"), (python, result)
             assert pickle.loads(base64.b64decode(result["result"])) == 7
             print("    ran with", python)
+
+
+def test_a_worker_with_the_cloudpickle_of_debian_12_loads_newer_pickles():
+    @dataclasses.dataclass
+    class Point:
+        x: int
+
+    def task(x):
+        return cloudpickle.__version__, dataclasses.asdict(Point(x)), lambda: x
+
+    with tempfile.TemporaryDirectory() as home:
+        os.chmod(home, 0o755)
+        install = [sys.executable, "-m", "pip", "install", "--quiet", "--target", home, "cloudpickle==2.2.0"]
+        subprocess.run(install, check=True, timeout=300)
+        result = execute(sys.executable, home, cloudpickle.dumps(task), 7)
+    assert result["status"] == "COMPLETED", result
+    version, fields, closure = pickle.loads(base64.b64decode(result["result"]))
+    assert (version, fields, closure()) == ("2.2.0", {"x": 7}, 7)
 
 
 def test_doctor_runs_a_task():

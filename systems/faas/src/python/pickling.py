@@ -42,9 +42,26 @@ def prepare() -> None:
         plain = getattr(inner, "_builtin_type", None)
         if inner and plain:
             guard_types(inner, plain)
+        if inner and getattr(cloudpickle, "__version__", "").startswith("2."):
+            adapt_cloudpickle_2(inner)
         share_by_value()
     except ImportError:
         pass
+
+
+def adapt_cloudpickle_2(inner: types.ModuleType) -> None:
+    """Adapts cloudpickle 2.2, which Debian 12 ships. Its code is split between `inner` and a second module."""
+    import dataclasses
+
+    fast = cloudpickle.cloudpickle_fast
+    # The pickler must use the function that `guard_types` has installed. The original can no longer be found by name.
+    fast._builtin_type = inner._builtin_type
+    # pip installs cloudpickle 3 for the client. Its pickles refer to two functions that have moved, and to a new one.
+    vars(inner).update(
+        _function_setstate=fast._function_setstate,
+        _class_setstate=fast._class_setstate,
+        _get_dataclass_field_type_sentinel=lambda name: getattr(dataclasses, name),
+    )
 
 
 def share_by_value() -> None:
