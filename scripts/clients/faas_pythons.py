@@ -1,6 +1,8 @@
 """Tests real workers and `faas doctor` with every installed Python of version 3.8 or later.
 
 faas_pythons.py PROGRAM [PYTHON...]     PYTHON adds other interpreters, such as conda's
+
+One test downloads an older cloudpickle from the package index.
 """
 
 import base64
@@ -82,7 +84,7 @@ def test_a_worker_with_the_cloudpickle_of_debian_12_loads_newer_pickles():
         x: int
 
     def task(x):
-        return cloudpickle.__version__, dataclasses.asdict(Point(x)), lambda: x
+        return cloudpickle.__version__, dataclasses.asdict(Point(x)), lambda: Point(x)
 
     with tempfile.TemporaryDirectory() as home:
         os.chmod(home, 0o755)
@@ -91,7 +93,7 @@ def test_a_worker_with_the_cloudpickle_of_debian_12_loads_newer_pickles():
         result = execute(sys.executable, home, cloudpickle.dumps(task), 7)
     assert result["status"] == "COMPLETED", result
     version, fields, closure = pickle.loads(base64.b64decode(result["result"]))
-    assert (version, fields, closure()) == ("2.2.0", {"x": 7}, 7)
+    assert (version, fields, dataclasses.asdict(closure())) == ("2.2.0", {"x": 7}, {"x": 7})
 
 
 def test_doctor_runs_a_task():

@@ -56,6 +56,9 @@ def adapt_cloudpickle_2(inner: types.ModuleType) -> None:
     fast = cloudpickle.cloudpickle_fast
     # The pickler must use the function that `guard_types` has installed. The original can no longer be found by name.
     fast._builtin_type = inner._builtin_type
+    # `dataclasses` recognizes a field by the identity of its marker, so markers must be pickled by name.
+    marker_type = vars(dataclasses)["_FIELD_BASE"]
+    fast.CloudPickler._dispatch_table[marker_type] = lambda marker: (getattr, (dataclasses, marker.name))
     # pip installs cloudpickle 3 for the client. Its pickles refer to two functions that have moved, and to a new one.
     vars(inner).update(
         _function_setstate=fast._function_setstate,
