@@ -34,6 +34,7 @@ use machine::{
 use packet::Packet;
 use pending_replies::PendingReplies;
 use processes::Processes;
+use std::collections::VecDeque;
 
 /// The maximum number of unit processes. If the units form a line, their spanning tree has two levels of JSON nesting
 /// per unit, and the JSON parser accepts at most 128 levels.
@@ -51,6 +52,9 @@ pub struct MemberProcess {
     pending_replies: PendingReplies,
     codec: JsonCodec,
     processes: Processes,
+    /// The `RequestChange` messages that the balancer has not handled yet, with their senders. The HTTP server's limits on
+    /// unanswered requests bound the length.
+    change_requests: VecDeque<(u16, Packet)>,
     redial_at: Option<Instant>,
     is_shutting_down: bool,
     /// Whether the `Waves` service has completed its shutdown. The process may still be waiting for its child processes to exit.
@@ -74,6 +78,7 @@ impl Service for MemberProcess {
             pending_replies: PendingReplies::default(),
             codec: JsonCodec::default(),
             processes: Processes::default(),
+            change_requests: VecDeque::new(),
             redial_at: None,
             is_shutting_down: false,
             is_complete: false,
@@ -170,9 +175,10 @@ impl Service for MemberProcess {
             (self.config.warn)(&format!("unit {name} {what}"));
             let (change, reply_to) = (NetworkChange::Kill(unit.0), ReplyTo::NOBODY);
             let packet = Packet::new(&Message::RequestChange { change, reply_to }, None);
-            self.deliver(Deliveries::from([Delivery::To(COORDINATOR.0, packet)]), cx);
+            // This request goes first, so that it cannot hit a process that a waiting request starts for the same unit.
+            self.change_requests.push_front((COORDINATOR.0, packet));
         }
-        self.finish_shutdown(cx);
+        self.deliver(Deliveries::new(), cx);
     }
 
     fn on_metrics(&mut self, ticket: Ticket, cores: &[Metrics], cx: &mut impl Cx) {

@@ -32,9 +32,19 @@ impl MemberProcess {
                 deliveries.extend(self.read(message, cx.clocks()));
             }
             match deliveries.pop_front() {
-                None => break,
                 Some(Delivery::To(member, packet)) => self.send(member, packet, &mut deliveries, cx),
-                Some(Delivery::From(member, packet)) => self.receive(member, packet, &mut deliveries, cx),
+                Some(Delivery::From(member, packet)) => match packet.message() {
+                    Some(ArchivedMessage::RequestChange { .. }) => {
+                        self.change_requests.push_back((member, packet))
+                    }
+                    _ => self.receive(member, packet, &mut deliveries, cx),
+                },
+                // The network changes only after all messages of the previous change have been sent, because `send` uses the
+                // current network to decide which processes to address, start and kill.
+                None => match self.next_change_request() {
+                    Some((member, packet)) => self.receive(member, packet, &mut deliveries, cx),
+                    None => break,
+                },
             }
         }
         if self.connections.next_redial() != self.redial_at {
@@ -42,6 +52,21 @@ impl MemberProcess {
             cx.set_timer_at(REDIAL, self.redial_at);
         }
         self.finish_shutdown(cx);
+    }
+
+    /// Takes the oldest request to change the network, unless it revives a unit whose killed process has not exited yet. That
+    /// process could still accept messages for the unit, and its exit would be mistaken for the death of the revived unit.
+    fn next_change_request(&mut self) -> Option<(u16, Packet)> {
+        let (_, packet) = self.change_requests.front()?;
+        if let Some(ArchivedMessage::RequestChange { change: ArchivedNetworkChange::Revive(unit), .. }) =
+            packet.message()
+        {
+            let unit = UnitId(unit.to_native());
+            if !self.waves.network.is_alive(unit) && self.processes.child_of(unit).is_some() {
+                return None;
+            }
+        }
+        self.change_requests.pop_front()
     }
 
     /// Handles a message from another process or from this one.
@@ -114,6 +139,8 @@ impl MemberProcess {
         let is_last = own.index() + 1 == self.waves.network.graph.units().len();
         match change {
             ArchivedNetworkChange::Kill(unit) if *unit == own.0 => self.remove_unit(own, deliveries, cx),
+            // The shutdown has already signalled the processes, so nothing would stop a new one.
+            _ if self.is_shutting_down => return false,
             ArchivedNetworkChange::Revive(unit) if *unit == own.0 => {
                 self.processes.start(own, &self.config.program, true, cx);
             }

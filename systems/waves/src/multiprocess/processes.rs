@@ -28,9 +28,14 @@ impl Processes {
         self.units.insert(cx.spawn(command), (unit, is_late));
     }
 
+    /// Returns a unit's process if it has not exited. A unit never has two processes.
+    pub(super) fn child_of(&self, unit: UnitId) -> Option<ChildId> {
+        self.units.iter().find_map(|(child, (of, _))| (*of == unit).then_some(*child))
+    }
+
     pub(super) fn kill(&self, unit: UnitId, cx: &mut impl Context) {
-        for (child, _) in self.units.iter().filter(|(_, (of, _))| *of == unit) {
-            cx.signal(*child, Signal::Kill);
+        if let Some(child) = self.child_of(unit) {
+            cx.signal(child, Signal::Kill);
         }
     }
 

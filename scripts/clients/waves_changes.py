@@ -1,0 +1,59 @@
+"""Tests changes of the network that follow each other faster than the processes of the units start and exit."""
+
+import random
+import re
+import socket
+import sys
+
+from _server import address, free_ports, run
+from _waves import WAIT_SECONDS_MAX, Waves, names, units_of, within
+
+NETWORK = ["--units", "3", "--processes", "--balancer", "none", "--edge-timeout", "20s"]
+
+
+def post_together(net, paths):
+    """Pipelines the requests in one write, and checks that each of them succeeds."""
+    requests = "\r\n".join(f"POST {path} HTTP/1.1\r\nHost: {net.at}\r\n" for path in paths)
+    with socket.create_connection(address(net.at), WAIT_SECONDS_MAX) as client:
+        client.sendall(f"{requests}Connection: close\r\n\r\n".encode())
+        responses = client.makefile().read()
+    assert re.findall(r'"status":"(\w+)"', responses) == ["ok"] * len(paths), (paths, responses)
+
+
+def expect_units(net, count):
+    """Checks that `count` units take part in a wave, and that each has exactly one process."""
+    # Every live unit must answer this request, so the wave begins after the new processes have started.
+    net.get("/state")
+    reached = names(net.get("/echo"))
+    assert len(reached) == count, reached
+    within(lambda: len(units_of(net.process.pid)) == count, "each unit has one process")
+
+
+def test_a_unit_can_be_revived_as_soon_as_it_is_killed():
+    with Waves(*NETWORK) as net:
+        for port in net.ports:
+            for action in ["kill", "revive"]:
+                assert net.ask("POST", f"/{action}?unit={port}") == {"status": "ok"}
+            expect_units(net, 3)
+
+
+def test_pipelined_kills_and_revivals_apply_in_order():
+    with Waves(*NETWORK) as net:
+        for seed in range(5):
+            print(f"    seed {seed}")
+            ports = net.ports * 4
+            random.Random(seed).shuffle(ports)
+            # The requests for each unit alternate, and the last one revives it.
+            actions = ["revive" if ports[:index].count(port) % 2 else "kill" for index, port in enumerate(ports)]
+            post_together(net, [f"/{action}?unit={port}" for action, port in zip(actions, ports, strict=True)])
+            expect_units(net, 3)
+
+
+def test_units_that_are_added_together_each_get_a_process():
+    with Waves(*NETWORK) as net:
+        post_together(net, [f"/units?port={port}&name=new-{port}" for port in free_ports(2)])
+        expect_units(net, 5)
+
+
+if __name__ == "__main__":
+    run(sys.modules[__name__])
