@@ -1,11 +1,15 @@
-"""Tests changes of the network that follow each other faster than the processes of the units start and exit."""
+"""Tests network changes that arrive faster than unit processes can start and exit."""
 
+import json
 import random
 import re
 import socket
 import sys
+from contextlib import closing
+from http.client import HTTPConnection
+from urllib.request import urlopen
 
-from _server import address, free_ports, run
+from _server import address, free_ports, run, stop
 from _waves import WAIT_SECONDS_MAX, Waves, names, units_of, within
 
 NETWORK = ["--units", "3", "--processes", "--balancer", "none", "--edge-timeout", "20s"]
@@ -29,12 +33,24 @@ def expect_units(net, count):
     within(lambda: len(units_of(net.process.pid)) == count, "each unit has one process")
 
 
+def has_running_wave(port):
+    with urlopen(f"http://127.0.0.1:{port}/metrics", timeout=WAIT_SECONDS_MAX) as page:
+        return re.search(r"^waves_under_way\S* 1$", page.read().decode(), re.MULTILINE)
+
+
 def test_a_unit_can_be_revived_as_soon_as_it_is_killed():
     with Waves(*NETWORK) as net:
         for port in net.ports:
             for action in ["kill", "revive"]:
                 assert net.ask("POST", f"/{action}?unit={port}") == {"status": "ok"}
             expect_units(net, 3)
+
+
+def test_the_waves_of_a_revived_unit_reach_the_units_that_saw_its_earlier_waves():
+    with Waves(*NETWORK) as net:
+        for _ in range(3):
+            expect_units(net, 3)
+            post_together(net, [f"/kill?unit={net.ports[0]}", f"/revive?unit={net.ports[0]}"])
 
 
 def test_pipelined_kills_and_revivals_apply_in_order():
@@ -53,6 +69,16 @@ def test_units_that_are_added_together_each_get_a_process():
     with Waves(*NETWORK) as net:
         post_together(net, [f"/units?port={port}&name=new-{port}" for port in free_ports(2)])
         expect_units(net, 5)
+
+
+def test_a_request_that_waits_for_a_unit_is_answered_during_shutdown():
+    with Waves(*NETWORK) as net, closing(HTTPConnection(net.at, timeout=WAIT_SECONDS_MAX)) as client:
+        net.ask("POST", f"/kill?unit={net.ports[2]}")
+        # The wave waits for the dead unit until the edge timeout.
+        client.request("GET", "/echo")
+        within(lambda: has_running_wave(net.ports[0]), "the wave starts")
+        stop(net.process)
+        assert json.load(client.getresponse())["status"] == "error"
 
 
 if __name__ == "__main__":

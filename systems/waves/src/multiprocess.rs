@@ -28,8 +28,8 @@ use connections::{Connections, Frame};
 use context::MemberContext;
 use delivery::{Deliveries, Delivery};
 use machine::{
-    ChildEvent, ChildId, ConnId, Context, CoreId, DisconnectReason, Input, Instant, Metrics, Opened, Parcel,
-    PipeKind, Service, ShardInfo, Ticket, TimerId,
+    ChildEvent, ChildId, ConnId, Context, CoreId, DisconnectReason, Input, Instant, Metrics, Now, Opened,
+    Parcel, PipeKind, Service, ShardInfo, Ticket, TimerId,
 };
 use packet::Packet;
 use pending_replies::PendingReplies;
@@ -52,8 +52,8 @@ pub struct MemberProcess {
     pending_replies: PendingReplies,
     codec: JsonCodec,
     processes: Processes,
-    /// The `RequestChange` messages that the balancer has not handled yet, with their senders. The HTTP server's limits on
-    /// unanswered requests bound the length.
+    /// The `RequestChange` messages that the balancer has not handled yet, with their senders. Requests accumulate only
+    /// between a SIGKILL and the exit of that process.
     change_requests: VecDeque<(u16, Packet)>,
     redial_at: Option<Instant>,
     is_shutting_down: bool,
@@ -93,6 +93,7 @@ impl Service for MemberProcess {
         if self.config.is_late {
             // Reviving the unit sets its start time to now, so that it takes no part in older waves.
             self.waves.apply(&NetworkChange::Revive(u32::from(self.config.member) - 1), cx.now());
+            self.waves.number_waves_after(initial_wave_number(cx.clocks()));
         }
         if self.config.member == COORDINATOR.0 {
             for unit in 0..self.waves.network.graph.units().len() as u32 {
@@ -170,12 +171,14 @@ impl Service for MemberProcess {
             ChildEvent::Killed(signal) => format!("was ended by signal {signal}"),
         };
         let Some((unit, _)) = self.processes.units.remove(&child) else { return };
-        if !self.is_shutting_down && self.waves.network.is_alive(unit) {
-            let name = &self.waves.network.graph.units()[unit.index()].name;
-            (self.config.warn)(&format!("unit {name} {what}"));
+        if self.waves.network.is_alive(unit) {
+            if !self.is_shutting_down {
+                let name = &self.waves.network.graph.units()[unit.index()].name;
+                (self.config.warn)(&format!("unit {name} {what}"));
+            }
             let (change, reply_to) = (NetworkChange::Kill(unit.0), ReplyTo::NOBODY);
             let packet = Packet::new(&Message::RequestChange { change, reply_to }, None);
-            // This request goes first, so that it cannot hit a process that a waiting request starts for the same unit.
+            // Handle this request first. Otherwise it could kill the new process that a queued `Revive` starts for this unit.
             self.change_requests.push_front((COORDINATOR.0, packet));
         }
         self.deliver(Deliveries::new(), cx);
@@ -202,6 +205,14 @@ impl Service for MemberProcess {
     fn metrics(&self, into: &mut Metrics) {
         self.waves.metrics(into);
     }
+}
+
+/// Returns the number after which a revived process numbers its waves. The other units remember the waves of the previous process,
+/// and would drop a new wave with the same ID. Like TCP's initial sequence number, this number therefore follows a clock that
+/// advances faster than a process can run waves. It wraps after three hours, well below the numbers that `JsonCodec` assigns.
+fn initial_wave_number(now: Now) -> u32 {
+    const TICK_US: u64 = 10;
+    (now.wall.micros() / TICK_US % (1 << 30)) as u32
 }
 
 /// Returns a `ShardInfo` that makes process `member` look like a core to the service. The core count is the maximum

@@ -252,6 +252,11 @@ impl Waves {
         }
     }
 
+    /// Gives the next wave that starts on this core the number `number + 1`.
+    pub(crate) fn number_waves_after(&mut self, number: u32) {
+        self.waves.started.last_number = number;
+    }
+
     /// Whether any client has a stream of live events open on `core`.
     pub(crate) fn has_listeners(&self, core: CoreId) -> bool {
         self.events.subscribers().any(|subscriber| subscriber == core)

@@ -6,11 +6,11 @@ use super::packet::Packet;
 use super::pending_replies::Reply;
 use super::{MemberProcess, REDIAL};
 use crate::api::MemberMessage;
-use crate::message::{ArchivedMessage, COORDINATOR, Cx, Message};
+use crate::message::{ArchivedMessage, COORDINATOR, Cx, Message, send_done};
 use crate::topology::UnitId;
 use crate::topology::change::ArchivedNetworkChange;
 use crate::wave::json::SharedClock;
-use crate::wave::message::MessageBatch;
+use crate::wave::message::{MessageBatch, to_native};
 use machine::{CoreId, Now, Peer, Service as _};
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -56,6 +56,7 @@ impl MemberProcess {
 
     /// Takes the oldest request to change the network, unless it revives a unit whose killed process has not exited yet. That
     /// process could still accept messages for the unit, and its exit would be mistaken for the death of the revived unit.
+    /// Later requests wait too, until `on_child` resumes the delivery.
     fn next_change_request(&mut self) -> Option<(u16, Packet)> {
         let (_, packet) = self.change_requests.front()?;
         if let Some(ArchivedMessage::RequestChange { change: ArchivedNetworkChange::Revive(unit), .. }) =
@@ -72,6 +73,13 @@ impl MemberProcess {
     /// Handles a message from another process or from this one.
     fn receive(&mut self, member: u16, packet: Packet, deliveries: &mut Deliveries, cx: &mut impl Cx) {
         let Some(message) = packet.message() else { return };
+        if let ArchivedMessage::RequestChange { change, reply_to } = message
+            && matches!(change, ArchivedNetworkChange::Revive(_) | ArchivedNetworkChange::Add { .. })
+            && self.is_shutting_down
+        {
+            // `terminate_all` has already run, so nothing would stop a new process.
+            return self.run_with(deliveries, cx, |_, cx| send_done(to_native(reply_to), false, cx));
+        }
         self.pending_replies.remove(member, message);
         let from = Peer::Core(CoreId(member));
         self.run_with(deliveries, cx, |waves, cx| match packet.blob.clone() {
@@ -139,8 +147,6 @@ impl MemberProcess {
         let is_last = own.index() + 1 == self.waves.network.graph.units().len();
         match change {
             ArchivedNetworkChange::Kill(unit) if *unit == own.0 => self.remove_unit(own, deliveries, cx),
-            // The shutdown has already signalled the processes, so nothing would stop a new one.
-            _ if self.is_shutting_down => return false,
             ArchivedNetworkChange::Revive(unit) if *unit == own.0 => {
                 self.processes.start(own, &self.config.program, true, cx);
             }

@@ -28,7 +28,7 @@ impl Processes {
         self.units.insert(cx.spawn(command), (unit, is_late));
     }
 
-    /// Returns a unit's process if it has not exited. A unit never has two processes.
+    /// Returns a unit's process until its exit has been reported. A unit never has two processes.
     pub(super) fn child_of(&self, unit: UnitId) -> Option<ChildId> {
         self.units.iter().find_map(|(child, (of, _))| (*of == unit).then_some(*child))
     }

@@ -11,7 +11,7 @@ use rkyv::{Archive, Deserialize, Serialize};
 pub struct WaveId {
     /// The unit that started the wave. If several units start the same wave, this is the first of them.
     pub initiator: UnitId,
-    /// A sequence number, from 1, that distinguishes waves with the same initiator.
+    /// A positive sequence number that distinguishes waves with the same initiator.
     pub number: u32,
 }
 

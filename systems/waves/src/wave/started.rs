@@ -76,7 +76,7 @@ pub(crate) struct StartedWaves {
     waves: BTreeMap<WaveId, StartedWave>,
     limits: WaveLimits,
     cores: u16,
-    last_number: u32,
+    pub(crate) last_number: u32,
     network_since: Instant,
     /// Requesters whose waves have ended, or will end, without a decision.
     unanswered: Vec<ReplyTo>,
