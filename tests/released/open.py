@@ -6,6 +6,7 @@
 Prints one line per check. If a check fails, its line shows what is missing, and the exit status is 1.
 """
 
+import functools
 import hashlib
 import json
 import os
@@ -14,26 +15,15 @@ import subprocess
 import sys
 import tempfile
 import time
-import urllib.request
 
+import programs
 import redis
-from checks import HERE, check, finish, releases, start
+from checks import HERE, check, finish, releases
+from programs import ask, ask_first_node, request, run, serving, until
 
 BIN = os.path.abspath(sys.argv[1])
 # The command that reads a key of dht, by the type of its recorded value.
 READS = {str: lambda key: ["GET", key], dict: lambda key: ["HGETALL", key], list: lambda key: ["LRANGE", key, 0, -1]}
-
-
-def get(url):
-    with urllib.request.urlopen(url, timeout=30) as answer:
-        return json.load(answer)
-
-
-def folder(release, name):
-    where = tempfile.mkdtemp()
-    subprocess.run(["tar", "-C", where, "-xJf", f"{release}/{name}.tar.xz"], check=True)
-    with open(f"{release}/{name}.json") as file:
-        return where, json.load(file)
 
 
 def differences(ready, facts):
@@ -53,8 +43,8 @@ def differences(ready, facts):
         if client.execute_command("HEXPIRETIME", key, "FIELDS", len(fields), *fields) != list(fields.values()):
             wrong.append(key)
     # DBSIZE counts an expired key until the server has removed it, so wait for the count to settle.
-    until = time.monotonic() + 20
-    while (count := client.dbsize()) != len(facts["keys"]) and time.monotonic() < until:
+    deadline = time.monotonic() + 20
+    while (count := client.dbsize()) != len(facts["keys"]) and time.monotonic() < deadline:
         time.sleep(0.1)
     return wrong if count == len(facts["keys"]) else [*wrong, f"DBSIZE {count}"]
 
@@ -72,90 +62,129 @@ def change(client, keys, number):
     keys.setdefault("list", []).append(str(number))
 
 
-def dht(release, name, cores):
+def dht(where, facts, cores):
     """Repeatedly starts dht on recorded data, checks the keys, changes some of them and kills the server.
 
     The last start follows a snapshot.
     """
-    where, facts = folder(release, name)
     stages = [("as recorded", cores), ("after writes", cores), ("on all cores", []), ("after a snapshot", cores)]
+    command = [f"{BIN}/dht", "serve", "--port", "0", "--data", where, "--durability", "sync"]
     for index, (stage, options) in enumerate(stages):
-        title = " ".join([release.name, name, *options, stage])
-        child, ready = start(f"{BIN}/dht", "serve", "--port", "0", "--data", where, "--durability", "sync", *options)
-        if not child:
-            return check(title, False, ready)
-        try:
-            wrong = differences(ready, facts)
-            check(title, not wrong, f"{len(wrong)} keys differ, such as {wrong[:3]}")
+        with serving(*command, *options, kill=True) as ready:
+            if wrong := differences(ready, facts):
+                return [f"{key} {stage}" for key in wrong]
             client = redis.Redis("127.0.0.1", int(ready["resp"].rsplit(":", 1)[1]))
             if stage == "on all cores":
                 client.save()
             change(client, facts["keys"], 100 + 10 * index)
-        finally:
-            child.kill()
-            child.wait()
+    return []
 
 
-def faas(release):
-    where, facts = folder(release, "faas")
-    child, ready = start(f"{BIN}/faas", "serve", "--port", "0", "--store", f"log:{where}", "--workers", "1")
-    if not child:
-        return check(f"{release.name} faas", False, ready)
-    result = lambda task: get(f"http://{ready['http']}/result/{task}")["result"]
-    wrong = [task for task, expected in facts["results"].items() if result(task) != expected]
-    for task, digest in facts.get("large", {}).items():
-        if hashlib.sha256(result(task).encode()).hexdigest() != digest:
-            wrong.append(task)
-    child.terminate()
-    child.wait()
-    check(f"{release.name} faas", not wrong, f"{len(wrong)} results differ")
+def dht_cluster(where, facts):
+    with programs.dht_nodes(BIN, facts["nodes"], where):
+        # The keys `a` and `b` are in opposite halves of the slots, so both shards of a cluster must accept a write.
+        for key in "ab":
+            until(lambda key=key: ask_first_node("set", key, "new") == "OK\n", "a write")
+        return [line for line, reply in facts["replies"].items() if ask_first_node(*line.split()) != reply]
 
 
-def scheduler(release):
-    where, facts = folder(release, "scheduler")
-    child, ready = start(f"{BIN}/scheduler", "up", "--port", "0", "--data", where)
-    if not child:
-        return check(f"{release.name} scheduler", False, ready)
-    wrong = list(facts["jobs"])
-    for _ in range(100):
+def faas(where, facts, is_shared):
+    with (
+        programs.faas_store(BIN, where, is_shared) as store,
+        serving(f"{BIN}/faas", "serve", "--port", "0", "--store", store, "--workers", "1") as ready,
+    ):
+        at = ready["http"]
+        result = lambda task: ask(at, f"/result/{task}")["result"]
+        digest = lambda task: hashlib.sha256(result(task).encode()).hexdigest()
+        wrong = [task for task, expected in facts["results"].items() if result(task) != expected]
+        wrong += [task for task, expected in facts.get("large", {}).items() if digest(task) != expected]
+        wrong += [task for task in facts.get("queued", []) if ask(at, f"/status/{task}")["status"] != "QUEUED"]
+        return wrong + list({facts["function"]} - {each["function_id"] for each in ask(at, "/functions")["functions"]})
+
+
+def scheduler(where, facts):
+    with serving(f"{BIN}/scheduler", "up", "--port", "0", "--data", where) as ready:
+        at = ready["client"]
+        until(lambda: ask(at, "/api/v1/jobs"), "a leader")
+        wrong = [job for job, out in facts["jobs"].items() if ask(at, f"/api/v1/jobs/{job}")["result"]["stdout"] != out]
+        wrong += [path for path, text in facts.get("files", {}).items() if request(at, "GET", path).text != text]
+        if "defined" in facts:
+            # This run succeeds only if its jobs get the recorded input file, secret and environment.
+            run(f"{BIN}/scheduler", "run", "--wait", facts["defined"], "--server", at)
+        return wrong
+
+
+def balancer(where, facts):
+    with programs.balancer(BIN, where) as ready:
+        command = lambda *words: run(f"{BIN}/balancer", *words, "--admin", ready["admin"])
+        found = programs.deployment(ready["admin"])
+        wrong = [key for key, value in facts["shop"].items() if found[key] != value]
+        if command("logs", "shop").splitlines()[: len(facts["output"])] != facts["output"]:
+            wrong.append("output")
+        # Only the state directory still has the environment of the earlier version.
+        count = lambda: command("logs", "shop").count(facts["earlier"]["prints"])
+        before = count()
+        command("rollback", "shop", "--to", str(facts["earlier"]["version"]))
+        until(lambda: count() > before, "the output of the earlier version")
+        return wrong
+
+
+def tables(where, facts):
+    with programs.shortener(BIN, where) as at:
+        target = lambda code: request(at, "GET", f"/{code}").getheader("Location")
+        return [code for code, url in facts["links"].items() if target(code) != url]
+
+
+# The reader of each archive. It gets the unpacked folder and the recorded facts, and returns the items that differ.
+READERS = {
+    "dht-log": functools.partial(dht, cores=[]),
+    "dht-snapshot": functools.partial(dht, cores=["--cores", "0"]),
+    "dht-types": dht_cluster,
+    "dht-shards": dht_cluster,
+    "faas": functools.partial(faas, is_shared=False),
+    "faas-shared": functools.partial(faas, is_shared=True),
+    "scheduler": scheduler,
+    "balancer": balancer,
+    "tables": tables,
+}
+
+
+def check_archive(archive):
+    name = archive.name.removesuffix(".tar.xz")
+    title = f"{archive.parent.name} {name}"
+    with tempfile.TemporaryDirectory() as where:
+        subprocess.run(["tar", "--no-same-owner", "-C", where, "-xJf", archive], check=True)
         try:
-            wrong = [
-                j
-                for j, out in facts["jobs"].items()
-                if get(f"http://{ready['client']}/api/v1/jobs/{j}")["result"]["stdout"] != out
-            ]
-            break
-        except OSError:
-            time.sleep(0.1)
-    child.terminate()
-    child.wait()
-    check(f"{release.name} scheduler", not wrong, f"{len(wrong)} jobs differ")
+            wrong = READERS[name](where, json.loads(archive.with_name(f"{name}.json").read_text()))
+            check(title, not wrong, f"{len(wrong)} items differ, such as {wrong[:3]}")
+        except (OSError, RuntimeError) as error:
+            check(title, False, str(error))
+
+
+@functools.cache
+def is_refused(program, subcommand, flag):
+    """Returns whether a program refuses an option. Most options are in several releases, so the result is cached."""
+    # The unknown option is passed twice, because `flag` might consume the first copy as its value.
+    words = [f"{BIN}/{program}", *subcommand.split(), flag, "--surely-no-option", "--surely-no-option"]
+    errors = subprocess.run(words, check=False, capture_output=True, text=True, stdin=subprocess.DEVNULL).stderr
+    return bool(re.search(rf"unexpected argument '{flag}'|unrecognized subcommand", errors))
 
 
 def options(release):
-    with open(f"{release}/options.json") as file:
-        known = json.load(file)
-    for program, subcommands in known.items():
-        gone = []
-        for subcommand, flags in subcommands.items():
-            for flag in flags:
-                # The unknown option is passed twice, because `flag` might consume the first copy as its value.
-                words = [f"{BIN}/{program}", *subcommand.split(), flag, "--surely-no-option", "--surely-no-option"]
-                said = subprocess.run(
-                    words, check=False, capture_output=True, text=True, stdin=subprocess.DEVNULL
-                ).stderr
-                if re.search(rf"unexpected argument '{flag}'|unrecognized subcommand", said):
-                    gone.append(f"{subcommand} {flag}")
+    for program, subcommands in json.loads((release / "options.json").read_text()).items():
+        gone = [
+            f"{subcommand} {flag}"
+            for subcommand, flags in subcommands.items()
+            for flag in flags
+            if is_refused(program, subcommand, flag)
+        ]
         check(f"{release.name} options of {program}", not gone, ", ".join(gone[:5]))
 
 
-# A new storage format of dht is recorded in a `dht-format-*` folder, without waiting for a release.
-for release in releases(sys.argv[2:]) + ([] if sys.argv[2:] else sorted(HERE.glob("dht-format-*"))):
-    dht(release, "dht-log", [])
-    dht(release, "dht-snapshot", ["--cores", "0"])
-    if not (release / "options.json").exists():
-        continue
-    faas(release)
-    scheduler(release)
-    options(release)
+# A stored format that changes between releases is recorded in a folder that has only archives.
+for folder in releases(sys.argv[2:]) + ([] if sys.argv[2:] else sorted(HERE.glob("*-format-*"))):
+    for archive in sorted(folder.glob("*.tar.xz")):
+        check_archive(archive)
+    if (folder / "options.json").exists():
+        options(folder)
 finish()

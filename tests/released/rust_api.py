@@ -19,14 +19,18 @@ import tempfile
 
 from checks import HERE, ROOT, check, finish
 
-RELEASE = "9e792de"
+RELEASE = "3780d8d"
+# Both trees need the optional modules of the library. A module that the release's JSON lacks would not be compared.
+FEATURES = "--features=ringwise/raft,ringwise/tls"
+# The crate of the repository's own scripts is not part of a release.
+TOOLS = ("xtask",)
 WORK = ROOT / "target/released-api"
 HIDDEN = {"other": "#[doc(hidden)]"}
 # What the cores of a service send each other may change, because no other program can send or receive it.
 MESSAGE_TYPES = ("Message", "ArchivedMessage", "MessageResolver")
 
 
-def document(source, target, into, lints, *flags):
+def document(source, target, into, lints):
     """Writes the JSON of each library crate of the workspace `source` into the folder `into`. `lints` has rustdoc's flags."""
     cargo = lambda *words, **options: subprocess.run(["cargo", *words], cwd=source, check=True, **options)
     metadata = json.loads(cargo("metadata", "--no-deps", "--format-version=1", stdout=subprocess.PIPE).stdout)
@@ -35,7 +39,7 @@ def document(source, target, into, lints, *flags):
     # Cargo does not notice that RUSTDOC has changed. Delete earlier output to make it run rustdoc again.
     shutil.rmtree(target / "doc", ignore_errors=True)
     shutil.rmtree(into, ignore_errors=True)
-    cargo("doc", "--workspace", "--lib", "--no-deps", "--locked", "--quiet", *flags, env=environment)
+    cargo("doc", "--workspace", "--lib", "--no-deps", "--locked", "--quiet", FEATURES, env=environment)
     into.mkdir(parents=True)
     for package in metadata["packages"]:
         for library in (each for each in package["targets"] if "lib" in each["kind"]):
@@ -93,10 +97,11 @@ match sys.argv[1:]:
         document_release()
     case ["current"]:
         lints = "-D warnings -A rustdoc::private_intra_doc_links"
-        document(ROOT, ROOT / "target", WORK / "current", lints, "--features=ringwise/raft,ringwise/tls")
+        document(ROOT, ROOT / "target", WORK / "current", lints)
     case ["compare", tool, *crates]:
         baseline = document_release()
-        files = [baseline / f"{name}.json" for name in crates] or sorted(baseline.glob("*.json"))
+        released = sorted(file for file in baseline.glob("*.json") if file.stem not in TOOLS)
+        files = [baseline / f"{name}.json" for name in crates] or released
         assert files, f"{baseline} is empty"
         if not (WORK / "current").exists():
             sys.exit("Run `rust_api.py current` first.")

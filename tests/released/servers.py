@@ -9,7 +9,6 @@ program's READY line. routes.json is written by hand.
 """
 
 import contextlib
-import http.client
 import json
 import pathlib
 import re
@@ -17,7 +16,8 @@ import sys
 import tempfile
 import time
 
-from checks import check, finish, releases, start
+from checks import check, finish, releases
+from programs import request, serving
 
 BIN = pathlib.Path(sys.argv[1]).resolve()
 COMMANDS = {
@@ -35,37 +35,25 @@ SETTLE_SECONDS_MAX = 30
 
 
 @contextlib.contextmanager
-def serving(program):
-    with tempfile.TemporaryDirectory() as folder:
-        child, ready = start(BIN / program, *COMMANDS[program].split(), cwd=folder)
-        assert child, f"{program} did not start: {ready}"
-        try:
-            # Of a range or list of ports, the first is used.
-            yield {name: found[0] for name, value in ready.items() if (found := re.match(r".*?:\d+", value))}
-        finally:
-            child.terminate()
-            child.wait()
-
-
-def request(address, method, path):
-    with contextlib.closing(http.client.HTTPConnection(address, timeout=30)) as connection:
-        connection.request(method, path)
-        response = connection.getresponse()
-        return response.status, response.getheader("Allow"), response.read().decode(errors="replace")
+def ports_of(program):
+    command = [BIN / program, *COMMANDS[program].split()]
+    with tempfile.TemporaryDirectory() as folder, serving(*command, cwd=folder) as ready:
+        # Of a range or list of ports, the first is used.
+        yield {name: found[0] for name, value in ready.items() if (found := re.match(r".*?:\d+", value))}
 
 
 def has_route(address, route):
     method, path = route.split()
     if path in NOT_CALLED:
-        return method in (request(address, "OPTIONS", path)[1] or "").split(", ")
-    status, _, body = request(address, method, path)
-    unknown_status, _, unknown_body = request(address, method, "/no-such-route")
-    return status != 405 and (status, body) != (unknown_status, unknown_body.replace("/no-such-route", path))
+        return method in request(address, "OPTIONS", path).getheader("Allow", "").split(", ")
+    found, unknown = request(address, method, path), request(address, method, "/no-such-route")
+    is_unknown = (found.status, found.text) == (unknown.status, unknown.text.replace("/no-such-route", path))
+    return found.status != 405 and not is_unknown
 
 
 def metrics(address):
     """Returns the type of each metric, followed by the names of its labels."""
-    text = request(address, "GET", "/metrics")[2]
+    text = request(address, "GET", "/metrics").text
     found = {name: [kind] for name, kind in re.findall(r"^# TYPE (\S+) (\w+)$", text, re.MULTILINE)}
     for name, labels in re.findall(r"^(\w+){(.*)} ", text, re.MULTILINE):
         if name in found:
@@ -86,7 +74,7 @@ def missing_metrics(address, released):
 def check_release(release):
     routes, released = (json.loads((release / name).read_text()) for name in ("routes.json", "metrics.json"))
     for program in COMMANDS:
-        with serving(program) as ports:
+        with ports_of(program) as ports:
             for port, names in released[program].items():
                 missing = missing_metrics(ports[port], names)
                 check(f"{release.name} metrics of {program} at {port}", not missing, ", ".join(missing))
@@ -98,7 +86,7 @@ def check_release(release):
 def record(release):
     recorded = {}
     for program, routes in json.loads((release / "routes.json").read_text()).items():
-        with serving(program) as ports:
+        with ports_of(program) as ports:
             time.sleep(SETTLE_SECONDS_MAX / 10)
             recorded[program] = {port: metrics(ports[port]) for port in routes if "GET /metrics" in routes[port]}
     (release / "metrics.json").write_text(json.dumps(recorded, indent=1) + "\n")

@@ -55,6 +55,7 @@ const TABLE: &[Row] = &[
             "machine",
             "reactor",
             "ringwise",
+            "scripting",
             "sim",
             "state",
             "waves",

@@ -1,6 +1,6 @@
-//! Names the public type aliases, hidden items and cross-crate re-exports of release 9e792de.
+//! Names the public type aliases, hidden items and cross-crate re-exports of release 3780d8d.
 //!
-//! Every path that is public in a runtime crate of release e4a3403 is also public in 9e792de.
+//! Every path that is public in a runtime crate of an earlier release is also public in 3780d8d.
 
 use balancer::config::Network as _;
 use consensus::Fault as _;
@@ -18,6 +18,7 @@ use machine::event::{Close as _, End as _, Kept as _, Link as _, Stored as _, Wh
 use machine::gauges::{Entry as _, Gauges as _, Value as _};
 use machine::id::{LogMark as _, Seat as _};
 use machine::message::{Archived as _, MessageSerializer as _, MessageValidator as _};
+use machine::metrics::Histogram as _;
 use machine::order::Order as _;
 use machine::pipeline::{Piece as _, Pipeline as _, Ticket as _};
 use machine::released::chance::{Chance as _, Stream as _};
@@ -55,11 +56,14 @@ use reactor::log::{
     DiskQueue as _, Keeping as _, Lane as _, Log as _, Opening as _, Operation as _, RECORD_MAX as _,
     RETRY_MS as _, Replayed as _, WRITE_MAX as _, WalOptions as _, calls as _, power as _, power_cut as _,
 };
+use reactor::option_or_api as _;
+use reactor::tls::LinkTls as _;
 use reactor::{
     ClusterKey as _, Doors as _, Fatal as _, Gatherer as _, Inheritance as _, Keeper as _, Key as _,
     Looked as _, MetricsHook as _, Neighbours as _, Plan as _, ReloadFn as _, Replays as _, Reread as _,
     Watch as _, auth as _, keeper as _, log as _, look as _, until_told_to_end as _, was_told_to_end as _,
 };
+use ringwise::app::{ClientRequest as _, Result as _};
 use ringwise::http::config::{
     HttpConfig as _, Refusal as _, View as _, Watched as _, everything as _, plain as _, value as _,
 };
@@ -86,12 +90,35 @@ use ringwise::prelude::{
     Duration as _, Input as _, Instant as _, Metrics as _, Opened as _, Peer as _, Replies as _,
     Service as _, Ticket as _, TimerId as _,
 };
+use ringwise::raft::Outcome as _;
 use ringwise::sim::transcript::{Mismatch as _, Transcript as _, run_real as _, run_world as _};
 use ringwise::sim::{
     BrokenGuarantees as _, ChildScript as _, Client as _, Counts as _, Door as _, Fate as _, Faults as _,
     Lies as _, Limits as _, Listener as _, Process as _, Runs as _, Say as _, Server as _, Setup as _,
     Simulation as _, Stage as _, World as _, for_seeds as _, seeds as _, transcript as _,
 };
+use ringwise::types::archived::{
+    ArchivedBlobKey as _, ArchivedChildId as _, ArchivedConnId as _, ArchivedCoreCall as _,
+    ArchivedCoreId as _, ArchivedInstant as _, ArchivedKey as _, ArchivedListenerId as _,
+    ArchivedLogPosition as _, ArchivedNodeId as _, ArchivedPeer as _, ArchivedTicket as _,
+    ArchivedTimerId as _, ArchivedWallTime as _,
+};
+use ringwise::types::encoding::{Batch as _, Envelope as _, Message as _, ParseError as _};
+use ringwise::types::http::{
+    Asked as _, Connection as _, Data as _, EndToEnd as _, Field as _, Fields as _, Framing as _, Iter as _,
+    Limits as _, RequestHead as _, Target as _, Text as _, Version as _,
+};
+use ringwise::types::links::{Challenge as _, End as _, Hello as _, Limits as _, LinkTls as _};
+use ringwise::types::metrics::{
+    Entry as _, Histogram as _, MetricsCollector as _, MetricsHook as _, Value as _,
+};
+use ringwise::types::settings::{
+    AddressLimit as _, ListenAddresses as _, PortPolicy as _, RecoveryScope as _, ReloadFn as _, TlsMode as _,
+};
+use ringwise::types::supervisor::{
+    ChildUpdate as _, Isolation as _, ProcessSupervisor as _, SupervisorClient as _,
+};
+use ringwise::types::{Event as _, Key as _};
 use ringwise::{
     Address as _, Archived as _, Blob as _, BlobError as _, BlobEvent as _, BlobKey as _, BlobRequest as _,
     ChildEvent as _, ChildId as _, ClusterConfig as _, ClusterKey as _, Command as _, ConnId as _,
@@ -103,6 +130,12 @@ use ringwise::{
     StorageEvent as _, Ticket as _, TimerId as _, Timers as _, Tls as _, UpgradeHandover as _, User as _,
     WalOptions as _, WallTime as _, http as _, log as _, message as _, rkyv as _, sim as _,
 };
+use ringwise::{
+    BlockingWork as _, Caller as _, CertificateFiles as _, CoreCall as _, CoreCallEvent as _,
+    DialConfig as _, FromArchived as _, HostCertificate as _, LinkConfig as _, ManagedCertificates as _,
+    Parcel as _, TlsConfig as _, TlsSession as _, TlsVersions as _, Work as _, WorkError as _,
+};
+use scripting::Sha as _;
 use sim::{Door as _, Lies as _, World as _};
 use state::Member as _;
 use state::queue::Patience as _;
@@ -126,6 +159,7 @@ use wire::cluster_auth::Challenge as _;
 use wire::frame::Fault as _;
 use wire::http::Fault as _;
 use wire::link::{Challenge as _, Fault as _};
+use wire::peer::FromArchived as _;
 use wire::peer::{
     ALIGN as _, Archived as _, Batch as _, Doubt as _, Envelope as _, Envelopes as _, Fault as _,
     HEADER as _, Ink as _, Message as _, MessageSerializer as _, MessageValidator as _, ParseError as _,

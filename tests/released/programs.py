@@ -1,0 +1,138 @@
+"""Runs the programs and sends them requests, both to record a release and to check it."""
+
+import contextlib
+import http.client
+import json
+import os
+import socket
+import subprocess
+import time
+
+# The recorded data of a release holds results of jobs and tasks. This TTL prevents them from expiring as they age.
+ENVIRONMENT = {**os.environ, "RINGWISE_RESULT_TTL": "9999999m"}
+# The members of a dht cluster store each other's addresses, so the recorded nodes need fixed ones.
+NODE_HOST, NODE_PORT = "127.77.0.{}", 4379
+WAIT_SECONDS_MAX = 60
+
+
+@contextlib.contextmanager
+def serving(*args, cwd=None, kill=False):
+    """Runs a server, and yields the fields of its READY line. Raises RuntimeError if the server does not start.
+
+    At the end, the server gets SIGKILL if `kill` is true, and otherwise SIGTERM.
+    """
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
+    child = subprocess.Popen(args, **pipes, env=ENVIRONMENT, cwd=cwd)
+    line = child.stdout.readline()
+    if not line.startswith("READY"):
+        child.kill()
+        raise RuntimeError(f"the server did not start: {child.stderr.read()[-300:]}")
+    subprocess.Popen(["cat"], stdin=child.stderr, stdout=subprocess.DEVNULL)
+    try:
+        yield dict(word.split("=", 1) for word in line.split() if "=" in word)
+    finally:
+        child.kill() if kill else child.terminate()
+        child.wait()
+
+
+@contextlib.contextmanager
+def running(commands, cwd):
+    """Runs programs without waiting for them to be ready, and kills them at the end."""
+    quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
+    children = [subprocess.Popen(words, cwd=cwd, **quiet) for words in commands]
+    try:
+        yield
+    finally:
+        for child in children:
+            child.kill()
+            child.wait()
+
+
+def run(*args, cwd=None, stdin=""):
+    """Runs a command and returns its standard output. Raises RuntimeError if the command fails."""
+    options = {"capture_output": True, "text": True, "timeout": 2 * WAIT_SECONDS_MAX}
+    done = subprocess.run(args, check=False, cwd=cwd, input=stdin, **options)
+    if done.returncode != 0:
+        raise RuntimeError(f"{args[1:]} failed: {done.stderr[-300:]}")
+    return done.stdout
+
+
+def until(condition, what):
+    """Waits until `condition` is true, or raises RuntimeError. A condition that raises OSError counts as false."""
+    deadline = time.monotonic() + WAIT_SECONDS_MAX
+    while time.monotonic() < deadline:
+        with contextlib.suppress(OSError):
+            if condition():
+                return
+        time.sleep(0.05)
+    raise RuntimeError(f"timed out waiting for {what}")
+
+
+def request(address, method, path, body=None, headers=()):
+    """Sends an HTTP request, with `body` as JSON. Returns the response, with its body in the attribute `text`."""
+    with contextlib.closing(http.client.HTTPConnection(address, timeout=WAIT_SECONDS_MAX)) as connection:
+        if body is not None:
+            body, headers = json.dumps(body), {"Content-Type": "application/json", **dict(headers)}
+        connection.request(method, path, body, dict(headers))
+        response = connection.getresponse()
+        response.text = response.read().decode(errors="replace")
+        return response
+
+
+def ask(address, path, body=None, headers=()):
+    """Sends a GET request, or a POST request if there is a body. Returns the JSON, or raises OSError."""
+    response = request(address, "GET" if body is None else "POST", path, body, headers)
+    if response.status >= 300:
+        raise OSError(f"{path} returned {response.status} {response.text}")
+    return json.loads(response.text)
+
+
+def unused_address(host="127.0.0.1", port=0):
+    """Returns HOST:PORT, or raises OSError if a program listens there. With port 0, the kernel chooses the port."""
+    with socket.create_server((host, port)) as probe:
+        return f"{host}:{probe.getsockname()[1]}"
+
+
+def dht_nodes(programs, nodes, folder):
+    """Runs a node of dht for each list of options in `nodes`."""
+    for index in range(len(nodes)):
+        unused_address(NODE_HOST.format(index + 1), NODE_PORT)
+    return running([[f"{programs}/dht", "serve", *options] for options in nodes], folder)
+
+
+def ask_first_node(*words):
+    """Returns the output of redis-cli for a command. It is empty while the first of `dht_nodes` is not listening."""
+    command = ["redis-cli", "-h", NODE_HOST.format(1), "-p", str(NODE_PORT), *words]
+    return subprocess.run(command, check=False, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX).stdout
+
+
+@contextlib.contextmanager
+def faas_store(programs, folder, is_shared):
+    """Yields the value of `--store` for the data in `folder`. For a shared store, a dht serves that data."""
+    if not is_shared:
+        yield f"log:{folder}"
+        return
+    with serving(f"{programs}/dht", "serve", "--port", "0", "--data", folder) as ready:
+        yield f"redis://{ready['resp']}"
+
+
+@contextlib.contextmanager
+def shortener(programs, folder):
+    """Runs the library's example `shortener`, which keeps its links in a table. Yields its address."""
+    address = unused_address()
+    with running([[f"{programs}/examples/shortener", folder, address]], folder):
+        until(lambda: request(address, "GET", "/unknown").status == 404, "the shortener to start")
+        yield address
+
+
+def balancer(programs, folder):
+    """Runs the balancer of `folder/balancer.toml`. The command of its replicas finds `balancer` through PATH."""
+    path = f"PATH={programs}:{os.environ['PATH']}"
+    return serving("env", path, "balancer", "serve", "--config", "balancer.toml", cwd=folder)
+
+
+def deployment(admin):
+    """Returns the parts of the balancer's report on the application `shop` that come from the state directory."""
+    report = ask(admin, "/apps/shop")
+    versions = [[each[key] for key in ("version", "runs", "created_at")] for each in report["versions"]]
+    return {"versions": versions} | {key: report[key] for key in ("version", "previous", "canary", "scale")}
