@@ -18,6 +18,7 @@ from _shards import stream
 from redis_files import ask_all
 
 LIBRARY = "#!lua name=lib\nredis.register_function{function_name='one', callback=function() return 1 end}"
+SENTINEL = "sentinel-0123abcd-cmd"
 WAIT_MS = WAIT_SECONDS_MAX * 1000
 # The two parts of an RDB snapshot: the header followed by the key `k`, and the end marker with the checksum disabled.
 RDB_START, RDB_END = b"REDIS0009\x00\x01k\x01v", b"\xff" + bytes(8)
@@ -220,6 +221,90 @@ def test_restart_resumes_and_does_not_undo_the_promotion() -> None:
         assert info(redis.resp, "stats")["sync_full"] == "1" and promote(dht) == b"OK"
         assert ask(node.restart("--replicaof", *redis.resp), "INCR", "n") == 5
         until(lambda: "replicaof is ignored" in node.log("dht").read_text(), "the warning")
+
+
+def test_promotion_without_a_primary_overrides_a_later_setting() -> None:
+    with primary() as redis, Durable() as node:
+        dht = node.restart()
+        assert ask(dht, "SET", "k", "v") == promote(dht) == b"OK"
+        dht = node.restart("--replicaof", *redis.resp)
+        until(lambda: "replicaof is ignored" in node.log("dht").read_text(), "the warning")
+        assert ask(dht, "APPEND", "k", "w") == 2
+
+
+def test_setting_applies_only_to_a_new_cluster() -> None:
+    with primary() as redis, primary() as other, Cluster(sys.argv[1]) as cluster:
+        ask(redis.resp, "SET", "k", "v")
+        cluster.add(1, None, "--replicaof", *redis.resp)
+        until(lambda: ask(cluster.addresses[1], "GET", "k") == b"v", "the key")
+        cluster.kill(1)
+        cluster.commands[1][-2:] = other.resp
+        cluster.start(1)
+        until(lambda: "replicaof is ignored" in cluster.log(1).read_text(), "the warning")
+        assert ask(redis.resp, "SET", "k", "w") == b"OK"
+        until(lambda: ask(cluster.addresses[1], "GET", "k") == b"w", "a write of the first primary")
+
+
+def test_stale_setting_does_not_replace_the_data_of_a_cluster() -> None:
+    with primary() as redis, Cluster(sys.argv[1]) as cluster:
+        cluster.add(1, None)
+        for node in (2, 3):
+            cluster.add(node, 1, "--replicaof", *redis.resp)
+        cluster.settle()
+
+        def check_keeps_data(node: int) -> None:
+            until(lambda: ask(cluster.addresses[node], "SET", "other", 1) == b"OK", "a write")
+            until(lambda: ask(cluster.addresses[node], "GET", "probe") == b"1", "the earlier key")
+
+        for node in cluster.members:
+            cluster.kill(node)
+        for node in (2, 3):
+            cluster.start(node)
+        survivor = cluster.leader()
+        check_keeps_data(survivor)
+        cluster.kill(5 - survivor)
+        # The node may restart before it replies, so its log shows whether the recovery has begun.
+        until(
+            lambda: (
+                "requested a recovery" in cluster.log(survivor).read_text()
+                or ask(cluster.addresses[survivor], "REPLICATION", "RECOVER") == b"OK"
+            ),
+            "the recovery",
+        )
+        check_keeps_data(survivor)
+        assert info(redis.resp, "stats")["sync_full"] == "0"
+
+
+def test_sentinel_cannot_undo_the_promotion() -> None:
+    def demote(address: Address, name: str, target: Address) -> bytes | list:
+        """Sends the transaction of a Sentinel, and returns the reply to its EXEC."""
+        requests = [["SLAVEOF", *target], ["CONFIG", "REWRITE"], ["CLIENT", "KILL", "TYPE", "normal"]]
+        with Wire(address) as wire:
+            return ask_all(wire, [["CLIENT", "SETNAME", name], ["MULTI"], *requests, ["EXEC"]])[-1]
+
+    def check_refused(address: Address) -> None:
+        for name in (SENTINEL, ""):
+            until(lambda name=name: b"from a Sentinel" in demote(address, name, redis.resp), "the refusal")
+        with Wire(address) as wire:
+            replies = ask_all(wire, [["CLIENT", "SETNAME", SENTINEL], ["REPLICAOF", *redis.resp], ["GET", "new"]])
+        assert b"from a Sentinel" in replies[1] and replies[2] == b"1", replies
+
+    with primary() as old, primary() as redis, Cluster(sys.argv[1], "--election-timeout", "1s") as cluster:
+        cluster.form()
+        leader = cluster.addresses[cluster.leader()]
+        follow(leader, old.resp)
+        assert demote(leader, SENTINEL, redis.resp)[0] == b"OK"
+        catch_up(leader, redis.resp)
+        assert promote(leader) == ask(leader, "SET", "new", 1) == b"OK"
+        with Wire(leader) as bystander:
+            bystander.ask("PING")
+            for address in cluster.addresses.values():
+                check_refused(address)
+            assert decoded(bystander.ask("PING")) == b"PONG"
+        cluster.kill(cluster.leader())
+        leader = cluster.addresses[cluster.leader()]
+        check_refused(leader)
+        follow(leader, redis.resp)
 
 
 def test_redis_conf_with_tls_and_password() -> None:

@@ -39,6 +39,9 @@ const INCOMPLETE: Error = Error::new(
 const SEVERAL_SHARDS: Error = Error::new(
     "ERR a cluster of several shards cannot follow a Redis server: move in with one shard, and add the other shards afterwards",
 );
+pub(crate) const FROM_SENTINEL: Error = Error::new(
+    "ERR this server follows no primary, so it refuses REPLICAOF from a Sentinel: stop the Sentinels that watched the old Redis",
+);
 
 /// A client and its core.
 pub(crate) type Client = (CoreId, ReplyTo);
@@ -48,6 +51,8 @@ pub(crate) type Client = (CoreId, ReplyTo);
 pub(crate) struct Order {
     pub(crate) change: RoleChange,
     pub(crate) client: Option<Client>,
+    /// A Sentinel may change the role only while this node follows a primary.
+    pub(crate) is_from_sentinel: bool,
 }
 
 #[derive(Debug)]
@@ -159,7 +164,7 @@ impl Receiver {
         while self.is_idle()
             && let Some(order) = self.orders.pop_front()
         {
-            if let Some(status) = self.answer_without_change(&order.change, node) {
+            if let Some(status) = self.answer_without_change(&order, node) {
                 self.answer(&order, status);
                 continue;
             }
@@ -172,7 +177,9 @@ impl Receiver {
                 _ => (None, Contents::Own),
             };
             self.disconnect(cx);
-            node.warn(&describe_change(&order.change, node.upstream));
+            if primary != node.upstream.primary || self.is_stopped {
+                node.warn(&describe_change(&order.change, node.upstream));
+            }
             let is_set_by_command = order.client.is_some();
             self.next = Some(Work::Store(Upstream { primary, contents, is_set_by_command }));
             self.current_order = Some(order);
@@ -184,8 +191,8 @@ impl Receiver {
     }
 
     /// Returns the reply to an order that is refused or has no effect.
-    fn answer_without_change(&self, change: &RoleChange, node: &Node<'_>) -> Option<Result<&'static str>> {
-        let Upstream { primary, contents, .. } = node.upstream;
+    fn answer_without_change(&self, order: &Order, node: &Node<'_>) -> Option<Result<&'static str>> {
+        let Upstream { primary, contents, is_set_by_command } = node.upstream;
         let lacks_data = match contents {
             Contents::Own => false,
             // In the state `Sync`, the primary could not continue from the stored position and is preparing a snapshot, so the copy may
@@ -193,7 +200,8 @@ impl Receiver {
             Contents::Complete(_) => self.state() == LinkState::Sync,
             Contents::Partial | Contents::Outdated => true,
         };
-        match change {
+        match &order.change {
+            _ if order.is_from_sentinel && primary.is_none() => Some(Err(FROM_SENTINEL)),
             RoleChange::Follow(new) if primary.as_ref() == Some(new) && !self.is_stopped => {
                 Some(Ok("OK Already connected to specified master"))
             }
@@ -201,7 +209,10 @@ impl Receiver {
                 (primary.is_none() && node.has_other_shards).then_some(Err(SEVERAL_SHARDS))
             }
             RoleChange::Promote if lacks_data => Some(Err(INCOMPLETE)),
-            RoleChange::Promote | RoleChange::ForcePromotion => primary.is_none().then_some(Ok("OK")),
+            // The first promotion is stored even if there is no primary, so that it overrides the configuration after a restart.
+            RoleChange::Promote | RoleChange::ForcePromotion => {
+                (primary.is_none() && *is_set_by_command).then_some(Ok("OK"))
+            }
             RoleChange::TakeOver { id, next_offset } => {
                 let position = node.upstream.position().filter(|position| position.id.as_bytes() == &**id);
                 let is_current = position.is_some_and(|position| position.offset + 1 == *next_offset);
@@ -256,7 +267,7 @@ impl Receiver {
                 node.warn(warning);
             }
         }
-        if let Some(Order { change, client }) = self.current_order.take() {
+        if let Some(Order { change, client, .. }) = self.current_order.take() {
             let (status, after) = match (&batch.outcome, change) {
                 (Outcome::Refused(error), _) => (Err(error.clone()), 0),
                 (_, RoleChange::TakeOver { .. }) => (Ok("CONTINUE"), after),

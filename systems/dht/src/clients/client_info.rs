@@ -37,6 +37,8 @@ pub(crate) enum Purpose {
     Unknown,
     Data,
     Sentinel,
+    /// The client is itself a Sentinel of Redis, as one of its transactions has shown.
+    Supervision,
 }
 
 impl ClientInfo {
@@ -49,6 +51,12 @@ impl ClientInfo {
                 _ => Purpose::Unknown,
             };
         }
+    }
+
+    /// Whether the client is a Sentinel of Redis. A Sentinel names its connection for commands `sentinel-ID-cmd`.
+    pub(crate) fn is_redis_sentinel(&self) -> bool {
+        self.purpose == Purpose::Supervision
+            || (self.name.starts_with(b"sentinel-") && self.name.ends_with(b"-cmd"))
     }
 
     /// Applies the option MAXAGE of CLIENT KILL.

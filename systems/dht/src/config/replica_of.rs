@@ -14,7 +14,8 @@ const HOST_MAX: usize = 253;
 #[non_exhaustive]
 pub struct ReplicaOf {
     /// The server to follow from start-up (`replicaof`). A REPLICAOF command overrides this setting. The primary that the command selects
-    /// is stored with the data, so the override also applies after a restart.
+    /// is stored with the data, so the override also applies after a restart. A replicated node uses this setting only when it creates a
+    /// cluster from a new data directory.
     pub primary: Option<Primary>,
     /// The user on the primary (`masteruser`), or empty for the default user.
     pub user: String,

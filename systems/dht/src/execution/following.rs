@@ -13,6 +13,7 @@ use crate::execution::transaction::Transaction;
 use crate::keyspace::store::Store;
 use crate::keyspace::upstream::Upstream;
 use crate::log::SEQUENCER;
+use crate::membership::member_list::FOUNDER;
 use crate::message::{DhtContext, LogState};
 use crate::protocol::errors::{Error, Result, StorageError};
 use crate::protocol::reply::{Reply, ReplyTo};
@@ -26,6 +27,10 @@ use std::sync::Arc;
 
 const READ_ONLY: Error = Error::new("READONLY You can't write against a read only replica.");
 const LOADING: Error = Error::new("LOADING Redis is loading the dataset in memory");
+const NOT_A_NEW_CLUSTER: Error = Error::new(
+    "ERR it applies only when a node creates a cluster from a new data directory; remove it from the configuration, and use the \
+     command REPLICAOF if the cluster's data should be replaced",
+);
 
 #[derive(Debug, Default)]
 pub(super) struct Following {
@@ -36,6 +41,8 @@ pub(super) struct Following {
     /// Set from start-up if the configuration specifies a primary. It is cleared once the node has either stored that primary with its data
     /// or decided to ignore the setting.
     is_starting: bool,
+    /// Set on a replicated node whose data directory has been used before. Such a node ignores the primary in its configuration.
+    has_history: bool,
     must_unblock_clients: bool,
     /// This field and those below it are used only on core 0. The receiver handles the connection to the primary, and is created when
     /// it is first needed.
@@ -62,6 +69,12 @@ impl Engine {
     pub(crate) fn configure_primary(&mut self, primary: Option<&Primary>) {
         self.following.is_starting = primary.is_some();
         self.following.configured = primary.cloned();
+    }
+
+    /// Must be called after the recovery, with its result in `Engine::recovered`.
+    pub(super) fn note_history(&mut self) {
+        self.following.has_history = self.replicated.is_some() && !self.recovered.is_first_start();
+        self.following.is_starting &= !self.following.has_history;
     }
 
     pub(crate) fn follows_primary(&self) -> bool {
@@ -91,7 +104,7 @@ impl Engine {
         state.must_unblock_clients |= follows && state.refused == 0;
         state.refused =
             if follows { WRITE } else { 0 } | if state.upstream.is_loading() { READONLY } else { 0 };
-        if self.shard.core == SEQUENCER && (follows || state.is_starting) {
+        if self.shard.core == SEQUENCER && (follows || state.configured.is_some()) {
             state.receiver.get_or_insert_default();
         }
         self.apply_role();
@@ -130,8 +143,8 @@ impl Engine {
         };
     }
 
-    pub(crate) fn change_role(&mut self, change: RoleChange, reply_to: ReplyTo) {
-        let order = Order { change, client: Some((self.shard.core, reply_to)) };
+    pub(crate) fn change_role(&mut self, change: RoleChange, reply_to: ReplyTo, is_from_sentinel: bool) {
+        let order = Order { change, client: Some((self.shard.core, reply_to)), is_from_sentinel };
         self.outbox.ship(SEQUENCER, Shipment::ReplicaOf(ReplicaOfEvent::Order(Box::new(order))));
     }
 
@@ -221,22 +234,24 @@ impl Engine {
         self.replicated.as_ref().is_none_or(|replicated| replicated.is_leading())
     }
 
-    /// As soon as the shard's leader is known, decides whether to follow the primary that the configuration specifies. If another node
-    /// leads, the setting is ignored for good. Keeping the setting until this node leads would be dangerous: after any later election, the
-    /// primary's data could replace the shard's data.
+    /// As soon as the shard's leader is known, decides whether to follow the primary that the configuration specifies. A replicated node
+    /// does so only if it has just created its cluster from a new data directory, and is the first leader. In every other case, the cluster
+    /// may have acknowledged writes, which the primary's data would replace.
     fn order_configured_primary(&mut self, receiver: &mut Receiver) {
         let view = self.replicated.as_ref().map(|replicated| &replicated.view);
         let has_other_leader = view.is_some_and(|view| view.leader.is_some() && !view.is_leader());
         let is_decided = has_other_leader || self.is_leading();
         let Some(primary) = self.following.configured.take_if(|_| is_decided) else { return };
+        let has_joined = has_other_leader || view.is_some_and(|view| view.node != FOUNDER);
         let status = if self.primary() == Some(&primary) {
             Ok("OK")
-        } else if has_other_leader {
-            Err("another node leads the shard; INFO replication shows whether the shard has a primary".into())
+        } else if has_joined || self.following.has_history {
+            Err(NOT_A_NEW_CLUSTER)
         } else if self.following.upstream.is_set_by_command {
             Err("a REPLICAOF command has overridden it; remove it from the configuration".into())
         } else {
-            return receiver.add_order(Order { change: RoleChange::Follow(primary), client: None });
+            let change = RoleChange::Follow(primary);
+            return receiver.add_order(Order { change, client: None, is_from_sentinel: false });
         };
         receiver.answers.push_back(Answer { client: None, status, after: 0 });
     }

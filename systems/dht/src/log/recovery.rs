@@ -38,6 +38,13 @@ pub(crate) struct Summary {
     pub(crate) unreadable: u64,
 }
 
+impl Summary {
+    /// Whether the data directory has neither a log nor a snapshot.
+    pub(crate) fn is_first_start(&self) -> bool {
+        self.log_bytes == 0 && self.last_snapshot == 0
+    }
+}
+
 impl Recovery {
     pub(crate) fn read(&mut self, stored: Recovered<'_>, store: &mut Box<Store>) {
         let (Recovered::Record(bytes) | Recovered::SnapshotPart(bytes)) = stored;

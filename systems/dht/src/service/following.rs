@@ -2,11 +2,14 @@
 //! a Redis server.
 
 use super::Dht;
+use crate::clients::client_info::Purpose;
 use crate::clients::session::Session;
+use crate::commands::request;
 use crate::commands::server_command::RoleChange;
 use crate::commands::table::{COMMANDS, id_of};
 use crate::message::DhtContext;
 use crate::protocol::errors::{Error, Result};
+use crate::replicaof::FROM_SENTINEL;
 
 const REPLICAOF: usize = id_of("replicaof");
 
@@ -26,8 +29,28 @@ impl Dht {
         // so close the connection. Otherwise the former primary would report a working link.
         session.is_closing |= matches!(change, RoleChange::TakeOver { .. });
         session.is_at_barrier = true;
-        self.engine.change_role(change, session.reserve_reply());
+        self.engine.change_role(change, session.reserve_reply(), session.info.is_redis_sentinel());
         Ok(())
+    }
+
+    /// Fails if a Sentinel has queued REPLICAOF while this node follows no primary. The whole transaction must then be discarded, because
+    /// it also disconnects all clients, and the Sentinel keeps repeating it.
+    ///
+    /// A Sentinel whose CLIENT SETNAME was refused has no name, so it is also recognized by the commands of its transaction.
+    pub(super) fn check_queued_role_change(&self, session: &mut Session) -> Result {
+        let Some(multi) = &session.multi else { return Ok(()) };
+        let (mut changes_role, mut rewrites, mut kills) = (false, false, false);
+        request::for_each(&multi.deferred, |request| match request.command.name {
+            "replicaof" | "slaveof" => changes_role = true,
+            "config|rewrite" => rewrites = true,
+            "client|kill" => kills = true,
+            _ => {}
+        });
+        if changes_role && rewrites && kills {
+            session.info.purpose = Purpose::Supervision;
+        }
+        let is_refused = changes_role && session.info.is_redis_sentinel() && self.engine.primary().is_none();
+        if is_refused { Err(FROM_SENTINEL) } else { Ok(()) }
     }
 
     /// Executes `CONFIG SET replicaof`, which also needs the permission for REPLICAOF.

@@ -115,7 +115,9 @@ impl Dht {
     }
 
     pub(super) fn exec(&mut self, session: &mut Session, cx: &mut impl DhtContext) -> Result {
-        if let Err(error) = self.check_queued_permissions(session, cx) {
+        if let Err(error) =
+            self.check_queued_permissions(session, cx).and_then(|()| self.check_queued_role_change(session))
+        {
             self.end_multi(session);
             return Err(error.aborts_exec());
         }
