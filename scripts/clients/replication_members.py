@@ -146,7 +146,8 @@ def contradictory_options_are_refused(machine: Machine) -> None:
 def different_options_are_reported(machine: Machine) -> None:
     machine.start_three()
     assert "Warning" not in machine.cluster("a", "status")
-    machine.client("b").config_set("maxmemory", 1 << 30)
+    stop(machine.processes["b"])
+    machine.start("b", f"{machine.joining('a')} --max-memory 1gb")
     deadline = time.monotonic() + SECONDS_MAX
     while 'maxmemory is "1073741824" instead of "0"' not in machine.cluster("a", "status"):
         assert time.monotonic() < deadline

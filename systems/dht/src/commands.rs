@@ -43,6 +43,7 @@ pub(crate) mod server_command;
 pub(crate) mod server_replication;
 mod set_options;
 mod sets;
+mod settings;
 mod sharding;
 mod sort;
 mod sorted_sets;

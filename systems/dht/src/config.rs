@@ -12,6 +12,7 @@ pub(crate) mod parameters;
 pub(crate) mod replica_of;
 pub(crate) mod replication;
 pub(crate) mod settings;
+pub(crate) mod stored_settings;
 pub(crate) mod tls;
 
 use auth::Users;

@@ -34,6 +34,7 @@ mod route;
 mod script_control;
 mod script_host;
 mod scripts;
+mod settings;
 mod snapshot;
 mod stops;
 mod survey;
@@ -44,7 +45,6 @@ mod users;
 
 use crate::acl::table::UserTable;
 use crate::cluster::Cluster;
-use crate::commands::acl_rules::rule_context;
 use crate::commands::request::Request;
 use crate::commands::row::{DENYOOM, WRITE};
 use crate::config::encoding_parameters::EncodingParameters;
@@ -84,6 +84,7 @@ use pipelined_writes::PipelinedWrites;
 use publishing::OutgoingEvents;
 use replicated::Replicated;
 use scripts::Scripts;
+use settings::SettingSources;
 use snapshot::SnapshotCopy;
 use state::Slot;
 use state::table::EntryLocation;
@@ -99,6 +100,7 @@ pub(crate) struct Engine {
     limits: Limits,
     encoding: EncodingParameters,
     settings: Settings,
+    pub(crate) setting_sources: SettingSources,
     pub(crate) cluster: Cluster,
     /// `None` while a transaction has borrowed the store. The whole core is locked then.
     store: Option<Box<Store>>,
@@ -168,6 +170,7 @@ impl Engine {
             limits: config.limits,
             encoding: EncodingParameters::default(),
             settings: Settings::default(),
+            setting_sources: SettingSources::default(),
             store: Some(Box::new(Store::new(shard.core, cluster.own_slots.clone(), seed))),
             lent_stats: StoreStats::default(),
             cluster,
@@ -241,23 +244,9 @@ impl Engine {
         }
     }
 
-    pub(crate) fn configure(&mut self, limits: &Limits, settings: &Settings, encoding: EncodingParameters) {
-        self.settings = settings.clone();
-        self.journal.notifications = settings.keyspace_events;
-        self.limits = *limits;
-        self.encoding = encoding;
-        self.stats.configure(limits);
-        self.configure_store();
-    }
-
     fn configure_store(&mut self) {
-        if let Some(store) = &mut self.store {
-            store.databases.track(self.limits.policy.track());
-            store.hll_sparse_max = self.encoding.hll_sparse_max();
-            store.stream_chunk_max = self.encoding.stream_chunk_max();
-            store.programs.interpreter.set_memory_max(self.settings.script_memory_max);
-            store.users.context = rule_context(self.settings.grants_all_channels);
-        }
+        self.copy_settings();
+        self.pass_settings_to_store();
         self.copy_users();
         self.copy_upstream();
         self.run_instructions();

@@ -34,6 +34,7 @@ mod saved_keys;
 pub(crate) mod scan;
 mod scripts;
 pub(crate) mod sets;
+mod settings;
 pub(crate) mod slot_scan;
 pub(crate) mod snapshot;
 pub(crate) mod sorted_sets;

@@ -65,6 +65,8 @@ pub(crate) struct Replica {
     config: Replication,
     /// The names and values of the options that should be the same on all nodes.
     options: Vec<(String, String)>,
+    /// Whether the shard has ever stored a setting.
+    has_stored_settings: bool,
     /// The last known election timeout of each member. An entry is kept after the member's link has closed, because the member may just
     /// have confirmed a lease, and the length of that lease depends on the member's timeout.
     election_timeouts: BTreeMap<u16, Duration>,
@@ -123,6 +125,7 @@ impl Replica {
         }
         let mut replica = Self {
             options: Vec::new(),
+            has_stored_settings: false,
             election_timeouts: BTreeMap::new(),
             cores: cx.shard().cores,
             warn: config.warn,

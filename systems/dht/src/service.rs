@@ -27,6 +27,7 @@ mod routing;
 mod scripts;
 mod sentinel;
 mod server_commands;
+mod settings;
 mod shard_pipes;
 mod shard_requests;
 mod shards;
@@ -72,6 +73,7 @@ use machine::{
 };
 use queries::PendingQuery;
 use scripts::ScriptBatch;
+use settings::NodeSettings;
 use shutdown::Shutdown;
 use slot_changes::SlotChanges;
 use snapshots::SnapshotRequests;
@@ -84,6 +86,7 @@ pub struct Dht {
     shard: ShardInfo,
     config: Config,
     settings: Settings,
+    node_settings: NodeSettings,
     replication: Option<Replication>,
     access: Access,
     slot_changes: SlotChanges,
@@ -145,6 +148,7 @@ impl Service for Dht {
         Self {
             shard,
             settings: Settings::default(),
+            node_settings: NodeSettings::new(&config),
             replication: None,
             access: Access::default(),
             slot_changes: SlotChanges::default(),
@@ -252,6 +256,7 @@ impl Service for Dht {
             return self.on_other_bytes(conn, input, cx);
         };
         self.engine.advance_time(cx.wall_time());
+        self.refresh_settings(cx);
         self.check_access(&mut session, cx.now());
         let is_framed = session.is_framed();
         self.engine.stats.slow_request.begin(conn, input.bytes(), is_framed);
@@ -376,6 +381,7 @@ impl Service for Dht {
         self.announce_topics();
         self.engine.end_turn(cx);
         self.refresh_users(cx);
+        self.refresh_settings(cx);
         self.end_access_turn(cx);
         self.publish_client_load(cx);
         self.continue_shutdown(cx);
@@ -435,7 +441,8 @@ impl Service for Dht {
     }
 
     fn on_reload(&mut self, config: &Config, cx: &mut impl Context<Message = Message>) {
-        self.config.limits.reload(&config.limits);
+        self.node_settings.configured.limits = config.limits;
+        self.node_settings.changes.clear();
         self.apply_limits(cx);
     }
 
@@ -510,17 +517,6 @@ impl Dht {
                 .for_each(|state| state.on_lease(Instant::from_nanos(until), cx.now())),
             FromSequencer::Stopped => self.shutdown = Shutdown::Stopped,
         }
-    }
-
-    /// Passes the current limits to the components that enforce them. It must be called whenever the limits change.
-    fn apply_limits(&mut self, cx: &mut impl DhtContext) {
-        self.engine.configure(&self.config.limits, &self.settings, self.encoding);
-        self.engine
-            .replica
-            .iter_mut()
-            .for_each(|replica| replica.set_options(&self.config, &self.settings, self.acl.is_open()));
-        self.clients.limits = self.config.limits;
-        self.clients.arm_idle_timer(cx);
     }
 
     /// Handles the end of a connection to another node.

@@ -13,6 +13,7 @@ mod picked_ports;
 mod redis_options;
 mod replica_of;
 mod replication;
+mod restart_memory;
 mod shard_map;
 pub mod static_nodes;
 mod tls_setup;

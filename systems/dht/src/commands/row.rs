@@ -330,7 +330,8 @@ pub(crate) const IRREVERSIBLE: Flags = 1 << 22;
 pub(crate) const MAY_REPLICATE: Flags = 1 << 23;
 /// The command exists only on a replicated node. COMMAND does not list it.
 pub(crate) const REPLICATED: Flags = 1 << 24;
-/// The command changes the users. A replicated node logs such a change, although the command is not in the category `@write`.
+/// The command changes the users or the stored settings. A replicated node logs such a change, although the command is not in the
+/// category `@write`.
 pub(crate) const CHANGES_USERS: Flags = 1 << 25;
 
 /// The names of the flags in COMMAND, in the order of their bits.

@@ -9,6 +9,7 @@ use crate::commands::server_command::{
     ClusterChange, FixedReply, InfoSections, LatencyQuery, Query, RoleChange, ServerCommand, SnapshotRequest,
 };
 use crate::commands::server_replication::{replconf, wait, waitaof};
+use crate::commands::settings;
 use crate::keyspace::Keyspace;
 use crate::protocol::errors::{Error, Result, shown};
 use crate::protocol::reply::Reply;
@@ -16,6 +17,7 @@ use crate::protocol::reply::Reply;
 const ANY_STATE: Flags = LOADING | STALE;
 const OPERATOR: Flags = ADMIN | NOSCRIPT | LOADING | STALE;
 const SNAPSHOT: Flags = ADMIN | NOSCRIPT | NO_ASYNC_LOADING;
+const CHANGES_SETTINGS: Flags = OPERATOR | NO_MULTI | IRREVERSIBLE | CHANGES_USERS;
 const CONNECTION: &[&str] = &["connection"];
 const DANGEROUS: &[&str] = &["admin", "dangerous"];
 const HELP: &str = "Lists the subcommands.";
@@ -40,7 +42,7 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_server("config|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help(help::CONFIG)), HELP),
     on_server("config|resetstat", 2, OPERATOR, |_| query(Query::ResetStats), "Resets the counters of INFO."),
     on_server("config|rewrite", 2, OPERATOR, |_| Err("ERR CONFIG REWRITE is not supported: edit the configuration file".into()), "Is refused."),
-    on_server("config|set", -4, OPERATOR, config_set, "Changes parameters until the next restart or reload."),
+    on_server("config|set", -4, OPERATOR, config_set, "Changes parameters. A replicated shard stores them, and any other server keeps them until it restarts."),
     on_server("debug", -2, OPERATOR, debug, "Is refused."),
     on_server("info", -1, ANY_STATE, info, "Returns the state and the counters of the server.").in_categories(&["dangerous"]),
     on_server("lastsave", 1, ANY_STATE | FAST, |_| Ok(ServerCommand::LastSave),
@@ -72,9 +74,13 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_server("replication|recover", 2, OPERATOR | NO_MULTI, |_| query(Query::ChangeCluster(ClusterChange::Recover)),
         "Starts a new cluster with this node's data after a lost majority, which can lose writes."),
     on_server("replication|remove", 3, OPERATOR | NO_MULTI, remove_member, "Begins to remove a member."),
+    on_stores("replication|settings", 2, OPERATOR | NO_MULTI, Reach::One(|_| None), settings::list,
+        "Returns the settings that CONFIG SET has stored in the shard."),
     on_server("replication|status", 2, OPERATOR | NO_MULTI | ALLOW_BUSY, |_| query(Query::ClusterStatus),
         "Returns this node's view of the cluster as JSON."),
     on_server("replication|transfer", -2, OPERATOR | NO_MULTI, transfer_leadership, "Begins to make another member the leader."),
+    on_stores("replication|unset", -3, CHANGES_SETTINGS, Reach::Node, settings::unset,
+        "Removes stored settings, so that each node uses its configured values again."),
     on_server("role", 1, NOSCRIPT | ANY_STATE | FAST, |_| query(Query::Role), "Returns the role of the node in replication.").in_categories(DANGEROUS),
     on_server("save", 1, SNAPSHOT | NO_MULTI, |_| Ok(ServerCommand::Snapshot(SnapshotRequest::Save)), "Writes a snapshot and waits for it, while other clients are served."),
     on_server("shutdown", -1, OPERATOR | NO_MULTI | ALLOW_BUSY, shutdown, "Stops the server."),
@@ -84,6 +90,7 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_server("slowlog|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help(help::SLOWLOG)), HELP),
     on_server("slowlog|len", 2, ADMIN | ANY_STATE, |_| query(Query::SlowlogLen), "Returns the number of entries."),
     on_server("slowlog|reset", 2, ADMIN | ANY_STATE, |_| query(Query::ResetSlowlog), "Removes all entries."),
+    on_stores("store-settings", -3, CHANGES_SETTINGS | INTERNAL, Reach::Node, settings::store, ""),
     on_server("sync", 1, SNAPSHOT | NO_MULTI, |_| Ok(ServerCommand::Sync), "Sends an RDB file of all keys, as for redis-cli --rdb."),
     on_server("time", 1, ANY_STATE | FAST, |_| Ok(ServerCommand::Time), "Returns the time of the server."),
     on_server("wait", 3, BLOCKING, wait, "Waits until followers have the client's writes on disk.").in_categories(CONNECTION).in_group("generic"),

@@ -77,3 +77,10 @@ pub(super) fn find(name: &str) -> Option<(u8, &'static Syntax)> {
     let index = PARAMETERS.iter().position(|(names, ..)| names.contains(&name))?;
     Some((index as u8, &PARAMETERS[index].2))
 }
+
+/// Returns the first name of the parameter that `word` names in any case.
+pub(super) fn main_name(word: &[u8]) -> Option<&'static str> {
+    let mut all = PARAMETERS.iter().map(|(names, ..)| *names);
+    all.find(|names| names.iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes())))
+        .map(|names| names[0])
+}

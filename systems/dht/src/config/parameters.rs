@@ -44,6 +44,18 @@ pub enum ConfigChange {
 }
 
 impl ConfigChange {
+    /// Whether the change applies to only one node even in a replicated shard.
+    pub(crate) fn stays_with_node(&self) -> bool {
+        matches!(self, Self::PrimaryUser(_) | Self::PrimaryPassword(_) | Self::PrimaryTls(_))
+    }
+
+    pub(crate) fn has_same_parameter(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Encoding { index, .. }, Self::Encoding { index: other, .. }) => index == other,
+            _ => core::mem::discriminant(self) == core::mem::discriminant(other),
+        }
+    }
+
     pub(crate) fn apply(
         self,
         limits: &mut Limits,
@@ -192,7 +204,12 @@ const CREDENTIAL_MAX: usize = 16 * 1024;
 const NAME_MAX: usize = 128;
 
 /// Parses the new value of one parameter. Returns `None` if the parameter cannot change but `value` is already in effect.
-fn parse_one(name: &str, value: &[u8], current: &str, limits: &Limits) -> Result<Option<ConfigChange>> {
+pub(super) fn parse_one(
+    name: &str,
+    value: &[u8],
+    current: &str,
+    limits: &Limits,
+) -> Result<Option<ConfigChange>> {
     let text = String::from_utf8_lossy(value);
     let not_memory = || failed(name, "argument must be a memory value");
     if let Some((index, syntax)) = encoding_parameters::find(name) {

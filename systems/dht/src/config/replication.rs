@@ -50,6 +50,12 @@ pub struct Replication {
     pub job_queues: Vec<String>,
     /// Logs an event for the operator, such as a change of the leader.
     pub inform: Option<fn(&str)>,
+    /// Replaces the contents of a memory that survives a restart in place, but not the end of the process.
+    #[doc(hidden)]
+    pub write_restart_memory: Option<fn(&[u8])>,
+    /// The contents of that memory at start-up, which are empty in a new process.
+    #[doc(hidden)]
+    pub restart_memory: Vec<u8>,
 }
 
 impl Replication {
@@ -72,6 +78,8 @@ impl Replication {
             sentinel_name: "mymaster".into(),
             job_queues: Vec::new(),
             inform: None,
+            write_restart_memory: None,
+            restart_memory: Vec::new(),
         }
     }
 }

@@ -163,6 +163,7 @@ impl Engine {
         self.store = Some(own);
         self.copy_users();
         self.copy_upstream();
+        self.copy_settings();
         self.run_instructions();
         core::mem::take(&mut self.wakes).into_iter().for_each(|wake| self.hand_over(wake));
         lock.into_iter().for_each(|lock| self.locks.release(lock));

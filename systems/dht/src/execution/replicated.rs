@@ -327,6 +327,7 @@ impl Engine {
                     self.were_users_outdated |= !Arc::ptr_eq(&store.users.table, &self.users);
                     self.copy_users();
                     self.copy_upstream();
+                    self.copy_settings();
                     self.copy_ownership();
                     self.journal.changes += u64::from(!effects.is_empty());
                     self.advance_time(time.min(cx.wall_time() + CLOCK_LEAD_MAX));

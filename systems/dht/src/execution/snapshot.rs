@@ -10,6 +10,7 @@ use crate::keyspace::store::Store;
 use crate::log::SEQUENCER;
 use crate::log::sequencer::LogInput;
 use crate::message::DhtContext;
+use crate::protocol::archive;
 use crate::stats::core_stats::CoreStats;
 use crate::timer::Timer;
 use core::time::Duration;
@@ -72,6 +73,9 @@ fn begin_copy(store: &mut Store) {
             Effect::ChangeUsers(&users::encode(&changes)).write(&mut output.effects);
         }
         store.upstream.write(&mut output.effects);
+        if let Some(settings) = store.settings.as_deref() {
+            Effect::Settings(&archive::encode(settings)).write(&mut output.effects);
+        }
         if store.programs.version != Default::default() {
             Effect::DefinitionsVersion(store.programs.version).write(&mut output.effects);
         }

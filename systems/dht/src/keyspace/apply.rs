@@ -9,6 +9,7 @@ use crate::keyspace::programs::logged_script;
 use crate::keyspace::store::Store;
 use crate::protocol::archive;
 use state::{Expiry, Value};
+use std::sync::Arc;
 
 /// No logged string can be longer than this, whatever `--max-value` was when the log was written. A patch at a greater offset is invalid.
 const STRING_MAX: u64 = 1 << 32;
@@ -56,6 +57,9 @@ fn apply_with(mut effects: &[u8], store: &mut Box<Store>, flush: fn(&mut Store, 
             Effect::RemoveLibrary(name) => _ = keyspace.remove_library(name),
             Effect::FlushLibraries => keyspace.flush_libraries(),
             Effect::Upstream(archived) => keyspace.set_upstream(archive::decode(archived)?),
+            Effect::Settings(archived) => {
+                keyspace.stores[0].settings = Some(Arc::new(archive::decode(archived)?))
+            }
             Effect::AddScript(body) => keyspace.load_script(&logged_script(body)?),
             Effect::DefinitionsVersion(version) => keyspace.programs().version = version,
             Effect::FlushScripts => keyspace.flush_scripts(),
@@ -113,7 +117,7 @@ fn apply_to_key(effect: Effect<'_>, key: Key<'_>, keyspace: &mut Keyspace<'_>) -
         Effect::AddLibrary(_) | Effect::RemoveLibrary(_) | Effect::FlushLibraries => return None,
         Effect::SetOwnership(_) | Effect::Import { .. } | Effect::Upstream(_) => return None,
         Effect::AddScript(_) | Effect::FlushScripts | Effect::ChangeUsers(_) => return None,
-        Effect::DefinitionsVersion(_) => return None,
+        Effect::DefinitionsVersion(_) | Effect::Settings(_) => return None,
     }
     Some(())
 }

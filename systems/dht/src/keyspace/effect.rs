@@ -98,6 +98,8 @@ pub(crate) enum Effect<'a> {
     ChangeUsers(&'a [u8]),
     /// Replaces the [state of REPLICAOF](super::upstream) with this serialized value.
     Upstream(&'a [u8]),
+    /// Replaces the shard's [stored settings](crate::config::stored_settings) with this serialized value.
+    Settings(&'a [u8]),
     /// Replaces the shard's [slot ownership](super::ownership) with this serialized value.
     SetOwnership(&'a [u8]),
     /// Applies another shard's effects to the slots that are being imported. `total` is the number of bytes of effects that the import has
@@ -143,6 +145,7 @@ const ADD_SCRIPT: u8 = 67;
 const FLUSH_SCRIPTS: u8 = 68;
 const CHANGE_USERS: u8 = 69;
 const DEFINITIONS_VERSION: u8 = 70;
+const SETTINGS: u8 = 71;
 const ADD_PENDING_JOB: u8 = 80;
 const REMOVE_PENDING_JOB: u8 = 81;
 const SET_OWNERSHIP: u8 = 96;
@@ -162,7 +165,7 @@ impl<'a> Effect<'a> {
             Self::AddLibrary(_) | Self::RemoveLibrary(_) | Self::FlushLibraries => Scope::Shard,
             Self::AddScript(_) | Self::FlushScripts | Self::ChangeUsers(_) => Scope::Shard,
             Self::SetOwnership(_) | Self::Import { .. } | Self::Upstream(_) => Scope::Shard,
-            Self::DefinitionsVersion(_) => Scope::Shard,
+            Self::DefinitionsVersion(_) | Self::Settings(_) => Scope::Shard,
         }
     }
 
@@ -212,6 +215,7 @@ impl<'a> Effect<'a> {
             Self::FlushLibraries => into.push(FLUSH_LIBRARIES),
             Self::AddScript(body) => write(&[ADD_SCRIPT], &[], &[body], into),
             Self::Upstream(archived) => write(&[UPSTREAM], &[], &[archived], into),
+            Self::Settings(archived) => write(&[SETTINGS], &[], &[archived], into),
             Self::SetOwnership(encoded) => write(&[SET_OWNERSHIP], &[], &[encoded], into),
             Self::Import { total, effects } => write(&[IMPORT], &[total], &[effects], into),
             Self::DefinitionsVersion(version) => {
@@ -261,6 +265,7 @@ impl<'a> Effect<'a> {
             FLUSH_LIBRARIES => Self::FlushLibraries,
             ADD_SCRIPT => Self::AddScript(reader.bytes()?),
             UPSTREAM => Self::Upstream(reader.bytes()?),
+            SETTINGS => Self::Settings(reader.bytes()?),
             DEFINITIONS_VERSION => Self::DefinitionsVersion(DefinitionsVersion {
                 changes: reader.number()?,
                 script_flushes: reader.number()?,
@@ -347,6 +352,7 @@ mod tests {
             Effect::AddScript(b"return 1"),
             Effect::FlushScripts,
             Effect::Upstream(b"archived"),
+            Effect::Settings(b"archived"),
             Effect::DefinitionsVersion(DefinitionsVersion { changes: 300, script_flushes: 2 }),
             Effect::ChangeUsers(b"encoded"),
             Effect::SetOwnership(b"encoded"),

@@ -2,6 +2,7 @@
 
 use crate::config::DATABASES;
 use crate::config::encoding_parameters::EncodingParameters;
+use crate::config::stored_settings::StoredSettings;
 use crate::keyspace::checksum::Checksum;
 use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases};
 use crate::keyspace::export::{Backlog, ExportId};
@@ -74,6 +75,8 @@ pub(crate) struct Store {
     pub(crate) programs: Programs,
     pub(crate) users: UserStore,
     pub(crate) upstream: Arc<Upstream>,
+    /// `None` if the shard has never stored a setting. This value is the same in every store.
+    pub(crate) settings: Option<Arc<StoredSettings>>,
     /// The snapshot that is being copied, if there is one.
     pub(crate) snapshot: Option<Box<Snapshot<Effects>>>,
     /// The snapshots that are being exported to clients.
@@ -172,6 +175,7 @@ impl Store {
             programs: Programs::default(),
             users: UserStore::default(),
             upstream: Arc::default(),
+            settings: None,
             snapshot: None,
             exports: Vec::new(),
             check: None,
@@ -288,7 +292,8 @@ impl Store {
         for_each_snapshot!(self, |snapshot| snapshot.skip(slots));
     }
 
-    /// Removes all keys, pending jobs, libraries and scripts, before a snapshot is loaded. The users stay until the snapshot replaces them.
+    /// Removes all keys, pending jobs, libraries and scripts, before a snapshot is loaded. The users and the settings stay until the
+    /// snapshot replaces them.
     pub(crate) fn clear(&mut self) {
         self.set_ownership(Ownership::default());
         self.databases.numbers().for_each(|database| self.flush(database));

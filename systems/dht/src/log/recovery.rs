@@ -104,6 +104,7 @@ impl Recovery {
         };
         if membership.node == 0 {
             self.summary.has_data = false;
+            store.settings = None;
             return store.clear();
         }
         // `apply_all_entries` has also applied the old group's uncommitted entries, which may have held a newer shard map than the map in

@@ -42,6 +42,8 @@ pub struct MemberView {
     pub is_reachable: bool,
     /// Whether connections to the member are made without TLS, because either the member or this node is known not to offer TLS.
     pub is_plain: bool,
+    /// Whether the member runs a version with stored settings. It is `None` until this node has had a link to the member.
+    pub stores_settings: Option<bool>,
     pub is_disk_full: bool,
     /// The checksums of the member's data and of this node's data differed in the last periodic comparison.
     pub has_different_data: bool,

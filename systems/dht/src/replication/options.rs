@@ -4,12 +4,20 @@
 use super::Replica;
 use crate::config::Config;
 use crate::config::settings::Settings;
+use crate::config::stored_settings::StoredSettings;
 use crate::replication::protocol::Status;
 use core::time::Duration;
 
 impl Replica {
-    /// Records this node's options, which may have changed. `is_open` is true if the configuration requires no password.
-    pub(crate) fn set_options(&mut self, config: &Config, settings: &Settings, is_open: bool) {
+    /// Records this node's options, which may have changed. `is_open` is true if the configuration requires no password. The
+    /// `stored` settings are not compared, because they differ between nodes only while a change is being replicated.
+    pub(crate) fn set_options(
+        &mut self,
+        config: &Config,
+        settings: &Settings,
+        stored: Option<&StoredSettings>,
+        is_open: bool,
+    ) {
         let options = [
             ("election-timeout", format!("{:?}", self.config.election_timeout)),
             ("sentinel-name", self.config.sentinel_name.to_string()),
@@ -22,6 +30,26 @@ impl Replica {
             ("authentication", if is_open { "off" } else { "on" }.to_owned()),
         ];
         self.options = options.map(|(name, value)| (name.to_owned(), value)).into();
+        self.options.retain(|(name, _)| !stored.is_some_and(|stored| stored.contains(name)));
+        self.has_stored_settings = stored.is_some();
+    }
+
+    /// Returns whether a member supported stored settings when it was last reachable, or `None` if it has never been reachable.
+    pub(super) fn stores_settings(&self, node: u16) -> Option<bool> {
+        if node == self.me() {
+            return Some(true);
+        }
+        let current = self.links.status_of(node).map(Status::stores_settings);
+        current.or_else(|| self.published.member(node)?.stores_settings)
+    }
+
+    /// Returns a feature that this shard uses, and that the sender of `status` lacks. Such a node must not become a member.
+    pub(super) fn missing_feature(&self, status: &Status) -> Option<&'static str> {
+        if status.shard_name().is_none() && self.stored_map().is_some() {
+            Some("shards")
+        } else {
+            (self.has_stored_settings && !status.stores_settings()).then_some("stored settings")
+        }
     }
 
     /// Describes each option that another node has set differently.

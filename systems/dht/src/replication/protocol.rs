@@ -103,6 +103,7 @@ impl Status {
     const TLS_PORT: &str = "tls-port";
     const CLUSTER_CLIENT_PORT: &str = "cluster-client-port";
     const SHARD: &str = "shard";
+    const STORED_SETTINGS: &str = "stored-settings";
 
     /// Returns the entries of `options` that describe only this node.
     pub(super) fn own_options(config: &Replication) -> impl Iterator<Item = (String, String)> {
@@ -111,6 +112,7 @@ impl Status {
             (Self::TLS_PORT, config.tls_address.port.map(|port| port.to_string())),
             (Self::CLUSTER_CLIENT_PORT, config.cluster_client_port.map(|at| at.port().to_string())),
             (Self::SHARD, Some(config.shard.as_deref().unwrap_or_default().to_owned())),
+            (Self::STORED_SETTINGS, Some(String::new())),
         ];
         parts.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)))
     }
@@ -129,6 +131,11 @@ impl Status {
 
     pub(super) fn cluster_client_port(&self) -> Option<u16> {
         self.option(Self::CLUSTER_CLIENT_PORT)?.parse().ok()
+    }
+
+    /// Whether the sender understands the log's records of stored settings.
+    pub(super) fn stores_settings(&self) -> bool {
+        self.option(Self::STORED_SETTINGS).is_some()
     }
 
     /// Returns the sender's `--shard`, which is empty if it has none. Returns `None` if the sender runs a version without shards.

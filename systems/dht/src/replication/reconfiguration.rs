@@ -72,16 +72,16 @@ impl Replica {
             self.links.statuses().filter(|status| status.is_joining && !status.endpoint.host.is_empty());
         let newcomers: Vec<_> = newcomers
             .map(|status| {
-                (status.disk, status.endpoint.clone(), status.last_node_seen, status.shard_name().is_some())
+                (status.disk, status.endpoint.clone(), status.last_node_seen, self.missing_feature(status))
             })
             .collect();
-        for (disk, endpoint, last_node_seen, supports_shards) in newcomers {
+        for (disk, endpoint, last_node_seen, missing_feature) in newcomers {
             if member_list.member_with_disk(disk).is_some() {
                 continue;
             }
-            if !supports_shards && self.stored_map().is_some() {
+            if let Some(feature) = missing_feature {
                 self.warn_once(format!(
-                    "the node at {endpoint} cannot join, because it runs a version without shards: upgrade it"
+                    "the node at {endpoint} cannot join, because it runs a version without {feature}: upgrade it"
                 ));
                 continue;
             }

@@ -44,6 +44,7 @@ impl Replica {
                 different_options: status.map(|status| self.different_options(status)).unwrap_or_default(),
                 is_plain: self.config.link_tls == LinkTls::Off
                     || self.links.tls_support.is_plain(member.node),
+                stores_settings: self.stores_settings(member.node),
                 is_reachable: is_me || status.is_some(),
                 is_disk_full: if is_me {
                     self.is_disk_full

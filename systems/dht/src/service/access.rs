@@ -110,10 +110,14 @@ impl Dht {
         self.engine.replicated.as_ref().is_some_and(|state| state.term() != 0)
     }
 
-    /// On a follower, blocks a session that wants to log in. The session stays blocked until this node has applied all acknowledged changes
-    /// to the ACL users. Returns false if the login may proceed. Operators must be able to log in when there is no leader, so a login waits
-    /// for at most one election timeout.
-    pub(super) fn await_current_users(&mut self, session: &mut Session, cx: &mut impl DhtContext) -> bool {
+    /// On a follower, blocks a session that wants to log in or to read the settings, until this node has applied all acknowledged changes
+    /// to the ACL users and the settings. Returns false if the request may proceed. Operators need these requests when there is no leader,
+    /// so the session waits for at most one election timeout.
+    pub(super) fn await_acknowledged_changes(
+        &mut self,
+        session: &mut Session,
+        cx: &mut impl DhtContext,
+    ) -> bool {
         let since = session.unserved_since.take().unwrap_or(cx.now());
         let view = self.view();
         let must_wait = view.leader.is_some()

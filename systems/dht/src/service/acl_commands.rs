@@ -107,7 +107,7 @@ impl Dht {
             return self.clients.reply_late(reply_to, |reply| Ok(result.map(|_| reply.ok())?), cx);
         };
         if let Some(mut session) = self.clients.take(reply_to.conn) {
-            self.submit_user_change(&mut session, REPLACE_USERS, &[b"", text.as_bytes()], reply_to);
+            self.submit_shard_change(&mut session, REPLACE_USERS, &[b"", text.as_bytes()], reply_to);
             self.clients.release(session, cx);
         }
     }
@@ -135,7 +135,7 @@ impl Dht {
         let hash = format!("#{}", hexadecimal(&PasswordHash::of(password).0));
         let rule = if password.is_empty() { "nopass" } else { &hash };
         let reply_to = session.reserve_reply();
-        self.submit_user_change(
+        self.submit_shard_change(
             session,
             SET_USER,
             &["acl", "setuser", DEFAULT, "resetpass", rule].map(str::as_bytes),
@@ -144,7 +144,8 @@ impl Dht {
         Ok(())
     }
 
-    fn submit_user_change(
+    /// Executes a command that changes the users or the stored settings.
+    pub(super) fn submit_shard_change(
         &mut self,
         session: &mut Session,
         command: usize,

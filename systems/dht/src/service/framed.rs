@@ -83,7 +83,7 @@ impl Dht {
             }
             _ if self.access.needs_routing
                 && text.starts_with(AUTH)
-                && self.await_current_users(session, cx) =>
+                && self.await_acknowledged_changes(session, cx) =>
             {
                 return Ok(());
             }

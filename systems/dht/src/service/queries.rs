@@ -326,12 +326,7 @@ impl Dht {
                 let current = self.core_stats();
                 self.engine.stats.reset(current);
             }
-            Query::Configure(changes) => {
-                for change in changes {
-                    change.clone().apply(&mut self.config.limits, &mut self.settings, &mut self.encoding);
-                }
-                self.apply_limits(cx);
-            }
+            Query::Configure(changes) => self.configure_node(changes, cx),
         }
         QueryResult::Count(0)
     }

@@ -64,9 +64,11 @@ impl Dht {
         let resolved = command
             .filter(|_| !session.must_authenticate)
             .and_then(|command| table::resolve(command, words).ok());
-        let (need, change) = resolved.map_or((Need::Nothing, Change::None), |command| {
-            classify(command, words, self.preferences(session))
-        });
+        let (need, change) = match resolved {
+            Some(command) if self.configures_shard(command, words) => (Need::Lease, Change::None),
+            Some(command) => classify(command, words, self.preferences(session)),
+            None => (Need::Nothing, Change::None),
+        };
         let route = match resolved.filter(|_| self.is_routed(session)) {
             _ if self.needs_missing_users(command, words) => self.await_cluster_users(session, command, cx),
             Some(command) => self.route_among_shards(session, command, words, (need, change), cx),
@@ -74,8 +76,9 @@ impl Dht {
         };
         match route {
             Route::Here => {
-                return command.is_some_and(|command| is_login(command, words))
-                    && self.await_current_users(session, cx);
+                let must_be_current = command.is_some_and(|command| is_login(command, words))
+                    || resolved.is_some_and(|command| command.name == "config|get");
+                return must_be_current && self.await_acknowledged_changes(session, cx);
             }
             Route::Forward(link) => {
                 (session.last_command, session.unserved_since) = (command, None);

@@ -3,7 +3,6 @@
 use super::Dht;
 use crate::clients::session::Session;
 use crate::commands::args::Args;
-use crate::commands::replicaof::in_config_set;
 use crate::commands::request::Request;
 use crate::commands::row::Handler;
 use crate::commands::server_command::{ClientCommand, Hello, Pause, Query, ReplyMode, ServerCommand};
@@ -98,16 +97,7 @@ impl Dht {
             ServerCommand::Sync => return self.sync(session, cx),
             ServerCommand::Shutdown { saves } => return self.request_shutdown(session, saves, cx),
             ServerCommand::ConfigGet(args) => return self.config_get(session, args),
-            ServerCommand::ConfigSet(args) => {
-                if let Some(change) = in_config_set(&args.words[1..]) {
-                    return self.configure_role(session, change?, cx);
-                }
-                let changes = parameters::parse_changes(&args.words[1..], &self.config, &self.tls)?;
-                if let Some(password) = parameters::new_password(&args.words[1..]) {
-                    return self.set_default_password(session, password, changes, cx);
-                }
-                return self.query_every_core(session, Query::Configure(changes), cx);
-            }
+            ServerCommand::ConfigSet(args) => return self.config_set(session, &args.words[1..], cx),
             ServerCommand::Reset => {
                 self.end_multi(session);
                 self.clients.end_subscriptions(session);

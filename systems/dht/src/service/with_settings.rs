@@ -82,11 +82,9 @@ impl Service for DhtWithSettings {
     const COALESCE_WAKEUPS: bool = Dht::COALESCE_WAKEUPS;
 
     fn start(config: &FullConfig, cx: &mut impl Context<Message = Message>) -> Self {
-        let mut dht = Dht {
-            settings: config.settings.clone(),
-            replication: config.replication.clone(),
-            ..Dht::start(&config.base, cx)
-        };
+        let mut dht = Dht { replication: config.replication.clone(), ..Dht::start(&config.base, cx) };
+        dht.node_settings.configured.settings = config.settings.clone();
+        dht.restore_node_settings();
         if let Some(acl) = &config.acl {
             dht.engine.configure_users(acl.users.clone(), acl.file.is_some());
             dht.acl = acl.clone();
@@ -99,7 +97,7 @@ impl Service for DhtWithSettings {
     }
 
     fn on_reload(&mut self, config: &FullConfig, cx: &mut impl Context<Message = Message>) {
-        self.0.settings = config.settings.clone();
+        self.0.node_settings.configured.settings = config.settings.clone();
         self.0.on_reload(&config.base, cx);
     }
 

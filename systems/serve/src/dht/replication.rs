@@ -1,6 +1,7 @@
 //! The options that make `dht serve` a node of a replicated cluster.
 
 use super::listeners::link_port_of;
+use super::restart_memory;
 use crate::link_options::LinkOptions;
 use crate::logs::{self, Level};
 use crate::ports::Ports;
@@ -160,6 +161,8 @@ impl ReplicationOptions {
         config.sentinel_name = self.sentinel_name.clone();
         config.job_queues = self.job_queues.clone();
         config.inform = Some(|sentence| logs::say(Level::Info, sentence));
+        config.restart_memory = restart_memory::open();
+        config.write_restart_memory = Some(restart_memory::write);
         Ok(config)
     }
 }
