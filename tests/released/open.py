@@ -88,6 +88,11 @@ def dht_cluster(where, facts):
         return [line for line, reply in facts["replies"].items() if ask_first_node(*line.split()) != reply]
 
 
+def dht_settings(where, facts):
+    with programs.dht_member(BIN, where) as cli:
+        return [name for name, value in facts["settings"].items() if cli(f"config get {name}") != [name, value]]
+
+
 def faas(where, facts, is_shared):
     with (
         programs.faas_store(BIN, where, is_shared) as store,
@@ -141,6 +146,7 @@ READERS = {
     "dht-snapshot": functools.partial(dht, cores=["--cores", "0"]),
     "dht-types": dht_cluster,
     "dht-shards": dht_cluster,
+    "dht-settings": dht_settings,
     "faas": functools.partial(faas, is_shared=False),
     "faas-shared": functools.partial(faas, is_shared=True),
     "scheduler": scheduler,

@@ -107,6 +107,16 @@ def ask_first_node(*words):
 
 
 @contextlib.contextmanager
+def dht_member(binaries, folder):
+    """Runs a cluster of one node as the leader. Yields a function that returns the lines of a request's reply."""
+    options = ["--port", "0", "--data", "data", "--key-file", "key"]
+    with serving(f"{binaries}/dht", "serve", *options, cwd=folder, kill=True) as ready:
+        cli = lambda line: run("redis-cli", "-p", ready["resp"].rsplit(":", 1)[1], *line.split()).splitlines()
+        until(lambda: cli("set probe 1") == ["OK"], "a write")
+        yield cli
+
+
+@contextlib.contextmanager
 def faas_store(programs, folder, is_shared):
     """Yields the value of `--store` for the data in `folder`. For a shared store, a dht serves that data."""
     if not is_shared:

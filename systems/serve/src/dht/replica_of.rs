@@ -8,7 +8,8 @@ use reactor::ExitError;
 #[derive(Args)]
 pub(super) struct ReplicaOfOptions {
     /// Follow this Redis or Valkey server as a read-only replica until REPLICAOF NO ONE. The data of this node is replaced by that
-    /// server's data. With --key-file, this applies only when the node creates a cluster from a new data directory. HOST:PORT is accepted too
+    /// server's data. With --key-file, this applies only when the node creates a cluster from a new data directory. HOST:PORT is accepted
+    /// too
     #[arg(long, env = "RINGWISE_REPLICAOF", num_args = 1..=2, action = ArgAction::Set, value_names = ["HOST", "PORT"])]
     replicaof: Vec<String>,
     /// User for logging in to the --replicaof server [default: the default user]
