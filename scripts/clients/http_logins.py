@@ -1,6 +1,8 @@
 """Tests `--read-token-file` and `--max-failed-logins` in every program. The programs must share a directory."""
 
+import base64
 import http.client
+import json
 import os
 import socket
 import subprocess
@@ -10,6 +12,7 @@ import uuid
 from contextlib import closing, contextmanager
 from pathlib import Path
 
+import dill
 from _replicas import until
 from _server import address, addresses, ready, run, stop
 
@@ -41,9 +44,11 @@ def running(command):
             stop(process)
 
 
-def ask(at, request, token=None, source="127.0.0.1"):
+def ask(at, request, token=None, source="127.0.0.1", body=None):
     with closing(http.client.HTTPConnection(*at, timeout=60, source_address=(source, 0))) as connection:
-        connection.request(*request.split(), headers={"Authorization": f"Bearer {token}"} if token else {})
+        headers = {"Authorization": f"Bearer {token}"} if token else {}
+        headers |= {"Content-Type": "application/json"} if body else {}
+        connection.request(*request.split(), body and json.dumps(body), headers)
         response = connection.getresponse()
         response.text = "" if request == "GET /live" else response.read().decode()
         return response
@@ -65,6 +70,13 @@ def check(at, reads, forbidden):
     lines = ask(at, "GET /metrics", READER).text.splitlines()
     for name, count in [("web_logins_failed_total", FAILURES_MAX), ("web_logins_locked_out_total", 1)]:
         assert sum(int(line.split()[-1]) for line in lines if line.startswith(name)) == count, name
+
+
+def check_hidden(at, paths):
+    """Checks that a read-only token can read the paths, and finds none of the values that begin with `private-`."""
+    for path in paths:
+        response = ask(at, f"GET {path}", READER)
+        assert response.status == 200 and "private-" not in response.text, (path, response.status, response.text)
 
 
 def test_balancer():
@@ -98,6 +110,20 @@ def test_faas():
         check(address(keys["http"]), ["/ui", "/tasks", "/live"], forbidden)
 
 
+def test_faas_hides_environment_output_and_error_messages():
+    pickled = lambda value: base64.b64encode(dill.dumps(value)).decode()
+    function = pickled(lambda text: print(text) or int(text))
+    with running(f"faas serve --store memory --workers 1 --python {sys.executable} --allow-unrestricted") as keys:
+        at = address(keys["http"])
+        call = lambda request, body=None: json.loads(ask(at, request, FULL, body=body).text)
+        made = call("POST /register_function", {"name": "parse", "payload": function, "env": {"KEY": "private-value"}})
+        task = call("POST /execute_function", made | {"payload": pickled((("private-text",), {}))})["task_id"]
+        until(lambda: "private-text" in call(f"GET /status/{task}").get("error", ""), "the task to fail")
+        check_hidden(at, ["/", f"/status/{task}", "/tasks", "/functions", "/workers", "/groups", "/metrics"])
+        assert json.loads(ask(at, "GET /tasks", READER).text)["tasks"][0]["error"] == "ValueError"
+        assert ask(at, f"GET /output/{task}", READER).status == 403
+
+
 def test_faas_workers():
     with running("faas serve --store memory --mode pull") as keys, token_files() as folder:
         for file in ["readers", *["stale"] * FAILURES_MAX, "full"]:
@@ -124,6 +150,21 @@ def test_scheduler():
             statuses = [ask(at, "GET /api/v1/jobs", "stale").status for _ in range(FAILURES_MAX + 1)]
             assert statuses == [401] * FAILURES_MAX + [429], (at, statuses)
         assert ask(page, "GET /api/v1/jobs", FULL, "127.0.0.8").status == 200
+
+
+def test_scheduler_hides_environment_and_standard_input():
+    job = {"program": "pass", "env": {"KEY": "private-value"}, "stdin": "private-input"}
+    file = {"jobs": {"backup": job}, "schedules": {"yearly": {"cron": "@yearly"}}}
+    with running("scheduler up --workers 1 --allow-unrestricted") as keys:
+        page = address(keys["client"])
+        assert ask(page, "PUT /api/v1/definitions/file", FULL, body=file).status == 200
+        assert ask(page, "POST /api/v1/run/yearly", FULL).status < 300
+        [job] = json.loads(ask(page, "GET /api/v1/jobs", FULL).text)["jobs"]
+        paths = ["jobs?whole=1", f"jobs/{job['id']}", f"runs/{job['run']}", "definitions", "schedules/yearly"]
+        for at in [page, addresses(keys["nodes"])[0]]:
+            assert "private-value" in ask(at, "GET /api/v1/definitions/file", FULL).text
+            assert ask(at, "GET /api/v1/definitions/file", READER).status == 403
+            check_hidden(at, ["/", "/metrics", *(f"/api/v1/{path}" for path in paths)])
 
 
 def test_unsafe_combinations_are_refused():

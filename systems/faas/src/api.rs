@@ -58,6 +58,8 @@ pub(crate) struct Api {
     role: Role,
     /// The connections on which workers forward the API requests that running tasks make. The set may include closed connections.
     relays: BTreeSet<ConnId>,
+    /// The unanswered requests with a read-only token whose responses may contain the errors of tasks.
+    redacted: BTreeSet<RequestId>,
     /// Handles all requests if the service uses a shared store (Redis, Valkey or `dht`). `None` with the embedded store.
     pub shared: Option<SharedApi>,
     waiters: Waiters,
@@ -86,6 +88,7 @@ impl Api {
             http: routes::http_server(&config, role),
             role,
             relays: BTreeSet::new(),
+            redacted: BTreeSet::new(),
             shared,
             waiters: Waiters::default(),
             followers: Waiters::default(),
@@ -143,7 +146,7 @@ impl Api {
     ) {
         while let Some(event) = self.http.on_bytes(conn, input, cx) {
             if let HttpEvent::Request(request) = &event
-                && let Err(Response { status, body }) = self.check_route(request)
+                && let Err(Response { status, body }) = self.admit(request)
             {
                 self.respond_here(request.id, status, body, cx);
                 continue;
@@ -342,6 +345,9 @@ impl Api {
         body: ResponseBody<'_>,
         cx: &mut impl Context,
     ) {
+        if self.redacted.remove(&id) {
+            return self.respond_here(id, status, access::without_error_details(&body), cx);
+        }
         let retry = [("Retry-After", "1")];
         let fields: &[(&str, &str)] = if matches!(status, 429 | 503) { &retry } else { &[] };
         self.http.respond(id, web::Response { status, media: web::JSON, fields, body }, cx);

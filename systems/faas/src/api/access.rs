@@ -1,5 +1,5 @@
 //! Restricts the routes by the port on which a request arrives. The HTTP server checks tokens, users and host names
-//! in the same way on every port.
+//! in the same way on every port. This module also removes from responses the text that a read-only token must not see.
 
 use super::Api;
 use super::responses::refusal;
@@ -7,7 +7,8 @@ use super::routes::Endpoint;
 use crate::message::Response;
 use crate::task_routes;
 use machine::{Address, ConnId, Context};
-use web::Request;
+use serde_json::Value;
+use web::{Request, ResponseBody};
 
 impl Api {
     /// Takes over a connection that a worker has opened to the workers' port, in order to forward the API requests that a task makes.
@@ -20,7 +21,13 @@ impl Api {
         }
     }
 
-    pub(super) fn check_route(&self, request: &Request<'_, Endpoint>) -> Result<(), Response> {
+    /// Refuses a request that its port does not serve, and records whether the response must be redacted.
+    pub(super) fn admit(&mut self, request: &Request<'_, Endpoint>) -> Result<(), Response> {
+        if matches!(request.to, Endpoint::TaskStatus | Endpoint::Tasks)
+            && !self.config.tokens.allow(request.head.fields.get("authorization"))
+        {
+            self.redacted.insert(request.id);
+        }
         if self.relays.contains(&request.id.conn()) {
             task_routes::check(request.head.method.as_str(), request.head.path())
                 .map_err(|why| refusal(405, &why))
@@ -30,4 +37,22 @@ impl Api {
             Err(refusal(404, "a dispatcher serves only /metrics, /healthz and /readyz: use `faas serve`"))
         }
     }
+}
+
+/// Cuts the `error` of each task in a response of `/status` or `/tasks` at its first colon, which leaves the type of an exception.
+/// The exception's message is part of the task's result, and often quotes arguments or environment variables.
+pub(super) fn without_error_details(body: &ResponseBody<'_>) -> Vec<u8> {
+    let body: &[u8] = match body {
+        ResponseBody::Bytes(bytes) => bytes,
+        ResponseBody::Blob(blob) => blob,
+    };
+    let shorten = |task: &mut Value| {
+        if let Some(Value::String(error)) = task.get_mut("error") {
+            error.truncate(error.find(':').unwrap_or(error.len()));
+        }
+    };
+    let mut response: Value = serde_json::from_slice(body).unwrap_or_default();
+    shorten(&mut response);
+    response.get_mut("tasks").and_then(Value::as_array_mut).into_iter().flatten().for_each(shorten);
+    response.to_string().into_bytes()
 }

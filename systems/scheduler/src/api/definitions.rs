@@ -16,7 +16,8 @@ const FILE: &str = "/api/v1/definitions/{file}";
 
 pub(super) const ROUTES: &[TopicRoute] = &[
     TopicRoute::get("/api/v1/definitions", list),
-    TopicRoute::get(FILE, show),
+    // A file has the environment and the standard input of its jobs, so a read-only token is not enough to read it.
+    TopicRoute::new(Method::Get, FILE, show),
     TopicRoute::new(Method::Put, FILE, put).query(&["dry_run"]).body_max(FILE_BYTES_MAX),
     TopicRoute::new(Method::Delete, FILE, delete).query(&["dry_run"]),
 ];

@@ -26,6 +26,7 @@ pub(crate) struct TopicRoute {
     pub(super) query: &'static [&'static str],
     body_max: usize,
     is_local: bool,
+    is_for_readers: bool,
 }
 
 impl PartialEq for TopicRoute {
@@ -38,12 +39,12 @@ impl Eq for TopicRoute {}
 
 impl TopicRoute {
     pub(super) const fn new(method: Method<'static>, path: &'static str, handler: Handler) -> Self {
-        Self { method, path, handler, query: &[], body_max: BODY_MAX, is_local: false }
+        Self { method, path, handler, query: &[], body_max: BODY_MAX, is_local: false, is_for_readers: false }
     }
 
     /// Creates a route for which a read-only token is enough.
     pub(super) const fn get(path: &'static str, handler: Handler) -> Self {
-        Self::new(Method::Get, path, handler)
+        Self { is_for_readers: true, ..Self::new(Method::Get, path, handler) }
     }
 
     pub(super) const fn post(path: &'static str, handler: Handler) -> Self {
@@ -69,7 +70,7 @@ pub(super) fn all() -> impl Iterator<Item = Route<Endpoint>> {
     TABLES.iter().copied().flatten().map(|each| {
         let route = Route::new(each.method, each.path, Endpoint::Topic(each));
         if each.method == Method::Get {
-            route.read_only()
+            route.read_only().for_readers(each.is_for_readers)
         } else {
             route.body(BodyRule::Whole(each.body_max))
         }
