@@ -21,12 +21,12 @@ PATIENCE_SECONDS = 30
 class Balancer:
     """One running `balancer serve`, given more options if need be, in a folder, and under a program that starts it."""
 
-    def __init__(self, *options, folder=None, under=()):
-        self.options, self.folder, self.under = options, folder, under
+    def __init__(self, *options, folder=None, under=(), log_level="error"):
+        self.options, self.folder, self.under, self.log_level = options, folder, under, log_level
 
     def __enter__(self):
         command = [*self.under, os.path.abspath(sys.argv[1]), "serve", "--port", "0", "--admin-port", "0"]
-        command += ["--log-level", "error", *self.options]
+        command += ["--log-level", self.log_level, *self.options]
         # A replica binds its port some time after the balancer has checked it, so no other test may use these ports.
         self.first_port = claim(RANGE_STARTS)
         env = {**os.environ, "RINGWISE_REPLICA_PORTS": f"{self.first_port}-{self.first_port + RANGE_LENGTH - 1}"}

@@ -11,6 +11,7 @@ from _balancer import until
 from _browser import Browser
 from _certificates import Authority
 from _server import run
+from balancer_access import READERS, SHOP, serving
 from balancer_rules import application, configured, get, mirror
 
 SITES = f"""
@@ -90,6 +91,15 @@ def test_the_page_shows_and_operates_applications():
         shows(browser, "body", "down for maintenance")
         assert browser.value("getComputedStyle(document.body).maxWidth") != "none", "the inline style is blocked"
         check_layout(browser, "maintenance")
+
+
+def test_the_page_works_with_a_read_only_token():
+    with serving(READERS + SHOP) as balancer, Browser() as browser:
+        browser.ask("Network.enable")
+        browser.ask("Network.setExtraHTTPHeaders", headers={"Authorization": "Bearer reader"})
+        browser.ask("Page.navigate", url=f"http://{balancer.keys['admin']}/")
+        shows(browser, "#versions", "***")
+        shows(browser, "#output", "A read-only token cannot read the output.")
 
 
 def test_a_thousand_applications_are_paged_and_filtered_with_problems_first():

@@ -261,7 +261,7 @@ def test_a_reload_changes_what_may_change_and_says_what_may_not():
             status, body = balancer.json("POST", "/reload", port=balancer.admin)
             held = body["message"]["held_back"]
             assert status == 200 and len(held) == 3, body
-            assert 'replica-command stays "balancer replica"' in held[0], held
+            assert "replica-command stays the same" in held[0], held
             assert "docker-port stays 5000" in held[1] and "replicas = 7 applies only at startup" in held[2], held
             _, told = balancer.json("GET", "/replicas", port=balancer.admin)
             assert told["ring"] == "slots512, pair 1" and len(told["replicas"]) == 3, told

@@ -15,7 +15,7 @@ use crate::control::{JSON, Requester, error_body};
 use crate::controller::{Controller, Order, Refusal};
 use crate::message::Context;
 use crate::metrics::Totals;
-use crate::proxy::Proxy;
+use crate::proxy::{AdminRequest, Caller, Proxy};
 use crate::replica_id::PoolId;
 use crate::routing;
 use algorithm_shares::AlgorithmShares;
@@ -36,6 +36,9 @@ const VIEW_SCRIPT: &str = include_str!("admin/page/view.js");
 
 const PATHS: &str = "Not found. The routes are /, /explain, /distribution, /replicas, /certificates, /metrics, /healthz, POST /kill, POST /reload, \
                      /apps, /rep, /add and /rm";
+
+const OUTPUT_IS_HIDDEN: &str =
+    "A read-only token cannot read the output of replicas: use a token from --auth-file";
 
 enum Route {
     Page,
@@ -116,7 +119,7 @@ fn parameter(query: &str, name: &str) -> Option<String> {
 /// Handles requests on the admin port.
 #[derive(Debug)]
 pub(crate) struct AdminPort {
-    waiting: BTreeMap<u64, (ConnId, Report)>,
+    waiting: BTreeMap<u64, (ConnId, Report, Caller)>,
     next_ticket: u64,
     algorithm_shares: AlgorithmShares,
     rng: Rng,
@@ -135,13 +138,12 @@ impl AdminPort {
     pub(crate) fn on_request(
         &mut self,
         conn: ConnId,
-        method: &str,
-        target: &str,
+        request: AdminRequest,
         controller: &mut Controller,
         proxy: &mut Proxy,
         cx: &mut impl Context,
     ) {
-        if let Err((status, message)) = self.handle(conn, method, target, controller, proxy, cx) {
+        if let Err((status, message)) = self.handle(conn, request, controller, proxy, cx) {
             proxy.respond(conn, status, JSON, error_body(&message).as_bytes(), cx);
         }
     }
@@ -149,16 +151,16 @@ impl AdminPort {
     fn handle(
         &mut self,
         conn: ConnId,
-        method: &str,
-        target: &str,
+        request: AdminRequest,
         controller: &mut Controller,
         proxy: &mut Proxy,
         cx: &mut impl Context,
     ) -> Result<(), Refusal> {
+        let AdminRequest { method, target, caller } = request;
         let app = target.split_once('?').and_then(|(_, query)| parameter(query, "app"));
         let app = app.as_deref();
         let requester = Requester { core: cx.shard().core, conn };
-        match Route::of(method, target) {
+        match Route::of(&method, &target) {
             Route::Page => {
                 // The attribute `data-applications` makes the page request `/apps`, for which a remote visitor needs a token.
                 // If there are no applications, the attribute is omitted, so that the visitor is not asked for a token
@@ -177,14 +179,14 @@ impl AdminPort {
                 );
             }
             Route::File(text, content_type) => proxy.respond(conn, 200, content_type, text.as_bytes(), cx),
-            Route::Health => match health_problem(controller, app)? {
+            Route::Health => match health_problem(controller, app, &caller)? {
                 None => proxy.respond(conn, 200, "text/plain", b"ok\n", cx),
                 Some(message) => proxy.respond(conn, 503, "text/plain", (message + "\n").as_bytes(), cx),
             },
             Route::Report(report) => {
                 let ticket = self.next_ticket;
                 self.next_ticket += 1;
-                self.waiting.insert(ticket, (conn, report));
+                self.waiting.insert(ticket, (conn, report, caller));
                 cx.collect_metrics(Ticket(ticket));
             }
             Route::Explain(key) => {
@@ -205,6 +207,7 @@ impl AdminPort {
             }
             Route::Reload => controller.request_reload(requester, None, cx)?,
             Route::Order(name, order) => controller.order(&name, order, requester, cx)?,
+            Route::Output(..) if caller == Caller::Viewer => return Err((403, OUTPUT_IS_HIDDEN.to_owned())),
             Route::Output(name, query) => {
                 controller.app(&name)?;
                 controller.send_output(&name, query, requester, cx);
@@ -222,7 +225,7 @@ impl AdminPort {
         proxy: &mut Proxy,
         cx: &mut impl Context,
     ) {
-        let Some((conn, report)) = self.waiting.remove(&ticket.0) else { return };
+        let Some((conn, report, caller)) = self.waiting.remove(&ticket.0) else { return };
         let content_type = if matches!(report, Report::Metrics) { METRICS_TYPE } else { JSON };
         let now = cx.now();
         let text = match report {
@@ -232,12 +235,12 @@ impl AdminPort {
                 .and_then(|(id, pool)| Ok(reports::distribution(pool, view_of(proxy, id)?, cores))),
             Report::Replicas(app) => controller.active_pool(app.as_deref()).and_then(|(id, pool)| {
                 let algorithms = self.algorithm_shares.of(&pool.registry.names().collect::<Vec<_>>());
-                Ok(reports::replicas(pool, view_of(proxy, id)?, algorithms, cores, now))
+                Ok(reports::replicas(pool, view_of(proxy, id)?, algorithms, cores, &caller, now))
             }),
-            Report::Apps => Ok(applications::report_all(controller, cores, now)),
-            Report::App(name) => controller
-                .app(&name)
-                .map(|app| reports::line(&applications::report(controller, app, &Totals::new(cores), now))),
+            Report::Apps => Ok(applications::report_all(controller, cores, &caller, now)),
+            Report::App(name) => controller.app(&name).map(|app| {
+                reports::line(&applications::report(controller, app, &Totals::new(cores), &caller, now))
+            }),
         };
         match text {
             Ok(text) => proxy.respond(conn, 200, content_type, text.as_bytes(), cx),
@@ -259,7 +262,11 @@ fn view_of(proxy: &mut Proxy, id: PoolId) -> Result<&mut CoreView, Refusal> {
 /// Returns why `/healthz` fails, or `None` if it passes. If `app` is given, only that application is checked. Without `app`,
 /// the check fails only if all applications are down, so that one broken application cannot make a monitor restart the whole
 /// balancer.
-fn health_problem(controller: &mut Controller, app: Option<&str>) -> Result<Option<String>, Refusal> {
+fn health_problem(
+    controller: &mut Controller,
+    app: Option<&str>,
+    caller: &Caller,
+) -> Result<Option<String>, Refusal> {
     let only_redirects = match app {
         _ if controller.settings.applications.is_none() => {
             controller.settings.rules.redirect_all_of(&routing::Route::default())
@@ -271,7 +278,8 @@ fn health_problem(controller: &mut Controller, app: Option<&str>) -> Result<Opti
         return Ok(None);
     }
     if app.is_some() || controller.settings.applications.is_none() {
-        return Ok(controller.active_pool(app)?.1.registry.why_none_is_healthy());
+        let (_, pool) = controller.active_pool(app)?;
+        return Ok(pool.registry.why_none_is_healthy_with(|why| caller.visible_part(why)));
     }
     let is_down = controller.pools.values().all(|pool| pool.registry.why_none_is_healthy().is_some());
     Ok(is_down.then(|| "no application has a healthy replica".to_owned()))

@@ -29,6 +29,7 @@
 //! | the access log | [`access_log`] |
 //! | containers | [`docker`] |
 //! | `/rep`, `/add`, `/rm` | [`control`] |
+//! | who may change the balancer, and the log of changes | `proxy::access`, `proxy::change_log` |
 //! | the admin port, its page, configuration reload | `admin` |
 //! | metrics | [`metrics`] |
 

@@ -10,7 +10,9 @@
 //!
 //! Memory is bounded by backpressure: reading from one side pauses until the other side can accept more.
 
+mod access;
 mod applications;
+mod change_log;
 mod client;
 mod control_requests;
 mod error_responses;
@@ -35,9 +37,10 @@ use crate::message::Context;
 use crate::metrics::RequestMetrics;
 use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
 use crate::rules::Buckets;
+pub(crate) use access::Caller;
 use applications::{Apps, Pools};
+pub(crate) use client::{AdminRequest, ClientPort, OwnRequest};
 use client::{Client, Phase};
-pub(crate) use client::{ClientPort, OwnRequest};
 use machine::{ConnId, Metrics, Rng, Seed, ShardInfo};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

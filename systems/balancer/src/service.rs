@@ -400,12 +400,12 @@ impl<C> Balancer<C> {
                 let conn = conn.to_bits();
                 cx.send_to_core(CONTROL_CORE, Message::ControlRequest { conn, app, action, is_json, body });
             }
-            OwnRequest::Admin { method, target } => {
+            OwnRequest::Admin(request) => {
                 self.is_controller_changed = true;
                 let Some(controller) = &mut self.controller else {
                     unreachable!("only core 0 has the admin port")
                 };
-                self.admin.on_request(conn, &method, &target, controller, &mut self.proxy, cx);
+                self.admin.on_request(conn, *request, controller, &mut self.proxy, cx);
             }
         }
     }

@@ -9,6 +9,7 @@ use crate::config::{OutputQuery, Version, WHOLE_SHARE};
 use crate::control::REPLICAS_MAX;
 use crate::controller::{App, Controller, Order};
 use crate::metrics::{self, Totals};
+use crate::proxy::Caller;
 use machine::{Instant, Metrics};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -69,14 +70,25 @@ fn share(percentage: &str) -> Option<u32> {
     (0.01..=100.0).contains(&percent).then(|| (percent / 100.0 * f64::from(WHOLE_SHARE)).round() as u32)
 }
 
-pub(super) fn report_all(controller: &Controller, cores: &[Metrics], now: Instant) -> String {
+pub(super) fn report_all(
+    controller: &Controller,
+    cores: &[Metrics],
+    caller: &Caller,
+    now: Instant,
+) -> String {
     let totals = Totals::new(cores);
     let apps: Vec<Value> =
-        controller.apps.values().map(|app| report(controller, app, &totals, now)).collect();
+        controller.apps.values().map(|app| report(controller, app, &totals, caller, now)).collect();
     line(&BTreeMap::from([("apps", Value::Array(apps)), ("held_back", json!(controller.held_back()))]))
 }
 
-pub(super) fn report(controller: &Controller, app: &App, totals: &Totals<'_>, now: Instant) -> Value {
+pub(super) fn report(
+    controller: &Controller,
+    app: &App,
+    totals: &Totals<'_>,
+    caller: &Caller,
+    now: Instant,
+) -> Value {
     let name = &app.configured.name;
     let route = &app.configured.route;
     let history = &app.history;
@@ -93,7 +105,7 @@ pub(super) fn report(controller: &Controller, app: &App, totals: &Totals<'_>, no
                 "state": replica.status(),
                 "at": replica.reached_at().map(|address| address.to_string()),
                 "since_s": now.since(replica.since).as_secs(),
-                "trouble": replica.problem(),
+                "trouble": replica.problem().as_deref().map(|why| caller.visible_part(why)),
                 "requests": totals.count(&metrics::responses_of(&labels, &replica.name)),
             })
         })
@@ -110,7 +122,8 @@ pub(super) fn report(controller: &Controller, app: &App, totals: &Totals<'_>, no
         "previous": history.previous.last().map(|version| version.number),
         "canary": history.canary.as_ref().map(|canary| json!({ "version": canary.version.number, "percent": canary.percent() })),
         "operation": app.operation.as_ref().map(|operation| operation.name()),
-        "last_failure": app.last_failure,
+        "last_failure": app.last_failure.as_deref().map(|why| caller.visible_part(why)),
+        "redacted": *caller == Caller::Viewer,
         "changed": app.is_changed(),
         "scale": scale,
         "healthy": healthy,
@@ -119,13 +132,13 @@ pub(super) fn report(controller: &Controller, app: &App, totals: &Totals<'_>, no
         "statuses": statuses,
         "p50_us": quantile(0.5),
         "p99_us": quantile(0.99),
-        "versions": versions(controller, app),
+        "versions": versions(controller, app, caller),
         "replicas": replicas.collect::<Vec<_>>(),
     })
 }
 
 /// Lists the versions that are running or that a rollback can restore, newest first.
-fn versions(controller: &Controller, app: &App) -> Vec<Value> {
+fn versions(controller: &Controller, app: &App, caller: &Caller) -> Vec<Value> {
     let running = app.pools.iter().filter_map(|id| {
         let pool = &controller.pools[id];
         let state = match *id {
@@ -140,7 +153,7 @@ fn versions(controller: &Controller, app: &App) -> Vec<Value> {
         let entry = json!({
             "version": version.number,
             "state": state,
-            "runs": version.code.description(),
+            "runs": if *caller == Caller::Viewer { "***".to_owned() } else { version.code.description() },
             "directory": version.code.directory,
             "created_at": version.created_at,
         });

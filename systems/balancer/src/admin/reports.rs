@@ -5,6 +5,7 @@ use crate::balancing::CoreView;
 use crate::config::{Driver, KeyFrom};
 use crate::controller::Pool;
 use crate::metrics::{self, ERROR_STATUSES, RECENT_REQUEST_TIME, REQUEST_TIME};
+use crate::proxy::Caller;
 use hdrhistogram::Histogram;
 use machine::{Instant, Metrics};
 use serde::Serialize;
@@ -59,6 +60,7 @@ pub(super) fn replicas(
     view: &mut CoreView,
     algorithms: Value,
     cores: &[Metrics],
+    caller: &Caller,
     now: Instant,
 ) -> String {
     let registry = &pool.registry;
@@ -72,7 +74,7 @@ pub(super) fn replicas(
         entry["misses"] = json!(replica.checks.misses);
         entry["id"] = json!(replica.instance.id);
         entry["at"] = json!(replica.reached_at().map(|address| address.to_string()));
-        entry["trouble"] = json!(replica.problem());
+        entry["trouble"] = json!(replica.problem().as_deref().map(|why| caller.visible_part(why)));
         entry["failed_starts"] = json!(replica.failed_starts);
     }
     let (recent, all) = (totals.histogram(RECENT_REQUEST_TIME), totals.histogram(REQUEST_TIME));

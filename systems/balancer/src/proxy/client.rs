@@ -1,6 +1,7 @@
 //! The state of a client connection and its current request.
 
 use super::AppIndex;
+use super::access::Caller;
 use super::forwarded::ClientAddress;
 use crate::access_log::Entry;
 use crate::balancing::Key;
@@ -8,7 +9,7 @@ use crate::http2::is_stream;
 use crate::message::{Context, ControlAction};
 use crate::replica_id::{PoolId, ReplicaIndex};
 use crate::rules::Affinity;
-use machine::{ConnId, Instant, Reader};
+use machine::{ConnId, Instant, Reader, User};
 use wire::http::{Asked, Body, Framing, Limits, RequestReader, Version};
 
 /// The maximum number of attempts for one request, including the first.
@@ -51,7 +52,15 @@ pub(crate) enum OwnRequest {
     /// A request to list, add or remove replicas (`/rep`, `/add` or `/rm`).
     Control { app: Option<String>, action: ControlAction, is_json: bool },
     /// Any other request on the admin port.
-    Admin { method: Box<str>, target: Box<str> },
+    Admin(Box<AdminRequest>),
+}
+
+/// A request on the admin port, other than `/rep`, `/add` and `/rm`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct AdminRequest {
+    pub(crate) method: Box<str>,
+    pub(crate) target: Box<str>,
+    pub(crate) caller: Caller,
 }
 
 #[derive(Debug)]
@@ -66,6 +75,10 @@ pub(super) struct Client {
     /// buffer holds the request body instead.
     pub(super) buffer: Vec<u8>,
     pub(super) own_request: Option<OwnRequest>,
+    /// If the last request to the balancer itself is a change, its description for the log.
+    pub(super) change: Option<Box<str>>,
+    /// The user who runs the client, once a request to the balancer itself has needed it.
+    pub(super) user: Option<User>,
     /// The value of the `Allow` header, for a request to the balancer itself.
     pub(super) allowed_methods: &'static str,
     /// The path of the last control request. It is needed if the response is a redirect to the same URL.
@@ -135,6 +148,8 @@ impl Client {
             is_traffic: port == ClientPort::Traffic,
             buffer: Vec::new(),
             own_request: None,
+            change: None,
+            user: None,
             allowed_methods: "",
             control_path: "",
             app: AppIndex::DEFAULT,

@@ -2,12 +2,12 @@
 //!
 //! Authorization is checked here, before any of the body is stored.
 
-use super::client::{ClientPort, OwnRequest, Phase};
-use super::{Proxy, ReceivedRequest};
+use super::client::{AdminRequest, ClientPort, OwnRequest, Phase};
+use super::{Caller, Proxy, ReceivedRequest, change_log};
 use crate::control;
 use crate::message::{Context, ControlAction};
-use machine::{ConnId, Input, Instant};
-use web::{Login, MISDIRECTED, Query, is_local, is_of_another_site, is_own_host, misdirected};
+use machine::{ConnId, Input};
+use web::{MISDIRECTED, Query, is_of_another_site, is_own_host, misdirected};
 use wire::http::{Framing, Method, RequestHead};
 
 impl Proxy {
@@ -31,10 +31,15 @@ impl Proxy {
         if is_change && is_of_another_site(head, &[]) {
             return self.reject(conn, 403, "Cross-site requests may not change the balancer", cx);
         }
-        if let Some((status, message)) = self.check_access(conn, head, is_change, cx.now()) {
-            return self.reject(conn, status, message, cx);
-        }
+        let caller = match self.authorize(conn, head, is_change, cx) {
+            Ok(caller) => caller,
+            Err((status, message)) => return self.reject(conn, status, message, cx),
+        };
         let Some(client) = self.clients.get_mut(conn) else { return };
+        client.change = match &caller {
+            Caller::Operator(operator) => is_change.then(|| change_log::describe(head, operator)),
+            Caller::Viewer => None,
+        };
         client.control_path = control_path(head.path()).unwrap_or_default();
         client.own_request = Some(match action {
             Some(action) => {
@@ -42,7 +47,11 @@ impl Proxy {
                 let app = Query::new(head.query().unwrap_or_default()).get("app").map(Into::into);
                 OwnRequest::Control { app, action, is_json }
             }
-            None => OwnRequest::Admin { method: head.method.as_str().into(), target: head.target.into() },
+            None => OwnRequest::Admin(Box::new(AdminRequest {
+                method: head.method.as_str().into(),
+                target: head.target.into(),
+                caller,
+            })),
         });
         client.phase = Phase::ReceivingOwn;
         if head.expects_continue && !client.body.is_done() {
@@ -55,41 +64,6 @@ impl Proxy {
         }
         self.set_deadline(conn, cx.now() + self.config.timeouts.body, cx);
         self.finish_own_request(conn);
-    }
-
-    /// Returns the error status and message if the request must be refused. A request that changes state or accesses
-    /// `/apps` requires a local connection or a token. If read-only tokens are configured, every request except `/healthz`
-    /// requires a token, even on a local connection.
-    fn check_access(
-        &mut self,
-        conn: ConnId,
-        head: &RequestHead<'_>,
-        is_change: bool,
-        now: Instant,
-    ) -> Option<(u16, &'static str)> {
-        let client = self.clients.get(conn)?;
-        let trusted = &self.config.trusted_proxies;
-        // The paths under `/apps` show the applications' commands and output, which may contain secrets. Reading them
-        // therefore requires the same authorization as a request that changes state.
-        let is_protected = is_change || head.path().starts_with("/apps");
-        let is_open = match self.tokens.has_readers() {
-            true => head.path() == "/healthz",
-            false => !is_protected || is_local(client.address.ip, &head.fields, trusted),
-        };
-        if is_open {
-            return None;
-        }
-        let from = client.address.origin(&head.fields, trusted).parse().ok();
-        let login = self.logins.check(&self.tokens, head.fields.get("authorization"), from, now);
-        if login == Login::Anonymous && !self.tokens.has_readers() {
-            // Status 401 makes a browser prompt for a token, which only helps if tokens are configured.
-            let status = if client.port == ClientPort::Admin && !self.tokens.is_empty() { 401 } else { 403 };
-            return Some((
-                status,
-                "This request must come from the balancer's machine or carry a valid token",
-            ));
-        }
-        login.refusal_with_advice(&self.tokens, !is_change)
     }
 
     pub(super) fn receive_own_body(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
@@ -120,6 +94,7 @@ impl Proxy {
             client.phase = Phase::AwaitingOwn;
             let body = core::mem::take(&mut client.buffer);
             if let Some(request) = client.own_request.take() {
+                self.log_change(conn, &body);
                 self.received.push(ReceivedRequest { conn, request, body });
             }
         }

@@ -89,6 +89,7 @@ impl Proxy {
         cx: &mut impl Context,
     ) {
         if self.clients.get(conn).is_some_and(|client| client.phase == Phase::AwaitingOwn) {
+            self.log_failed_change(conn, status);
             self.send_own(conn, OwnResponse::new(status, content_type, body), cx);
         }
     }

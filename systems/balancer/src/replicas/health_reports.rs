@@ -56,12 +56,17 @@ impl ReplicaRegistry {
     /// Returns a message that explains why no replica is healthy. Returns `None` if a replica is healthy, or if another
     /// balancer process has taken over the replicas.
     pub(crate) fn why_none_is_healthy(&self) -> Option<String> {
+        self.why_none_is_healthy_with(|why| why)
+    }
+
+    /// Like [`Self::why_none_is_healthy`], but includes only the part of each replica's problem that `shorten` returns.
+    pub(crate) fn why_none_is_healthy_with(&self, shorten: impl Fn(&str) -> &str) -> Option<String> {
         if self.has_exported() || self.listed().any(|replica| replica.state.is_available()) {
             return None;
         }
         let mut reasons: Vec<String> = Vec::new();
         for replica in self.listed().take(NAMED_MAX) {
-            let why = replica.last_error.as_deref().unwrap_or("is starting");
+            let why = replica.last_error.as_deref().map_or("is starting", &shorten);
             reasons.push(format!("{} {why}", replica.name));
         }
         match self.listed().count() {

@@ -112,8 +112,8 @@ pub(super) struct Serve {
     #[arg(long, env = "RINGWISE_ADMIN_LISTEN", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST), value_name = "HOST",
           value_parser = values::host)]
     pub(super) admin_listen: IpAddr,
-    /// File of bearer tokens, one per line. Clients on other machines must send one of the tokens with control requests, such
-    /// as those that add or remove replicas. Proxied requests never need a token
+    /// File of bearer tokens, one per line. Control requests, such as those that add or remove replicas, then need one of the
+    /// tokens, unless they come from the balancer's user or root on this machine. Proxied requests never need a token
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
     pub(super) auth_file: Option<PathBuf>,
     #[command(flatten)]

@@ -201,6 +201,9 @@ impl Serve {
         ];
         let shown = values.map(|(name, was, is)| (name, format!("{was:?}"), format!("{is:?}")));
         let held = shown.into_iter().filter(|(_, was, is)| was != is).map(|(name, was, is)| {
+            // Anyone who can read `/replicas` sees these warnings, and a command may contain secrets.
+            let (was, is) =
+                if name == "replica-command" { ("the same", "the new command") } else { (&*was, &*is) };
             format!("{name} stays {was}; changing it to {is} requires a restart or SIGUSR2").into()
         });
         let limit = first.shutdown_timeout();

@@ -125,7 +125,8 @@ export function show_output(app, lines) {
   const output = find("output");
   if (output.scrollTop < -1) return;
   const text = lines.map((line) => `${new Date(line.time_ms).toLocaleTimeString()} v${line.version} ${line.replica}  ${line.text}`);
-  kit.say(output, text.join("\n") || (app.static ? "The balancer does not run these replicas." : "There is no output yet."));
+  const placeholder = app.static ? "The balancer does not run these replicas." : "There is no output yet.";
+  kit.say(output, app.redacted ? "A read-only token cannot read the output." : text.join("\n") || placeholder);
 }
 
 export function show_certificates(/** @type {Certificate[]} */ certificates) {

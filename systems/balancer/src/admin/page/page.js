@@ -242,7 +242,7 @@ async function load() {
   const app = apps.find((each) => each.name === wanted) ?? apps[0];
   const [data, output] = await Promise.all([
     kit.ask("GET", of_app("/replicas", app?.name ?? "")),
-    app && kit.ask("GET", `/apps/${app.name}/logs`),
+    app && !app.redacted ? kit.ask("GET", `/apps/${app.name}/logs`) : { lines: [] },
   ]);
   return { apps, app, data, output, certificates, held_back: held_back ?? data.held_back };
 }

@@ -21,6 +21,7 @@ interface Application extends Traffic {
   canary: { version: number; percent: number } | null;
   operation: string | null;
   last_failure: string | null;
+  redacted: boolean;
   changed: boolean;
   scale: number;
   healthy: number;

@@ -1,0 +1,135 @@
+//! Decides who may change the balancer, and who may see the commands and the output of its replicas.
+//!
+//! An *operator* may do both. An operator has a token with full access, or is a local user whom the balancer trusts.
+
+use super::Proxy;
+use super::client::ClientPort;
+use crate::message::Context;
+use core::fmt;
+use machine::{ConnId, User};
+use std::net::IpAddr;
+use web::{Login, Tokens, is_local};
+use wire::http::RequestHead;
+
+const NOT_LOCAL: &str = "This request must come from the balancer's machine or carry a valid token";
+const OTHER_USER: &str =
+    "This request must come from the balancer's user or root, or carry a token from --auth-file";
+
+/// The status and the message with which a request is refused.
+type Denial = (u16, &'static str);
+
+/// The sender of a request that is allowed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Caller {
+    Operator(Operator),
+    /// The caller may only read, and must not see commands or output, because they may contain secrets.
+    Viewer,
+}
+
+/// Identifies an operator in the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Operator {
+    /// `name` comes from a line `NAME:TOKEN` of the token file. `from` is `None` for a Unix socket.
+    Token {
+        name: Option<Box<str>>,
+        from: Option<IpAddr>,
+    },
+    OwnUser,
+    /// Another local user, or any client of a trusted local proxy.
+    LocalUser,
+}
+
+impl fmt::Display for Operator {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Token { name, from } => {
+                match name {
+                    Some(name) => write!(f, "the token of {name:?}")?,
+                    None => f.write_str("a token without a name")?,
+                }
+                from.map_or(Ok(()), |from| write!(f, " from {from}"))
+            }
+            Self::OwnUser => f.write_str("the balancer's user or root"),
+            Self::LocalUser => f.write_str("an unidentified local user"),
+        }
+    }
+}
+
+impl Caller {
+    /// Returns the part of a problem's description that the caller may see. The text after the first `: ` or `; ` may quote a
+    /// command or output, as in "exited with status 1; its last output was: …".
+    pub(crate) fn visible_part<'a>(&self, problem: &'a str) -> &'a str {
+        match self {
+            Self::Operator(_) => problem,
+            Self::Viewer => {
+                let end = [": ", "; "].into_iter().filter_map(|mark| problem.find(mark)).min();
+                &problem[..end.unwrap_or(problem.len())]
+            }
+        }
+    }
+}
+
+impl Proxy {
+    /// Identifies the sender of a request to the balancer itself, or refuses the request.
+    ///
+    /// Without read-only tokens, changes and the routes below `/apps` need an operator, and all other routes are open. With
+    /// read-only tokens, every route except `/healthz` needs a token.
+    pub(super) fn authorize(
+        &mut self,
+        conn: ConnId,
+        head: &RequestHead<'_>,
+        is_change: bool,
+        cx: &impl Context,
+    ) -> Result<Caller, Denial> {
+        let path = head.path();
+        let has_readers = self.tokens.has_readers();
+        let is_open = if has_readers { path == "/healthz" } else { !path.starts_with("/apps") } && !is_change;
+        // Only these open routes show an operator more than others.
+        if is_open && !matches!(path, "/healthz" | "/replicas") {
+            return Ok(Caller::Viewer);
+        }
+        let Some(client) = self.clients.get(conn) else { return Ok(Caller::Viewer) };
+        let (port, peer) = (client.port, client.address.ip);
+        let from = client.address.origin_ip(&head.fields, &self.config.trusted_proxies);
+        let authorization = head.fields.get("authorization");
+        let login = self.logins.check(&self.tokens, authorization, from, cx.now());
+        if login == Login::Full {
+            let name = token_name(&self.config.tokens, authorization).map(Into::into);
+            return Ok(Caller::Operator(Operator::Token { name, from }));
+        }
+        let is_local_request = is_local(peer, &head.fields, &self.config.trusted_proxies);
+        if is_local_request && !has_readers {
+            // The connection of a forwarded request belongs to the proxy, so its user does not identify the sender.
+            if is_local(peer, &head.fields, &[]) && self.user_of(conn, cx) == User::Own {
+                return Ok(Caller::Operator(Operator::OwnUser));
+            }
+            if self.tokens.is_empty() && !self.apps.has_routes() {
+                return Ok(Caller::Operator(Operator::LocalUser));
+            }
+        }
+        if is_open {
+            return Ok(Caller::Viewer);
+        }
+        if login == Login::Anonymous && !has_readers {
+            // Status 401 makes a browser prompt for a token, which only helps if tokens are configured.
+            let status = if port == ClientPort::Admin && !self.tokens.is_empty() { 401 } else { 403 };
+            return Err((status, if is_local_request { OTHER_USER } else { NOT_LOCAL }));
+        }
+        login.refusal_with_advice(&self.tokens, !is_change).map_or(Ok(Caller::Viewer), Err)
+    }
+
+    /// Returns the user of a client. The lookup needs several system calls, so its result is kept for the connection.
+    fn user_of(&mut self, conn: ConnId, cx: &impl Context) -> User {
+        let Some(client) = self.clients.get_mut(conn) else { return User::Other };
+        *client.user.get_or_insert_with(|| cx.user(conn))
+    }
+}
+
+/// Returns the name of the token in an `Authorization` header. A line `NAME:SECRET` of the token file yields two tokens, the line
+/// and the secret. If the secret alone is not a token, the text before the colon is part of the secret, and is not returned.
+fn token_name<'a>(tokens: &'a [Box<str>], authorization: Option<&[u8]>) -> Option<&'a str> {
+    tokens.array_windows().find_map(|forms: &[Box<str>; 2]| {
+        let (name, secret) = forms[0].split_once(':')?;
+        (secret.trim() == &*forms[1] && Tokens::new(forms.to_vec()).allow(authorization)).then_some(name)
+    })
+}
