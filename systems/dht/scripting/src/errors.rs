@@ -12,6 +12,16 @@ use std::fmt;
 /// (the sandbox's and mlua's).
 const FAILED_LEVEL: usize = 3;
 
+/// Longer error texts are truncated, because they are copied several times outside Lua's memory limit.
+const TEXT_BYTES_MAX: usize = 1024 * 1024;
+
+/// mlua stores a traceback with each error of a native function. The tracebacks are outside Lua's memory, so they never prompt Lua to
+/// collect its garbage, and they quote function names of any length. A collection is forced after this many bytes of tracebacks.
+const TRACEBACK_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// The size of a Lua state's tracebacks since its last forced collection.
+struct TracebackBytes(usize);
+
 /// An error that scripts see as the table `{err=text}`.
 #[derive(Debug)]
 pub(crate) struct ErrorReply {
@@ -83,6 +93,9 @@ pub(crate) fn at_caller(lua: &Lua, message: &str) -> Error {
 /// is put in its place. `is_on_stack` means that the caller is a message handler of the sandbox, so the failed function is still on the
 /// stack.
 pub(crate) fn translate(lua: &Lua, (error, is_on_stack): (Value, bool)) -> Result<Value> {
+    if let Value::Error(error) = &error {
+        limit_tracebacks(lua, error)?;
+    }
     let text = match error {
         Value::Error(error) => match root_cause(&error).downcast_ref::<ErrorReply>() {
             Some(reply) => return reply.to_table(lua).map(Value::Table),
@@ -98,6 +111,17 @@ pub(crate) fn translate(lua: &Lua, (error, is_on_stack): (Value, bool)) -> Resul
     lua.create_string([prefix.as_bytes(), message].concat()).map(Value::String)
 }
 
+/// Counts the traceback of a caught error, and frees the earlier errors if necessary.
+fn limit_tracebacks(lua: &Lua, error: &Error) -> Result<()> {
+    let Error::CallbackError { traceback, .. } = error else { return Ok(()) };
+    let total = lua.remove_app_data().map_or(0, |TracebackBytes(bytes)| bytes) + traceback.len();
+    if total > TRACEBACK_BYTES_MAX {
+        return lua.gc_collect();
+    }
+    lua.set_app_data(TracebackBytes(total));
+    Ok(())
+}
+
 /// Records the error that ends the run. The caller is a message handler of the sandbox.
 pub(crate) fn record(lua: &Lua, error: Value) -> Result<()> {
     let text = match translate(lua, (error, true))? {
@@ -106,7 +130,7 @@ pub(crate) fn record(lua: &Lua, error: Value) -> Result<()> {
             None => "ERR unknown error".into(),
         },
         other => match lua.coerce_string(other.clone())? {
-            Some(message) => format!("ERR {}", String::from_utf8_lossy(until_zero(&message.as_bytes()))),
+            Some(message) => format!("ERR {}", text_of(&message.as_bytes())),
             None => format!("ERR {}", other.to_string()?),
         },
     };
@@ -124,9 +148,9 @@ pub(crate) fn message_of(error: &Error) -> String {
     }
 }
 
-/// Converts the value of a table's `err` field into the text of an error reply.
+/// Converts a script's string, such as a table's `err` field, into the text of an error.
 pub(crate) fn text_of(field: &[u8]) -> String {
-    String::from_utf8_lossy(until_zero(field)).into_owned()
+    String::from_utf8_lossy(until_zero(&field[..field.len().min(TEXT_BYTES_MAX)])).into_owned()
 }
 
 /// Truncates a text at its first zero byte, as Redis does wherever it uses a C string.

@@ -15,6 +15,7 @@
 #![allow(unsafe_code)]
 
 use crate::current_run::OUT_OF_MEMORY;
+use crate::errors::text_of;
 use mlua::state::RawLua;
 use mlua::{
     Error, FromLuaMulti, Function, IntoLua, IntoLuaMulti, Lua, MultiValue, RegistryKey, Result, Value, ffi,
@@ -337,7 +338,7 @@ impl<'a> Builder<'_, 'a> {
         // SAFETY: the error has replaced the builder's values. If it is a panic of a native function, mlua resumes the panic.
         Err(match unsafe { self.stack.raw.pop::<Value>() }? {
             _ if status == ffi::LUA_ERRMEM => Error::MemoryError(OUT_OF_MEMORY.into()),
-            Value::String(message) => Error::runtime(message.display()),
+            Value::String(message) => Error::runtime(text_of(&message.as_bytes())),
             Value::Error(error) => *error,
             _ => Error::runtime("execution failure"),
         })

@@ -75,7 +75,7 @@ fn load(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> 
     if last == 1 && !is_repeated {
         check_name_is_free(args.at(last), &programs.libraries)?;
     }
-    let library = programs.interpreter.load_library(args.at(last))?;
+    let library = programs.compile_library(args.at(last))?;
     check_functions_are_free(&library, &programs.libraries, |owner| owner.name == library.name)?;
     keyspace.remove_library(library.name.as_bytes());
     keyspace.add_library(&library);
@@ -205,7 +205,7 @@ fn restore(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) 
     let mut restored = Libraries::default();
     for code in payload.decode_libraries(args.limits.request_max)? {
         check_name_is_free(&code, &restored)?;
-        let library = programs.interpreter.load_library(&code)?;
+        let library = programs.compile_library(&code)?;
         check_functions_are_free(&library, &restored, |_| false)?;
         restored.insert(&library);
     }

@@ -75,7 +75,7 @@ fn load(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> 
     let programs = keyspace.programs();
     let script = match programs.use_script(&scripting::sha(args.at(1)), now_us) {
         Some(script) => script,
-        None => programs.interpreter.load_script(args.at(1))?,
+        None => programs.compile_script(args.at(1))?,
     };
     keyspace.load_script(&script);
     keyspace.share_script(&script.body);

@@ -17,6 +17,7 @@ use crate::config::Limits;
 use crate::execution::script_control::ScriptControl;
 use crate::execution::transaction::{Admission, Retry};
 use crate::keyspace::Keyspace;
+use crate::keyspace::programs::contain_panic;
 use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::{Reply, ReplyFormat};
@@ -139,21 +140,25 @@ impl Environment<'_> {
             ignores_memory_limit: flags.has_shebang,
             retry: None,
         };
-        let result =
-            interpreter.run(program, keys, arguments, &mut host, version, reply_max, reply.bytes_mut());
+        let result = contain_panic(&mut interpreter, |interpreter| {
+            interpreter.run(program, keys, arguments, &mut host, version, reply_max, reply.bytes_mut())
+        });
         let retry = host.retry;
         keyspace.is_in_script = false;
-        if let (Loaded::Function(library, _), Err(Failure::Interrupted { .. })) = (&loaded, &result) {
+        if let (Loaded::Function(library, _), Ok(Err(Failure::Interrupted { .. }))) = (&loaded, &result) {
             // The library's local variables cannot be rolled back, so they start again from their initial values.
             interpreter.forget_library(&library.name);
         }
         keyspace.programs().interpreter = interpreter;
         let result = match result {
-            Ok(()) => Ok(()),
-            Err(Failure::Error(text)) => Err(text.into()),
-            Err(Failure::Interrupted { location }) => {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(Failure::Error(text))) => Err(text.into()),
+            Ok(Err(Failure::Interrupted { location })) => {
                 Err(retry.map_or_else(|| self.abandon(&location, keyspace).into(), Stop::Retry))
             }
+            // On a core, a rollback also undoes the earlier commands of an EXEC. Only a pool thread can roll back the script alone.
+            Err(_) if self.control.is_none() => Err(Stop::Retry(Retry::OnThread)),
+            Err(panic) => Err((panic + roll_back(keyspace)).into()),
         };
         if self.control.is_some() {
             keyspace.commit();
@@ -196,8 +201,7 @@ impl Environment<'_> {
             None if self.scope.is_some() => return Err(Stop::Retry(Retry::NewScript)),
             None => keyspace
                 .programs()
-                .interpreter
-                .load_script(args.at(1))
+                .compile_script(args.at(1))
                 .inspect(|script| keyspace.cache_script(script))?,
         };
         Ok((Loaded::Script(script), key_count))
@@ -208,12 +212,16 @@ impl Environment<'_> {
         let control = self.control.expect("a script on a core is interrupted only for a retry");
         let reason = control.reason_to_end().expect("the script was interrupted");
         control.acknowledge();
-        let kept = if keyspace.roll_back() {
-            ""
-        } else {
-            " Its changes are kept, because it has flushed or swapped a database."
-        };
-        format!("{reason}{kept} {location}")
+        format!("{reason}{} {location}", roll_back(keyspace))
+    }
+}
+
+/// Rolls back a script on a pool thread. If that is impossible, returns a sentence to append to the script's error.
+fn roll_back(keyspace: &mut Keyspace<'_>) -> &'static str {
+    if keyspace.roll_back() {
+        ""
+    } else {
+        " Its changes are kept, because it has flushed or swapped a database."
     }
 }
 

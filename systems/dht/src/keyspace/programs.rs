@@ -26,6 +26,19 @@ pub(super) fn logged_script(body: &[u8]) -> Option<Arc<Script>> {
     )
 }
 
+/// Calls `body`, which compiles or runs Lua code. If it panics, returns an error reply, and drops the Lua states because they may be
+/// damaged. Programs are compiled again at their next use.
+pub(crate) fn contain_panic<R>(
+    interpreter: &mut Interpreter,
+    body: impl FnOnce(&mut Interpreter) -> R,
+) -> Result<R, String> {
+    machine::catch_panic(|| body(interpreter)).map_err(|message| {
+        interpreter.forget_scripts();
+        interpreter.forget_libraries();
+        format!("ERR Script failed because of an internal error: {}.", message.replace(['\r', '\n'], " "))
+    })
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Programs {
     pub(crate) interpreter: Interpreter,
@@ -40,6 +53,16 @@ pub(crate) struct Programs {
 }
 
 impl Programs {
+    /// Compiles a script without storing it. On failure, returns the error reply.
+    pub(crate) fn compile_script(&mut self, body: &[u8]) -> Result<Arc<Script>, String> {
+        contain_panic(&mut self.interpreter, |interpreter| interpreter.load_script(body))?
+    }
+
+    /// Like [`compile_script`](Self::compile_script), for a function library.
+    pub(crate) fn compile_library(&mut self, code: &[u8]) -> Result<Arc<Library>, String> {
+        contain_panic(&mut self.interpreter, |interpreter| interpreter.load_library(code))?
+    }
+
     /// Returns a script, and records `now_us` as the time of its last use.
     pub(crate) fn use_script(&mut self, sha: &Sha, now_us: u64) -> Option<Arc<Script>> {
         self.loaded.get(sha).cloned().or_else(|| {

@@ -1,8 +1,8 @@
 //! Tests that an abandoned attempt to run a script leaves nothing behind. The script is either rolled back and run again because it takes
-//! too long for a core, or fails because it exceeds a limit.
+//! too long for a core, or fails because it exceeds a limit or panics.
 
 use crate::{check, config, racing_setup};
-use dht::{Dht, Limits};
+use dht::{Config, Dht, Limits};
 use sim::Simulation;
 
 fn start(limits: Limits) -> Simulation<Dht> {
@@ -21,6 +21,36 @@ fn a_restarted_function_does_not_see_the_variables_of_its_first_attempt() {
         &mut simulation,
         client,
         &[(&load, "$7\r\nlibrary"), ("FCALL once 1 key", ":1"), ("EXISTS key", ":1")],
+    );
+}
+
+#[test]
+fn a_panic_fails_and_rolls_back_only_its_script() {
+    let warn = |sentence: &str| assert!(!sentence.contains("a script logs"), "broken logger");
+    let config = Config { warn: Some(warn), ..config(Limits::default()) };
+    let mut simulation = Simulation::<Dht>::new(1, racing_setup(1, config));
+    let client = simulation.client();
+    let body = "redis.call('APPEND', 'key', 'lost') pcall(redis.log, redis.LOG_WARNING, 'text')";
+    let script = format!(r#"EVAL "{body}" 1 key"#);
+    let load = format!(
+        r##"FUNCTION LOAD "#!lua name=library\nredis.register_function('fail', function() {body} end)""##
+    );
+    let error = "-ERR Script failed because of an internal error: broken logger.";
+    check(
+        &mut simulation,
+        client,
+        &[
+            ("SET key a", "+OK"),
+            (&script, error),
+            (&load, "$7\r\nlibrary"),
+            ("FCALL fail 1 key", error),
+            ("MULTI", "+OK"),
+            ("APPEND key b", "+QUEUED"),
+            (&script, "+QUEUED"),
+            ("APPEND key c", "+QUEUED"),
+            ("EXEC", &format!("*3\r\n:2\r\n{error}\r\n:3")),
+            (r#"EVAL "return redis.call('GET', KEYS[1])" 1 key"#, "$3\r\nabc"),
+        ],
     );
 }
 

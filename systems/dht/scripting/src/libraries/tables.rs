@@ -1,4 +1,4 @@
-//! Finds out whether a table is an array, for the encoders.
+//! Inspects tables for the encoders.
 //!
 //! The encoders iterate with `Table::pairs` and must not use `Table::for_each`. The latter makes a protected call, and Lua
 //! allows only 200 nested protected calls, which is too few for deeply nested tables.
@@ -11,6 +11,15 @@ pub(super) struct Indexes {
     pub(super) count: usize,
     /// Zero for an empty table.
     pub(super) highest: usize,
+}
+
+/// Returns a table's metatable. `Table::metatable` panics if mlua cannot grow its stack of references, so the memory limit is lifted for
+/// the call. That stack has at most 8,000 slots.
+pub(super) fn metatable(lua: &Lua, table: &Table) -> Result<Option<Table>> {
+    let limit = lua.set_memory_limit(0)?;
+    let metatable = table.metatable();
+    lua.set_memory_limit(limit)?;
+    Ok(metatable)
 }
 
 /// Returns `None` if the table has a key that is not an array index. For most such tables, it reads only the first key.

@@ -77,6 +77,88 @@ fn memory_is_bounded_and_freed_after_a_failure() {
     }
 }
 
+/// Each call runs in a new Lua state, because mlua allocates for its references and errors only until it has enough spare ones.
+#[test]
+fn no_library_function_panics_at_the_memory_limit() {
+    const LIMIT: usize = 1024 * 1024;
+    let values = r#"
+        local object, array, many = {}, {}, {}
+        for level = 1, 100 do
+            object = setmetatable({['key' .. level] = object}, {})
+            array = setmetatable({array}, {__is_cjson_array = true})
+            many[level] = 'text' .. level
+        end
+        local json, packed = ('["\\n",'):rep(100) .. '0x1' .. (']'):rep(100), ('\145'):rep(100) .. '\161x'
+        local format, record = ('s'):rep(100), table.concat(many, '\0') .. '\0'
+        cjson.decode_array_with_array_mt(true)"#;
+    for call in [
+        "cjson.encode(object)",
+        "cjson.encode(array)",
+        "cjson.decode(json)",
+        "cjson.new().encode_invalid_numbers('null')",
+        "cjson.encode_sparse_array(record)",
+        "cmsgpack.pack(object, array, unpack(many))",
+        "cmsgpack.unpack(packed)",
+        "cmsgpack.unpack_limit(record, 100)",
+        "struct.pack(format, unpack(many))",
+        "struct.unpack(format, record)",
+        "struct.size(format)",
+        "bit.tohex(bit.bor(unpack(many)))",
+        "math.random(unpack(many))",
+        "string.rep(12345, 100)",
+        "redis.call('count', unpack(many))",
+        "redis.pcall('select', 99)",
+        "redis.setresp(3) redis.call('debug', 'protocol', 'map')",
+        "redis.acl_check_cmd(unpack(many))",
+        "redis.log(0, 1.5, unpack(many))",
+        "redis.sha1hex(1.5)",
+        "redis.error_reply(record) redis.status_reply(record)",
+        "pcall(pcall, cjson.encode, pcall)",
+        "coroutine.wrap(function() cjson.encode(object) end)()",
+        "loadstring(record)",
+        "error(object)",
+        "local _ = missing",
+    ] {
+        for free in [0, 100, 400, 1500, 6000] {
+            let mut session = Session::default();
+            session.interpreter.set_memory_max(LIMIT);
+            let reply = session.eval(&format!(
+                "{values}
+                local rows = false
+                local function fill(spare) while collectgarbage('count') * 1024 < {LIMIT} - spare do rows = {{rows}} end end
+                collectgarbage()
+                fill(200 + {free})
+                {call}"
+            ));
+            let is_expected = !reply.contains("compiling") && !reply.contains("attempt to");
+            assert!(is_expected, "{call}: {reply}");
+            assert_eq!(session.eval("return cjson.encode({1})"), "$3 [1]", "after {call}");
+        }
+    }
+}
+
+#[test]
+fn long_error_is_truncated() {
+    for body in ["error(text, 0)", "error({err = text})", "return {err = text}"] {
+        let reply = Session::default().eval(&format!("local text = ('x'):rep(3e6) {body}"));
+        assert!((1_000_000..1_100_000).contains(&reply.len()), "{body}: {} bytes", reply.len());
+    }
+}
+
+#[test]
+fn errors_with_long_tracebacks_are_freed() {
+    // The garbage in `weak` disappears only in a collection, and the loop allocates too little Lua memory to cause one.
+    let body = "
+        local name = ('n'):rep(1e5)
+        local fail = loadstring('local ' .. name .. ' = bit.bor ' .. name .. '()')
+        local ballast = ('x'):rep(2e7)
+        collectgarbage()
+        local weak = setmetatable({{}}, {__mode = 'v'})
+        for i = 1, 200 do pcall(fail) end
+        return #weak";
+    assert_eq!(Session::default().eval(body), ":0");
+}
+
 #[test]
 fn error_in_an_error_handler_at_the_memory_limit_is_caught() {
     let mut session = Session::default();

@@ -7,7 +7,7 @@ use super::numbers;
 use super::settings::{ARRAY_MARKER, InvalidNumbers, Settings};
 use crate::call::{error, type_name};
 use crate::libraries::limits::{NESTING_MAX, Output, charge_values};
-use crate::libraries::tables::{Indexes, indexes};
+use crate::libraries::tables::{Indexes, indexes, metatable};
 use mlua::{Error, Lua, LuaString, Result, Table, Value};
 
 pub(super) fn encode(lua: &Lua, settings: Settings, value: &Value) -> Result<LuaString> {
@@ -52,7 +52,7 @@ impl Encoder<'_> {
         if depth > self.settings.encode_depth_max.min(NESTING_MAX) {
             return Err(error(self.lua, format_args!("Cannot serialise, excessive nesting ({depth})")));
         }
-        if let Some(metatable) = table.metatable()
+        if let Some(metatable) = metatable(self.lua, table)?
             && metatable.raw_get(ARRAY_MARKER)?
         {
             return Ok(Some(table.raw_len()));

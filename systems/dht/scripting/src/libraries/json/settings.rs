@@ -2,7 +2,7 @@
 //! whose arguments are not nil, and returns the settings' current values.
 
 use crate::call::{Call, register};
-use crate::errors::until_zero;
+use crate::errors::text_of;
 use crate::libraries::limits::NESTING_MAX;
 use mlua::{IntoLua, IntoLuaMulti, Lua, Result, Table, Value};
 use std::ops::RangeInclusive;
@@ -168,7 +168,7 @@ fn choice<T: Copy>(call: &Call<'_>, values: &[T]) -> Result<Option<T>> {
         Some(Value::Boolean(is_on)) => Ok(Some(values[usize::from(*is_on)])),
         Some(_) => {
             let text = call.bytes(1)?;
-            let text = String::from_utf8_lossy(until_zero(&text));
+            let text = text_of(&text);
             let found = ["off", "on", "null"].into_iter().zip(values).find(|(name, _)| *name == text);
             let (_, value) =
                 found.ok_or_else(|| call.bad_argument(1, format_args!("invalid option '{text}'")))?;
