@@ -6,8 +6,13 @@ With `--full`, it also moves values of hundreds of megabytes under a flood of wr
 import contextlib
 import itertools
 import os
+import shutil
+import signal
+import subprocess
 import sys
+import tempfile
 import threading
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
@@ -145,6 +150,77 @@ def test_a_cancellation_or_a_lack_of_memory_leaves_the_keys_on_the_source() -> N
         shards.await_end(plan)
         shards.await_agreement()
         assert pipeline(target, "STRLEN {t}long") == [4_000_002]
+
+
+def suspend(shards: ShardedCluster, node: int) -> None:
+    shards.processes[node].send_signal(signal.SIGSTOP)
+    os.waitpid(shards.processes[node].pid, os.WUNTRACED)
+
+
+def resume(shards: ShardedCluster, node: int) -> None:
+    shards.processes[node].send_signal(signal.SIGCONT)
+
+
+def copy_suspended(shards: ShardedCluster) -> list[str]:
+    folder = tempfile.mkdtemp(dir=shards.folder)
+    return [str(shutil.copytree(shards.data(node), f"{folder}/{node}")) for node in (SOURCE, TARGET)]
+
+
+def copy_directories(shards: ShardedCluster) -> list[str]:
+    """Copies the directories of both shards as they are at one moment."""
+    for node in (SOURCE, TARGET):
+        suspend(shards, node)
+    copies = copy_suspended(shards)
+    for node in (SOURCE, TARGET):
+        resume(shards, node)
+    return copies
+
+
+def export(*words: str, error: str = "") -> bytes:
+    ended = subprocess.run([sys.argv[1], "export", *words], capture_output=True, check=False)
+    assert ended.returncode == (5 if error else 0) and error.encode() in ended.stderr, (words, ended.stderr)
+    return ended.stdout
+
+
+def test_an_export_of_stopped_shards_is_whole_or_fails() -> None:
+    keys = 500
+    with two_shards("--log-segment", "1mb") as shards, shards.connect(SOURCE) as source:
+        pipeline(source, *(f"SET {key} exported" for key in range(keys)))
+        before = copy_directories(shards)
+        shards.move(SOURCE, "REBALANCE")
+        a, b = copy_directories(shards)
+        assert export(a).count(b"exported") + export(b).count(b"exported") == keys
+        assert export("--rdb", b, a).count(b"exported") == keys
+        export(a, b, a, error="both belong to shard a")
+        export(a, b + "-typo", error="there is no directory")
+        export(before[0], b, error="slots are both in")
+        export(a, before[1], error="lack 8192 slots")
+        assert 0 < export("--allow-partial", a, before[1]).count(b"exported") < keys
+
+        plan = drain(shards, STALLED)
+        until(lambda: shards.sharding("STATUS", node=TARGET)["operation"], "the drain")
+        a, b = copy_directories(shards)
+        export(a, error="slots were moving")
+        assert 0 < export("--allow-partial", a).count(b"exported") < keys
+
+        def catches_a_handover() -> bool:
+            """Lets the shards run in turns, so that the source's turn ends between a release and its activation."""
+            for node in (TARGET, SOURCE):
+                resume(shards, node)
+                shards.ask(node, "PING")
+                time.sleep(0.02)
+                suspend(shards, node)
+            copies = copy_suspended(shards)
+            assert export(*copies).count(b"exported") == keys
+            return sum(export("--allow-partial", copy).count(b"exported") for copy in copies) < keys
+
+        suspend(shards, TARGET)
+        drain(shards, UNLIMITED)
+        suspend(shards, SOURCE)
+        until(catches_a_handover, "a batch that is released but not activated")
+        for node in (SOURCE, TARGET):
+            resume(shards, node)
+        shards.await_end(plan)
 
 
 def test_watches_caches_and_waiters_notice_a_move_but_subscribers_do_not() -> None:

@@ -104,6 +104,11 @@ def the_first_rebalance_needs_confirmation(shards: Shards) -> None:
 def exports_never_miss_moving_slots(shards: Shards) -> None:
     assert b"slots are moving" in shards.run("export", "--rdb", shards.endpoint(B), status=5).stderr
     assert shards.run("export", shards.endpoint(B)).stdout.count(VALUE.encode()) == len(KEYS)
+    command = ["redis-cli", "--cluster", "backup", shards.endpoint(B), shards.folder]
+    assert (
+        b"slots are moving"
+        in subprocess.run(command, capture_output=True, timeout=WAIT_SECONDS_MAX, check=False).stderr
+    )
 
 
 def an_operation_outlives_its_watchers_and_nodes(shards: Shards) -> None:
@@ -263,6 +268,17 @@ def an_absent_shard_catches_up(shards: Shards) -> None:
     shards.await_links()
 
 
+def evictions_need_confirmation(shards: Shards) -> None:
+    client = shards.client(B)
+    client.config_set(
+        "maxmemory-policy", "allkeys-lru", "maxmemory", client.info("memory")["used_memory_dataset"] + 2000
+    )
+    until(lambda: "shard b will evict keys" in shards.manage("drain c --dry-run"), "the warning")
+    refusal = shards.manage("drain c", status=1)
+    assert "the eviction of keys: add --yes" in refusal and "CROSSSLOT" not in refusal
+    client.config_set("maxmemory-policy", "noeviction", "maxmemory", 0)
+
+
 def scripts_need_no_coordinator(shards: Shards) -> None:
     shards.client(B).save()
     shards.kill(MAIN)
@@ -322,6 +338,7 @@ STEPS = [
     backups_cover_all_shards,
     one_shard_can_be_restored,
     an_absent_shard_catches_up,
+    evictions_need_confirmation,
     scripts_need_no_coordinator,
     members_and_the_coordinator_can_be_removed,
     a_new_shard_is_never_open,

@@ -137,6 +137,24 @@ impl ShardMap {
         self.last_shard != ShardId::FIRST
     }
 
+    /// Whether this map replaces `other`. Normally the higher epoch decides.
+    ///
+    /// A recovered coordinator cannot wait for a shard whose creation it has forgotten, and its maps then have high epochs but lack that
+    /// shard. The forgotten map replaces those maps, unless an operation has begun since the recovery.
+    pub(crate) fn supersedes(&self, other: &Self) -> bool {
+        if self.epoch > other.epoch {
+            !self.is_behind(other.last_shard, other.epoch)
+        } else {
+            other.is_behind(self.last_shard, self.epoch)
+        }
+    }
+
+    /// Whether a map with this last shard and this epoch may [supersede](Self::supersedes) this map.
+    pub(crate) fn is_behind(&self, last_shard: ShardId, epoch: u64) -> bool {
+        let newest = self.operation.as_ref().or(self.last_operation.as_ref());
+        self.epoch < epoch || (self.last_shard < last_shard && newest.is_none_or(|newest| newest.id <= epoch))
+    }
+
     /// Whether two slots may belong to different shards.
     pub(crate) fn is_partitioned(&self) -> bool {
         self.current_move().is_some()

@@ -293,6 +293,8 @@ pub enum Query {
     ChangeCluster(ClusterChange),
     /// The number of keys in these slots, for the plan of SHARDING REBALANCE or SHARDING DRAIN.
     CountKeys(SlotRanges),
+    /// Like `CountKeys`, for the memory that counts towards `maxmemory`.
+    CountBytes(SlotRanges),
     Role,
     /// The newest entries of the ACL LOG, at most this many.
     AclLog(u64),

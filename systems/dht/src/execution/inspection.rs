@@ -24,7 +24,7 @@ impl Engine {
         if !self.replicated.as_ref().is_some_and(|state| state.leads_under_lease(now)) {
             return SlotRanges::default();
         }
-        self.absent_slots(&self.ownership.stored).union(&self.ownership.closed).complement()
+        self.unavailable_slots().complement()
     }
 
     pub(crate) fn move_stage(&self) -> Option<MoveStage> {

@@ -8,6 +8,7 @@ use super::Engine;
 use crate::keyspace::Keyspace;
 use crate::message::{DhtContext, MemoryUse, Message};
 use crate::protocol::errors::{Error, Result};
+use crate::shard_map::slot_ranges::SlotRanges;
 use machine::{CoreId, ShardInfo};
 
 /// A core publishes its memory use when the amount has changed by `1 / PUBLISH_STEPS` of the core's equal share of the limit.
@@ -66,6 +67,20 @@ impl Engine {
             Some(store) => store.bytes() as u64 + self.memory.lent_bytes,
             None => self.lent_stats.bytes,
         }
+    }
+
+    /// Estimates how much of this core's memory belongs to `slots`. Memory outside the entries, such as indexes, is divided in proportion
+    /// to the entries. While the store is lent, all slots of the shard are assumed to be equally large.
+    pub(crate) fn count_bytes_in(&self, slots: &SlotRanges) -> u64 {
+        let assigned = self.topology().and_then(|topology| topology.map.shard(topology.own));
+        let weigh = |slots: &SlotRanges| match &self.store {
+            Some(store) => {
+                let tables = store.databases.iter().map(|(_, table)| table).filter(|table| !table.is_empty());
+                tables.flat_map(|table| slots.slots().map(|slot| table.slot_bytes(slot))).sum()
+            }
+            None => assigned.map_or(0, |own| own.slots.intersection(slots).len()),
+        };
+        (self.own_bytes() as f64 * weigh(slots) as f64 / weigh(&SlotRanges::all()).max(1) as f64) as u64
     }
 
     fn own_evictable(&self) -> u64 {

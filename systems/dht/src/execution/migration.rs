@@ -11,6 +11,7 @@ mod backlog;
 pub(super) mod cores;
 mod pace;
 mod protocol;
+mod reconciliation;
 pub(super) mod shipment;
 mod source;
 mod step;
@@ -32,6 +33,7 @@ use crate::timer::Timer;
 use core::time::Duration;
 use machine::CoreId;
 use protocol::Message;
+use reconciliation::reconcile;
 use shipment::{Instruction, MigrationShipment};
 use source::Source;
 use std::collections::{BTreeSet, VecDeque};
@@ -91,34 +93,6 @@ impl Migration {
     }
 }
 
-/// Makes this shard's logged slot ownership agree with the map, except for the slots that are still moving. The ownership and the map
-/// disagree only in a new shard, or after `dht cluster recover` has restored a shard from an incomplete log. Returns false if the step must
-/// be repeated with all stores.
-fn reconcile(step: &mut Step<'_>) -> bool {
-    let map = step.map;
-    let slots_of = |id| map.shard(id).map(|shard| shard.slots.clone()).unwrap_or_default();
-    let order = map.current_move().filter(|order| order.source == step.own || order.target == step.own);
-    let moving = order.map(|order| order.slots.intersection(&slots_of(order.source))).unwrap_or_default();
-    let served = slots_of(step.own)
-        .without(&moving)
-        .union(&moving.without(&step.engine.absent_slots(step.ownership())));
-    let mut new = step.ownership().clone();
-    new.is_logged = true;
-    new.absent = served.complement();
-    // A move ends only after the target has activated all released slots. An import that is left over from an earlier move was therefore
-    // never released, and can be discarded.
-    let move_id = order.map(|order| order.id);
-    new.import.take_if(|import| Some(import.move_id) != move_id || !import.slots.without(&moving).is_empty());
-    new.release.take_if(|_| Some(new.sent.move_id) != move_id);
-    if new.absent != step.ownership().absent && !step.request_all_stores() {
-        return false;
-    }
-    if new != *step.ownership() {
-        step.change(|ownership| *ownership = new);
-    }
-    true
-}
-
 impl Engine {
     pub(crate) fn on_shard_event_for_migration(&mut self, event: &ShardEvent, cx: &mut impl DhtContext) {
         let (shard, message) = match event {
@@ -176,8 +150,9 @@ impl Engine {
         };
         let Some(map) = replica.stored_map().cloned() else { return };
         let Some(own) = replica.own_shard() else { return };
+        let generation = replica.shard_generation();
         let Some(mut migration) = self.migration.take() else { return };
-        let mut step = Step::new(self, stores, &map, own, cx.now());
+        let mut step = Step::new(self, stores, &map, own, generation, cx.now());
         migration.advance(&mut step);
         let Step { outgoing, wants_stores, next_wake, .. } = step;
         migration.outgoing.extend(outgoing);

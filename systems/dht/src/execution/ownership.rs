@@ -22,7 +22,7 @@ pub(crate) const SLOT_HAS_MOVED: Error =
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SlotState {
     Served,
-    /// The slot is about to leave or to arrive, so new requests must wait.
+    /// The slot is about to leave or to arrive, or its owner is in doubt after a recovery. New requests must wait.
     Changing,
     Elsewhere,
 }
@@ -32,7 +32,9 @@ pub(super) struct OwnershipView {
     pub(super) stored: Arc<Ownership>,
     /// The slots that admit no requests, because the leader is about to release them.
     pub(super) closed: SlotRanges,
-    /// The slots that are closed or that this shard does not serve. It is `None` if there are no such slots.
+    /// The slots that admit no requests, because they may have left the shard before its recovery.
+    doubtful: SlotRanges,
+    /// The slots that are closed or doubtful, or that this shard does not serve. It is `None` if there are no such slots.
     unavailable: Option<SlotSet>,
     version: u64,
 }
@@ -48,7 +50,10 @@ impl Engine {
         let contains = |slots: &SlotRanges| slots.contains(slot.number());
         if self.serves(slot) {
             SlotState::Served
-        } else if contains(&self.ownership.closed) || self.arriving_slots().is_some_and(contains) {
+        } else if contains(&self.ownership.closed)
+            || contains(&self.ownership.doubtful)
+            || self.arriving_slots().is_some_and(contains)
+        {
             SlotState::Changing
         } else {
             SlotState::Elsewhere
@@ -57,7 +62,7 @@ impl Engine {
 
     #[inline]
     pub(crate) fn has_changing_slots(&self) -> bool {
-        !self.ownership.closed.is_empty() || self.has_arriving_slots()
+        !self.ownership.closed.is_empty() || !self.ownership.doubtful.is_empty() || self.has_arriving_slots()
     }
 
     /// Whether another shard may have released slots that this shard has not begun to serve yet. The keys of such slots belong to no shard
@@ -105,11 +110,29 @@ impl Engine {
 
     /// Recomputes the states of the slots, and lets waiting clients try again.
     pub(super) fn update_slot_states(&mut self) {
-        let unavailable = self.absent_slots(&self.ownership.stored).union(&self.ownership.closed);
+        self.ownership.doubtful = self.doubtful_slots().unwrap_or_default();
+        let unavailable = self.unavailable_slots();
         self.ownership.unavailable =
             (!unavailable.is_empty()).then(|| SlotSet::from_ranges(unavailable.ranges()));
         self.ownership.version += 1;
         self.replicated.iter_mut().for_each(|state| state.has_changed = true);
+    }
+
+    pub(super) fn unavailable_slots(&self) -> SlotRanges {
+        let OwnershipView { stored, closed, doubtful, .. } = &self.ownership;
+        self.absent_slots(stored).union(closed).union(doubtful)
+    }
+
+    /// If the shard was recovered and its ownership is not verified yet, returns the slots that it has in its log, but that another shard
+    /// may serve according to the map. A write to such a slot could be dropped later.
+    pub(super) fn doubtful_slots(&self) -> Option<SlotRanges> {
+        let topology = self.topology()?;
+        if self.ownership.stored.is_verified(topology.state(topology.own)?.generation) {
+            return None;
+        }
+        let moving = topology.map.current_move().map(|order| order.slots.clone()).unwrap_or_default();
+        let certain = topology.map.shard(topology.own)?.slots.without(&moving);
+        Some(self.absent_slots(&self.ownership.stored).union(&certain).complement())
     }
 
     /// Returns the slots that this shard does not serve. A shard that was added to an existing cluster serves no slots until it has logged

@@ -201,7 +201,7 @@ impl Engine {
             state.topology = Some(topology);
             state.has_changed = true;
         }
-        if !self.ownership.stored.is_logged {
+        if !self.ownership.stored.is_logged || self.doubtful_slots().is_some() {
             self.update_slot_states();
         }
     }

@@ -17,7 +17,8 @@ pub(crate) struct Ownership {
     pub(crate) is_logged: bool,
     /// The slots that the shard does not serve. The shard stores no keys that belong to these slots.
     pub(crate) absent: SlotRanges,
-    /// The number of the latest import. Numbers are never reused.
+    /// No import has had a higher number. Like generations, these numbers are timestamps in microseconds, so the field also shows whether
+    /// the ownership [is verified](Self::is_verified).
     pub(crate) last_import: u64,
     pub(crate) import: Option<Import>,
     pub(crate) release: Option<SlotRelease>,
@@ -60,6 +61,16 @@ impl Ownership {
     #[inline]
     pub(crate) fn serves(&self, slot: Slot) -> bool {
         !self.absent.contains(slot.number())
+    }
+
+    /// Whether the ownership is known to be current in this [generation](crate::shard_map::Shard::generation) of the shard. The ownership
+    /// that `dht cluster recover` finds may still include slots that have left the shard.
+    pub(crate) fn is_verified(&self, generation: u64) -> bool {
+        self.last_import >= generation
+    }
+
+    pub(crate) fn verify(&mut self, generation: u64) {
+        self.last_import = self.last_import.max(generation);
     }
 
     pub(crate) fn sent_in(&self, move_id: u64) -> Sent {

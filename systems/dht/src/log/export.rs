@@ -3,11 +3,13 @@
 //! also be written as an RDB file.
 
 pub(crate) mod rebuild;
+mod shards;
 mod stream_requests;
 
 use crate::keyspace::databases::visit_slot;
 use crate::keyspace::store::Store;
 use crate::log::recovery::Recovery;
+use crate::log::replicated::Placement;
 use crate::rdb::write::file::FileWriter;
 use crate::rdb::write::{encode_libraries, write_entry};
 use crate::values::ValueRef;
@@ -52,13 +54,21 @@ pub struct Restored {
     store: Box<Store>,
     recovery: Recovery,
     last_snapshot: u64,
-    is_added_shard: bool,
+    placement: Option<Placement>,
+    /// The stores of the other shards, after [`Self::join_shards`].
+    other_shards: Vec<Store>,
 }
 
 impl Default for Restored {
     fn default() -> Self {
         let store = Box::new(Store::new(CoreId(0), Slot::all().collect(), Seed::new(0)));
-        Self { store, recovery: Recovery::default(), last_snapshot: 0, is_added_shard: false }
+        Self {
+            store,
+            recovery: Recovery::default(),
+            last_snapshot: 0,
+            placement: None,
+            other_shards: Vec::new(),
+        }
     }
 }
 
@@ -71,13 +81,12 @@ impl Restored {
     /// Whether the directory has the keys of all slots, and not only those of one shard among several.
     #[must_use]
     pub fn has_all_slots(&self) -> bool {
-        let ownership = &self.store.ownership;
-        if ownership.is_logged { ownership.absent.is_empty() } else { !self.is_added_shard }
+        self.served_slots().complement().is_empty()
     }
 
     /// Finishes the recovery. Returns the number of records and snapshot parts that could not be parsed.
     pub fn end(&mut self) -> u64 {
-        self.is_added_shard = self.recovery.is_added_shard();
+        self.placement = self.recovery.last_placement(&mut self.store);
         let summary = core::mem::take(&mut self.recovery).finish(&mut self.store);
         self.last_snapshot = summary.last_snapshot;
         summary.unreadable
@@ -92,7 +101,7 @@ impl Restored {
     /// The number of keys, including expired ones.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.store.databases.len()
+        self.stores().map(|store| store.databases.len()).sum()
     }
 
     /// Whether there are no keys.
@@ -133,7 +142,7 @@ impl Restored {
     ) -> Result<u64, E> {
         let mut file = FileWriter::default();
         let libraries = encode_libraries(&self.store.programs.libraries);
-        write(&file.begin(self.store.has_field_expiries(), &libraries, now))?;
+        write(&file.begin(self.stores().any(Store::has_field_expiries), &libraries, now))?;
         let mut keys = Ok(0);
         let mut bytes = Vec::new();
         self.each_entry(|database, entry| {
@@ -149,9 +158,15 @@ impl Restored {
         keys.and_then(|count| write(&file.end()).map(|()| count))
     }
 
+    fn stores(&self) -> impl Iterator<Item = &Store> {
+        [&*self.store].into_iter().chain(&self.other_shards)
+    }
+
     fn each_entry(&self, mut visit: impl FnMut(u8, &Entry<'_>) -> bool) {
         let mut goes_on = true;
-        for (database, table) in self.store.databases.iter() {
+        let mut tables: Vec<_> = self.stores().flat_map(|store| store.databases.iter()).collect();
+        tables.sort_by_key(|(database, _)| *database);
+        for (database, table) in tables {
             for slot in Slot::all() {
                 visit_slot(table, slot, |entry| goes_on = goes_on && visit(database, &entry));
                 if !goes_on {

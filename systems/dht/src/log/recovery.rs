@@ -5,8 +5,7 @@ use crate::keyspace::apply::apply;
 use crate::keyspace::store::Store;
 use crate::log::legacy;
 use crate::log::record::{self, Record, RecordReader};
-use crate::log::replicated::{Committed, EntryReader, Membership, Stored};
-use crate::shard_map::ShardId;
+use crate::log::replicated::{Committed, EntryReader, Membership, Placement, Stored};
 use machine::{Recovered, WallTime};
 
 #[derive(Debug, Default)]
@@ -112,7 +111,7 @@ impl Recovery {
         if let Some(earlier) = earlier {
             let time = WallTime::from_micros(membership.checkpoint.time_us);
             let placement = placement.get_or_insert_with(|| earlier.clone().next_generation(time));
-            if earlier.map.epoch > placement.map.epoch {
+            if earlier.map.supersedes(&placement.map) {
                 placement.map = earlier.map;
             }
         }
@@ -144,10 +143,10 @@ impl Recovery {
         self.replicated.take()
     }
 
-    /// Whether the data directory belongs to a shard that was added to an existing cluster. Such a shard begins without slots.
-    pub(super) fn is_added_shard(&self) -> bool {
-        let placement = self.replicated.as_ref().and_then(|stored| stored.entries.placement.as_ref());
-        placement.is_some_and(|placement| placement.shard != ShardId::FIRST)
+    /// Applies all entries, as [`finish`](Self::finish) does, and returns the node's shard and its last shard map.
+    pub(super) fn last_placement(&mut self, store: &mut Box<Store>) -> Option<Placement> {
+        self.apply_all_entries(store);
+        self.replicated.as_ref()?.entries.placement.clone()
     }
 
     /// Ends the recovery. If the log has a Raft group that the caller has not [taken](Self::take_replicated), all entries of the group are

@@ -8,16 +8,17 @@ mod coordinator;
 mod founding;
 mod maps;
 mod mesh;
+mod planning;
 pub(crate) mod protocol;
 mod requests;
 mod states;
 
 use super::Replica;
+use crate::commands::server_command::Query;
 use crate::config::replication::Replication;
 use crate::log::replicated::Placement;
 use crate::message::DhtContext;
 use crate::protocol::archive;
-use crate::shard_map::slot_ranges::SlotRanges;
 use crate::shard_map::topology::Topology;
 use crate::shard_map::{ShardId, ShardMap};
 use coordinator::Coordination;
@@ -53,10 +54,10 @@ pub(crate) enum ShardEvent {
     },
     /// Either this node has just become the leader, or it is the leader and its Raft group has committed a newer shard map.
     MapStored,
-    /// The service must ask the cores to count their keys in these slots, and pass the total to [`Replica::report_key_count`].
-    CountKeys {
+    /// The service must send this query to all cores, and pass the total to [`Replica::report_count`].
+    Count {
         number: u64,
-        slots: SlotRanges,
+        query: Query,
     },
 }
 
@@ -137,6 +138,10 @@ impl Shards {
 impl Replica {
     pub(crate) fn own_shard(&self) -> Option<ShardId> {
         self.shards.own
+    }
+
+    pub(crate) fn shard_generation(&self) -> u64 {
+        self.shards.generation
     }
 
     #[inline]
@@ -290,9 +295,12 @@ impl Replica {
         match message {
             LeaderMessage::Progress(progress) => self.on_move_progress(progress),
             LeaderMessage::CountKeys { number, slots } => {
-                self.shards.events.push_back(ShardEvent::CountKeys { number, slots })
+                self.shards.events.push_back(ShardEvent::Count { number, query: Query::CountKeys(slots) })
             }
-            LeaderMessage::KeyCount { number, keys } => self.shards.requests.on_key_count(number, keys),
+            LeaderMessage::CountBytes { number, slots } => {
+                self.shards.events.push_back(ShardEvent::Count { number, query: Query::CountBytes(slots) })
+            }
+            LeaderMessage::Count { number, count } => self.shards.requests.on_count(number, count),
         }
         self.wake_shards();
     }

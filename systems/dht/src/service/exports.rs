@@ -66,6 +66,11 @@ impl Dht {
         {
             return Err("ERR this node has only one shard of the cluster: run `dht export --rdb` as a user with @admin".into());
         }
+        // `dht export` announces `accepts_one_shard`, and checks for moves on all shards itself.
+        let is_moving = self.engine.topology().is_some_and(|topology| topology.map.current_move().is_some());
+        if is_moving && !options.accepts_one_shard && !options.omits_keys {
+            return Err("ERR slots are moving between shards, so the files of all shards might lack keys: try again afterwards".into());
+        }
         if session.is_pipelining() {
             return Err("ERR SYNC and PSYNC are invalid with pending output".into());
         }

@@ -12,7 +12,6 @@ use crate::message::{DhtContext, Message, QueryResult};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::{Reply, ReplyTo};
 use crate::shard_map::request::ShardRequest;
-use crate::shard_map::slot_ranges::SlotRanges;
 use crate::stats::core_stats::CoreStats;
 use crate::stats::info::{self, ServerInfo, SnapshotInfo};
 use crate::stats::key_survey::KeyReport;
@@ -40,7 +39,8 @@ pub(super) struct PendingQuery {
 enum Asker {
     Client(ReplyTo),
     StatusPage(RequestId),
-    /// The shard that coordinates the moving of slots, which needs a key count for its plan. The number identifies its request.
+    /// The shard that coordinates the moving of slots, which needs a count of keys or bytes for its plan. The number identifies its
+    /// request.
     Coordinator(u64),
 }
 
@@ -133,7 +133,9 @@ impl Results {
                     replication::write_role(view.as_deref(), &mut reply.resp());
                 }
             }
-            Query::KeySurvey | Query::CountKeys(_) => unreachable!("no client sends this query"),
+            Query::KeySurvey | Query::CountKeys(_) | Query::CountBytes(_) => {
+                unreachable!("no client sends this query")
+            }
         }
         Ok(())
     }
@@ -203,8 +205,8 @@ impl Dht {
         self.query_for(Asker::StatusPage(request), query, cx);
     }
 
-    pub(super) fn count_keys_for_plan(&mut self, number: u64, slots: SlotRanges, cx: &mut impl DhtContext) {
-        self.query_for(Asker::Coordinator(number), Query::CountKeys(slots), cx);
+    pub(super) fn count_for_plan(&mut self, number: u64, query: Query, cx: &mut impl DhtContext) {
+        self.query_for(Asker::Coordinator(number), query, cx);
     }
 
     /// Passes a request to the replica on core 0. The replica answers with JSON, as it does for REPLICATION STATUS.
@@ -263,7 +265,7 @@ impl Dht {
                 .engine
                 .replica
                 .iter_mut()
-                .for_each(|replica| replica.report_key_count(number, results.count, cx)),
+                .for_each(|replica| replica.report_count(number, results.count, cx)),
             Asker::StatusPage(request) if results.query == Query::ClusterStatus => {
                 // A node without replication has no status, and responds with `null`.
                 let json: serde_json::Value = serde_json::from_str(&results.text).unwrap_or_default();
@@ -303,6 +305,7 @@ impl Dht {
             }
             Query::Latency(_) => return QueryResult::Latency(stats.latency.series.clone()),
             Query::CountKeys(slots) => return QueryResult::Count(self.engine.count_keys_in(slots)),
+            Query::CountBytes(slots) => return QueryResult::Count(self.engine.count_bytes_in(slots)),
             Query::KeySurvey => return QueryResult::KeySurvey(self.engine.survey_keys(cx)),
             Query::ClusterStatus => {
                 return QueryResult::Text(

@@ -28,7 +28,7 @@ impl Dht {
                 }
                 self.on_topology(topology, cx);
             }
-            ShardEvent::CountKeys { number, slots } => self.count_keys_for_plan(number, slots, cx),
+            ShardEvent::Count { number, query } => self.count_for_plan(number, query, cx),
             ShardEvent::MapStored
             | ShardEvent::Up(_)
             | ShardEvent::Down(_)

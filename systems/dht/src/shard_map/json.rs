@@ -28,10 +28,12 @@ impl Plan {
         json!({
             "id": self.id,
             "running": self.was_running,
-            "needs_confirmation": self.needs_confirmation,
+            "needs_confirmation": !self.consequences().is_empty(),
+            "splits": self.splits,
+            "evicts": !self.evictions.is_empty(),
             "rate": self.rate,
             "moves": self.moves.iter().map(|order| move_json(order, map)).collect::<Value>(),
-            "warnings": self.warnings,
+            "warnings": ([&self.warnings[..], &self.evictions[..]].concat()),
         })
     }
 }

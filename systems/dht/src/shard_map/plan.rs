@@ -16,10 +16,21 @@ pub(crate) struct Plan {
     pub(crate) id: Option<u64>,
     /// The operation had begun before this request.
     pub(crate) was_running: bool,
-    pub(crate) needs_confirmation: bool,
+    /// One shard has owned all slots so far, so commands on several slots will begin to fail.
+    pub(crate) splits: bool,
+    /// A warning for each shard that is expected to evict keys to make room.
+    pub(crate) evictions: Vec<String>,
     pub(crate) rate: u64,
     pub(crate) moves: Vec<Move>,
     pub(crate) warnings: Vec<String>,
+}
+
+impl Plan {
+    /// Returns the consequences that the operator must confirm.
+    pub(crate) fn consequences(&self) -> Vec<&str> {
+        let split = self.splits.then_some("commands on keys of different slots will fail with CROSSSLOT");
+        split.into_iter().chain(self.evictions.iter().map(String::as_str)).collect()
+    }
 }
 
 impl ShardMap {

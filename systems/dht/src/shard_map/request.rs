@@ -16,7 +16,7 @@ pub struct Start {
     pub goal: Goal,
     /// The limit in bytes per second, or 0 for no limit.
     pub rate: Option<u64>,
-    /// The operator accepts that commands on keys of different slots will fail.
+    /// The operator accepts that commands on keys of different slots will fail, and that keys are evicted.
     pub is_confirmed: bool,
     pub is_dry_run: bool,
 }

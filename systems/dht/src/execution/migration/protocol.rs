@@ -36,6 +36,9 @@ pub(super) enum ToTarget {
     Abandoned {
         import: u64,
     },
+    /// The source still owns these slots. The target must drop them, because it has only an old copy that `dht cluster recover` has
+    /// revived.
+    Revoke(SlotRanges),
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug)]
@@ -86,7 +89,8 @@ pub(super) enum Refusal {
     NoMemory,
     NoDisk,
     InvalidData,
-    /// The target already serves these slots. The source must have released them earlier, and lost that record in `dht cluster recover`.
+    /// The target already serves these slots. One of the two shards must have released them earlier, and lost that record in
+    /// `dht cluster recover`.
     AlreadyServed(SlotRanges),
 }
 

@@ -2,6 +2,10 @@
 //! reports its progress to the coordinator shard. The target shard receives each batch as a numbered *import*. The source then *closes* the
 //! slots to new requests and *releases* them, that is, logs that it no longer serves them. Finally, the target *activates* the slots and
 //! starts serving them.
+//!
+//! After `dht cluster recover`, either shard may have forgotten a release, so that both have the same slot. If one of them has ever been
+//! recovered, the source therefore begins with a *comparison*: it offers all its remaining slots, and cancels the offer once the target
+//! accepts it. The target refuses as long as it serves any of these slots, and the shard with the outdated copy then drops that copy.
 
 use super::pace::Pace;
 use super::protocol::{Offer, Refusal, ToSource, ToTarget};
@@ -42,12 +46,26 @@ pub(super) struct Source {
     /// The move for which `has_ended` has been reported.
     ended: Option<u64>,
     reported: Option<MoveProgress>,
+    /// The last comparison that the target has accepted.
+    compared: Option<Comparison>,
+}
+
+/// The subject of a comparison. Its result holds until the move ends or the target is recovered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Comparison {
+    move_id: u64,
+    target: ShardId,
+    target_generation: u64,
 }
 
 #[derive(Debug, Default)]
 enum State {
     #[default]
     Idle,
+    Comparing {
+        attempt: u64,
+        comparison: Comparison,
+    },
     Transferring(Box<Transfer>),
     /// The target has reported that it already serves these slots, so the source must give them up without a transfer.
     Yielding(SlotRanges),
@@ -64,13 +82,22 @@ impl Source {
         match &self.state {
             State::Transferring(transfer) => Some(transfer.attempt),
             State::Committing { attempt, .. } => *attempt,
-            State::Idle | State::Yielding(_) => None,
+            State::Idle | State::Comparing { .. } | State::Yielding(_) => None,
         }
     }
 
     fn transfer_if(&mut self, is_meant: impl FnOnce(&Transfer) -> bool) -> Option<&mut Transfer> {
         let State::Transferring(transfer) = &mut self.state else { return None };
         is_meant(transfer).then_some(transfer)
+    }
+
+    /// Returns the number and the target of the running transfer or comparison.
+    fn offer(&self) -> Option<(u64, ShardId)> {
+        match &self.state {
+            State::Comparing { attempt, comparison } => Some((*attempt, comparison.target)),
+            State::Transferring(transfer) => Some((transfer.attempt, transfer.target)),
+            State::Idle | State::Yielding(_) | State::Committing { .. } => None,
+        }
     }
 
     pub(super) fn on_effects(&mut self, effects: &[u8]) {
@@ -87,7 +114,7 @@ impl Source {
 
     pub(super) fn on_link_lost(&mut self, shard: ShardId, step: &mut Step<'_>) {
         self.has_sent_release = false;
-        if self.transfer_if(|transfer| transfer.target == shard).is_some() {
+        if self.offer().is_some_and(|(_, target)| target == shard) {
             log_interruption(shard, "the link to its leader was lost", step);
             self.abort(None, step);
         }
@@ -102,15 +129,18 @@ impl Source {
             .map(|release| release.import);
         match message {
             ToSource::Progress { attempt, import, received, is_prepared } => {
-                if let Some(transfer) = self.transfer_if(|transfer| transfer.attempt == attempt) {
-                    transfer.on_progress(import, received, is_prepared);
+                if self.offer() == Some((attempt, from)) {
                     self.obstacle = None;
                     self.retry_delay = Duration::ZERO;
+                    match &mut self.state {
+                        State::Transferring(transfer) => transfer.on_progress(import, received, is_prepared),
+                        _ => self.end_comparison(step),
+                    }
                 }
             }
             ToSource::Refused { attempt, reason } => {
-                if self.transfer_if(|transfer| transfer.attempt == attempt).is_some() {
-                    self.on_refusal(reason, step);
+                if self.offer() == Some((attempt, from)) {
+                    self.on_refusal(from, reason, step);
                 }
             }
             ToSource::Inquire { import } if released == Some(import) => self.has_sent_release = false,
@@ -133,7 +163,16 @@ impl Source {
         }
     }
 
-    fn on_refusal(&mut self, reason: Refusal, step: &mut Step<'_>) {
+    /// Ends a comparison that the target has accepted.
+    fn end_comparison(&mut self, step: &mut Step<'_>) {
+        let State::Comparing { comparison, .. } = self.state else { unreachable!("a comparison is running") };
+        self.compared = Some(comparison);
+        self.abort(None, step);
+        let generation = step.generation;
+        step.change(|ownership| ownership.verify(generation));
+    }
+
+    fn on_refusal(&mut self, target: ShardId, reason: Refusal, step: &mut Step<'_>) {
         let obstacle = match reason {
             Refusal::NotReady | Refusal::AlreadyServed(_) => None,
             Refusal::NoMemory => {
@@ -145,20 +184,24 @@ impl Source {
             Refusal::InvalidData => Some("the target cannot read the data of the source: upgrade its nodes"),
         };
         self.abort(obstacle, step);
-        if let Refusal::AlreadyServed(slots) = reason {
+        let Refusal::AlreadyServed(slots) = reason else { return };
+        // Generations are timestamps. The target has the outdated copy only if it was recovered later than this shard.
+        if step.ownership().is_verified(step.generation) && step.generation < step.generation_of(target) {
+            step.send_as_current_leader(target, ToTarget::Revoke(slots.without(&step.ownership().absent)));
+        } else {
             self.state = State::Yielding(slots);
         }
     }
 
-    /// Ends the transfer without a release.
+    /// Ends the comparison, or ends the transfer without a release.
     fn abort(&mut self, obstacle: Option<&'static str>, step: &mut Step<'_>) {
-        let State::Transferring(transfer) = take(&mut self.state) else {
-            unreachable!("only a transfer is aborted")
-        };
-        step.engine.instruct_all(&Instruction::End { attempt: transfer.attempt });
-        step.send(transfer.target, ToTarget::Cancel { attempt: transfer.attempt });
+        let (attempt, target) = self.offer().expect("only a transfer or a comparison is aborted");
+        if let State::Transferring(_) = take(&mut self.state) {
+            step.engine.instruct_all(&Instruction::End { attempt });
+        }
+        step.send(target, ToTarget::Cancel { attempt });
         if let Some(reason) = obstacle.filter(|_| obstacle != self.obstacle) {
-            log_interruption(transfer.target, reason, step);
+            log_interruption(target, reason, step);
         }
         self.obstacle = obstacle.or(self.obstacle);
         let delay_min = if obstacle.is_some() { RETRY_DELAY_MAX } else { RETRY_DELAY_MIN };
@@ -179,7 +222,10 @@ impl Source {
             State::Transferring(_) if self.obstacle.is_none() && self.has_reported_obstacle() => {
                 self.report(order, false, step)
             }
-            State::Transferring(_) | State::Yielding(_) | State::Committing { .. } => {}
+            State::Comparing { .. }
+            | State::Transferring(_)
+            | State::Yielding(_)
+            | State::Committing { .. } => {}
         }
     }
 
@@ -213,7 +259,7 @@ impl Source {
                 }
                 self.state = State::Idle;
             }
-            State::Idle | State::Yielding(_) | State::Committing { .. } => {}
+            State::Idle | State::Comparing { .. } | State::Yielding(_) | State::Committing { .. } => {}
         }
     }
 
@@ -227,7 +273,8 @@ impl Source {
             return;
         }
         let remaining = order.slots.without(&step.ownership().absent);
-        let has_ended = is_cancelled || remaining.is_empty();
+        let comparison = self.due_comparison(order, is_cancelled, step);
+        let has_ended = remaining.is_empty() || (is_cancelled && comparison.is_none());
         if has_ended {
             self.ended = Some(order.id);
             self.obstacle = None;
@@ -235,16 +282,44 @@ impl Source {
             self.obstacle = Some("the disks of the source are full: free some space");
         } else if !step.has_link(order.target) {
             self.obstacle = Some("the source shard cannot reach the target shard's leader");
+        } else if comparison.is_none() && !step.is_generation_in_map() {
+            // The recovery may have lost a cancellation, after which this shard has already reported the end of the move.
+            self.obstacle = Some("the source shard was recovered, and waits for the coordinator");
         } else if step.has_reached(self.retry_at) {
-            self.begin_transfer(order, &remaining, step);
+            match comparison {
+                Some(comparison) => self.begin_comparison(comparison, remaining, step),
+                None => self.begin_transfer(order, &remaining, step),
+            }
         }
         self.report(order, has_ended, step);
     }
 
-    fn begin_transfer(&mut self, order: &Move, remaining: &SlotRanges, step: &mut Step<'_>) {
-        let attempt = step.engine.journal.term << u32::BITS | u64::from(self.attempts);
-        let Some(stores) = step.all_stores() else { return };
+    /// Returns the comparison that must succeed before the move continues or ends. The last report of a move makes the target drop all
+    /// other slots of the move, so a source that may have forgotten a release must compare even after a cancellation.
+    fn due_comparison(&self, order: &Move, is_cancelled: bool, step: &Step<'_>) -> Option<Comparison> {
+        let target_generation = step.generation_of(order.target);
+        let comparison = Comparison { move_id: order.id, target: order.target, target_generation };
+        let is_needed = step.generation > 0 || (target_generation > 0 && !is_cancelled);
+        (is_needed && self.compared != Some(comparison)).then_some(comparison)
+    }
+
+    fn begin_comparison(&mut self, comparison: Comparison, slots: SlotRanges, step: &mut Step<'_>) {
+        let attempt = self.next_attempt(step);
+        step.send(
+            comparison.target,
+            ToTarget::Offer(Offer { attempt, move_id: comparison.move_id, slots, memory: 0 }),
+        );
+        self.state = State::Comparing { attempt, comparison };
+    }
+
+    fn next_attempt(&mut self, step: &Step<'_>) -> u64 {
         self.attempts = self.attempts.wrapping_add(1);
+        step.engine.journal.term << u32::BITS | u64::from(self.attempts)
+    }
+
+    fn begin_transfer(&mut self, order: &Move, remaining: &SlotRanges, step: &mut Step<'_>) {
+        let attempt = self.next_attempt(step);
+        let Some(stores) = step.all_stores() else { return };
         let (slots, memory) =
             select_batch(remaining, stores, self.pace.bytes_in(BATCH_PERIOD, BATCH_BYTES_MAX));
         stores.iter_mut().for_each(|store| store.begin_outgoing(attempt, &slots));

@@ -26,6 +26,8 @@ pub(super) struct Step<'a> {
     /// The newest map that this shard has committed.
     pub(super) map: &'a ShardMap,
     pub(super) own: ShardId,
+    /// The [generation](crate::shard_map::Shard::generation) of this shard. It is 0 unless the shard has ever been recovered.
+    pub(super) generation: u64,
     pub(super) now: Instant,
     pub(super) logged_bytes: usize,
     pub(super) outgoing: Vec<Outgoing>,
@@ -39,6 +41,7 @@ impl<'a> Step<'a> {
         stores: Option<&'a mut [Box<Store>]>,
         map: &'a ShardMap,
         own: ShardId,
+        generation: u64,
         now: Instant,
     ) -> Self {
         if let Some([first, others @ ..]) = stores.as_deref() {
@@ -55,6 +58,7 @@ impl<'a> Step<'a> {
             stores,
             map,
             own,
+            generation,
             now,
             logged_bytes: 0,
             outgoing: Vec::new(),
@@ -116,6 +120,16 @@ impl<'a> Step<'a> {
                 .for_each(|store| apply_on_follower(&effects, store).expect("the effects are valid")),
             None => self.engine.instruct_all(&Instruction::Apply(effects.into())),
         }
+    }
+
+    /// Whether the coordinator has recorded this shard's last recovery. If so, `map` is newer than every map that the recovery has lost.
+    pub(super) fn is_generation_in_map(&self) -> bool {
+        self.map.shard(self.own).is_some_and(|own| own.generation >= self.generation)
+    }
+
+    /// Returns the generation that another shard has last reported.
+    pub(super) fn generation_of(&self, shard: ShardId) -> u64 {
+        self.engine.topology().and_then(|topology| topology.state(shard)).map_or(0, |state| state.generation)
     }
 
     pub(super) fn is_disk_full(&self) -> bool {

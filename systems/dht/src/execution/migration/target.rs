@@ -11,6 +11,7 @@ use super::step::Step;
 use crate::keyspace::effect::Effect;
 use crate::keyspace::ownership::{Import, SlotRelease};
 use crate::shard_map::ShardId;
+use crate::shard_map::slot_ranges::SlotRanges;
 use core::mem::take;
 use core::time::Duration;
 use machine::Instant;
@@ -23,6 +24,8 @@ const FLUSH_DELAY: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub(super) struct Target {
     state: State,
+    /// The slots of a `Revoke`, until they are dropped.
+    revoked: Option<SlotRanges>,
 }
 
 #[derive(Debug, Default)]
@@ -80,6 +83,11 @@ impl Target {
             (ToTarget::Abandoned { import }, _) if current == Some(import) => {
                 step.change(|ownership| ownership.import = None)
             }
+            (ToTarget::Revoke(slots), _) => {
+                let order =
+                    step.map.current_move().filter(|order| (order.source, order.target) == (from, step.own));
+                self.revoked = order.map(|order| order.slots.intersection(&slots));
+            }
             (
                 ToTarget::Part { .. }
                 | ToTarget::Prepare { .. }
@@ -101,9 +109,11 @@ impl Target {
         }
         // Using the current time as a lower bound keeps import numbers unique even if `dht cluster recover` has lost the latest value of
         // `last_import`.
+        let generation = step.generation;
         let number = (step.ownership().last_import + 1).max(step.engine.now.micros());
         step.change(|ownership| {
             ownership.last_import = number;
+            ownership.verify(generation);
             ownership.import = Some(Import {
                 number,
                 move_id: offer.move_id,
@@ -141,12 +151,23 @@ impl Target {
     }
 
     pub(super) fn advance(&mut self, step: &mut Step<'_>) {
+        if let Some(revoked) =
+            self.revoked.take().filter(|slots| !slots.without(&step.ownership().absent).is_empty())
+        {
+            if !step.request_all_stores() {
+                self.revoked = Some(revoked);
+                return;
+            }
+            step.change(|ownership| ownership.absent = ownership.absent.union(&revoked));
+        }
         let Some(Import { number: import, source, .. }) = step.ownership().import else {
             self.state = State::Undecided;
             return;
         };
         match &mut self.state {
-            State::Undecided if step.has_link(source) => {
+            // The source also answers `Abandoned` if the activation was confirmed, and then lost in a recovery. A recovered shard therefore
+            // first waits for a current map, which may show that the import's slots are its own.
+            State::Undecided if step.has_link(source) && step.is_generation_in_map() => {
                 self.state = State::Inquired;
                 step.send_after_commit(source, ToSource::Inquire { import });
             }
@@ -218,7 +239,11 @@ fn check_offer(source: ShardId, offer: &Offer, step: &Step<'_>) -> Result<(), Re
         return Err(Refusal::NotReady);
     }
     let served = offer.slots.without(&step.ownership().absent);
-    if served.is_empty() { check_memory(offer.memory, step) } else { Err(Refusal::AlreadyServed(served)) }
+    if !served.is_empty() {
+        return Err(Refusal::AlreadyServed(served));
+    }
+    // A full target must still answer a comparison, which is an offer without data.
+    if offer.memory == 0 { Ok(()) } else { check_memory(offer.memory, step) }
 }
 
 fn check_memory(memory: u64, step: &Step<'_>) -> Result<(), Refusal> {

@@ -9,7 +9,7 @@ use super::protocol::{Application, Hello, LeaderMessage, NodeMessage};
 use crate::message::DhtContext;
 use crate::replication::Replica;
 use crate::shard_map::operation::MoveProgress;
-use crate::shard_map::{ShardId, ShardMap, Usage};
+use crate::shard_map::{Shard, ShardId, ShardMap, Usage};
 use core::cmp::Reverse;
 use machine::ConnId;
 use std::borrow::Cow;
@@ -122,11 +122,8 @@ impl Replica {
         let Some(old) = self.changeable_map().filter(|_| !self.shards.requests.is_planning()) else { return };
         let mut map = Cow::Borrowed(&*old);
         if self.is_recovering(&old) {
-            if !self.has_collected_maps(&old) {
-                return;
-            }
-            map.to_mut().epoch += RECOVERY_EPOCHS;
-            self.record_members(&mut map);
+            let Ok(recovered) = self.end_recovery(&old) else { return };
+            map = Cow::Owned(recovered);
         }
         let is_due = self.shards.ticks >= self.shards.coordination.next_update;
         let progress = self.shards.coordination.progress.take_if(|progress| is_due || progress.has_ended);
@@ -144,16 +141,25 @@ impl Replica {
         }
     }
 
-    /// Whether a recovered coordinator, which may have lost its last maps, has caught up with the other shards. Slots move only after their
-    /// source shard has stored the map that orders the move, so every map that has moved slots survives on such a shard. The coordinator
-    /// therefore waits for every shard that owns slots, and adopts the newest of their maps.
-    fn has_collected_maps(&self, map: &ShardMap) -> bool {
-        self.link_with_newer_map().is_none()
-            && map.shards.iter().all(|shard| {
-                self.reaches(shard.id)
-                    || (shard.slots.is_empty()
-                        && self.ticks_without_leader(shard.id) >= self.abandoned_ticks())
-            })
+    /// Returns the map with which a recovered coordinator continues, or an error reply if the coordinator must still wait.
+    ///
+    /// The coordinator may have lost its last maps. Slots move only after their source and their target have stored the map that orders the
+    /// move, so the coordinator waits for every shard and adopts the newest of their maps. That includes the shards that have no slots in
+    /// `map`, because they may have received slots in a lost map.
+    pub(super) fn end_recovery(&self, map: &ShardMap) -> Result<ShardMap, String> {
+        if let Some(Shard { name, .. }) = map.shards.iter().find(|shard| !self.reaches(shard.id)) {
+            return Err(format!(
+                "TRYAGAIN the coordinator was recovered, and must first reach shard {name}: start or recover that shard"
+            ));
+        }
+        if self.link_with_newer_map().is_some() {
+            return Err(
+                "TRYAGAIN the coordinator was recovered, and is fetching a newer shard map".to_owned()
+            );
+        }
+        let mut map = Cow::Owned(ShardMap { epoch: map.epoch + RECOVERY_EPOCHS, ..map.clone() });
+        self.record_members(&mut map);
+        Ok(map.into_owned())
     }
 
     pub(super) fn abandoned_ticks(&self) -> u64 {

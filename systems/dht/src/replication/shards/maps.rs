@@ -13,7 +13,7 @@ use crate::replication::Replica;
 use crate::replication::joining::TO_JOIN_AGAIN;
 use crate::replication::protocol::Status;
 use crate::shard_map::topology::ShardState;
-use crate::shard_map::{DEFAULT_NAME, ShardId, ShardMap, Usage};
+use crate::shard_map::{DEFAULT_NAME, Shard, ShardId, ShardMap, Usage};
 use machine::ConnId;
 use std::sync::Arc;
 
@@ -130,7 +130,7 @@ impl Replica {
     /// replaced, the node stops or joins again.
     fn adopt_map(&mut self, map: Arc<ShardMap>, cx: &mut impl DhtContext) {
         let old = self.shards.map.as_ref();
-        if old.is_some_and(|old| old.epoch >= map.epoch) {
+        if old.is_some_and(|old| !map.supersedes(old)) {
             return;
         }
         let Some(own) = old.zip(self.shards.own).and_then(|(old, own)| old.shard(own)) else {
@@ -138,12 +138,25 @@ impl Replica {
             return;
         };
         let name = &own.name;
-        match map.shard(own.id) {
+        // A recovered coordinator that has forgotten this shard may have given its number to a new shard. The first shard is never
+        // forgotten.
+        let is_same = |shard: &&Shard| {
+            own.id == ShardId::FIRST || shard.generation != own.generation || shard.group == own.group
+        };
+        let is_forgotten = map.last_shard < own.id || map.shard(own.id).is_some();
+        match map.shard(own.id).filter(is_same) {
             None if own.usage == Usage::New && map.named(name).is_some() && self.can_join_again() => {
                 self.join_again(cx)
             }
             None => {
-                let why = format!("shard {name} has been removed from its cluster; {TO_JOIN_AGAIN}");
+                let why = if is_forgotten && own.usage != Usage::New {
+                    format!(
+                        "the coordinator has forgotten shard {name} in a recovery, and the cluster has changed since: \
+                         keep this directory, and save its keys with `dht export --allow-partial`"
+                    )
+                } else {
+                    format!("shard {name} has been removed from its cluster; {TO_JOIN_AGAIN}")
+                };
                 self.shards.removal.get_or_insert((self.shards.ticks + REMOVAL_TICKS, why));
                 self.shards.awaits_map_until = u64::MAX;
             }
@@ -176,8 +189,12 @@ impl Replica {
 
     pub(super) fn link_with_newer_map(&self) -> Option<ConnId> {
         let links = self.shards.mesh.links.iter().filter(|(_, link)| self.accepts_maps_from(link));
-        let (epoch, conn) = links.filter_map(|(conn, link)| Some((link.version?.epoch, *conn))).max()?;
-        self.shards.map.as_ref().is_none_or(|map| map.epoch < epoch).then_some(conn)
+        let versions =
+            links.filter_map(|(conn, link)| Some((link.version?.last_shard, link.version?.epoch, *conn)));
+        let newer = versions.filter(|(last_shard, epoch, _)| {
+            self.shards.map.as_ref().is_none_or(|map| map.is_behind(*last_shard, *epoch))
+        });
+        newer.max().map(|(.., conn)| conn)
     }
 
     pub(super) fn send_map(&mut self, conns: &[ConnId], cx: &mut impl DhtContext) {

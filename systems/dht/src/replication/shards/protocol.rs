@@ -54,8 +54,20 @@ pub(super) enum NodeMessage {
 #[derive(Archive, Serialize, Deserialize, Debug)]
 pub(super) enum LeaderMessage {
     Progress(MoveProgress),
-    CountKeys { number: u64, slots: SlotRanges },
-    KeyCount { number: u64, keys: u64 },
+    CountKeys {
+        number: u64,
+        slots: SlotRanges,
+    },
+    /// The answer to `CountKeys` or `CountBytes`.
+    Count {
+        number: u64,
+        count: u64,
+    },
+    /// Asks for the memory that these slots use. It is sent only to a leader that [reports a memory limit](Identity::memory_max).
+    CountBytes {
+        number: u64,
+        slots: SlotRanges,
+    },
 }
 
 /// The first message on a link.
@@ -93,8 +105,24 @@ pub(super) struct Identity {
     pub(super) name: String,
     pub(super) is_leader: bool,
     pub(super) state: Arc<ShardState>,
-    /// The names and values of the options that should be the same in all shards.
+    /// The names and values of the options that matter when slots move.
     pub(super) options: Vec<(String, String)>,
+}
+
+impl Identity {
+    fn option(&self, name: &str) -> Option<&str> {
+        self.options.iter().find(|(other, _)| other == name).map(|(_, value)| value.as_str())
+    }
+
+    /// Returns the node's `maxmemory`, where 0 means no limit. Returns `None` if the node runs a version that does not report it.
+    pub(super) fn memory_max(&self) -> Option<u64> {
+        self.option("maxmemory")?.parse().ok()
+    }
+
+    /// Whether the node evicts keys when it receives too much data.
+    pub(super) fn may_evict(&self) -> bool {
+        self.memory_max() != Some(0) && self.option("maxmemory-policy") != Some("noeviction")
+    }
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,15 +1,16 @@
 //! Serves the operator's requests to change the shard map. Only one shard, the coordinator, may change the map, and its leader handles the
 //! requests one at a time. A request that changes the map is answered once the new map is committed.
 
-use super::protocol::{Identity, LeaderMessage};
+use super::planning::Draft;
+use super::protocol::LeaderMessage;
 use crate::message::{DhtContext, Message, QueryResult};
 use crate::replication::Replica;
-use crate::shard_map::plan::{DEFAULT_RATE, Plan};
+use crate::shard_map::ShardMap;
+use crate::shard_map::plan::Plan;
 use crate::shard_map::request::{Goal, ShardRequest, Start};
-use crate::shard_map::{ShardId, ShardMap};
 use machine::CoreId;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 /// The maximum number of waiting requests. Further requests get TRYAGAIN.
 const REQUESTS_MAX: usize = 64;
@@ -22,7 +23,7 @@ pub(super) struct Requests {
     queue: VecDeque<Request>,
     /// The stage of the first request.
     stage: Stage,
-    /// The sequence number of the last `CountKeys` message that was sent.
+    /// The sequence number of the last `CountKeys` or `CountBytes` message.
     last_count: u64,
 }
 
@@ -38,9 +39,8 @@ struct Request {
 enum Stage {
     #[default]
     Waiting,
-    /// The source shard of each planned move is counting the keys that would move. `missing` maps the number of each unanswered `CountKeys`
-    /// message to the index of its move in the plan.
-    Counting { plan: Plan, missing: BTreeMap<u64, usize> },
+    /// The shards are counting the keys and bytes that would move.
+    Counting(Draft),
     /// The reply is sent once the map's version number has reached `epoch`.
     Committing { epoch: u64, reply: Value },
 }
@@ -49,17 +49,21 @@ enum Stage {
 type Step = Result<Stage, String>;
 
 impl Requests {
-    /// Whether a plan that was made from the current map is still waiting for key counts. The map must not change during that time.
+    /// Whether a plan that was made from the current map is still waiting for counts. The map must not change during that time.
     pub(super) fn is_planning(&self) -> bool {
-        matches!(self.stage, Stage::Counting { .. })
+        matches!(self.stage, Stage::Counting(_))
     }
 
-    pub(super) fn on_key_count(&mut self, number: u64, keys: u64) {
-        if let Stage::Counting { plan, missing } = &mut self.stage
-            && let Some(index) = missing.remove(&number)
-        {
-            plan.moves[index].keys = keys;
+    pub(super) fn on_count(&mut self, number: u64, count: u64) {
+        if let Stage::Counting(draft) = &mut self.stage {
+            draft.on_count(number, count);
         }
+    }
+
+    /// Returns a new number for a `CountKeys` or `CountBytes` message.
+    pub(super) fn next_count(&mut self) -> u64 {
+        self.last_count += 1;
+        self.last_count
     }
 
     fn finish(&mut self, result: QueryResult, cx: &mut impl DhtContext) {
@@ -91,10 +95,10 @@ impl Replica {
         cx.send_to_core(core, Message::QueryDone { id, result: QueryResult::Error(error.to_owned()) });
     }
 
-    /// Answers a [`CountKeys`](super::ShardEvent::CountKeys).
-    pub(crate) fn report_key_count(&mut self, number: u64, keys: u64, cx: &mut impl DhtContext) {
+    /// Answers a [`Count`](super::ShardEvent::Count).
+    pub(crate) fn report_count(&mut self, number: u64, count: u64, cx: &mut impl DhtContext) {
         if let Some(map) = &self.shards.map {
-            self.send_to_leader(map.coordinator, LeaderMessage::KeyCount { number, keys }, cx);
+            self.send_to_leader(map.coordinator, LeaderMessage::Count { number, count }, cx);
         }
     }
 
@@ -122,12 +126,10 @@ impl Replica {
                     continue;
                 }
                 (Stage::Waiting, Some(map), _) => self.begin_request(&body, &map, cx),
-                (Stage::Counting { plan, missing }, Some(map), ShardRequest::Start(start))
-                    if missing.is_empty() =>
-                {
-                    self.carry_out(plan, start, &map, cx)
+                (Stage::Counting(draft), Some(map), ShardRequest::Start(start)) if draft.is_complete() => {
+                    self.carry_out(draft.finish(), start, &map, cx)
                 }
-                (Stage::Waiting | Stage::Counting { .. }, ..) if is_late => {
+                (Stage::Waiting | Stage::Counting(_), ..) if is_late => {
                     Err("TRYAGAIN a shard has not answered the coordinator in time".to_owned())
                 }
                 (stage, ..) => {
@@ -143,20 +145,24 @@ impl Replica {
     }
 
     fn begin_request(&mut self, request: &ShardRequest, old: &ShardMap, cx: &mut impl DhtContext) -> Step {
-        if self.is_recovering(old) {
-            return Err(
-                "TRYAGAIN the coordinator was recovered, and must first reach all shards that own slots"
-                    .to_owned(),
-            );
+        // The operator may remove a lost shard without slots, for which a recovered coordinator would otherwise wait forever.
+        if self.is_recovering(old) && !matches!(request, ShardRequest::Remove(_)) {
+            self.end_recovery(old)?;
+            return Err("TRYAGAIN the coordinator is completing its recovery".to_owned());
         }
         let mut map = old.clone();
         let reply = match request {
-            ShardRequest::Start(start) if old.operation.is_none() => return self.plan(start, old, cx),
+            ShardRequest::Start(start) if old.operation.is_none() => {
+                return self.plan(start, old, cx).map(Stage::Counting);
+            }
             ShardRequest::Start(start) => attach(start, &mut map)?.json(old),
             ShardRequest::Cancel => json!({ "id": map.cancel_operation() }),
             ShardRequest::Remove(name) => {
                 map.remove(name).map_err(|why| format!("ERR {why}"))?;
-                json!({ "epoch": old.epoch + 1 })
+                if self.is_recovering(old) {
+                    map = self.end_recovery(&map)?;
+                }
+                json!({ "epoch": map.epoch + 1 })
             }
         };
         self.commit(old, map, reply, cx)
@@ -170,50 +176,12 @@ impl Replica {
         Ok(Stage::Committing { epoch: old.epoch + u64::from(has_changed), reply })
     }
 
-    fn plan(&mut self, start: &Start, map: &ShardMap, cx: &mut impl DhtContext) -> Step {
-        let moves = map.moves_for(&start.goal).map_err(|why| format!("ERR {why}"))?;
-        let mut warnings = BTreeSet::new();
-        for order in &moves {
-            warnings.extend(check_move(
-                &self.leader_identity(order.source, map)?,
-                &self.leader_identity(order.target, map)?,
-            )?);
-        }
-        let mut missing = BTreeMap::new();
-        for (index, order) in moves.iter().enumerate() {
-            self.shards.requests.last_count += 1;
-            let number = self.shards.requests.last_count;
-            missing.insert(number, index);
-            self.send_to_leader(
-                order.source,
-                LeaderMessage::CountKeys { number, slots: order.slots.clone() },
-                cx,
-            );
-        }
-        let plan = Plan {
-            needs_confirmation: !moves.is_empty() && !map.is_partitioned(),
-            rate: start.rate.unwrap_or(DEFAULT_RATE),
-            warnings: warnings.into_iter().collect(),
-            moves,
-            ..Plan::default()
-        };
-        Ok(Stage::Counting { plan, missing })
-    }
-
-    fn leader_identity(&self, shard: ShardId, map: &ShardMap) -> Result<Identity, String> {
-        let mesh = &self.shards.mesh;
-        let identity = match mesh.leaders.get(&shard) {
-            Some(conn) => mesh.links[conn].identity(map).cloned(),
-            None => self.identity().filter(|own| own.shard == shard),
-        };
-        identity.ok_or_else(|| format!("TRYAGAIN shard {} has no reachable leader", map.name_of(shard)))
-    }
-
     fn carry_out(&mut self, mut plan: Plan, start: &Start, old: &ShardMap, cx: &impl DhtContext) -> Step {
         let mut map = old.clone();
         if !start.is_dry_run && (!plan.moves.is_empty() || start.goal.drained().is_some()) {
-            if plan.needs_confirmation && !start.is_confirmed {
-                return Err("ERR commands on keys of different slots will fail with CROSSSLOT: add CONFIRM to accept this".to_owned());
+            let consequences = plan.consequences();
+            if !consequences.is_empty() && !start.is_confirmed {
+                return Err(format!("ERR {}: add CONFIRM to accept this", consequences.join("; ")));
             }
             plan.id = Some(map.begin_operation(start.goal.clone(), plan.rate, plan.moves.clone()));
         }
@@ -249,31 +217,4 @@ fn attach(start: &Start, map: &mut ShardMap) -> Result<Plan, String> {
         moves: operation.moves.clone(),
         ..Plan::default()
     })
-}
-
-/// Checks a move of slots, given the identities of the leaders of its source and target shards. Returns the warnings for the operator, or
-/// an error if the two shards have different numbers of databases, because the target might then be unable to serve some keys.
-fn check_move(source: &Identity, target: &Identity) -> Result<Vec<String>, String> {
-    let mut warnings = Vec::new();
-    if target.state.tolerated_failures() == 0 {
-        warnings.push(format!(
-            "shard {} cannot survive the failure of a node: it needs three reachable voters",
-            target.name
-        ));
-    }
-    for (option, ours) in &source.options {
-        if let Some((_, theirs)) =
-            target.options.iter().find(|(other, theirs)| other == option && theirs != ours)
-        {
-            let difference = format!(
-                "{option} is {theirs:?} in shard {}, but {ours:?} in shard {}",
-                target.name, source.name
-            );
-            if option == "databases" {
-                return Err(format!("ERR {difference}: give all nodes the same value"));
-            }
-            warnings.push(difference);
-        }
-    }
-    Ok(warnings)
 }

@@ -19,8 +19,15 @@ use std::sync::Arc;
 /// to dial the shard's members. After that, the shard counts as disconnected.
 const GRACE_TICKS: u64 = 8;
 /// The options that affect which keys a shard accepts, or how it treats them.
-const SHARED_OPTIONS: [&str; 6] =
-    ["databases", "max-value", "maxmemory-policy", "job-queues", "notify-keyspace-events", "authentication"];
+const SHARED_OPTIONS: [&str; 7] = [
+    "databases",
+    "max-value",
+    "maxmemory",
+    "maxmemory-policy",
+    "job-queues",
+    "notify-keyspace-events",
+    "authentication",
+];
 
 #[derive(Debug, Default)]
 pub(super) struct States {

@@ -2,11 +2,14 @@
 //!
 //! For lists, each seed checks that the history is strictly serializable. For all other types, it compares the replies and the final values
 //! with those of the reference model in `crate::model`. It also checks that no two nodes accept writes to the same slot at once, and that
-//! every rebalance and drain ends. CONTRIBUTING.md has the command that runs many more seeds.
+//! every rebalance and drain ends. The module `recovery` adds the loss of a whole shard. CONTRIBUTING.md has the commands
+//! that run many more seeds.
 
 mod campaign;
+mod ledger;
 mod model_client;
 mod operator;
+mod recovery;
 mod traffic;
 
 use super::cluster::{Cluster, Coverage, for_clusters_of};
@@ -42,15 +45,15 @@ fn grow_and_shrink(cluster: &mut Cluster<'_>) {
     campaign.finish();
 }
 
-fn run(seeds: u64, faults: Faults) -> Coverage {
-    let coverage = for_clusters_of(SHARDS * SHARD_SIZE, seeds, faults, grow_and_shrink);
+fn run(seeds: u64, faults: Faults, test: fn(&mut Cluster<'_>)) -> Coverage {
+    let coverage = for_clusters_of(SHARDS * SHARD_SIZE, seeds, faults, test);
     coverage.totals.iter().for_each(|(name, count)| println!("{count:>10} {name}"));
     coverage
 }
 
 #[test]
 fn growing_and_shrinking_loses_nothing_under_faults() {
-    run(10, delays()).assert_all(&[
+    run(10, delays(), grow_and_shrink).assert_all(&[
         "faults by kind: Kill",
         "faults by kind: PowerCut",
         "faults by kind: Isolate",
@@ -73,5 +76,18 @@ fn growing_and_shrinking_loses_nothing_under_faults() {
 
 #[test]
 fn growing_and_shrinking_loses_nothing_when_connections_are_reset() {
-    run(2, Faults { reset: 1, refuse: 100, lose_dial: 50, ..delays() }).assert_all(&["fault: reset"]);
+    run(2, Faults { reset: 1, refuse: 100, lose_dial: 50, ..delays() }, grow_and_shrink)
+        .assert_all(&["fault: reset"]);
+}
+
+#[test]
+fn recovery_and_cancellation_keep_the_writes_of_healthy_shards() {
+    run(12, delays(), recovery::recover_and_cancel).assert_all(&[
+        "recoveries by victim: source",
+        "recoveries by victim: target",
+        "cancellations: before the recovery",
+        "cancellations: after the recovery",
+        "surviving writes: acknowledged by a healthy shard",
+        "surviving writes: acknowledged by the recovered shard",
+    ]);
 }

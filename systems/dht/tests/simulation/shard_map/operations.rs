@@ -1,6 +1,7 @@
 //! Tests the `SHARDING` subcommands that plan slot moves, rebalance slots, drain a shard of its slots, and remove a shard.
 
 use super::operator::{A, B, C, KEYS, MS, for_operators, items};
+use crate::resp::Reply;
 use serde_json::json;
 
 #[test]
@@ -30,6 +31,30 @@ fn a_plan_counts_keys_and_warns_and_mistakes_change_nothing() {
         }
         assert!(operator.sharding(B[0], "CANCEL")["id"].is_null());
         assert_eq!(operator.slots(A[0]), [16384, 0]);
+    });
+}
+
+#[test]
+fn an_operation_that_would_evict_keys_needs_confirmation() {
+    for_operators(1, |operator| {
+        operator.form_with_keys(&[A[0], B[0]]);
+        // Each shard has about 15 kB of keys.
+        for (limit, policy, evicts) in [
+            ("0", "allkeys-lru", false),
+            ("1mb", "allkeys-lru", false),
+            ("29000", "noeviction", false),
+            ("29000", "allkeys-lru", true),
+        ] {
+            let setting = format!("CONFIG SET maxmemory {limit} maxmemory-policy {policy}");
+            assert_eq!(operator.ask(B[0], &setting), Reply::ok());
+            operator.run_for(500 * MS);
+            let plan = operator.sharding(A[0], "DRAIN a DRYRUN");
+            assert!(plan["evicts"] == evicts && plan["needs_confirmation"] == evicts, "{setting}: {plan}");
+        }
+        operator.expect_error(A[0], "SHARDING DRAIN a", "shard b will evict keys");
+        assert_eq!(operator.slots(A[0]), [8192, 8192]);
+        operator.operate(A[0], "DRAIN a");
+        operator.run_until("keys are evicted", |operator| operator.count_keys(B[0]) < KEYS);
     });
 }
 

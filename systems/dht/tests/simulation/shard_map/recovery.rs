@@ -1,7 +1,7 @@
 //! Tests `REPLICATION RECOVER` on shards that have permanently lost a majority of their nodes.
 
 use super::operator::{A, B, C, KEYS, MS, Operator, for_operators};
-use crate::resp::Reply;
+use crate::resp::{Bytes, Reply};
 use machine::NodeId;
 
 #[track_caller]
@@ -12,6 +12,66 @@ fn recover(operator: &mut Operator<'_>, host: NodeId) {
     assert_eq!(operator.ask_once(host, "REPLICATION RECOVER").unwrap_or(Reply::ok()), Reply::ok());
     operator.run_until("the node has a new group", |operator| operator.view(host).cluster != old);
     operator.settle();
+}
+
+/// Tries to overwrite every key, and returns the keys whose writes were acknowledged.
+fn overwrite(operator: &mut Operator<'_>, host: NodeId, value: &str) -> Vec<usize> {
+    (0..KEYS)
+        .filter(|key| operator.ask_once(host, &format!("SET {key} {value}")) == Some(Reply::ok()))
+        .collect()
+}
+
+#[track_caller]
+fn assert_values(operator: &mut Operator<'_>, host: NodeId, keys: &[usize], value: &str) {
+    assert!(!keys.is_empty(), "no write was acknowledged");
+    for key in keys {
+        assert_eq!(operator.ask(host, &format!("GET {key}")), Reply::Bulk(Bytes::new(value)), "key {key}");
+    }
+}
+
+#[test]
+fn a_cancellation_waits_for_the_target_if_the_source_was_recovered() {
+    for_operators(1, |operator| {
+        operator.form_with_keys(&[&[C[0]], &A[..]].concat());
+        operator.start(B[0], Some(C[0]));
+        operator.settle();
+        operator.sim.kill(A[2]);
+        operator.settle();
+        let plan = operator.sharding(C[0], "DRAIN a RATE 5000");
+        operator.run_for(100 * MS);
+        operator.sim.kill(C[0]);
+        operator.run_for(1500 * MS);
+        A[..2].iter().for_each(|host| operator.sim.kill(*host));
+        let moved = overwrite(operator, B[0], "new");
+        operator.sim.kill(B[0]);
+        [C[0], A[2]].into_iter().for_each(|host| operator.restart(host));
+        recover(operator, A[2]);
+        operator.sharding(C[0], "CANCEL");
+        let accepted = overwrite(operator, A[2], "doomed");
+        assert!(moved.iter().all(|key| !accepted.contains(key)), "the source serves slots that have left it");
+        operator.restart(B[0]);
+        operator.await_end(&plan);
+        assert_values(operator, C[0], &moved, "new");
+        assert_eq!(operator.count_keys(C[0]), KEYS);
+    });
+}
+
+#[test]
+fn a_recovered_target_does_not_replace_the_keys_of_the_source_with_its_old_copies() {
+    for_operators(1, |operator| {
+        operator.form_with_keys(&[&[A[0]], &B[..]].concat());
+        operator.sim.kill(B[2]);
+        operator.settle();
+        operator.operate(A[0], "DRAIN b");
+        let plan = operator.sharding(A[0], "REBALANCE INCLUDE b RATE 1 CONFIRM");
+        B[..2].iter().for_each(|host| operator.sim.kill(*host));
+        let kept = overwrite(operator, A[0], "new");
+        operator.restart(B[2]);
+        recover(operator, B[2]);
+        operator.sharding(A[0], "REBALANCE INCLUDE b RATE 0");
+        operator.await_end(&plan);
+        assert_values(operator, B[2], &kept, "new");
+    });
 }
 
 #[test]
@@ -54,6 +114,44 @@ fn a_recovered_coordinator_continues_from_the_maps_that_it_has_missed() {
         assert_eq!(operator.slots(A[2]), slots);
         operator.operate(C[0], "DRAIN b");
         assert_eq!(operator.count_keys(A[2]), KEYS);
+    });
+}
+
+#[test]
+fn a_recovered_coordinator_keeps_the_slots_of_a_shard_that_it_knows_as_empty_or_not_at_all() {
+    for is_known in [true, false] {
+        for_operators(1, |operator| {
+            operator.form(&[&A[..], &B[..usize::from(is_known)]].concat());
+            operator.run_for(1000 * MS);
+            operator.sim.kill(A[2]);
+            operator.start(B[0], Some(A[0]));
+            operator.settle();
+            operator.write_keys(A[0]);
+            let moved = operator.operate(A[0], "REBALANCE")["moves"][0]["keys"].clone();
+            [A[0], A[1], B[0]].into_iter().for_each(|host| operator.sim.kill(host));
+            operator.restart(A[2]);
+            recover(operator, A[2]);
+            operator.run_for(10_000 * MS);
+            operator.restart(B[0]);
+            operator.settle();
+            operator.run_for(1000 * MS);
+            assert_eq!(operator.slots(A[2]), [8192, 8192]);
+            operator.operate(A[2], "DRAIN b");
+            assert_eq!(operator.count_keys(A[2]), moved);
+        });
+    }
+}
+
+#[test]
+fn a_recovered_coordinator_stops_waiting_for_an_empty_shard_that_is_removed() {
+    for_operators(1, |operator| {
+        operator.form(&[&A[..], &[B[0]]].concat());
+        operator.run_for(1000 * MS);
+        [A[0], A[1], B[0]].into_iter().for_each(|host| operator.sim.kill(host));
+        recover(operator, A[2]);
+        assert_eq!(operator.ask_once(A[2], "SHARDING CANCEL"), None);
+        operator.sharding(A[2], "REMOVE b");
+        assert!(operator.sharding(A[2], "CANCEL")["id"].is_null());
     });
 }
 

@@ -25,8 +25,8 @@ pub(super) struct MoveOptions {
     /// Show the plan, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask for confirmation before dividing the keys among shards for the first time. Once the keys are divided, a command whose
-    /// keys are in different slots fails with CROSSSLOT
+    /// Do not ask for confirmation if a receiving shard would evict keys, or before dividing the keys among shards for the first time. Once
+    /// the keys are divided, a command whose keys are in different slots fails with CROSSSLOT
     #[arg(long, short)]
     yes: bool,
     /// Bytes to move per second, such as 50mb, or 0 for no limit. Also changes the rate of a running operation [default: 16mb]
@@ -43,12 +43,20 @@ struct Plan {
     id: Option<u64>,
     running: bool,
     needs_confirmation: bool,
+    /// Older servers omit this field and `evicts`. They need a confirmation only to divide the keys.
+    splits: Option<bool>,
+    #[serde(default)]
+    evicts: bool,
     rate: u64,
     moves: Vec<Move>,
     warnings: Vec<String>,
 }
 
 impl Plan {
+    fn splits(&self) -> bool {
+        self.splits.unwrap_or(self.needs_confirmation)
+    }
+
     fn show(&self) {
         if self.running {
             print("This operation is already running.");
@@ -69,7 +77,7 @@ impl Plan {
         self.warnings
             .iter()
             .for_each(|warning| print(&format!("Warning: {}.", warning.trim_end_matches('.'))));
-        if self.needs_confirmation {
+        if self.splits() {
             print(SPLIT_WARNING);
         }
     }
@@ -97,7 +105,7 @@ pub(super) fn move_slots(
         return Ok(());
     }
     if plan.needs_confirmation && !options.yes {
-        confirm()?;
+        confirm(&plan)?;
     }
     words.extend((plan.needs_confirmation || options.yes).then_some("CONFIRM"));
     let Some(id) = request::<Plan>(nodes, &words)?.id else { return Ok(()) };
@@ -147,14 +155,16 @@ pub(super) fn remove_shard(nodes: &mut Nodes<'_>, name: &str) -> Result<(), Exit
     Ok(())
 }
 
-fn confirm() -> Result<(), ExitError> {
+fn confirm(plan: &Plan) -> Result<(), ExitError> {
+    let consequences =
+        [plan.splits().then_some("CROSSSLOT errors"), plan.evicts.then_some("the eviction of keys")];
+    let consequences = consequences.into_iter().flatten().collect::<Vec<_>>().join(" and ");
     if !stdin().is_terminal() {
-        return Err(failed(
-            "nothing has changed, because there is no terminal on which to confirm CROSSSLOT: add --yes"
-                .to_owned(),
-        ));
+        return Err(failed(format!(
+            "nothing has changed, because there is no terminal on which to confirm {consequences}: add --yes"
+        )));
     }
-    eprint!("Divide the keys, and accept CROSSSLOT errors? [y/N] ");
+    eprint!("Move the slots, and accept {consequences}? [y/N] ");
     let answer = stdin().lines().next().and_then(Result::ok).unwrap_or_default();
     match &*answer.trim().to_lowercase() {
         "y" | "yes" => Ok(()),

@@ -27,9 +27,12 @@ use std::path::{Path, PathBuf};
 #[derive(Args, Clone, Debug)]
 pub struct Options {
     /// The data directory of a stopped server, or the address of a running server (HOST, HOST:PORT, `rediss://HOST:PORT`
-    /// or a socket path). The server may also be Redis or Valkey
-    #[arg(value_name = "DIR|HOST")]
-    from: String,
+    /// or a socket path). The server may also be Redis or Valkey. For a stopped cluster, pass one directory of each shard
+    #[arg(value_name = "DIR|HOST", required = true)]
+    from: Vec<String>,
+    /// Export the directories of shards even if slots are missing or were moving
+    #[arg(long)]
+    allow_partial: bool,
     /// Write an RDB file, which Redis loads at start-up. From a running server it is a point-in-time snapshot of each shard
     #[arg(long)]
     rdb: bool,
@@ -48,15 +51,12 @@ pub struct Options {
 /// # Errors
 /// Status 5 if the source cannot be read, the output cannot be written, or keys were left out.
 pub fn run(options: &Options) -> Result<(), ExitError> {
-    let path = Path::new(&options.from);
-    let is_socket = path.metadata().is_ok_and(|metadata| metadata.file_type().is_socket());
-    let origin = if path.is_dir() {
-        Origin::Directory(Box::new(recover(path, options.id)?))
-    } else if options.from.contains('/') && !options.from.contains("://") && !is_socket {
-        return Err(ExitError::unreadable(format!("there is no directory {}", options.from)));
-    } else {
-        let access = Access::new(&[&options.from], options.auth_file.as_deref(), &options.dial)?;
-        Origin::Server(Box::new(server::connect(&options.from, &access)?), access)
+    let origin = match &options.from[..] {
+        [address] if is_address(address) => {
+            let access = Access::new(&[address], options.auth_file.as_deref(), &options.dial)?;
+            Origin::Server(Box::new(server::connect(address, &access)?), access)
+        }
+        _ => Origin::Directory(Box::new(read_directories(options)?)),
     };
     let writer = BufWriter::with_capacity(1 << 20, io::stdout().lock());
     if options.rdb { write_rdb(origin, writer) } else { write_commands(origin, Output::new(writer)) }
@@ -106,7 +106,43 @@ fn write_commands(origin: Origin<'_>, mut output: Output<impl Write>) -> Result<
     Ok(())
 }
 
+fn is_address(from: &str) -> bool {
+    let path = Path::new(from);
+    let is_socket = path.metadata().is_ok_and(|metadata| metadata.file_type().is_socket());
+    !path.is_dir() && (is_socket || !from.contains('/') || from.contains("://"))
+}
+
+/// Reads one directory, or one directory of each shard.
+fn read_directories(options: &Options) -> Result<Restored, ExitError> {
+    let [path] = &options.from[..] else {
+        let read = |path: &String| Ok((path.clone(), recover(Path::new(path), options.id)?));
+        let directories = options.from.iter().map(read).collect::<Result<_, ExitError>>()?;
+        let joined =
+            Restored::join_shards(directories, options.allow_partial).map_err(ExitError::unreadable)?;
+        if !joined.has_all_slots() {
+            eprintln!("the directories lack some slots, so the export has only a part of the cluster's keys");
+        }
+        return Ok(joined);
+    };
+    let restored = recover(Path::new(path), options.id)?;
+    if restored.has_moving_slots() && !options.allow_partial {
+        return Err(ExitError::unreadable(format!(
+            "slots were moving to or from the shard in {path}, so its export could lack keys: \
+             pass one directory of each shard in the same command, or add --allow-partial"
+        )));
+    }
+    if !restored.has_all_slots() {
+        eprintln!(
+            "{path} holds only one shard of a cluster; pass one directory of each shard to get all keys"
+        );
+    }
+    Ok(restored)
+}
+
 fn recover(path: &Path, id: u16) -> Result<Restored, ExitError> {
+    if !path.is_dir() {
+        return Err(ExitError::unreadable(format!("there is no directory {}", path.display())));
+    }
     let mut restored = Restored::default();
     let mut take = |_, kept: machine::Recovered<'_>| restored.take(kept);
     let looked = reactor::inspect_logs(path, NodeId(id), "dht", dht::LOG_VERSION, &mut take)?;
@@ -120,12 +156,6 @@ fn recover(path: &Path, id: u16) -> Result<Restored, ExitError> {
         return Err(ExitError::unreadable(format!(
             "{unread} records have a format that this version does not recognize"
         )));
-    }
-    if !restored.has_all_slots() {
-        eprintln!(
-            "{} holds only one shard of a cluster; export a running node to get the keys of all shards",
-            path.display()
-        );
     }
     Ok(restored)
 }

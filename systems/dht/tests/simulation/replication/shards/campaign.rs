@@ -43,7 +43,7 @@ fn running_hosts(sim: &Simulation<DhtWithSettings>) -> impl Iterator<Item = Node
 }
 
 /// Returns the most advanced stage of a move that any leader is in, and that leader.
-fn current_stage(sim: &Simulation<DhtWithSettings>) -> Option<(MoveStage, NodeId)> {
+pub(super) fn current_stage(sim: &Simulation<DhtWithSettings>) -> Option<(MoveStage, NodeId)> {
     running_hosts(sim).filter_map(|host| Some((sim.shard(host, CoreId(0)).move_stage()?, host))).max()
 }
 

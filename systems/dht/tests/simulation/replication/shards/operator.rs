@@ -60,11 +60,10 @@ pub(super) trait Operator<'a> {
         }
     }
 
-    /// Sends a SHARDING subcommand to a random member.
-    fn sharding(&mut self, words: &str) -> Result<Value, String> {
-        let request = Request::command(&format!("SHARDING {words}"));
+    /// Sends a request. Returns a null if the connection is closed, and `None` if no reply arrives in time.
+    fn ask_once(&mut self, host: NodeId, request: &str) -> Option<Reply> {
+        let request = Request::command(request);
         let cluster = self.cluster();
-        let host = cluster.pick(&cluster.members());
         let mut connection = Connection::to(cluster.sim, host);
         connection.send(cluster.sim, std::slice::from_ref(&request));
         let reply = self.poll_for(TIMEOUT, |this| {
@@ -72,7 +71,18 @@ pub(super) trait Operator<'a> {
             connection.poll(sim, &request).or_else(|| sim.is_closed(connection.client).then_some(Reply::Nil))
         });
         self.cluster().sim.reset(connection.client);
-        match reply {
+        reply
+    }
+
+    /// Sends a SHARDING subcommand to a random member.
+    fn sharding(&mut self, words: &str) -> Result<Value, String> {
+        let cluster = self.cluster();
+        let host = cluster.pick(&cluster.members());
+        self.sharding_on(host, words)
+    }
+
+    fn sharding_on(&mut self, host: NodeId, words: &str) -> Result<Value, String> {
+        match self.ask_once(host, &format!("SHARDING {words}")) {
             Some(Reply::Bulk(json)) => Ok(serde_json::from_slice(&json).expect("the reply is JSON")),
             other => Err(format!("{words} on host {} got {other:?}", host.0)),
         }

@@ -14,6 +14,8 @@ use std::io::Write;
 const KEYS: &[u8] = b"512";
 /// Once a pipeline of requests has this many bytes, it is sent, and its replies are read before more requests follow.
 const AHEAD_BYTES: usize = 64 * 1024;
+/// After one of these errors, a server may have data that it cannot return at the moment.
+const TEMPORARY_ERRORS: [&str; 5] = ["BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "TRYAGAIN"];
 
 /// Counts the keys that the export does not contain.
 #[derive(Default)]
@@ -40,6 +42,9 @@ pub(super) fn export(mut server: Connection, output: &mut Output<impl Write>) ->
         Ok(libraries) => libraries.iter().try_for_each(|code| output.library(code))?,
         // Redis has functions since version 7.
         Err(error) if error.starts_with("ERR unknown command") => {}
+        Err(error) if TEMPORARY_ERRORS.iter().any(|code| error.starts_with(code)) => {
+            return Err(ExitError::unreadable(format!("the function libraries cannot be read: {error}")));
+        }
         Err(error) => eprintln!("the export has no function libraries, because they cannot be read: {error}"),
     }
     let mut export =
@@ -65,8 +70,11 @@ impl<W: Write> Export<'_, W> {
         {
             return Err(unreadable(error));
         }
-        // Skip an empty database, because a scan of several shards would still visit every slot.
-        if self.source.server.call(&[b"DBSIZE"], |reply| matches!(reply, Reply::Integer(0)))? {
+        // Skip an empty database, because a scan of several shards would still visit every slot. DBSIZE alone is no proof, because it
+        // omits the slots of a handover that is stuck. RANDOMKEY then fails instead of returning null.
+        if self.source.server.call(&[b"DBSIZE"], |reply| matches!(reply, Reply::Integer(0)))?
+            && self.source.server.call(&[b"RANDOMKEY"], |reply| matches!(reply, Reply::Null))?
+        {
             return Ok(());
         }
         let mut cursor = b"0".to_vec();

@@ -1,0 +1,157 @@
+//! Plans a rebalance or a drain on the coordinator's leader. The plan includes the number of keys that would move, and warns of evictions,
+//! so the leaders of the affected shards are asked for counts.
+
+use super::protocol::{Identity, LeaderMessage};
+use crate::message::DhtContext;
+use crate::replication::Replica;
+use crate::shard_map::plan::{DEFAULT_RATE, Plan};
+use crate::shard_map::request::Start;
+use crate::shard_map::slot_ranges::SlotRanges;
+use crate::shard_map::{ShardId, ShardMap};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A plan that is waiting for counts.
+#[derive(Debug)]
+pub(super) struct Draft {
+    plan: Plan,
+    /// The unanswered messages, by their numbers.
+    missing: BTreeMap<u64, Count>,
+    /// The receiving shards that evict keys when they are full.
+    caches: BTreeMap<ShardId, Cache>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Count {
+    /// The keys of the move with this index.
+    Keys(usize),
+    /// Memory that this shard will need.
+    Bytes(ShardId),
+}
+
+#[derive(Debug)]
+struct Cache {
+    name: String,
+    /// The memory limit, or `None` if the shard or one of its sources runs a version that does not report memory.
+    memory_max: Option<u64>,
+    /// The memory that the shard would use after the operation.
+    bytes: u64,
+}
+
+impl Draft {
+    pub(super) fn on_count(&mut self, number: u64, count: u64) {
+        match self.missing.remove(&number) {
+            Some(Count::Keys(index)) => self.plan.moves[index].keys = count,
+            Some(Count::Bytes(shard)) => {
+                _ = self.caches.entry(shard).and_modify(|cache| cache.bytes += count)
+            }
+            None => {}
+        }
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.missing.is_empty()
+    }
+
+    pub(super) fn finish(self) -> Plan {
+        let warn = |Cache { name, memory_max, bytes }| {
+            match memory_max {
+            Some(limit) => (bytes > limit).then(|| {
+                format!("shard {name} will evict keys, because it needs about {bytes} bytes and its maxmemory is {limit}")
+            }),
+            None => Some(format!("shard {name} may evict keys, and not all leaders run a version that reports its memory")),
+        }
+        };
+        Plan { evictions: self.caches.into_values().filter_map(warn).collect(), ..self.plan }
+    }
+}
+
+impl Replica {
+    /// Plans an operation, and requests the counts. On failure, returns the error reply.
+    pub(super) fn plan(
+        &mut self,
+        start: &Start,
+        map: &ShardMap,
+        cx: &mut impl DhtContext,
+    ) -> Result<Draft, String> {
+        let moves = map.moves_for(&start.goal).map_err(|why| format!("ERR {why}"))?;
+        let mut warnings = BTreeSet::new();
+        let mut caches = BTreeMap::new();
+        for order in &moves {
+            let source = self.leader_identity(order.source, map)?;
+            let target = self.leader_identity(order.target, map)?;
+            warnings.extend(check_move(&source, &target)?);
+            if target.may_evict() {
+                let new = Cache { memory_max: target.memory_max(), name: target.name, bytes: 0 };
+                caches
+                    .entry(order.target)
+                    .or_insert(new)
+                    .memory_max
+                    .take_if(|_| source.memory_max().is_none());
+            }
+        }
+        let mut missing = BTreeMap::new();
+        let mut ask = |shard, count, slots| {
+            let number = self.shards.requests.next_count();
+            missing.insert(number, count);
+            let message = match count {
+                Count::Keys(_) => LeaderMessage::CountKeys { number, slots },
+                Count::Bytes(_) => LeaderMessage::CountBytes { number, slots },
+            };
+            self.send_to_leader(shard, message, cx);
+        };
+        for (index, order) in moves.iter().enumerate() {
+            ask(order.source, Count::Keys(index), order.slots.clone());
+        }
+        for (&target, _) in caches.iter().filter(|(_, cache)| cache.memory_max.is_some()) {
+            ask(target, Count::Bytes(target), SlotRanges::all());
+            for order in moves.iter().filter(|order| order.target == target) {
+                ask(order.source, Count::Bytes(target), order.slots.clone());
+            }
+        }
+        let plan = Plan {
+            splits: !moves.is_empty() && !map.is_partitioned(),
+            rate: start.rate.unwrap_or(DEFAULT_RATE),
+            warnings: warnings.into_iter().collect(),
+            moves,
+            ..Plan::default()
+        };
+        Ok(Draft { plan, missing, caches })
+    }
+
+    fn leader_identity(&self, shard: ShardId, map: &ShardMap) -> Result<Identity, String> {
+        let mesh = &self.shards.mesh;
+        let identity = match mesh.leaders.get(&shard) {
+            Some(conn) => mesh.links[conn].identity(map).cloned(),
+            None => self.identity().filter(|own| own.shard == shard),
+        };
+        identity.ok_or_else(|| format!("TRYAGAIN shard {} has no reachable leader", map.name_of(shard)))
+    }
+}
+
+/// Checks a move of slots, given the identities of the leaders of its source and target shards. Returns the warnings for the operator, or
+/// an error if the two shards have different numbers of databases, because the target might then be unable to serve some keys.
+fn check_move(source: &Identity, target: &Identity) -> Result<Vec<String>, String> {
+    let mut warnings = Vec::new();
+    if target.state.tolerated_failures() == 0 {
+        warnings.push(format!(
+            "shard {} cannot survive the failure of a node: it needs three reachable voters",
+            target.name
+        ));
+    }
+    // Shards may differ in size on purpose.
+    for (option, ours) in source.options.iter().filter(|(option, _)| option != "maxmemory") {
+        if let Some((_, theirs)) =
+            target.options.iter().find(|(other, theirs)| other == option && theirs != ours)
+        {
+            let difference = format!(
+                "{option} is {theirs:?} in shard {}, but {ours:?} in shard {}",
+                target.name, source.name
+            );
+            if option == "databases" {
+                return Err(format!("ERR {difference}: give all nodes the same value"));
+            }
+            warnings.push(difference);
+        }
+    }
+    Ok(warnings)
+}
