@@ -113,9 +113,9 @@ impl Loader {
                 (self.authorities(ca)?, self.certified_key(certificate)?)
             }
             LinkConfig::Key(cluster_key) => {
-                let (authority, key) = cluster_authority::issue(cluster_key)
+                let (trusted, key) = cluster_authority::issue(cluster_key)
                     .map_err(|error| format!("cannot derive a certificate from the cluster key: {error}"))?;
-                (Authorities::new(vec![authority], &self.crypto), key.into())
+                (Authorities::new(trusted, &self.crypto), key.into())
             }
         };
         let of_clients = ClientVerifier::new(authorities.clone(), false, &self.crypto);

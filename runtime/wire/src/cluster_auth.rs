@@ -32,7 +32,10 @@ pub enum End {
 
 /// The shared key of a cluster. Its `Debug` output hides the key.
 #[derive(Clone)]
-pub struct Key(Box<[u8]>);
+pub struct Key {
+    bytes: Box<[u8]>,
+    accepted: Option<Box<Key>>,
+}
 
 impl Key {
     /// Creates a key, ignoring surrounding whitespace, which an editor may have added. Returns `None` if fewer than
@@ -40,7 +43,21 @@ impl Key {
     #[must_use]
     pub fn new(bytes: &[u8]) -> Option<Self> {
         let bytes = bytes.trim_ascii();
-        (bytes.len() >= KEY_MIN).then(|| Self(bytes.into()))
+        (bytes.len() >= KEY_MIN).then(|| Self { bytes: bytes.into(), accepted: None })
+    }
+
+    /// Returns a key that also accepts the proofs and certificates that are made with `other`. It never makes any with
+    /// `other`. Two nodes can link if each accepts the key of the other, so a cluster can change its key node by node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn also_accepting(self, other: Self) -> Self {
+        Self { accepted: Some(Box::new(other)), ..self }
+    }
+
+    /// Returns this key, followed by the other keys that it accepts.
+    #[doc(hidden)]
+    pub fn accepted(&self) -> impl Iterator<Item = &Self> {
+        std::iter::successors(Some(self), |key| key.accepted.as_deref())
     }
 
     fn mac(&self, end: End, dialler: &Hello<'_>, acceptor: &Hello<'_>) -> Hmac<Sha256> {
@@ -54,7 +71,8 @@ impl Key {
     }
 
     fn hmac(&self, message: &[u8]) -> Hmac<Sha256> {
-        let mac = <Hmac<Sha256> as Mac>::new_from_slice(&self.0).expect("HMAC takes keys of every length");
+        let mac =
+            <Hmac<Sha256> as Mac>::new_from_slice(&self.bytes).expect("HMAC takes keys of every length");
         mac.chain_update(message)
     }
 
@@ -88,7 +106,7 @@ impl Key {
         acceptor: &Hello<'_>,
         proof: &[u8; PROOF],
     ) -> bool {
-        self.mac(end, dialler, acceptor).verify_slice(proof).is_ok()
+        self.accepted().any(|key| key.mac(end, dialler, acceptor).verify_slice(proof).is_ok())
     }
 }
 

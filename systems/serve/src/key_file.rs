@@ -12,7 +12,12 @@ use wire::cluster_auth::Key;
 /// # Errors
 /// Status 2 if the file is unreadable or too short.
 pub(crate) fn read(path: &Path) -> Result<Key, ExitError> {
-    let wrong = |why: String| ExitError::misuse(format!("--key-file {}: {why}", path.display()));
+    read_for("--key-file", path)
+}
+
+/// Like [`read`], for the file of another option.
+pub(crate) fn read_for(option: &str, path: &Path) -> Result<Key, ExitError> {
+    let wrong = |why: String| ExitError::misuse(format!("{option} {}: {why}", path.display()));
     let bytes = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
     Key::new(&bytes).ok_or_else(|| wrong("it is too short for a key: put 32 random bytes there".into()))
 }

@@ -54,6 +54,11 @@ fn a_proof_is_valid_only_for_one_end_of_one_link() {
     check(End::Dialler, dialler, Hello { system: "waves", ..acceptor });
     let other = Key::new(b"sixteen bytes or mere").expect("the key is too short");
     assert!(!other.is_proved(End::Dialler, &dialler, &acceptor, &proof));
+    let both = other.clone().also_accepting(key.clone());
+    let own = both.proof(End::Dialler, &dialler, &acceptor);
+    assert_eq!(own, other.proof(End::Dialler, &dialler, &acceptor));
+    assert!([own, proof].iter().all(|proof| both.is_proved(End::Dialler, &dialler, &acceptor, proof)));
+    assert!(!both.is_proved(End::Acceptor, &dialler, &acceptor, &proof));
     let spaced = Key::new(b"  sixteen bytes or more").expect("the key is too short");
     assert_eq!(
         spaced.proof(End::Dialler, &dialler, &acceptor),

@@ -26,7 +26,6 @@ use crate::protocol::reply_counter::Farewell;
 use crate::shard_map::ShardId;
 use machine::Address;
 use std::sync::Arc;
-use wire::auth::is_same;
 use wire::cluster_auth::{CHALLENGE, End, Key, PROOF};
 use wire::link::Hello;
 use wire::resp::{Version, Writer};
@@ -48,12 +47,23 @@ impl Token {
     }
 
     fn for_term(key: &Key, cluster: u64, term: u64) -> Self {
+        let hello = Self::subject(cluster, term);
+        Self(key.proof(End::Dialler, &hello, &hello))
+    }
+
+    /// Whether `token` was made for this term with a key that `key` accepts.
+    fn is_valid(token: &[u8], key: &Key, cluster: u64, term: u64) -> bool {
+        let hello = Self::subject(cluster, term);
+        token.try_into().is_ok_and(|proof| key.is_proved(End::Dialler, &hello, &hello, proof))
+    }
+
+    /// Returns the message of which a token is the proof.
+    fn subject(cluster: u64, term: u64) -> Hello<'static> {
         let mut challenge = [0; CHALLENGE];
         challenge[..8].copy_from_slice(&cluster.to_le_bytes());
         challenge[8..16].copy_from_slice(&term.to_le_bytes());
         // Links between nodes never use the system name `dht-pipe`, so their handshakes never reveal a token.
-        let hello = Hello { system: "dht-pipe", version: 1, node: 0, core: 0, challenge: Some(challenge) };
-        Self(key.proof(End::Dialler, &hello, &hello))
+        Hello { system: "dht-pipe", version: 1, node: 0, core: 0, challenge: Some(challenge) }
     }
 
     pub(super) fn bytes(&self) -> &[u8] {
@@ -118,23 +128,29 @@ impl core::fmt::Debug for Token {
 }
 
 impl Dht {
+    fn cluster_key(&self) -> &Key {
+        &self.replication.as_ref().expect("only a replicated node has pipes").key
+    }
+
     pub(super) fn accepts_token(&self, token: &[u8]) -> bool {
-        self.view().is_leader() && is_same(&self.access.token.0, token)
+        let view = self.view();
+        view.is_leader() && Token::is_valid(token, self.cluster_key(), view.cluster, view.term)
+    }
+
+    fn group_of(&self, shard: ShardId) -> u64 {
+        self.routes().topology.state(shard).map_or(0, |state| state.group)
     }
 
     pub(super) fn shard_token(&self, shard: ShardId) -> Token {
-        let config = self.replication.as_ref().expect("only a replicated node has shards");
-        Token::for_term(
-            &config.key,
-            self.routes().topology.state(shard).map_or(0, |state| state.group),
-            ANY_TERM,
-        )
+        Token::for_term(self.cluster_key(), self.group_of(shard), ANY_TERM)
     }
 
     pub(super) fn accepts_shard_token(&self, token: &[u8]) -> bool {
         let routes = self.engine.cluster.routes.as_ref();
         self.view().is_leader()
-            && routes.is_some_and(|routes| is_same(&self.shard_token(routes.own).0, token))
+            && routes.is_some_and(|routes| {
+                Token::is_valid(token, self.cluster_key(), self.group_of(routes.own), ANY_TERM)
+            })
     }
 
     fn execute_control(&mut self, session: &mut Session, control: Control) -> Result {

@@ -33,6 +33,9 @@ pub(super) struct ReplicationOptions {
     /// Requires --data, and implies --durability sync
     #[arg(long, env = "RINGWISE_DHT_KEY_FILE", value_name = "FILE")]
     key_file: Option<PathBuf>,
+    /// Also accept nodes whose --key-file has the key in this file, so that the cluster key can be changed one node at a time
+    #[arg(long, env = "RINGWISE_DHT_ACCEPT_KEY_FILE", value_name = "FILE")]
+    accept_key_file: Option<PathBuf>,
     /// Join the cluster of the node with this address. PORT is that node's --port; add @LINKPORT if that node has a --link-port.
     /// Without this option, a new node creates a cluster. Repeatable
     #[arg(long, env = "RINGWISE_JOIN", value_delimiter = ',', value_name = "HOST:PORT[@LINKPORT]", value_parser = link_address)]
@@ -98,6 +101,7 @@ impl ReplicationOptions {
     pub(super) fn key(&self) -> Result<Option<Key>, ExitError> {
         let Some(path) = &self.key_file else {
             let given = [
+                ("--accept-key-file", self.accept_key_file.is_some()),
                 ("--join", self.joins()),
                 ("--shard", self.shard.is_some()),
                 ("--link-port", self.link_port.is_some()),
@@ -113,27 +117,21 @@ impl ReplicationOptions {
         };
         self.provide_key_file(path)
             .map_err(|why| ExitError::misuse(format!("--key-file {}: {why}", path.display())))?;
-        let key = key_file::read(path)?;
-        let name = path.display();
-        match path.metadata() {
-            Ok(file) if !file.is_file() => {
-                return Err(ExitError::misuse(format!(
-                    "--key-file {name}: it must be a regular file, because the node reads it again when it restarts"
-                )));
-            }
-            Ok(file) if file.mode() & 0o004 != 0 => logs::say(
-                Level::Warn,
-                &format!("every user can read {name}, and so can join the cluster: run chmod 600 on it"),
-            ),
-            Ok(_) | Err(_) => {}
-        }
-        Ok(Some(key))
+        let key = read_key("--key-file", path)?;
+        Ok(Some(match &self.accept_key_file {
+            Some(other) => key.also_accepting(read_key("--accept-key-file", other)?),
+            None => key,
+        }))
     }
 
     /// Creates the key file if it is missing. However, a node that joins a node on another machine needs a copy of that machine's key. A
     /// missing file is therefore an error if `--join` lists a non-loopback address. Nodes on one machine share the file, so whichever node
     /// starts first may create it.
     fn provide_key_file(&self, path: &Path) -> Result<(), String> {
+        // While the key is being changed, the other nodes would not accept a key that this node has made up.
+        if self.accept_key_file.is_some() {
+            return Ok(());
+        }
         if !self.join.iter().all(is_on_this_machine) && path.try_exists().is_ok_and(|exists| !exists) {
             return Err("the file does not exist: copy it from the node that --join names".to_owned());
         }
@@ -165,6 +163,25 @@ impl ReplicationOptions {
         config.write_restart_memory = Some(restart_memory::write);
         Ok(config)
     }
+}
+
+/// Reads the key file that `option` names, and warns if every user can read it.
+fn read_key(option: &str, path: &Path) -> Result<Key, ExitError> {
+    let key = key_file::read_for(option, path)?;
+    let name = path.display();
+    match path.metadata() {
+        Ok(file) if !file.is_file() => {
+            return Err(ExitError::misuse(format!(
+                "{option} {name}: it must be a regular file, because the node reads it again when it restarts"
+            )));
+        }
+        Ok(file) if file.mode() & 0o004 != 0 => logs::say(
+            Level::Warn,
+            &format!("every user can read {name}, and so can join the cluster: run chmod 600 on it"),
+        ),
+        Ok(_) | Err(_) => {}
+    }
+    Ok(key)
 }
 
 /// Changes the exit status to 2 if the error means that the node cannot be a cluster member with its current data directory. A restart

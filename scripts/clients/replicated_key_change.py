@@ -1,0 +1,103 @@
+"""Changes the key of a replicated cluster one node at a time, by the procedure in the manual.
+
+    replicated_key_change.py DHT [OLDER_DHT]
+
+If OLDER_DHT is given, the three nodes run that program until their first restart. `loadgen` must be in the directory of
+DHT.
+"""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+from _replicas import FIRST_THREE, WAIT_SECONDS_MAX, Cluster, ask, until
+from _rolling import lead, resume, stop, under_load
+from _server import run
+from _shards import ShardedCluster
+
+DHT = sys.argv[1]
+OLDER_DHT = sys.argv[2] if sys.argv[2:] else DHT
+OTHER_KEY = "different cluster key"
+
+
+def rounds(cluster: Cluster) -> list[tuple[Path, Path | None]]:
+    """Creates a new key, and returns the `--key-file` and the `--accept-key-file` of each round."""
+    new = cluster.folder / "new-key"
+    new.touch(0o600)
+    new.write_text(os.urandom(32).hex())
+    return [(cluster.key, new), (new, cluster.key), (new, None)]
+
+
+def set_keys(cluster: Cluster, node: int, own: Path, accepted: Path | None) -> None:
+    command = [word for word in cluster.commands[node][1:] if not str(word).startswith("--accept-key-file=")]
+    command[command.index("--key-file") + 1] = own
+    cluster.commands[node] = [DHT, *command, *([f"--accept-key-file={accepted}"] if accepted else [])]
+
+
+def assert_no_link_was_refused(cluster: Cluster) -> None:
+    for node in cluster.members:
+        log = cluster.log(node).read_text()
+        assert OTHER_KEY not in log and "was refused" not in log, f"node {node} has refused a link"
+
+
+def test_three_nodes_serve_while_their_key_is_changed():
+    with Cluster(OLDER_DHT, "--tls-links", "required") as cluster:
+        cluster.form()
+        with under_load(cluster, DHT):
+            for own, accepted in rounds(cluster):
+                for node in FIRST_THREE:
+                    stop(cluster, node)
+                    set_keys(cluster, node, own, accepted)
+                    resume(cluster, node)
+                    # Requests have been forwarded from this node to the others. Now test the opposite direction.
+                    if node == 1:
+                        lead(cluster, node)
+        assert_no_link_was_refused(cluster)
+
+        # A node with the old key is refused, even if it accepts the new one.
+        set_keys(cluster, 2, cluster.key, own)
+        cluster.start(1)
+        cluster.start(2)
+        until(lambda: OTHER_KEY in cluster.log(1).read_text(), "the refusal of the old key")
+
+
+def test_shards_forward_requests_while_their_key_is_changed():
+    with ShardedCluster(DHT) as cluster:
+        cluster.launch(1, "a")
+        cluster.launch(2, "b")
+        cluster.move(1, "REBALANCE")
+        count = 0
+        for own, accepted in rounds(cluster):
+            for node in cluster.members:
+                stop(cluster, node)
+                set_keys(cluster, node, own, accepted)
+                cluster.start(node)
+                cluster.await_agreement()
+                # The slots of these keys are in different halves of the range.
+                for at in cluster.addresses.values():
+                    count += 1
+                    for key in ("foo", "bar"):
+                        until(lambda at=at, key=key, count=count: ask(at, "SET", key, count) == b"OK", f"SET {key}")
+                        assert cluster.ask(node, "GET", key) == b"%d" % count
+        assert_no_link_was_refused(cluster)
+
+
+def test_unusable_key_files_are_refused():
+    with Cluster(DHT) as cluster:
+        (cluster.folder / "short").write_text("short")
+        for options, reason in [
+            ("--accept-key-file key", "needs --key-file"),
+            ("--key-file key --accept-key-file short", "--accept-key-file short: it is too short"),
+            ("--key-file key --accept-key-file missing", "--accept-key-file missing: No such file"),
+            ("--key-file missing --accept-key-file key", "--key-file missing: No such file"),
+        ]:
+            command = [Path(DHT).resolve(), "serve", "--port", "0", "--data", "data", *options.split()]
+            done = subprocess.run(
+                command, cwd=cluster.folder, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX, check=False
+            )
+            assert done.returncode == 2 and reason in done.stderr, done
+
+
+if __name__ == "__main__":
+    run(sys.modules[__name__])
