@@ -61,6 +61,8 @@ pub(crate) enum Port {
     /// The port for clients that use the Redis Cluster protocol. On this port, a replicated node redirects clients instead of forwarding
     /// their requests.
     ClusterClient,
+    /// The port on which a replicated node acts only as a Sentinel.
+    Sentinel,
     FramedText,
 }
 

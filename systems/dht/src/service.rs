@@ -26,6 +26,7 @@ mod reading;
 mod routing;
 mod scripts;
 mod sentinel;
+mod sentinel_port;
 mod server_commands;
 mod settings;
 mod shard_pipes;
@@ -123,6 +124,7 @@ struct Listeners {
     framed_text: Option<ListenerId>,
     core: Option<ListenerId>,
     cluster_clients: Option<ListenerId>,
+    sentinel: Option<ListenerId>,
     metrics: Option<ListenerId>,
     links: Option<ListenerId>,
 }
@@ -205,6 +207,7 @@ impl Service for Dht {
                 .as_ref()
                 .and_then(|config| config.cluster_client_port)
                 .map(&mut listen),
+            sentinel: self.sentinel_port().map(&mut listen),
             metrics: self.config.metrics.map(&mut listen),
             links: self
                 .replication
@@ -244,6 +247,8 @@ impl Service for Dht {
             (Port::Core, self.config.core_ports.get(self.shard.core.index()).copied())
         } else if listener == self.listeners.cluster_clients {
             (Port::ClusterClient, self.replication.as_ref().and_then(|config| config.cluster_client_port))
+        } else if listener == self.listeners.sentinel {
+            (Port::Sentinel, self.sentinel_port())
         } else {
             (Port::Resp, self.config.resp)
         };

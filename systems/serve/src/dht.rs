@@ -108,6 +108,8 @@ impl Serve {
             "nodes cannot authenticate to each other with `user` lines or an ACL file: use --auth-file"
         } else if self.ports.cluster_client_port.is_some() && !self.replication.is_enabled() {
             "--cluster-client-port is for replication, which needs --key-file FILE"
+        } else if self.ports.sentinel_port.is_some() && !self.replication.is_enabled() {
+            "--sentinel-port is for replication, which needs --key-file FILE"
         } else if is_on_ring && self.replica_of.settings()?.primary.is_some() {
             "nodes that share their keys through --nodes cannot follow a Redis server: use dht export and dht import"
         } else if (has_nodes || self.cluster.prompt) && !self.ports.has_tcp() {
@@ -278,6 +280,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
         terminate: Some(reactor::terminate),
         warn: Some(|sentence| logs::say(Level::Warn, sentence)),
     };
+    // The Sentinel port is left out, so it refuses connections while the data load. Its clients then try the next node at once.
     let resp_addresses =
         [&[listeners.resp], &config.core_ports[..], listeners.cluster_clients.as_slice()].concat();
     let mut config = FullConfig::new(config, settings);
@@ -285,7 +288,10 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     config.page_tokens = args.acl.page_tokens(&args.limits)?;
     config.replication =
         key.zip(listeners.links).map(|(key, links)| args.replication.config(key, links)).transpose()?;
-    config.replication.iter_mut().for_each(|config| config.cluster_client_port = listeners.cluster_clients);
+    if let Some(replication) = &mut config.replication {
+        replication.cluster_client_port = listeners.cluster_clients;
+        replication.sentinel_port = listeners.sentinel;
+    }
     let prompt_tls =
         if args.cluster.prompt { args.tls.prompt_credentials(&args.ports.tls, &tls)? } else { None };
     let prompt_tls = prompt_tls.map(|credentials| client::Tls { credentials, nodes: tls.nodes.clone() });

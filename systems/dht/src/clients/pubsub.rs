@@ -30,7 +30,7 @@ enum Audience {
 impl Audience {
     fn includes(self, session: &Session) -> bool {
         match self {
-            Self::Users => !session.must_authenticate,
+            Self::Users => !(session.must_authenticate || session.is_at_sentinel_port),
             Self::Anyone { is_tls } => session.info.is_tls == is_tls,
         }
     }

@@ -70,11 +70,12 @@ pub(crate) struct Session {
     pub(crate) is_encrypted_pipe: bool,
     /// The client has sent READONLY.
     pub(crate) accepts_stale_reads: bool,
-    /// The client has sent SENTINEL.
+    /// The client has sent SENTINEL, or has connected to the Sentinel port.
     pub(crate) is_sentinel_client: bool,
     /// The client is another node. Its requests are for this node's keys and are never forwarded.
     pub(crate) is_node: bool,
     pub(crate) is_at_core_port: bool,
+    pub(crate) is_at_sentinel_port: bool,
     /// The client has to authenticate before it can do anything else. Changed by
     /// [`require_authentication`](Self::require_authentication).
     pub(crate) must_authenticate: bool,
@@ -184,7 +185,7 @@ impl Session {
         let (bulk_max, request_max) = (limits.value_max, limits.request_max);
         let reader = || Reader::new(resp::Limits { bulk_max, request_max, ..resp::Limits::default() });
         let protocol = match port {
-            Port::Resp | Port::Core | Port::ClusterClient => {
+            Port::Resp | Port::Core | Port::ClusterClient | Port::Sentinel => {
                 Protocol::Resp { reader: reader(), version: Version::Two }
             }
             Port::FramedText => Protocol::FramedText,
@@ -212,9 +213,10 @@ impl Session {
             routing: Routing { is_cluster_client: port == Port::ClusterClient, ..Routing::default() },
             is_encrypted_pipe: false,
             accepts_stale_reads: false,
-            is_sentinel_client: false,
+            is_sentinel_client: port == Port::Sentinel,
             is_node: false,
             is_at_core_port: port == Port::Core,
+            is_at_sentinel_port: port == Port::Sentinel,
             must_authenticate: false,
             is_restricted: false,
             database: 0,
@@ -264,7 +266,10 @@ impl Session {
     /// Whether requests run normally: the client has full access, is not in MULTI, has no subscription, and has replies turned on.
     #[inline]
     pub(crate) fn is_ordinary(&self) -> bool {
-        !(self.must_authenticate | self.is_restricted | self.routing.needs_placement)
+        !(self.must_authenticate
+            | self.is_restricted
+            | self.routing.needs_placement
+            | self.is_at_sentinel_port)
             && (self.multi.is_none() & self.subscriptions.is_none() & !self.has_caching)
             && self.reply_mode == ReplyMode::On
     }
@@ -454,7 +459,8 @@ impl Session {
 
     /// Whether the session has state that is valid only while this node is the leader.
     pub(crate) fn depends_on_leader(&self) -> bool {
-        let is_local = |name: &Arc<[u8]>| is_sentinel_topic(name, self.is_sentinel_client);
+        let is_local =
+            |name: &Arc<[u8]>| self.is_at_sentinel_port || is_sentinel_topic(name, self.is_sentinel_client);
         let has_topics = self
             .subscriptions
             .as_ref()

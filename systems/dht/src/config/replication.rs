@@ -34,6 +34,9 @@ pub struct Replication {
     pub shard: Option<Box<str>>,
     /// The address on which this node accepts cluster clients.
     pub cluster_client_port: Option<SocketAddr>,
+    /// The address on which this node acts only as a Sentinel.
+    #[doc(hidden)]
+    pub sentinel_port: Option<SocketAddr>,
     /// A follower starts an election when it has received nothing from the leader for between one and two times this duration. All nodes
     /// must use the same value. The default is 250 ms.
     pub election_timeout: Duration,
@@ -72,6 +75,7 @@ impl Replication {
             join: Vec::new(),
             shard: None,
             cluster_client_port: None,
+            sentinel_port: None,
             election_timeout: Duration::from_millis(250),
             tail_bytes: 64 * 1024 * 1024,
             check_interval: Duration::from_secs(3600),

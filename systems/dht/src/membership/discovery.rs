@@ -30,6 +30,8 @@ pub(crate) struct Discovery<'a> {
     pub(crate) name: &'a str,
     /// The address that the client has connected to.
     pub(crate) listener: Option<SocketAddr>,
+    /// The client has connected to the Sentinel port, so it is given the Sentinel ports of the other members.
+    pub(crate) is_at_sentinel_port: bool,
 }
 
 impl Discovery<'_> {
@@ -63,9 +65,12 @@ impl Discovery<'_> {
             },
             SentinelQuery::Sentinels => {
                 into.array(view.others().count());
-                for other in view.others() {
+                for mut other in view.others().cloned() {
+                    if let Some(port) = other.sentinel_port.filter(|_| self.is_at_sentinel_port) {
+                        other.endpoint.port = port;
+                    }
                     self.write_member(
-                        other,
+                        &other,
                         &run_id(other.disk),
                         &flags("sentinel", other.is_reachable),
                         &[],
@@ -91,6 +96,22 @@ impl Discovery<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the lines of INFO's section `sentinel`.
+    pub(crate) fn info_lines(&self) -> Vec<String> {
+        let master = self.view.reachable_leader().map(|leader| {
+            format!(
+                "master0:name={},status=ok,address={}:{},slaves={},sentinels={}",
+                self.name,
+                leader.endpoint.host_for(self.listener),
+                leader.endpoint.port,
+                self.view.followers().count(),
+                self.view.members.len()
+            )
+        });
+        let count = format!("sentinel_masters:{}", master.iter().len());
+        [count, "sentinel_tilt:0".to_owned()].into_iter().chain(master).collect()
     }
 
     fn write_master(&self, leader: &MemberView, into: &mut Writer<'_>) {

@@ -37,6 +37,8 @@ pub struct MemberView {
     pub endpoint: Endpoint,
     /// The address that the member has last announced for TLS clients. It is empty until this node has had a link to the member.
     pub tls_address: TlsAddress,
+    /// The Sentinel port that another member has last announced.
+    pub(crate) sentinel_port: Option<u16>,
     pub standing: Standing,
     /// Whether this node has a link to the member, or is the member.
     pub is_reachable: bool,

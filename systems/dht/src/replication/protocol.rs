@@ -102,6 +102,7 @@ impl Status {
     const TLS_HOST: &str = "tls-host";
     const TLS_PORT: &str = "tls-port";
     const CLUSTER_CLIENT_PORT: &str = "cluster-client-port";
+    const SENTINEL_PORT: &str = "sentinel-port";
     const SHARD: &str = "shard";
     const STORED_SETTINGS: &str = "stored-settings";
 
@@ -111,6 +112,7 @@ impl Status {
             (Self::TLS_HOST, config.tls_address.host.clone()),
             (Self::TLS_PORT, config.tls_address.port.map(|port| port.to_string())),
             (Self::CLUSTER_CLIENT_PORT, config.cluster_client_port.map(|at| at.port().to_string())),
+            (Self::SENTINEL_PORT, config.sentinel_port.map(|at| at.port().to_string())),
             (Self::SHARD, Some(config.shard.as_deref().unwrap_or_default().to_owned())),
             (Self::STORED_SETTINGS, Some(String::new())),
         ];
@@ -136,6 +138,10 @@ impl Status {
     /// Whether the sender understands the log's records of stored settings.
     pub(super) fn stores_settings(&self) -> bool {
         self.option(Self::STORED_SETTINGS).is_some()
+    }
+
+    pub(super) fn sentinel_port(&self) -> Option<u16> {
+        self.option(Self::SENTINEL_PORT)?.parse().ok()
     }
 
     /// Returns the sender's `--shard`, which is empty if it has none. Returns `None` if the sender runs a version without shards.

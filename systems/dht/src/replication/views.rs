@@ -34,6 +34,10 @@ impl Replica {
                         .map(|known| known.tls_address.clone())
                         .unwrap_or_default(),
                 },
+                sentinel_port: match status {
+                    Some(status) => status.sentinel_port(),
+                    None => self.published.member(member.node).and_then(|known| known.sentinel_port),
+                },
                 standing: match voters.contains(&NodeId(member.node)) {
                     _ if member.is_leaving => Standing::Leaving,
                     true => Standing::Voter,

@@ -57,7 +57,10 @@ impl Dht {
         command: Option<&'static Command>,
         words: &[&[u8]],
     ) -> bool {
-        if self.clients.pause.is_some() && self.postpone_in_pause(session, command, words) {
+        if self.clients.pause.is_some()
+            && !session.is_at_sentinel_port
+            && self.postpone_in_pause(session, command, words)
+        {
             return true;
         }
         self.submit_scripts_before(session, command)
@@ -113,10 +116,13 @@ impl Dht {
         cx: &mut impl DhtContext,
     ) -> Result {
         let words = parsed.words;
+        if let Some(command) = parsed.command.filter(|_| session.is_at_sentinel_port) {
+            return self.execute_at_sentinel_port(session, command, parsed, cx);
+        }
         let Some(command) =
             parsed.command.filter(|command| !command.has(REPLICATED) || self.replication.is_some())
         else {
-            if words[0] == PIPE_COMMAND && self.replication.is_some() {
+            if words[0] == PIPE_COMMAND && self.replication.is_some() && !session.is_at_sentinel_port {
                 return self.accept_preamble(session, &words[1..]);
             }
             // A web page can make a browser send an HTTP request to any port. Such a request must not read or change any data, so the

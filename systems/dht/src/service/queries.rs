@@ -343,7 +343,7 @@ impl Dht {
         stats
     }
 
-    fn server_info(&self, is_at_core_port: bool, now: Instant) -> ServerInfo {
+    pub(super) fn server_info(&self, is_at_core_port: bool, now: Instant) -> ServerInfo {
         let running_seconds = self.snapshots.began_at.map(|began_at| now.since(began_at).as_secs());
         ServerInfo {
             pid: self.config.pid,

@@ -70,6 +70,11 @@ impl Dht {
             None => (Need::Nothing, Change::None),
         };
         let route = match resolved.filter(|_| self.is_routed(session)) {
+            // The Sentinel port forwards only SENTINEL FAILOVER, and needs the cluster's users only for a login.
+            _ if session.is_at_sentinel_port && !command.is_some_and(|command| is_login(command, words)) => {
+                let is_failover = resolved.is_some_and(|command| command.name == "sentinel|failover");
+                self.route(session, if is_failover { need } else { Need::NoPipe }, Change::None, cx)
+            }
             _ if self.needs_missing_users(command, words) => self.await_cluster_users(session, command, cx),
             Some(command) => self.route_among_shards(session, command, words, (need, change), cx),
             None => self.route(session, need, change, cx),

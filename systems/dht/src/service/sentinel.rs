@@ -33,6 +33,7 @@ impl Dht {
             view: &state.view.for_client(session.info.is_tls),
             name: &replication.sentinel_name,
             listener: session.info.listener,
+            is_at_sentinel_port: session.is_at_sentinel_port,
         };
         match command {
             SentinelCommand::Ask { query, name } => {

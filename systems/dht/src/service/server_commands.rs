@@ -183,7 +183,10 @@ impl Dht {
             Version::Two => 2,
             Version::Three => 3,
         };
-        let mode = if session.is_at_core_port || session.routing.is_cluster_client {
+        let is_sentinel = session.is_at_sentinel_port;
+        let mode = if is_sentinel {
+            "sentinel"
+        } else if session.is_at_core_port || session.routing.is_cluster_client {
             "cluster"
         } else {
             "standalone"
@@ -191,7 +194,7 @@ impl Dht {
         let is_master = self.optional_view().is_none_or(View::is_leader) && !self.engine.follows_primary();
         let role = if is_master { "master" } else { "replica" };
         let write = |writer: &mut Writer<'_>| {
-            writer.map(7);
+            writer.map(if is_sentinel { 6 } else { 7 });
             write_field(writer, "server", "redis");
             write_field(writer, "version", REDIS_VERSION);
             writer.bulk(b"proto");
@@ -199,7 +202,9 @@ impl Dht {
             writer.bulk(b"id");
             writer.integer(id);
             write_field(writer, "mode", mode);
-            write_field(writer, "role", role);
+            if !is_sentinel {
+                write_field(writer, "role", role);
+            }
             writer.bulk(b"modules");
             writer.array(0);
         };

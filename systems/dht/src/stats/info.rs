@@ -101,6 +101,20 @@ pub(crate) fn text(sections: &InfoSections, info: &ServerInfo, mut cores: Vec<Co
     text
 }
 
+/// Returns the text of INFO on the Sentinel port. `lines` are those of the section `sentinel`.
+pub(crate) fn for_sentinel(sections: &InfoSections, info: &ServerInfo, lines: &[String]) -> String {
+    let mut text = String::new();
+    if sections.has("server", true) {
+        text.push_str("# Server\r\n");
+        server(&mut text, info, &[]);
+    }
+    if sections.has("sentinel", true) {
+        text.push_str(if text.is_empty() { "# Sentinel\r\n" } else { "\r\n# Sentinel\r\n" });
+        text.extend(lines.iter().flat_map(|line| [line.as_str(), "\r\n"]));
+    }
+    text
+}
+
 /// Returns the text of INFO when a script calls it. A script cannot wait for the other cores, so it gets only the fields that never change.
 pub(crate) fn for_script(sections: &InfoSections) -> Result<String, &'static str> {
     if let InfoSections::Named(names) = sections

@@ -46,6 +46,10 @@ pub(super) struct PortOptions {
     /// are redirected with MOVED [default: --port plus 621, normally 7000; a free port if that port is taken or --port is 0]
     #[arg(long, env = "RINGWISE_CLUSTER_CLIENT_PORT", value_name = "PORT")]
     pub(super) cluster_client_port: Option<u16>,
+    /// Port on which a replicated node (--key-file) acts only as a Redis Sentinel, for clients that check a Sentinel's ROLE; 0 picks a
+    /// free port. Other Sentinel clients can use --port [default: none]
+    #[arg(long, env = "RINGWISE_SENTINEL_PORT", value_name = "PORT")]
+    pub(super) sentinel_port: Option<u16>,
     /// Port for the status page, /metrics and /healthz [default: 9121; with --key-file, --port plus 2742; with --port 0, a free port]
     #[arg(long, env = "RINGWISE_METRICS_PORT", value_name = "PORT")]
     metrics_port: Option<u16>,
@@ -64,6 +68,7 @@ pub(super) struct Listeners {
     pub(super) metrics: Option<SocketAddr>,
     pub(super) links: Option<SocketAddr>,
     pub(super) cluster_clients: Option<SocketAddr>,
+    pub(super) sentinel: Option<SocketAddr>,
     unix: Option<String>,
 }
 
@@ -110,6 +115,7 @@ impl PortOptions {
                 metrics: bind_if("metrics", self.metrics_port)?,
                 cluster_clients: None,
                 links: None,
+                sentinel: None,
                 unix: None,
             });
         };
@@ -140,6 +146,7 @@ impl PortOptions {
             metrics: Some(metrics),
             links: None,
             cluster_clients: None,
+            sentinel: None,
             unix: None,
         })
     }
@@ -181,15 +188,16 @@ impl PortOptions {
         let links = bind("link", link_port, Guard::Key(true))?;
         let frame = bind("frame", self.frame_port.unwrap_or(shifted(FRAME_PORT, main)), guard)?;
         let metrics = bind("metrics", self.metrics_port.unwrap_or(shifted(METRICS_PORT, main)), guard)?;
+        let sentinel = self.sentinel_port.map(|port| bind("sentinel", port, guard)).transpose()?;
         let tls = if self.tls.tls_port == Some(0) && !ports.requires_tls() {
             Some(picked.bind("tls", listen, LASTING, |port| ports.bind_tls_at(resp, port, guard))?)
         } else {
             ports.bind_tls(resp, guard)?
         };
-        let all = [resp, links, frame, metrics];
+        let all = [&[resp, links, frame, metrics], sentinel.as_slice()].concat();
         if let Some(at) = all.iter().find(|at| all.iter().filter(|other| other == at).count() > 1) {
             let sentence = format!(
-                "port {} has two uses: --port, --link-port, --frame-port and --metrics-port must differ",
+                "port {} has two uses: --port, --link-port, --frame-port, --metrics-port and --sentinel-port must differ",
                 at.port()
             );
             return Err(ExitError::misuse(sentence));
@@ -202,6 +210,7 @@ impl PortOptions {
             metrics: Some(metrics),
             links: Some(links),
             cluster_clients: None,
+            sentinel,
             unix: None,
         })
     }
@@ -218,8 +227,8 @@ impl PortOptions {
         let listen = others.resp.ip();
         let bind = |port| {
             let at = SocketAddr::new(listen, port);
-            if [Some(others.resp), others.tls, others.frame, others.metrics, others.links].contains(&Some(at))
-            {
+            let taken = [others.tls, others.frame, others.metrics, others.links, others.sentinel];
+            if at == others.resp || taken.contains(&Some(at)) {
                 return Err(ExitError::misuse(format!(
                     "port {port} has two uses: change --cluster-client-port"
                 )));
@@ -276,6 +285,7 @@ impl fmt::Display for Listeners {
             ("metrics", self.metrics.map(|at| at.to_string())),
             ("links", self.links.map(|at| at.to_string())),
             ("cluster", self.cluster_clients.map(|at| at.to_string())),
+            ("sentinel", self.sentinel.map(|at| at.to_string())),
             ("tls", self.tls.map(|at| at.to_string())),
             ("unixsocket", self.unix.clone()),
         ];
