@@ -110,6 +110,7 @@ impl Environment<'_> {
         reply: &mut Reply<'_>,
     ) -> core::result::Result<(), Stop> {
         let args = request.args(self.limits, None);
+        keyspace.observe_programs();
         let (loaded, key_count) = self.load(&args, name, keyspace)?;
         let (program, flags) = match &loaded {
             Loaded::Script(script) => (Program::Script(script), script.flags),

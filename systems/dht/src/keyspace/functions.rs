@@ -26,6 +26,12 @@ impl Keyspace<'_> {
         true
     }
 
+    /// Makes the reply wait until the last change of the libraries is durable, even if the command uses no key.
+    #[inline]
+    pub(crate) fn observe_programs(&mut self) {
+        self.journal.observe_programs();
+    }
+
     /// Removes all libraries.
     pub(crate) fn flush_libraries(&mut self) {
         let count = self.programs().libraries.iter().len();

@@ -79,6 +79,12 @@ impl Journal {
         }
     }
 
+    /// Notes that a command has looked up a function or a script. These belong to no slot, so their changes are tracked like FLUSHALL.
+    #[inline]
+    pub(super) fn observe_programs(&mut self) {
+        self.must_wait |= self.batch_of_all > self.durable;
+    }
+
     /// Notes that a command has used all slots.
     pub(crate) fn observe_all(&mut self) {
         self.must_wait |= !self.batch_of_slot.is_empty() && self.last_batch() > self.durable;
