@@ -7,6 +7,7 @@
 mod clients;
 mod cluster;
 mod faults;
+mod features;
 mod history;
 mod job_queues;
 mod scenarios;
@@ -26,6 +27,9 @@ fn delays() -> Faults {
 fn run(seeds: u64, faults: Faults, mix: Mix) -> Coverage {
     cluster::for_clusters(seeds, faults, |cluster| {
         let size = *cluster.rng.pick(&[2, 3, 3, 3, 3, 3, 4, 5]).expect("there are sizes");
+        if mix == Mix::Features {
+            features::limit_memory(cluster);
+        }
         cluster.form(size);
         let mut clients = Clients::new(cluster, mix);
         let mut nemesis = Nemesis::new(cluster);
@@ -48,6 +52,7 @@ fn finish(cluster: &mut Cluster<'_>, mut clients: Clients) -> Data {
     clients.finish(cluster);
     let data = cluster.common_data();
     clients.check(&data);
+    clients.check_features(cluster, &data);
     assert_eq!(
         cluster.count_events("differ from those of this node"),
         0,
@@ -83,6 +88,23 @@ fn histories_are_strictly_serializable_under_faults() {
 fn histories_are_strictly_serializable_when_connections_are_reset() {
     let faults = Faults { reset: 2, refuse: 100, lose_dial: 50, full: 2, ..delays() };
     run(20, faults, Mix::Lists).assert_all(&["fault: reset", "fault: disk full", "received a snapshot"]);
+}
+
+#[test]
+fn pubsub_watch_functions_and_eviction_are_consistent_under_faults() {
+    run(12, delays(), Mix::Features).assert_all(&[
+        "pubsub: received",
+        "pubsub: disconnected",
+        "watch: committed",
+        "watch: aborted",
+        "watch: disconnected",
+        "functions: called",
+        "functions: not found",
+        "cache: hit",
+        "cache: evicted",
+        "received a snapshot",
+        "restart requested",
+    ]);
 }
 
 #[test]

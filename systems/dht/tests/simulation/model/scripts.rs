@@ -47,6 +47,22 @@ pub(crate) fn eval(variant: u64, keys: &[&String], calls: &[Command]) -> Command
     Command(words)
 }
 
+/// Returns the command that loads the script as a function.
+pub(crate) fn load_function() -> Command {
+    let mut command = Command::new("FUNCTION LOAD REPLACE");
+    let code =
+        format!("#!lua name=workload\nredis.register_function('run', function(KEYS, ARGV) {BODY} end)");
+    command.0.push(Bytes::new(code));
+    command
+}
+
+/// Like [`eval`], but calls the function of [`load_function`].
+pub(crate) fn fcall(keys: &[&String], calls: &[Command]) -> Command {
+    let mut command = eval(0, keys, calls);
+    command.0.splice(..2, Command::new("FCALL run").0);
+    command
+}
+
 /// Returns the reply to a command that [`eval`] has built. Each command that the script would call is passed to `execute`.
 pub(super) fn run(eval: &Command, mut execute: impl FnMut(&Command) -> Reply) -> Reply {
     let mut rest = &eval.0[3 + integer(&eval.0[2]) as usize..];

@@ -1,6 +1,7 @@
 //! Clients that connect to random nodes, and record what they send and receive.
 
 use super::cluster::{CLUSTER_CLIENT_PORT, Cluster, MS};
+use super::features::{self, Feature};
 use super::history::{self, Step, Transaction};
 use crate::model::{Data, Value, scripts};
 use crate::resp::{Bytes, Command, Connection, Reply, Request};
@@ -34,6 +35,8 @@ pub(super) enum Mix {
     /// Transactions on lists in this many slots. Half of the connections use the cluster client port, at which a node redirects requests
     /// with `MOVED` instead of forwarding them.
     Slots(usize),
+    /// Transactions on lists, some of which call a function, and the clients of [`features`].
+    Features,
 }
 
 /// Lists that one transaction may use together.
@@ -80,6 +83,7 @@ pub(super) struct Clients {
     /// The group that gets most requests.
     pub(super) hot_group: Option<usize>,
     workload: Workload,
+    features: Vec<Box<dyn Feature>>,
     history: Vec<Transaction>,
     /// The elements that pops have returned, and the number of pops without a reply.
     popped: Vec<usize>,
@@ -103,6 +107,7 @@ impl Clients {
                 &[Writer, Writer, Writer, Reader, Reader, StaleReader, Popper, AllCommands][..],
                 Workload::private(rng, "other", 1, now_ms),
             ),
+            Mix::Features => (&[Writer, Writer, Reader][..], Workload::shared(rng, 1, now_ms)),
             Mix::AllCommands => (&[AllCommands; 4][..], Workload::shared(rng, 2, now_ms)),
             Mix::Slots(_) => (
                 &[Writer, Writer, Writer, Writer, Reader, StaleReader, Popper, Popper][..],
@@ -110,7 +115,7 @@ impl Clients {
             ),
         };
         let groups = match mix {
-            Mix::Lists | Mix::AllCommands => vec![Group::default()],
+            Mix::Lists | Mix::AllCommands | Mix::Features => vec![Group::default()],
             Mix::Slots(count) => (0..count)
                 .map(|group| Group {
                     tag: format!("{{{group}.{}}}", cluster.rng.below(100_000)),
@@ -132,10 +137,12 @@ impl Clients {
             groups,
             hot_group: None,
             workload,
+            features: if mix == Mix::Features { features::all(cluster) } else { Vec::new() },
             history: Vec::new(),
             popped: Vec::new(),
             unknown_pops: 0,
-            large_writes_left: cluster.rng.below(8).saturating_sub(5),
+            // A large value would exceed the memory limit of `Mix::Features`.
+            large_writes_left: if mix == Mix::Features { 0 } else { cluster.rng.below(8).saturating_sub(5) },
             echoes: 0,
         }
     }
@@ -188,11 +195,14 @@ impl Clients {
             }
         }
         self.clients = clients;
+        self.features.iter_mut().for_each(|feature| feature.exchange(cluster, sending_per_mille));
     }
 
     /// Waits for the outstanding replies, and checks that every node accepts a write.
     pub(super) fn finish(&mut self, cluster: &mut Cluster<'_>) {
-        while self.clients.iter().any(|client| !client.pending.is_empty()) {
+        while self.clients.iter().any(|client| !client.pending.is_empty())
+            || self.features.iter().any(|feature| feature.is_busy())
+        {
             self.tick(cluster, 0);
         }
         // Wait until keys with a short time to live have expired, and abandoned pops have timed out.
@@ -295,7 +305,11 @@ impl Clients {
             Request::Command(commands.remove(0))
         } else if kind == Kind::Writer && rng.below(4) == 0 {
             let keys: Vec<String> = steps.keys().map(|list| self.key(*list)).collect();
-            Request::Command(scripts::eval(0, &keys.iter().collect::<Vec<_>>(), &commands))
+            let keys: Vec<&String> = keys.iter().collect();
+            Request::Command(match self.features.is_empty() {
+                true => scripts::eval(0, &keys, &commands),
+                false => scripts::fcall(&keys, &commands),
+            })
         } else {
             Request::Transaction(commands)
         };
@@ -322,12 +336,13 @@ impl Clients {
                 }
             }
             let state = match (purpose, reply) {
-                (Purpose::Transaction(index), Reply::Error(_)) => {
+                (Purpose::Transaction(index), Reply::Error(error)) => {
+                    assert!(!error.contains("Function not found"), "the function has been lost");
                     self.history[index].steps.clear();
                     "refused"
                 }
                 (Purpose::Transaction(index), reply) => {
-                    let is_plain = matches!(&request, Request::Command(command) if *command.0[0] != *b"EVAL");
+                    let is_plain = matches!(&request, Request::Command(command) if !matches!(&*command.0[0], b"EVAL" | b"FCALL"));
                     let replies = if is_plain { std::slice::from_ref(&reply) } else { reply.items() };
                     self.on_replies(index, replies, cluster.sim.now());
                     check_pipeline_order(&self.history[index], &mut client.lengths);
@@ -385,13 +400,7 @@ impl Clients {
 
     /// Checks the history against the final data.
     pub(super) fn check(&self, data: &Data) {
-        let read = |key: &str| match data[0].get(&Bytes::new(key)).map(|entry| &entry.value) {
-            None => Vec::new(),
-            Some(Value::List(items)) => {
-                items.iter().map(|item| Reply::Bulk(item.clone()).number() as usize).collect()
-            }
-            Some(other) => panic!("{key} is {other:?}"),
-        };
+        let read = |key: &str| read_list(data, key);
         let popped = self.tags().map(|tag| read(&format!("{tag}popped"))).collect::<Vec<Vec<usize>>>();
         let mut unclaimed: BTreeSet<usize> = popped.iter().flatten().copied().collect();
         self.popped.iter().for_each(|element| {
@@ -404,6 +413,22 @@ impl Clients {
             group[QUEUE].splice(..0, popped);
         }
         history::check(&self.history, &lists);
+    }
+
+    /// Checks the histories of the [`features`].
+    pub(super) fn check_features(&mut self, cluster: &mut Cluster<'_>, data: &Data) {
+        self.features.iter_mut().for_each(|feature| feature.check(cluster, data));
+    }
+}
+
+/// Returns the numbers in a list.
+pub(super) fn read_list(data: &Data, key: &str) -> Vec<usize> {
+    match data[0].get(&Bytes::new(key)).map(|entry| &entry.value) {
+        None => Vec::new(),
+        Some(Value::List(items)) => {
+            items.iter().map(|item| Reply::Bulk(item.clone()).number() as usize).collect()
+        }
+        Some(other) => panic!("{key} is {other:?}"),
     }
 }
 

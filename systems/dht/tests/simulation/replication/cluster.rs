@@ -111,6 +111,7 @@ pub(super) struct Cluster<'a> {
     check_interval: Duration,
     pub(super) tail_bytes: usize,
     pub(super) job_queues: Vec<String>,
+    pub(super) limits: Limits,
     snapshot_after: u64,
     uses_names: bool,
     checked_failures: usize,
@@ -134,6 +135,7 @@ impl<'a> Cluster<'a> {
             totals: BTreeMap::new(),
             tail_bytes: [0, 500, 5000, 1 << 20][rng.below(4) as usize],
             job_queues: Vec::new(),
+            limits: Limits::default(),
             snapshot_after: [0, 2000, 20_000][rng.below(3) as usize],
             uses_names: rng.below(2) == 0,
             checked_failures: 0,
@@ -260,7 +262,7 @@ impl<'a> Cluster<'a> {
             resp: Some(([0, 0, 0, 0], 6379).into()),
             durability: Durability::Sync,
             has_data: true,
-            limits: Limits { snapshot_after: self.snapshot_after, ..Limits::default() },
+            limits: Limits { snapshot_after: self.snapshot_after, ..self.limits },
             warn: log,
             ..Config::default()
         };
