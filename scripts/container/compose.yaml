@@ -23,12 +23,16 @@ services:
     # The first node creates the key file, and the others are restarted if they look for it too early. A container's address can
     # change, so the nodes announce their names.
     command: serve --key-file /key/cluster.key --advertise dht
+    # A node that has been removed from the cluster exits with status 2 on every start. Docker cannot exempt one status from
+    # restarts, so their number is limited.
+    restart: on-failure:20
     ports: ["127.0.0.1:6379:6379", "127.0.0.1:9121:9121"]
     volumes: ["dht:/data", "dht-key:/key"]
   dht-2:
     <<: *ringwise
     image: ringwise-dht
     command: serve --key-file /key/cluster.key --advertise dht-2 --join dht:6379
+    restart: on-failure:20
     ports: ["127.0.0.1:6380:6379", "127.0.0.1:9122:9121"]
     volumes: ["dht-2:/data", "dht-key:/key"]
     depends_on: [dht]
@@ -36,6 +40,7 @@ services:
     <<: *ringwise
     image: ringwise-dht
     command: serve --key-file /key/cluster.key --advertise dht-3 --join dht:6379
+    restart: on-failure:20
     ports: ["127.0.0.1:6381:6379", "127.0.0.1:9123:9121"]
     volumes: ["dht-3:/data", "dht-key:/key"]
     depends_on: [dht]
