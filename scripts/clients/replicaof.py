@@ -235,7 +235,13 @@ def test_promotion_without_a_primary_overrides_a_later_setting() -> None:
 def test_setting_applies_only_to_a_new_cluster() -> None:
     with primary() as redis, primary() as other, Cluster(sys.argv[1]) as cluster:
         ask(redis.resp, "SET", "k", "v")
-        cluster.add(1, None, "--replicaof", *redis.resp)
+        # The node loads the files of a Redis replica first, which must not count as the cluster's own data.
+        cluster.data(1).mkdir(0o700)
+        (cluster.data(1) / "dump.rdb").write_bytes(b"REDIS0009\x00\x03old\x01v" + RDB_END)
+        conf = cluster.folder / "redis.conf"
+        conf.write_text(f"dir {cluster.data(1)}\n")
+        cluster.add(1, None, "--config", conf, "--replicaof", *redis.resp)
+        assert "loaded 1 keys" in cluster.log(1).read_text()
         until(lambda: ask(cluster.addresses[1], "GET", "k") == b"v", "the key")
         cluster.kill(1)
         cluster.commands[1][-2:] = other.resp

@@ -227,7 +227,7 @@ impl Engine {
         let store = self.store.as_mut().expect(AT_HOME);
         let stored = self.recovery.take_replicated(store);
         self.recovered = core::mem::take(&mut self.recovery).finish(store);
-        self.note_history();
+        self.note_history(replication);
         if self.recovered.unreadable > 0 {
             cx.fail("the log has records that this version does not recognize; `dht check` counts them");
         }

@@ -53,6 +53,9 @@ pub struct Replication {
     pub job_queues: Vec<String>,
     /// Logs an event for the operator, such as a change of the leader.
     pub inform: Option<fn(&str)>,
+    /// Whether the data directory holds only the keys that were converted from the files of Redis for this start.
+    #[doc(hidden)]
+    pub has_converted_data: bool,
     /// Replaces the contents of a memory that survives a restart in place, but not the end of the process.
     #[doc(hidden)]
     pub write_restart_memory: Option<fn(&[u8])>,
@@ -82,6 +85,7 @@ impl Replication {
             sentinel_name: "mymaster".into(),
             job_queues: Vec::new(),
             inform: None,
+            has_converted_data: false,
             write_restart_memory: None,
             restart_memory: Vec::new(),
         }

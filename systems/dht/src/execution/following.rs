@@ -6,6 +6,7 @@ use crate::commands::request;
 use crate::commands::row::{Command, Flags, Handler, READONLY, WRITE};
 use crate::commands::server_command::RoleChange;
 use crate::config::replica_of::Primary;
+use crate::config::replication::Replication;
 use crate::config::{Config, Durability};
 use crate::execution::outbox::{ReplicaOfEvent, Shipment};
 use crate::execution::replies::{self, Header, Kind};
@@ -72,8 +73,9 @@ impl Engine {
     }
 
     /// Must be called after the recovery, with its result in `Engine::recovered`.
-    pub(super) fn note_history(&mut self) {
-        self.following.has_history = self.replicated.is_some() && !self.recovered.is_first_start();
+    pub(super) fn note_history(&mut self, replication: Option<&Replication>) {
+        self.following.has_history =
+            replication.is_some_and(|config| !config.has_converted_data && !self.recovered.is_first_start());
         self.following.is_starting &= !self.following.has_history;
     }
 

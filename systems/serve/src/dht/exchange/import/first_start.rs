@@ -22,6 +22,12 @@ pub(in crate::dht) struct RedisFiles<'a> {
     data: Option<&'a Path>,
 }
 
+/// The result of loading Redis's files.
+pub(in crate::dht) struct Converted {
+    /// If the server has no data directory, it must recover from this directory.
+    pub(in crate::dht) temporary: Option<TempDir>,
+}
+
 impl<'a> RedisFiles<'a> {
     pub(in crate::dht) fn new(settings: Option<&'a str>, data: Option<&'a Path>) -> Self {
         Self { settings, data }
@@ -29,15 +35,14 @@ impl<'a> RedisFiles<'a> {
 
     /// Loads Redis's files if the server is starting for the first time, and otherwise warns that they are not loaded.
     ///
-    /// A server without a data directory loads the files at every start-up, as Redis does. In that case, this function returns a
-    /// temporary directory with the converted data, from which the server must recover. If `joins` is true, nothing is loaded, because
-    /// the node gets its data from the cluster that it joins.
+    /// A server without a data directory loads the files at every start-up, as Redis does. If `joins` is true, nothing is loaded,
+    /// because the node gets its data from the cluster that it joins. Returns `None` if nothing was loaded.
     pub(in crate::dht) fn load(
         &self,
         node: NodeId,
         config: &Config,
         joins: bool,
-    ) -> Result<Option<TempDir>, ExitError> {
+    ) -> Result<Option<Converted>, ExitError> {
         let Some(path) =
             self.current().filter(|_| self.settings.is_some() && config.nodes.is_empty() && !joins)
         else {
@@ -70,7 +75,7 @@ impl<'a> RedisFiles<'a> {
             ))
         })?;
         logs::say(Level::Info, &format!("loaded {count} keys from {shown}, which is left unchanged"));
-        Ok(temporary)
+        Ok(Some(Converted { temporary }))
     }
 
     /// Writes the snapshot, and returns the number of its keys.
