@@ -14,7 +14,7 @@ const RECORD_HEADER: u64 = 8;
 const SAVING_HIGH: usize = 2048;
 
 /// A log and its snapshot, including the data that is not yet durable.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Log {
     /// The records, oldest first, each with its end position.
     records: VecDeque<(LogPosition, Box<[u8]>)>,

@@ -41,4 +41,4 @@ pub use runs::{Runs, seeds};
 pub use seeds::for_seeds;
 pub use server::{Client, Say, Server};
 pub use setup::{BrokenGuarantees, Faults, Limits, Setup};
-pub use simulation::{Listener, Simulation};
+pub use simulation::{DiskImage, Listener, Simulation};

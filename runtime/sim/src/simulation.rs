@@ -21,6 +21,7 @@ mod turn;
 mod work;
 
 pub use client::Listener;
+pub use storage::DiskImage;
 
 use crate::children::{Child, ScriptFor};
 use crate::clock::NodeClock;
@@ -123,6 +124,7 @@ struct Node<S: Service> {
     earlier_logs: Vec<Log>,
     /// An extra delay for every commit of a log to the disk.
     disk_delay: Duration,
+    is_disk_hung: bool,
     blobs: BTreeMap<BlobKey, Blob>,
     /// The time at which the last queued blob store request completes.
     blobs_busy_until: Instant,

@@ -95,7 +95,7 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Stops injecting faults, repairs all links, restarts the nodes that are down and repairs full and slow disks.
+    /// Stops injecting faults, repairs all links, restarts the nodes that are down and repairs full, slow and hung disks.
     /// [`BrokenGuarantees`](crate::BrokenGuarantees) stay in effect.
     pub fn stop_faults(&mut self) {
         self.note(None, "calm", 0, 0);
@@ -103,6 +103,7 @@ impl<S: Service> Simulation<S> {
         for node in (0..self.setup.nodes).map(NodeId) {
             self.node_mut(node).disk_full = false;
             self.node_mut(node).disk_delay = Duration::ZERO;
+            self.node_mut(node).is_disk_hung = false;
             for other in (node.0 + 1..self.setup.nodes).map(NodeId) {
                 self.heal_link(node, other);
             }

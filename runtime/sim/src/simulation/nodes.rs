@@ -38,6 +38,7 @@ impl<S: Service> Simulation<S> {
             kept: Vec::new(),
             earlier_logs: Vec::new(),
             disk_delay: Duration::ZERO,
+            is_disk_hung: false,
             blobs: BTreeMap::new(),
             blobs_busy_until: Instant::ZERO,
             disk_full: false,

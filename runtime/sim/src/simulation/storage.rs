@@ -6,13 +6,23 @@
 use super::Simulation;
 use super::events::NodeEvent;
 use crate::context::CoreReport;
+use crate::disk::Log;
 use core::time::Duration;
-use machine::{CoreId, NodeId, Service, StorageEvent};
+use machine::{Blob, BlobKey, CoreId, NodeId, Service, StorageEvent};
+use std::collections::BTreeMap;
 
 /// The range of a commit's duration, in nanoseconds.
 const COMMIT: (u64, u64) = (80_000, 2_000_000);
-/// The interval between retries on a full disk.
+/// The interval between retries on a full or hung disk.
 const RETRY: Duration = Duration::from_millis(100);
+
+/// The contents of a node's disk, as [`Simulation::copy_disk`] returns them.
+#[derive(Clone, Debug)]
+pub struct DiskImage {
+    kept: Vec<Log>,
+    earlier_logs: Vec<Log>,
+    blobs: BTreeMap<BlobKey, Blob>,
+}
 
 impl<S: Service> Simulation<S> {
     pub(super) fn commit_begins(&mut self, node: NodeId, core: CoreId) {
@@ -54,6 +64,9 @@ impl<S: Service> Simulation<S> {
     }
 
     pub(super) fn commit_ends(&mut self, node: NodeId, core: CoreId) {
+        if self.node(node).is_disk_hung {
+            return self.schedule_on(node, self.time + RETRY, NodeEvent::Commit(core));
+        }
         for event in self.core_mut(node, core).context.log.end() {
             self.report_storage_event(node, core, event);
         }
@@ -89,6 +102,40 @@ impl<S: Service> Simulation<S> {
     pub fn set_disk_delay(&mut self, node: NodeId, delay: Duration) {
         self.note(None, "disk delay", u64::from(node.0), machine::time::nanos(delay));
         self.node_mut(node).disk_delay = delay;
+    }
+
+    /// Sets whether the node's disk hangs, like a detached volume. A hung disk completes no commit and reports no error, even after the
+    /// node has restarted.
+    pub fn set_disk_hung(&mut self, node: NodeId, is_hung: bool) {
+        self.note(None, if is_hung { "disk hung" } else { "disk resumed" }, u64::from(node.0), 0);
+        self.node_mut(node).is_disk_hung = is_hung;
+    }
+
+    /// Returns a copy of the disk of a node that is down.
+    ///
+    /// # Panics
+    /// If the node is running.
+    #[must_use]
+    pub fn copy_disk(&self, node: NodeId) -> DiskImage {
+        let found = self.node(node);
+        assert!(!found.alive, "the disk of a running node cannot be copied");
+        DiskImage {
+            kept: found.kept.clone(),
+            earlier_logs: found.earlier_logs.clone(),
+            blobs: found.blobs.clone(),
+        }
+    }
+
+    /// Replaces the disk of a node that is down with a copy of its own disk or of another node's disk.
+    ///
+    /// # Panics
+    /// If the node is running.
+    pub fn restore_disk(&mut self, node: NodeId, image: DiskImage) {
+        assert!(!self.node(node).alive, "the disk of a running node cannot be replaced");
+        self.note(None, "disk restored", u64::from(node.0), 0);
+        let found = self.node_mut(node);
+        found.children_spawned.resize(image.kept.len(), 0);
+        (found.kept, found.earlier_logs, found.blobs) = (image.kept, image.earlier_logs, image.blobs);
     }
 
     /// Makes the node's disk fail. Nothing more is stored until the node restarts.
