@@ -1,7 +1,7 @@
 //! Permissions and locking for the data directory. Only one process may use the directory at a time. The directory holds clients' data, so
 //! only the user who owns it has access.
 
-use std::fs::{self, DirBuilder, DirEntry, OpenOptions, Permissions, TryLockError};
+use std::fs::{self, DirBuilder, DirEntry, File, OpenOptions, Permissions, TryLockError};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
@@ -24,10 +24,18 @@ const OWN_FILE_PREFIXES: [&str; 8] =
 /// Creates a directory and its missing parents, accessible only to their owner. An existing directory is made private
 /// too, unless it is shared (like /tmp) or contains unrelated files.
 ///
+/// The parent of each new directory is synced. Otherwise a power cut could lose the directory together with all its synced files.
+///
 /// # Errors
-/// Fails if the directory cannot be created.
+/// Fails if the directory cannot be created or synced.
 pub fn create_private_folder(path: &Path) -> io::Result<()> {
+    let path = &std::path::absolute(path)?;
+    let new_count = path.ancestors().take_while(|folder| !folder.exists()).count();
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    // A parent that may be written but not read cannot be opened, and so cannot be synced.
+    for parent in path.ancestors().skip(1).take(new_count).flat_map(File::open) {
+        parent.sync_all()?;
+    }
     if entries(path).all(|entry| is_ours(&entry)) {
         make_private(path);
     }
