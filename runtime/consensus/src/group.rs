@@ -3,6 +3,7 @@
 //! [`step`] enforces the central ordering rule: a node sends a vote or an acknowledgement only after it has made the
 //! vote or the entries durable.
 
+mod hung_disk;
 mod leases;
 mod membership;
 pub(crate) mod reads;
@@ -13,6 +14,7 @@ pub(crate) mod streamed_snapshots;
 mod timing;
 
 use crate::config::{Config, TICKS_PER_HEARTBEAT};
+use crate::group::hung_disk::DiskProgress;
 use crate::group::membership::Membership;
 use crate::group::reads::Reads;
 use crate::members::{Change, MemberChange, MemberId, Members, node_id, raft_id};
@@ -142,6 +144,7 @@ pub struct Group {
     pub(crate) next_proposal: u64,
     /// The steps (one for each `Ready` of the Raft library) whose records are not yet durable, with the messages that must wait for them.
     pub(crate) unsynced_steps: VecDeque<crate::group::step::Unsynced>,
+    pub(crate) disk: DiskProgress,
     pub(crate) reported: crate::group::step::Reported,
 }
 
@@ -191,6 +194,7 @@ impl Group {
             proposals: VecDeque::new(),
             next_proposal: 1,
             unsynced_steps: VecDeque::new(),
+            disk: DiskProgress::default(),
             reported: crate::group::step::Reported::default(),
         }
     }
@@ -267,7 +271,8 @@ impl Group {
             max_inflight_msgs: self.config.pipeline_max,
             check_quorum: true,
             pre_vote: true,
-            batch_append: true,
+            // With batching, the library merges appends without a size limit, so a lagging follower would get one huge message.
+            batch_append: false,
             max_uncommitted_size: self.config.uncommitted_max.max(self.config.message_max) as u64,
             max_committed_size_per_ready: 8 << 20,
             ..raft::Config::default()
@@ -368,7 +373,7 @@ impl Group {
         if self.identity_error().is_some() || !(is_hello || self.is_wanted(&message)?) {
             return Ok(());
         }
-        if !self.admits_under_lease(&message) {
+        if !self.admits_with_disk(&message) || !self.admits_under_lease(&message) {
             return Ok(());
         }
         match message.body {
@@ -414,6 +419,7 @@ impl Group {
     /// Reports that every record before `upto` is durable.
     pub fn on_logged(&mut self, now: Instant, upto: LogPosition) {
         self.catch_up(now);
+        self.disk.on_durable(upto);
         self.on_identity_logged(upto);
         self.complete_durable_steps(upto);
     }

@@ -50,6 +50,8 @@
 //! A service whose state does not fit into one buffer starts its group from a [`Replay`], and streams its snapshots itself
 //! (see [`SnapshotPosition`]). [`Group::enable_leases`] lets the leader serve reads without contacting the other nodes.
 //!
+//! A node whose [disk hangs](Group::is_disk_hung) counts as failed, and gives up its leadership.
+//!
 //! This crate does not use sockets, clocks or files, and does not interpret the entries.
 
 #![forbid(unsafe_code)]

@@ -164,8 +164,8 @@ impl core::fmt::Display for ParseError {
         f.write_str(match self {
             Self::Malformed => "another node sent a malformed message",
             Self::Contradiction => {
-                "another node has committed entries that this node lacks, so a disk has lost durable data; \
-                 remove this node's data and let it rejoin the group"
+                "this node's log contradicts the leader's, so a disk has lost durable data or was restored from an old copy, \
+                 and this node's data may be the last copy of some entries"
             }
         })
     }

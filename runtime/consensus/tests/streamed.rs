@@ -1,4 +1,4 @@
-//! Tests leases, streamed snapshots and incremental replay, on groups that exchange messages directly. The simulations
+//! Tests leases, streamed snapshots, incremental replay and message sizes, on groups that exchange messages directly. The simulations
 //! of `dht` cover the same features with faults.
 
 use consensus::{ArchivedMessage, Change, Config, Effect, Group, Replay, Role};
@@ -104,6 +104,11 @@ impl Network {
             }
             for (from, to, message) in sent {
                 let bytes = rkyv::to_bytes::<Error>(&message).expect("the message serializes");
+                assert!(
+                    bytes.len() <= 2 * Config::default().message_max,
+                    "a message has {} bytes",
+                    bytes.len()
+                );
                 let message = rkyv::access::<ArchivedMessage, Error>(&bytes).expect("a valid archive");
                 let receiver = &mut self.nodes[usize::from(to.0)];
                 if !receiver.is_isolated {
@@ -172,4 +177,21 @@ fn a_replay_returns_only_committed_entries_and_restores_the_members() {
     replay.commit_all();
     let all: Vec<_> = core::iter::from_fn(|| replay.next_committed(0)).map(|(.., bytes)| bytes).collect();
     assert_eq!(all, [&b"committed"[..], b"uncommitted"]);
+}
+
+#[test]
+fn returning_follower_gets_its_entries_in_bounded_messages() {
+    let mut network = Network::new(1);
+    let voters = [0, 1, 2].map(NodeId);
+    for (me, node) in voters.into_iter().zip(&mut network.nodes) {
+        node.group = Group::new(me, &voters, &[], Config::default(), Seed::new(me.0.into()));
+        node.group.on_start(network.now);
+    }
+    network.nodes[0].group.campaign(network.now);
+    network.run(SECOND);
+    network.nodes[2].is_isolated = true;
+    (0..8).for_each(|_| network.propose(&vec![7; 200_000]));
+    network.nodes[2].is_isolated = false;
+    network.run(SECOND);
+    assert_eq!(network.nodes[2].applied.len(), 8);
 }

@@ -6,6 +6,9 @@
 //! process. The watchdog writes to its own duplicates of the sockets, so it cannot write to a descriptor that the core has closed and
 //! reused.
 //!
+//! A core that is stuck in the kernel is not busy, but waits for a disk that may never answer, for example to create a file. Its
+//! heartbeats therefore end sooner.
+//!
 //! Only the core has the TLS state of a connection, and a TLS record cannot be sent twice. The core therefore encrypts
 //! heartbeats in advance, enough for a stall of `STALL_MAX`. When the turn ends, the core replaces the heartbeats that
 //! the watchdog has sent.
@@ -16,7 +19,9 @@ use crate::unpin::unpin_this_thread;
 use machine::{ConnId, Instant};
 use socket2::Socket;
 use std::collections::{BTreeMap, VecDeque};
+use std::fs::File;
 use std::io;
+use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -27,6 +32,8 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_millis(50);
 /// Heartbeats stop after this long, so that the peers eventually replace a core that hangs.
 const STALL_MAX: Duration = Duration::from_secs(30);
+/// Heartbeats stop while the core has been waiting for a disk for longer than this.
+const DISK_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The number of heartbeats that are prepared for each connection.
 const SUPPLY: usize = (STALL_MAX.as_millis() / INTERVAL.as_millis()) as usize;
 /// The value of `Shared::busy_since` between turns.
@@ -138,7 +145,9 @@ impl StallHeartbeats {
             self.shared.needs_refill.store(true, SeqCst);
             if self.watchdog.is_none() {
                 let shared = self.shared.clone();
-                let spawned = thread::Builder::new().name("watchdog".into()).spawn(move || shared.watch())?;
+                let core_stat = File::open("/proc/thread-self/stat").ok();
+                let watch = move || shared.watch(core_stat.as_ref());
+                let spawned = thread::Builder::new().name("watchdog".into()).spawn(watch)?;
                 self.watchdog = Some(spawned.thread().clone());
             }
         }
@@ -160,8 +169,9 @@ impl Shared {
         self.heartbeats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn watch(&self) {
+    fn watch(&self, core_stat: Option<&File>) {
         unpin_this_thread();
+        let mut waited_for_disk = Duration::ZERO;
         while !self.has_core_ended.load(SeqCst) {
             // Set `is_parked` before reading `busy_since`. If the core starts a turn after that read, it sees the flag
             // and unparks this thread.
@@ -175,13 +185,25 @@ impl Shared {
                 IDLE => Duration::ZERO,
                 nanos => clock::instant().since(Instant::from_nanos(nanos)),
             };
-            if (INTERVAL..STALL_MAX).contains(&busy_for) {
+            let is_stalled = (INTERVAL..STALL_MAX).contains(&busy_for);
+            waited_for_disk = match is_stalled && core_stat.is_some_and(is_waiting_for_disk) {
+                true => waited_for_disk + INTERVAL,
+                false => Duration::ZERO,
+            };
+            if is_stalled && waited_for_disk < DISK_WAIT_MAX {
                 self.heartbeats().values_mut().for_each(Heartbeat::send);
                 self.needs_refill.store(true, SeqCst);
             }
             thread::sleep(INTERVAL.checked_sub(busy_for).unwrap_or(INTERVAL));
         }
     }
+}
+
+/// Whether the thread with this `stat` file of `/proc` is in uninterruptible sleep. The state follows the name, which is in parentheses.
+fn is_waiting_for_disk(stat: &File) -> bool {
+    let mut bytes = [0; 64];
+    let length = stat.read_at(&mut bytes, 0).unwrap_or(0);
+    bytes[..length].rsplit(|byte| *byte == b')').next().is_some_and(|rest| rest.starts_with(b" D"))
 }
 
 impl Heartbeat {

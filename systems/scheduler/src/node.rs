@@ -274,6 +274,12 @@ impl Node {
         !self.is_stopped && !self.storage.is_full && !self.storage.has_failed
     }
 
+    /// Whether this node has dropped out of its cluster because its disk hangs. A node that is still the leader has found no majority
+    /// that could replace it, so it keeps its jobs running.
+    fn has_hung_disk(&self) -> bool {
+        self.raft.is_disk_hung() && !self.storage.is_full && !self.is_leader()
+    }
+
     /// Whether the cluster is idle from this node's point of view: no job is running or can be assigned, no request, shutdown or membership
     /// change is in progress, and there is a leader.
     fn is_idle(&self) -> bool {
@@ -291,7 +297,8 @@ impl Node {
     pub(crate) fn tick(&mut self, cx: &mut impl Cx) {
         self.ticked_at = cx.now();
         if !self.is_stopped {
-            if !self.storage.has_failed {
+            // Without heartbeats, the leader treats this node as lost, and gives its jobs to other nodes.
+            if !self.storage.has_failed && !self.has_hung_disk() {
                 self.announce(cx);
                 self.send_heartbeat(cx);
                 self.tick_files(cx);

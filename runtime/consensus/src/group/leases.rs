@@ -20,9 +20,6 @@ impl Group {
         self.votes_withheld_until = Some(self.time.now);
         self.withhold_votes();
         self.raft().skip_bcast_commit(true);
-        // Disable batching. The library would merge appends without a size limit, so a follower that answers many heartbeats at once would
-        // get one huge message.
-        self.raft().set_batch_append(false);
     }
 
     /// Returns the length of a lease. If a leader calls [`read_index`](Self::read_index) and gets `ReadReady` in the same term, no other

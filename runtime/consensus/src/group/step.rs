@@ -12,7 +12,7 @@ use machine::{Instant, LogPosition, NodeId};
 use raft::eraftpb::{self, EntryType, HardState, MessageType};
 use raft::{Ready, SnapshotStatus, StateRole};
 
-/// A step (one `Ready` of the Raft library) whose records are not yet durable.
+/// A step (one `Ready` of the Raft library) whose records are not yet durable, together with the following steps that have no records.
 pub(crate) struct Unsynced {
     position: LogPosition,
     number: u64,
@@ -42,10 +42,12 @@ impl Group {
             return;
         }
         self.time.ticked += core::time::Duration::from_nanos(due * tick);
+        let ticks = self.ticks_to_run(due);
+        self.disk.advance(core::time::Duration::from_nanos(ticks * tick));
         if self.is_restoring() {
             return;
         }
-        for _ in 0..self.ticks_to_run(due) {
+        for _ in 0..ticks {
             let raft = &self.raft().raft;
             let is_last = raft.election_elapsed + 1 >= raft.randomized_election_timeout();
             self.time.timeouts += u64::from(is_last && raft.state != StateRole::Leader);
@@ -102,6 +104,7 @@ impl Group {
         self.request_read_index();
         self.expire_snapshot_transfers();
         self.transfer_leadership_if_reluctant();
+        self.step_down_if_disk_hangs();
         while self.raft().has_ready() {
             let ready = self.raft().ready();
             self.handle_ready(ready, log);
@@ -145,11 +148,20 @@ impl Group {
         }
         self.raft().advance_append_async(ready);
         self.apply(committed);
-        match position.or_else(|| self.unsynced_steps.back().map(|step| step.position)) {
-            Some(position) => {
-                self.unsynced_steps.push_back(Unsynced { position, number, deferred, restored })
+        if self.is_disk_hung() {
+            // These messages would pile up without a bound. Raft tolerates their loss.
+            deferred.clear();
+        }
+        match (position, self.unsynced_steps.back_mut()) {
+            (Some(position), _) => {
+                self.disk.on_appended(position);
+                self.unsynced_steps.push_back(Unsynced { position, number, deferred, restored });
             }
-            None => {
+            (None, Some(last)) => {
+                last.number = number;
+                last.deferred.append(&mut deferred);
+            }
+            (None, None) => {
                 self.persisted(number, restored);
                 self.send_messages(deferred);
             }

@@ -123,7 +123,7 @@ impl Node {
         let disk = match (self.storage.has_failed, self.storage.is_full) {
             (true, _) => Some("failed"),
             (false, true) => Some("is full"),
-            (false, false) => None,
+            (false, false) => self.raft.is_disk_hung().then_some("hangs"),
         };
         if let Some(problem) = disk {
             return Some(format!("the disk of {} {problem}: send the request to another node", self.me.name));

@@ -22,7 +22,7 @@ impl Node {
         self.config.members.iter().map(move |member| {
             if member.node == self.me.node {
                 let state = match self.shutdown {
-                    _ if self.storage.has_failed => "broken",
+                    _ if self.storage.has_failed || self.has_hung_disk() => "broken",
                     Some(_) => "stopping",
                     None if self.is_leaving(member.node) => "leaving",
                     None if !self.is_voter(member.node) => "joining",

@@ -1,0 +1,90 @@
+//! Treats a node whose disk hangs as failed.
+//!
+//! A detached volume or a frozen file system reports no error: its writes simply never complete. The node's heartbeats do not depend on
+//! the disk, so Raft alone would keep such a leader for ever, although that leader can apply no entry. The group therefore measures how long
+//! its log has made no progress. A slow disk completes a write now and then, and each completion restarts the measurement.
+
+use crate::group::{Group, Role};
+use crate::message::{Body, Message};
+use crate::record::Record;
+use core::time::Duration;
+use machine::LogPosition;
+
+/// A disk hangs if it has completed no write for this long, or for `ELECTION_TIMEOUTS` election timeouts if that is longer. A sync on a
+/// busy cloud volume can take a second or two.
+const HUNG_AFTER: Duration = Duration::from_secs(5);
+const ELECTION_TIMEOUTS: u32 = 4;
+
+/// The progress of the node's log.
+#[derive(Debug, Default)]
+pub(crate) struct DiskProgress {
+    logged: LogPosition,
+    durable: LogPosition,
+    /// How long records have been waiting since the disk last completed a write.
+    waited: Duration,
+}
+
+impl DiskProgress {
+    pub(crate) fn on_appended(&mut self, position: LogPosition) {
+        self.logged = position;
+    }
+
+    pub(crate) fn on_durable(&mut self, position: LogPosition) {
+        (self.durable, self.waited) = (position, Duration::ZERO);
+    }
+
+    /// `elapsed` must exclude the time for which the process was paused, because a completion may then be waiting unread.
+    pub(crate) fn advance(&mut self, elapsed: Duration) {
+        if self.is_waiting() {
+            self.waited += elapsed;
+        }
+    }
+
+    fn is_waiting(&self) -> bool {
+        self.logged > self.durable
+    }
+}
+
+impl Group {
+    /// Returns whether the disk has completed none of the group's pending records for five seconds, or for four election timeouts if that
+    /// is longer. Such a node accepts no entries and takes no part in elections until its disk completes a write. If it is the leader, it
+    /// steps down as soon as a majority has stored entries without it.
+    #[must_use]
+    pub fn is_disk_hung(&self) -> bool {
+        self.disk.waited >= HUNG_AFTER.max(self.config.election * ELECTION_TIMEOUTS)
+    }
+
+    /// Logs a small record unless one is pending, so that [`is_disk_hung`](Self::is_disk_hung) is accurate in an idle group too. `log` is
+    /// the same callback as for [`effects`](Self::effects), and the same rules apply while the disk is full.
+    pub fn probe_disk(&mut self, log: &mut dyn FnMut(&[u8]) -> LogPosition) {
+        if !self.disk.is_waiting() {
+            let record = Record::Step { hard: Some(self.raft().store().hard), entries: Vec::new() };
+            self.disk.on_appended(log(&record.write()));
+        }
+    }
+
+    /// Returns false if the disk hangs and the message would add to the records that wait for it. The sender repeats such a message.
+    pub(crate) fn admits_with_disk(&self, message: &Message) -> bool {
+        let needs_disk = matches!(
+            message.body,
+            Body::Append { .. } | Body::Part { .. } | Body::RequestVote { .. } | Body::TimeoutNow
+        );
+        !(needs_disk && self.is_disk_hung())
+    }
+
+    /// A leader whose disk hangs makes way for another node, provided that a majority can store entries. If that is not so, for example
+    /// because all nodes share the hung storage, no successor could be elected, and this leader can at least still serve reads.
+    pub(crate) fn step_down_if_disk_hangs(&mut self) {
+        if self.role() != Role::Leader || !self.is_disk_hung() {
+            return;
+        }
+        let raft = &self.raft().raft;
+        let voters = raft.prs().conf().voters().ids();
+        let is_ahead = |member: &u64| {
+            raft.prs().get(*member).is_some_and(|progress| progress.matched > raft.raft_log.persisted)
+        };
+        if 2 * voters.iter().filter(is_ahead).count() > voters.iter().count() {
+            self.step_down();
+        }
+    }
+}
