@@ -29,9 +29,9 @@ use xtask::command::{self, cargo, combined, program};
 pub(crate) enum Which {
     /// The quick check to run before and after a change
     Fast,
-    /// Run rustfmt, clippy, the tests, rustdoc and cargo-deny
-    Ci,
     /// Everything that continuous integration runs
+    Ci,
+    /// The same, and also fuzzing, `new-system`, the packages and the demo
     All,
     /// The simulation tests, with ten times their usual number of seeds
     Simulations,
@@ -48,30 +48,30 @@ const LIBRARY_FEATURES: &str = "--features=ringwise/raft,ringwise/tls";
 /// All parts, each with the selections that include it. The parts of one lane run in this order.
 const PARTS: &[(&[Which], Part)] = &[
     (&[Fast, Ci, All], Part::new("format", Lane::Foreground, format)),
-    (&[Fast, All], Part::new("python", Lane::Foreground, python::check)),
-    (&[All], Part::new("lint", Lane::Foreground, lint)),
+    (&[Fast, Ci, All], Part::new("python", Lane::Foreground, python::check)),
+    (&[Ci, All], Part::new("lint", Lane::Foreground, lint)),
     (&[Fast], Part::new("quick tests", Lane::Foreground, quick::tests)),
     (&[Fast], Part::new("quick clients", Lane::Foreground, quick::clients)),
-    (&[All], Part::new("build", Lane::Foreground, clients::build)),
-    (&[Ci], Part::new("build", Lane::Foreground, |root| programs::all(root).map(drop))),
-    (&[All], Part::new("clients", Lane::Foreground, clients::run_some)),
-    (&[All], Part::new("more clients", Lane::Foreground, clients::run_more)),
-    (&[All], Part::new("frameworks", Lane::Foreground, frameworks::check)),
+    (&[Ci, All], Part::new("build", Lane::Foreground, clients::build)),
+    (&[Ci, All], Part::new("clients", Lane::Foreground, clients::run_some)),
+    (&[Ci, All], Part::new("more clients", Lane::Foreground, clients::run_more)),
+    (&[Ci, All], Part::new("frameworks", Lane::Foreground, frameworks::check)),
     (&[Ci, All], Part::new("tests", Lane::Foreground, programs::tests)),
-    (&[All], Part::new("released programs", Lane::Foreground, released::programs)),
+    (&[Ci, All], Part::new("released programs", Lane::Foreground, released::programs)),
+    (&[All], Part::new("packages", Lane::Foreground, clients::run_packages)),
     (&[All], Part::new("demo", Lane::Foreground, demo)),
     (&[Simulations], Part::new("all simulations", Lane::Foreground, |root| programs::simulate(root, "10x"))),
     (&[Ci, All], Part::new("simulations", Lane::Workspace, programs::simulations).after("build")),
     (&[Ci, All], Part::new("doctests", Lane::Workspace, doctests)),
     (&[Ci, All], Part::new("clippy", Lane::Workspace, clippy)),
     (&[Ci, All], Part::new("documents", Lane::Workspace, released::documents)),
-    (&[All], Part::new("released names", Lane::Workspace, released::names)),
+    (&[Ci, All], Part::new("released names", Lane::Workspace, released::names)),
     (&[All], Part::new("new system", Lane::Workspace, new_system::check)),
     (&[All], Part::new("fuzz build", Lane::OwnTarget, |root| fuzz::build(root).map(drop))),
     (&[Ci, All], Part::new("deny", Lane::OwnTarget, deny::check)),
-    (&[All], Part::new("released library", Lane::OwnTarget, released::library)),
-    (&[All], Part::new("released baseline", Lane::OwnTarget, |root| released::baseline(root).map(drop))),
-    (&[All], Part::new("released api", Lane::OwnTarget, released::api).after("documents")),
+    (&[Ci, All], Part::new("released library", Lane::OwnTarget, released::library)),
+    (&[Ci, All], Part::new("released baseline", Lane::OwnTarget, |root| released::baseline(root).map(drop))),
+    (&[Ci, All], Part::new("released api", Lane::OwnTarget, released::api).after("documents")),
     (&[All], Part::new("fuzz", Lane::Foreground, fuzz::run_all).after("fuzz build")),
 ];
 

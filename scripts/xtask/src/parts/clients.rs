@@ -18,7 +18,10 @@ use xtask::process::in_path;
 /// The program that most scripts test.
 const DHT: &str = "dht";
 
-/// Name prefixes of the scripts of the part `more clients`, each with the program under test.
+/// The name prefix of the scripts of the part `packages`.
+const PACKAGES: &str = "packages";
+
+/// Name prefixes of the scripts of the parts `more clients` and `packages`, each with the program under test.
 const LONG: &[(&str, &str)] = &[
     ("balancer_", "balancer"),
     ("bench_", DHT),
@@ -29,7 +32,7 @@ const LONG: &[(&str, &str)] = &[
     ("http_", DHT),
     ("library_shortener", "examples/shortener"),
     ("loadgen_", "loadgen"),
-    ("packages", DHT),
+    (PACKAGES, DHT),
     ("redis_pipeline", DHT),
     ("replicaof", DHT),
     ("replicated_", DHT),
@@ -103,7 +106,8 @@ pub(super) fn run_more(root: &Path) -> Result<(), String> {
     let python = python::environment(root)?;
     let compared = script(root, &python, &root.join("scripts/clients/compare_redis.py"), DHT);
     let mut runs = vec![with(compared, |command| command.env("RINGWISE_SEEDS", LONG_SEEDS))];
-    let long = scripts(root)?.into_iter().filter_map(|file| Some((long_program(&file)?, file)));
+    let others = scripts(root)?.into_iter().filter(|file| !tests_packages(file));
+    let long = others.filter_map(|file| Some((long_program(&file)?, file)));
     runs.extend(long.map(|(program, file)| script(root, &python, &file, program)));
     let mut outcomes = Vec::new();
     for words in [node(root), redis_rs(root).map(|program| vec![vec![program]])] {
@@ -114,6 +118,19 @@ pub(super) fn run_more(root: &Path) -> Result<(), String> {
     }
     outcomes.push(all(runs));
     combined(outcomes.into_iter())
+}
+
+/// Runs the scripts that build and install the packages.
+pub(super) fn run_packages(root: &Path) -> Result<(), String> {
+    missing(NEEDED)?;
+    build(root)?;
+    let python = python::environment(root)?;
+    let files = scripts(root)?.into_iter().filter(|file| tests_packages(file));
+    all(files.map(|file| script(root, &python, &file, DHT)).collect())
+}
+
+fn tests_packages(script: &Path) -> bool {
+    script.file_name().is_some_and(|name| name.to_string_lossy().starts_with(PACKAGES))
 }
 
 /// Builds the programs that the scripts use. Only the first call runs cargo, so that later calls need not wait while
