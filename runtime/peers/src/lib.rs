@@ -299,6 +299,13 @@ impl Peers {
                 failures: (failures + 1).min(REDIAL_TICKS_MAX),
                 ticks_until_dial: failures,
             };
+            // A host name may lead to another node when it is dialled again, and the stall messages must follow it there.
+            let stalls = self.targets.get(&(link.address, Purpose::Stalls)).and_then(|target| target.link);
+            if let Some(stalls) =
+                stalls.filter(|it| self.links.get(it).is_some_and(|it| it.handshake.is_none()))
+            {
+                self.close(stalls, cx);
+            }
         }
     }
 
@@ -307,7 +314,7 @@ impl Peers {
     pub fn tick(&mut self, cx: &mut impl Context) -> Vec<ConnId> {
         let mut silent = Vec::new();
         for conn in self.links.keys().copied().collect::<Vec<_>>() {
-            let link = self.links.get_mut(&conn).expect("the link was just listed");
+            let Some(link) = self.links.get_mut(&conn) else { continue };
             // On a link for stall messages, the dialler sends no keep-alive messages. The acceptor therefore has no silence timeout. The
             // dialler still receives the acceptor's keep-alive messages, so it notices when the link fails.
             let is_for_stalls = link.purpose == Purpose::Stalls;

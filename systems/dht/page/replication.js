@@ -7,6 +7,10 @@
  * @property {string} role
  * @property {boolean} reachable
  * @property {boolean} disk_full
+ * @property {boolean} disk_hung
+ * @property {boolean} syncing
+ * @property {boolean} diverged
+ * @property {number[]} unlinked
  * @property {boolean} data_differs
  * @property {number} index
  * @property {number} [lag]
@@ -37,9 +41,13 @@ export function replicationPanel(kit) {
   /** @type {(member: Member) => string} */
   const state = (member) => {
     if (member.data_differs) return "data differ";
+    if (member.diverged) return "log has diverged";
     if (!member.reachable) return "unreachable";
     if (member.disk_full) return "disk full";
-    return member.snapshot_bytes === null ? "ok" : `receiving a snapshot: ${kit.bytes(member.snapshot_bytes)}`;
+    if (member.disk_hung) return "disk hangs";
+    if (member.snapshot_bytes !== null) return `receiving a snapshot: ${kit.bytes(member.snapshot_bytes)}`;
+    if (member.syncing) return "syncing";
+    return member.unlinked.length > 0 ? `no link to node ${member.unlinked.join(", ")}` : "ok";
   };
   const members = kit.table(
     document.getElementById("members"),
@@ -66,7 +74,7 @@ export function replicationPanel(kit) {
       `Snapshots sent: ${kit.whole(cluster.snapshot_transfers)}`,
     ];
     kit.say("replication-summary", [self, ...figures].join(" · "));
-    const troubled = cluster.members.filter((member) => member.data_differs || !member.reachable || member.disk_full);
+    const troubled = cluster.members.filter((member) => state(member) !== "ok");
     const problems = troubled.map((member) => `Node ${member.node}: ${state(member)}.`);
     if (cluster.problem) problems.unshift(`Not serving: ${cluster.problem}.`);
     kit.say("replication-problems", problems.join(" "));

@@ -12,8 +12,11 @@
 pub(crate) mod administration;
 mod checkpoints;
 mod checks;
+mod dialling;
 pub(crate) mod directive;
+mod forming;
 mod handover;
+mod health;
 mod install;
 pub(crate) mod joining;
 mod leadership;
@@ -24,6 +27,7 @@ mod progress;
 mod protocol;
 mod raft_effects;
 mod reconfiguration;
+mod seeds;
 pub(crate) mod shards;
 mod transfer;
 mod views;
@@ -50,7 +54,7 @@ use leadership::Leadership;
 use leases::Leases;
 use links::Links;
 use machine::{Address, ConnId, CoreId, Input, Instant, LogPosition, NodeId, StorageEvent};
-use protocol::Control;
+use protocol::{Control, Health};
 use shards::Shards;
 use std::collections::BTreeMap;
 use transfer::Transfer;
@@ -93,6 +97,8 @@ pub(crate) struct Replica {
     install: Option<Install>,
     log_state: LogState,
     is_disk_full: bool,
+    /// The report that was last sent to the other members.
+    health: Health,
     /// The view that was last sent to the cores.
     published: View,
     /// The number of leaders that this node has known since its start. `last_leader_term` is the term of the last of these leaders.
@@ -146,6 +152,7 @@ impl Replica {
             install: None,
             log_state: LogState::Open,
             is_disk_full: false,
+            health: Health { is_syncing: true, links: Some(Vec::new()), ..Health::default() },
             published: View::default(),
             elections: 0,
             last_leader_term: 0,
@@ -253,11 +260,16 @@ impl Replica {
         if let Some(node) = self.links.close(conn, cx).filter(|_| !self.is_suspended()) {
             self.group.on_unreachable(cx.now(), NodeId(node));
         }
+        self.end_snapshots_on(conn, "the link to the leader was lost", cx);
+        self.publish_view(cx);
+    }
+
+    /// Abandons the snapshots that this node sends or receives on a link.
+    fn end_snapshots_on(&mut self, conn: ConnId, why: &str, cx: &mut impl DhtContext) {
         self.transfers.retain(|transfer| transfer.link != conn);
         if self.install.as_ref().is_some_and(|install| install.link == conn) {
-            self.abort_install("the link to the leader was lost", cx);
+            self.abort_install(why, cx);
         }
-        self.publish_view(cx);
     }
 
     pub(crate) fn on_input(&mut self, from: CoreId, input: LogInput, cx: &mut impl DhtContext) {
@@ -347,6 +359,7 @@ impl Replica {
             self.close_link(silent, cx);
         }
         self.tick_joining(cx);
+        self.tick_health(cx);
         self.tick_shards(cx);
         self.tick_transfers(cx);
         self.tick_checks(cx);

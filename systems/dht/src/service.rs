@@ -568,7 +568,7 @@ impl Dht {
                 PageRoute::Keys => self.query_for_page(Query::KeySurvey, request.id, cx),
                 PageRoute::Replication => self.query_for_page(Query::ClusterStatus, request.id, cx),
                 PageRoute::Shards => self.respond_shards(request.id, cx),
-                PageRoute::Health { must_lead } => self.respond_health(request.id, must_lead, cx),
+                PageRoute::Health(probe) => self.respond_health(request.id, probe, cx),
             }
         }
         self.read_node_replies(conn, input, cx);

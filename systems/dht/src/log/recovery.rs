@@ -3,6 +3,7 @@
 
 use crate::keyspace::apply::apply;
 use crate::keyspace::store::Store;
+use crate::log::history::History;
 use crate::log::legacy;
 use crate::log::record::{self, Record, RecordReader};
 use crate::log::replicated::{Committed, EntryReader, Membership, Placement, Stored};
@@ -115,17 +116,20 @@ impl Recovery {
                 placement.map = earlier.map;
             }
         }
-        self.replicated = Some(Stored {
-            group: membership.initial_group(),
-            entries: EntryReader::new(membership, placement, core::mem::take(&mut self.reader)),
-        });
+        let group = membership.initial_group();
+        let mut entries = EntryReader::new(membership, placement, core::mem::take(&mut self.reader));
+        entries.history = History::of_record(bytes).unwrap_or_default();
+        self.replicated = Some(Stored { entries, group });
     }
 
     fn apply_committed(&mut self, store: &mut Box<Store>) {
         let Some(Stored { entries, group }) = &mut self.replicated else { return };
         while let Some((index, term, entry)) = group.next_committed(self.tail_bytes) {
             let is_valid = match entries.read(index, term, &entry) {
-                Some(Committed::Effects(effects)) => apply(effects, store).is_some(),
+                Some(Committed::Effects(effects)) => {
+                    self.summary.has_data |= !effects.is_empty();
+                    apply(effects, store).is_some()
+                }
                 other => other.is_some(),
             };
             self.summary.unreadable += u64::from(!is_valid);

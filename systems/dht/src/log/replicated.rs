@@ -4,6 +4,7 @@
 //! in eight bytes. The time is followed by a [record](super::record) of effects, a new member list, a new shard map, or a marker at which
 //! all nodes compute a checksum of their data. Besides the data, a snapshot contains a membership record and the state of the group.
 
+use crate::log::history::History;
 use crate::log::record::{
     CHECK, GROUP, MEMBER_LIST, MEMBERSHIP, PLACED_MEMBERSHIP, PLACEMENT, Record, RecordReader,
 };
@@ -127,6 +128,7 @@ pub(crate) struct EntryReader {
     pub(crate) membership: Membership,
     /// `None` until the cluster has a named shard or a second shard.
     pub(crate) placement: Option<Placement>,
+    pub(crate) history: History,
     pieces: RecordReader,
 }
 
@@ -135,7 +137,7 @@ impl EntryReader {
     /// that snapshot, because that reader may hold the pieces of an incomplete record.
     pub(crate) fn new(membership: Membership, placement: Option<Placement>, records: RecordReader) -> Self {
         let pieces = membership.checkpoint.incomplete_in.map(|_| records).unwrap_or_default();
-        Self { membership, placement, pieces }
+        Self { membership, placement, history: History::default(), pieces }
     }
 
     /// Returns the pieces of the incomplete record, if there is one.
@@ -152,7 +154,9 @@ impl EntryReader {
     pub(crate) fn read<'a>(&'a mut self, index: u64, term: u64, entry: &'a [u8]) -> Option<Committed<'a>> {
         let state = &mut self.membership.checkpoint;
         let (time, record) = entry.split_first_chunk()?;
-        state.time_us = state.time_us.max(u64::from_le_bytes(*time));
+        let time_us = u64::from_le_bytes(*time);
+        self.history.add(index, term, time_us);
+        state.time_us = state.time_us.max(time_us);
         state.incomplete_in.take_if(|begun| *begun != term);
         if let [MEMBER_LIST, member_list @ ..] = record {
             state.member_list = archive::decode(member_list)?;

@@ -47,6 +47,13 @@ pub struct MemberView {
     /// Whether the member runs a version with stored settings. It is `None` until this node has had a link to the member.
     pub stores_settings: Option<bool>,
     pub is_disk_full: bool,
+    pub is_disk_hung: bool,
+    /// The member lacks data, or is still catching up with the leader.
+    pub is_syncing: bool,
+    /// The member's log has diverged from this node's. Such a member counts as unreachable.
+    pub has_diverged: bool,
+    /// The other members to which the member reports that it has no link.
+    pub unlinked: Vec<u16>,
     /// The checksums of the member's data and of this node's data differed in the last periodic comparison.
     pub has_different_data: bool,
     /// A description of each option in which the member differs from this node.
@@ -131,6 +138,8 @@ impl View {
         let (reachable, needed) = (self.reachable_voters(), self.majority());
         if self.members.is_empty() {
             "this node has not joined a cluster yet".to_owned()
+        } else if let Some(other) = self.members.iter().find(|member| member.has_diverged) {
+            format!("this node's log has diverged from that of node {}", other.node)
         } else if reachable < needed {
             format!(
                 "this node reaches {reachable} of {} voters, and a majority needs {needed}",
@@ -138,6 +147,18 @@ impl View {
             )
         } else {
             "an election is in progress".to_owned()
+        }
+    }
+
+    /// Returns the reason why the cluster cannot yet rely on this node in place of another one.
+    pub(crate) fn explain_unreadiness(&self) -> Option<&'static str> {
+        match self.member(self.node)? {
+            me if me.is_syncing || self.lacks_data => {
+                Some("this node is still catching up, or its cluster is still forming")
+            }
+            me if me.is_disk_full => Some("this node's disk is full"),
+            me if me.standing != Standing::Voter => Some("this node has no vote"),
+            _ => None,
         }
     }
 

@@ -72,7 +72,8 @@ impl Replica {
         let position = cx.append_record(record::EMPTY);
         self.snapshots.on_point(number, Ok(position), cx);
         self.entries.incomplete_pieces(PIECE_MAX).iter().for_each(|piece| cx.write_snapshot(piece));
-        cx.write_snapshot(&self.entries.membership.record(self.entries.placement.as_ref()));
+        let membership = self.entries.membership.record(self.entries.placement.as_ref());
+        cx.write_snapshot(&self.entries.history.insert_into(membership));
         cx.write_snapshot(&replicated::group_record(&self.group.keep()));
         self.begin_transfers(number, cx);
     }

@@ -28,7 +28,7 @@ impl Replica {
             return Ok(());
         }
         successor.ok_or_else(|| match to {
-            Some(node) => format!("node {node} is not a reachable voter with space on its disk"),
+            Some(node) => format!("node {node} is not a reachable voter with a working disk"),
             None => "no other voter is reachable".to_owned(),
         })?;
         let round = self.directives.next_round();

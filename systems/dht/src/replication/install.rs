@@ -4,6 +4,7 @@
 //! at any moment leaves either the old state or the new one.
 
 use super::Replica;
+use crate::log::history::History;
 use crate::log::record::{self, Record, RecordReader};
 use crate::log::replicated::{self, Checkpoint, EntryReader, Membership, Placement};
 use crate::message::DhtContext;
@@ -28,6 +29,7 @@ pub(super) struct Install {
     position: SnapshotPosition,
     checkpoint: Checkpoint,
     placement: Option<Placement>,
+    history: History,
     records: RecordReader,
     /// The number of bytes of records that have been received. `reported` is how many of them have been acknowledged to the leader.
     received: u64,
@@ -72,6 +74,7 @@ impl Replica {
                     position,
                     checkpoint,
                     placement: None,
+                    history: History::default(),
                     records,
                     received: 0,
                     reported: 0,
@@ -87,6 +90,9 @@ impl Replica {
                     Some(placement) => install.placement = Some(placement),
                     None => self.close_link(link, cx),
                 }
+            }
+            (SnapshotPart::Record(bytes), Some(install)) if bytes.first() == Some(&record::MEMBERSHIP) => {
+                install.history = History::of_record(&bytes).unwrap_or_default();
             }
             (SnapshotPart::Record(bytes), Some(install)) => {
                 install.received += bytes.len() as u64;
@@ -161,7 +167,7 @@ impl Replica {
             return self.abort_install("the log has caught up with it", cx);
         };
         let membership = Membership { checkpoint: install.checkpoint.clone(), ..self.entries.membership };
-        cx.write_snapshot(&membership.record(install.placement.as_ref()));
+        cx.write_snapshot(&install.history.insert_into(membership.record(install.placement.as_ref())));
         cx.write_snapshot(&replicated::group_record(&restoration));
         install.stage = Stage::AwaitingLog(cx.append_record(record::EMPTY));
     }
@@ -186,6 +192,7 @@ impl Replica {
         let Some(install) = self.install.take() else { return };
         let membership = Membership { checkpoint: install.checkpoint, ..self.entries.membership };
         self.entries = EntryReader::new(membership, install.placement, install.records);
+        self.entries.history = install.history;
         self.on_placement_stored(cx);
         self.group.restore_streamed(NodeId(install.leader), install.position);
         self.snapshots.on_installed(install.received);

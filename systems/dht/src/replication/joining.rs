@@ -1,9 +1,10 @@
 //! Decides which cluster this node belongs to, from the statuses that other nodes send.
 //!
-//! A node without a cluster joins an existing cluster in two cases: it was started with `--join`, or it is dialled by a cluster that
-//! expects a member at this address. Such a dial is called a claim, and occurs when a member's disk was wiped. Otherwise the node creates a
-//! cluster, but first waits long enough for a claim to arrive. If a node has data that cannot belong to the cluster that it finds, the node
-//! stops with an error and leaves its data unchanged.
+//! A node without a cluster joins an existing cluster in two cases: it finds that cluster at an address in `--join`, or it is dialled by a
+//! cluster that expects a member at this address. Such a dial is called a claim, and occurs when a member's disk was wiped. A node without
+//! `--join` creates a cluster, but first waits long enough for a claim to arrive. Nodes whose `--join` names all of them [form a
+//! cluster together](super::forming). If a node has data that cannot belong to the cluster that it finds, the node stops with an error and
+//! leaves its data unchanged.
 //!
 //! In this file, a cluster is one Raft group, and a tick is `peers::TICK` (100 ms). A node with `--shard` first [finds the
 //! group](super::shards) of its shard.
@@ -12,21 +13,24 @@ use super::{Replica, start_group};
 use crate::config::replication::Replication;
 use crate::log::record::RecordReader;
 use crate::log::replicated::{Checkpoint, EntryReader, Membership, Placement};
-use crate::membership::member_list::{FOUNDER, MemberList};
+use crate::membership::member_list::{FOUNDER, Member, MemberList};
 use crate::message::DhtContext;
 use crate::replication::links::{Link, process_id};
 use crate::replication::protocol::{Control, Status};
+use crate::replication::seeds::Seeds;
 use machine::{Address, ConnId};
 use std::collections::BTreeSet;
 
 /// The only member of a cluster waits for this many ticks after start-up before it serves, in case another cluster expects a member at its
 /// address. The nodes of such a cluster retry a refused connection within this time.
-const CLAIM_TICKS: u64 = 7;
+pub(super) const CLAIM_TICKS: u64 = 7;
 /// A node waits for this many ticks before it creates a cluster. This is long enough for another node to redial, even if that node's last
 /// dial went unanswered because this machine was down.
 const FOUNDING_TICKS: u64 = peers::REDIAL_TICKS + 2;
 /// The node sends its status on all links at this interval, in ticks.
 const STATUS_TICKS: u64 = 10;
+/// The interval, in ticks, at which a host name that leads to the wrong node is resolved again.
+pub(super) const RESOLVE_TICKS: u64 = 20;
 /// The interval, in ticks, at which warnings may be repeated.
 const WARNING_TICKS: u64 = 600;
 /// If a node has not been able to join after this many ticks, it logs a warning.
@@ -35,19 +39,24 @@ const WARNINGS_MAX: usize = 16;
 
 /// If a node cannot be a member with its current data directory, its error message ends with this text. A restart does not fix such an
 /// error.
-pub const TO_JOIN_AGAIN: &str =
-    "to make this node a new member, move its data directory away and start it with --join";
+pub const TO_JOIN_AGAIN: &str = "keep this data directory until you have checked the cluster's data; to make this node a \
+    new member, start it with --join and another, empty directory";
+
+/// The advice for a node that finds another cluster in the place of its own.
+const IF_LAST_COPY: &str = "if that cluster was created because nodes had lost their disks, this directory may hold the last copy \
+    of the data: stop that cluster, start this node again, and run `dht cluster recover` on it";
 
 #[derive(Debug)]
 pub(super) struct Joining {
-    /// The seeds, which are the addresses given with `--join`, except those that have turned out to be this node's own.
-    pub(super) seeds: Vec<Address>,
+    pub(super) seeds: Seeds,
     /// The newest member list received from another node of the cluster that this node belongs to or is joining.
     seen: MemberList,
-    /// Whether the node has data from an earlier run without replication.
+    /// Whether the node has started with data. On a node without a cluster, they are from an earlier run without replication.
     pub(super) has_data: bool,
-    ticks: u64,
-    /// The tick at which this node creates a cluster, if it has no cluster and was started without `--join`.
+    /// The node has started without data, and has not seen its cluster complete since then.
+    pub(super) may_be_forming: bool,
+    pub(super) ticks: u64,
+    /// The tick at which this node creates a cluster, if it may create one and has found none.
     founds_at: u64,
     /// The warnings that were logged recently.
     warnings: BTreeSet<String>,
@@ -56,9 +65,10 @@ pub(super) struct Joining {
 impl Joining {
     pub(super) fn new(config: &Replication, has_data: bool) -> Self {
         Self {
-            seeds: config.join.clone(),
+            seeds: Seeds::new(&config.join),
             seen: MemberList::default(),
             has_data,
+            may_be_forming: !has_data,
             ticks: 0,
             founds_at: FOUNDING_TICKS,
             warnings: BTreeSet::new(),
@@ -74,7 +84,9 @@ impl Replica {
 
     fn is_joining(&self) -> bool {
         self.member_list().is_empty()
-            && (!self.joining.seeds.is_empty() || !self.joining.seen.is_empty() || self.is_claimed_by_shard())
+            && (self.joining.seeds.has_others()
+                || !self.joining.seen.is_empty()
+                || self.is_claimed_by_shard())
     }
 
     /// Whether this node has had enough time to contact the others.
@@ -110,31 +122,24 @@ impl Replica {
         if ticks == CLAIM_TICKS {
             self.dial_members(cx);
         }
+        if ticks.is_multiple_of(RESOLVE_TICKS) {
+            self.misdirected_links().into_iter().for_each(|conn| self.close_link(conn, cx));
+        }
         if ticks < CLAIM_TICKS && self.is_waiting_for_claims() {
             return;
         }
-        if self.is_joining() && self.joining.has_data {
+        if !self.member_list().is_empty() {
+            self.joining.may_be_forming = self.is_forming();
+        } else if self.is_joining() && self.joining.has_data {
             self.refuse_own_data(cx);
-        } else if self.is_joining() && self.is_past_start_up() {
-            let why = if !self.joining.seen.is_empty() {
-                "no leader has admitted it".to_owned()
-            } else if let Some(why) = self.explain_search() {
-                why
-            } else {
-                let version =
-                    if self.are_seeds_members() { "" } else { ", or it runs a version without shards" };
-                let addresses: Vec<_> = self.joining.seeds.iter().map(Address::to_string).collect();
-                format!(
-                    "no node with a cluster answers at the link address of --join ({}){version}; \
-                     --join needs a node's --port, not the port that CLUSTER NODES lists",
-                    addresses.join(", ")
-                )
-            };
-            self.warn_once(format!("this node is still waiting to join, because {why}"));
-        } else if self.member_list().is_empty() && !self.is_joining() && ticks >= self.joining.founds_at {
+        } else if ticks >= self.joining.founds_at && (!self.is_joining() || self.must_form()) {
             let membership = self.new_cluster(None, cx);
             self.enter(membership, None, cx);
             self.inform("created a cluster with this node as its only member");
+        } else if self.has_seen_cluster_vanished() {
+            self.joining.seen = MemberList::default();
+        } else if self.is_joining() && self.is_past_start_up() {
+            self.warn_once(format!("this node is still waiting to join, because {}", self.explain_waiting()));
         }
         // The only voter need not wait for an election timeout.
         if !self.is_suspended()
@@ -143,6 +148,41 @@ impl Replica {
         {
             self.group.campaign(cx.now());
         }
+    }
+
+    fn explain_waiting(&self) -> String {
+        if !self.joining.seen.is_empty() {
+            return "no leader has admitted it; if a majority of the members has lost its disks, run `dht cluster recover` on a \
+                    member that has the data"
+                .to_owned();
+        }
+        let obstacle = self.offer_to_form().and_then(|offer| self.obstacle_to_forming(&offer));
+        let seeds = self.joining.seeds.describe();
+        let forming = obstacle.map(|obstacle| {
+            format!("a new cluster forms only when all nodes in --join ({seeds}) are running and empty, but {obstacle}")
+        });
+        forming.or_else(|| self.explain_search()).unwrap_or_else(|| {
+            let version = if self.are_seeds_members() { "" } else { ", or it runs a version without shards" };
+            format!(
+                "no node with a cluster answers at the link address of --join ({seeds}){version}; \
+                 --join needs a node's --port, not the port that CLUSTER NODES lists"
+            )
+        })
+    }
+
+    /// Whether the cluster that this node was joining is gone, because the nodes at all its addresses now report other data directories.
+    fn has_seen_cluster_vanished(&self) -> bool {
+        let seen = &self.joining.seen;
+        let is_gone = |member: &Member| {
+            member.endpoint == self.links.endpoint
+                || self
+                    .links
+                    .statuses()
+                    .any(|status| status.endpoint == member.endpoint && status.disk != member.disk)
+        };
+        !seen.is_empty()
+            && seen.members.iter().all(is_gone)
+            && self.links.statuses().all(|status| status.member_list.cluster != seen.cluster)
     }
 
     /// Returns the ID that a cluster gets if this run of the process creates it.
@@ -193,59 +233,11 @@ impl Replica {
     }
 
     /// Returns the newest member list of this node's cluster, which may not be in this node's log yet.
-    fn newest_member_list(&self) -> &MemberList {
+    pub(super) fn newest_member_list(&self) -> &MemberList {
         let seen = &self.joining.seen;
         let is_newer = self.member_list().is_empty()
             || (seen.cluster == self.member_list().cluster && seen.version > self.member_list().version);
         if is_newer { seen } else { self.member_list() }
-    }
-
-    /// Returns the link addresses of the members. If this node's address has changed, its old address is included. Dialling the old address
-    /// shows whether this data directory is a copy of a directory that another process still uses at that address.
-    fn member_addresses(&self) -> impl Iterator<Item = Address> {
-        let endpoints = self.newest_member_list().members.iter().map(|member| &member.endpoint);
-        endpoints
-            .filter(|endpoint| !endpoint.host.is_empty() && **endpoint != self.links.endpoint)
-            .map(|endpoint| endpoint.link_address())
-    }
-
-    pub(super) fn dial_members(&mut self, cx: &mut impl DhtContext) {
-        // A node whose address has changed first dials only its old address. The node might be a copy of a member that still runs there. If
-        // a copy reached the leader, it would acknowledge entries under the original node's identity, although the original node does not
-        // have those entries.
-        if self.joining.ticks < CLAIM_TICKS
-            && self.member_list().members.len() > 1
-            && let Some(me) = self.member_list().member(self.me())
-            && !me.endpoint.host.is_empty()
-            && me.endpoint != self.links.endpoint
-        {
-            let old = me.endpoint.link_address();
-            return self.links.peers.set_addresses(&[old], cx);
-        }
-        let seeds = self.joining.seeds.iter().filter(|_| self.are_seeds_members());
-        let addresses: Vec<_> =
-            self.member_addresses().chain(seeds.chain(self.found_member()).cloned()).collect();
-        self.links.peers.set_addresses(&addresses, cx);
-    }
-
-    /// Finds the member at the other end of each link.
-    fn identify_links(&mut self) {
-        let Membership { node: me, checkpoint: Checkpoint { member_list, .. }, .. } =
-            &self.entries.membership;
-        for (conn, link) in &mut self.links.up {
-            let status = link.status.as_ref().filter(|status| {
-                !member_list.is_empty() && status.member_list.cluster == member_list.cluster
-            });
-            link.node = status
-                .and_then(|status| status.member_list.member_with_disk(status.disk))
-                .map(|member| member.node)
-                .filter(|node| node != me);
-            let is_dialled = self.links.peers.address(*conn).is_some_and(|(_, is_dialled)| is_dialled);
-            link.is_preferred = link.node.is_some_and(|node| is_dialled == (*me < node));
-        }
-        let members = self.newest_member_list().members.iter().map(|member| member.node);
-        let others = members.filter(|node| node != me).collect();
-        self.links.update_tls(others, self.config.link_tls);
     }
 
     pub(super) fn on_link_up(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
@@ -267,7 +259,7 @@ impl Replica {
         status.map_or(0, |status| status.member_list.last_node)
     }
 
-    fn send_status(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
+    pub(super) fn send_status(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
         let dialled = self.dialled_address(conn);
         let seen_from = match self.links.peers.address(conn) {
             Some((Address::Ip(from), false)) => Some(from.ip().to_canonical().to_string()),
@@ -282,6 +274,13 @@ impl Replica {
         // former member, and that shard must not admit this node.
         let theirs = self.links.up.get(&conn).and_then(|link| link.status.as_ref());
         let is_chosen = theirs.is_some_and(|status| status.member_list.cluster == self.joining.seen.cluster);
+        let has_diverged = self.links.up.get(&conn).is_some_and(|link| link.has_diverged);
+        let state = Status::state_options(
+            &self.health,
+            self.entries.history.end(),
+            has_diverged,
+            self.offer_to_form(),
+        );
         let status = Status {
             process: process_id(&self.config),
             disk: self.entries.membership.disk,
@@ -293,7 +292,13 @@ impl Replica {
             seen_from,
             is_disk_full: self.is_disk_full,
             election_timeout_us: self.config.election_timeout.as_micros() as u64,
-            options: self.options.iter().cloned().chain(Status::own_options(&self.config)).collect(),
+            options: self
+                .options
+                .iter()
+                .cloned()
+                .chain(Status::own_options(&self.config))
+                .chain(state)
+                .collect(),
             applied: self.group.applied(),
             log_end: (self.group.last_term(), self.group.last_index()),
             checksum: self.checks.result,
@@ -313,9 +318,15 @@ impl Replica {
 
     pub(super) fn on_status(&mut self, conn: ConnId, status: Status, cx: &mut impl DhtContext) {
         let dialled = self.dialled_address(conn).cloned();
-        if status.process == process_id(&self.config) {
-            self.joining.seeds.retain(|seed| Some(seed) != dialled.as_ref());
-            return self.dial_members(cx);
+        let is_this_node = status.process == process_id(&self.config);
+        self.on_seed_answer(dialled.as_ref(), is_this_node, cx);
+        if is_this_node {
+            return self
+                .links
+                .up
+                .get_mut(&conn)
+                .into_iter()
+                .for_each(|link| link.own_status = Some(status.clone()));
         }
         self.learn_host(status.seen_from.clone(), cx);
         // If the sender has restarted after a power loss, the links to its previous process may still look alive. Close them.
@@ -333,9 +344,11 @@ impl Replica {
         } else if self.member_list().is_empty() {
             self.on_status_without_cluster(status, is_seed, cx);
         } else if status.member_list.cluster == self.member_list().cluster {
-            self.compare_options(&status);
-            self.note_shard_name(&status);
-            self.on_member_status(status, cx);
+            if !self.has_diverged(conn, &status, cx) {
+                self.compare_options(&status);
+                self.note_shard_name(&status);
+                self.on_member_status(status, cx);
+            }
         } else {
             self.on_foreign_status(&status, is_seed, cx);
         }
@@ -349,16 +362,16 @@ impl Replica {
 
     fn on_status_without_cluster(&mut self, status: Status, is_seed: bool, cx: &mut impl DhtContext) {
         let seen = &self.joining.seen;
-        // A node that has --join ignores other clusters that dial it. The exception is a cluster with the same shard name, if the nodes in
-        // --join have not answered with a shard map.
+        // The nodes in --join take precedence over a cluster that dials this node.
         let is_wanted = match seen.is_empty() {
             true if self.found_group().is_some() => self.found_group() == Some(status.member_list.cluster),
             true => {
                 is_seed
                     || (status.expects_member
-                        && (self.joining.seeds.is_empty() || self.may_join_without_seeds(&status)))
+                        && (!self.joining.seeds.has_others() || self.may_join_without_seeds(&status)))
             }
-            false => status.member_list.cluster == seen.cluster && status.member_list.version > seen.version,
+            false if status.member_list.cluster == seen.cluster => status.member_list.version > seen.version,
+            false => status.member_list.predecessor == Some(seen.cluster),
         };
         let disk = self.entries.membership.disk;
         if let Some(member) = status.member_list.member_with_disk(disk) {
@@ -434,7 +447,8 @@ impl Replica {
         // A node of another shard may dial this address in search of a former member.
         let may_be_other_shard = !self.are_seeds_members();
         if is_expected && (is_alone || is_stray) && !may_be_other_shard {
-            self.fail(&format!("the data directory belongs to another cluster than that of the node at {at}; {TO_JOIN_AGAIN}"), cx);
+            let why = format!("the data directory belongs to another cluster than that of the node at {at}");
+            self.fail(&format!("{why}; {IF_LAST_COPY}; otherwise {TO_JOIN_AGAIN}"), cx);
         } else {
             self.warn_once(format!("the node at {at} belongs to another cluster, and is ignored"));
         }
@@ -443,7 +457,7 @@ impl Replica {
     /// Postpones the creation of a cluster when a node with a different cluster key dials this node. This node may be a former member that
     /// has lost its key together with its disk. It must not create a second cluster at an address that its old cluster still dials.
     pub(super) fn on_dial_with_other_key(&mut self) {
-        if self.member_list().is_empty() && !self.is_joining() {
+        if self.member_list().is_empty() && (!self.is_joining() || self.offer_to_form().is_some()) {
             self.joining.founds_at = self.joining.ticks + FOUNDING_TICKS;
             let advice = "if this node was a member of that cluster, copy the key file from another member";
             self.warn_once(format!(

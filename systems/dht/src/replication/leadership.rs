@@ -106,11 +106,9 @@ impl Replica {
         self.leadership = Some(Leadership { term, ..Leadership::default() });
         self.publish_view(cx);
         self.let_cores_lead();
-        // If the previous leader replicated only some pieces of a split record, propose an empty entry. Any entry of this term lets all
-        // nodes discard the pieces of that record.
-        if self.entries.is_inside_record()
-            && self.group.propose(cx.now(), replicated::entry(cx.wall_time(), record::EMPTY)).is_ok()
-        {
+        // The time in this empty entry identifies the term in the log's history. If the previous leader replicated only some pieces of a
+        // split record, the entry also lets all nodes discard those pieces.
+        if self.group.propose(cx.now(), replicated::entry(cx.wall_time(), record::EMPTY)).is_ok() {
             self.entries.membership.checkpoint.data_index = self.group.last_index();
         }
     }

@@ -33,9 +33,9 @@ impl Replica {
 
     /// A new leader serves only when all its cores have applied the entries of its predecessors.
     fn may_grant(&self) -> bool {
-        self.leadership
-            .as_ref()
-            .is_none_or(|leadership| leadership.handover.is_none() && leadership.is_settled(self.cores))
+        self.leadership.as_ref().is_none_or(|leadership| {
+            leadership.handover.is_none() && leadership.is_settled(self.cores) && !self.is_forming()
+        })
     }
 
     pub(super) fn grant_lease(&mut self, cx: &mut impl DhtContext) {

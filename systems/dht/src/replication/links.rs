@@ -6,7 +6,7 @@ use crate::membership::member_list::Endpoint;
 use crate::message::DhtContext;
 use crate::protocol::archive;
 use crate::replication::protocol::{BUSY, CONTROL, Control, RAFT, Status, VERSIONS};
-use machine::{ConnId, Metrics};
+use machine::{Address, ConnId, Metrics};
 use peers::Peers;
 use std::collections::{BTreeMap, BTreeSet};
 use wire::link_tls::{LinkTls, MemberSupport};
@@ -24,11 +24,15 @@ pub(super) struct Links {
 #[derive(Debug, Default)]
 pub(super) struct Link {
     pub(super) status: Option<Status>,
+    /// If the link leads back to this process, its status is kept here instead, so that the node does not count as its own peer.
+    pub(super) own_status: Option<Status>,
     /// The number of the other node, if it is a member of this node's cluster.
     pub(super) node: Option<u16>,
     /// Two members dial each other. Both send over the link that the lower-numbered member has dialled, so that TCP can piggyback its ACKs
     /// on the responses. This field is true for that link.
     pub(super) is_preferred: bool,
+    /// The other node belongs to this cluster, but its log has diverged from this node's. `node` is then `None`.
+    pub(super) has_diverged: bool,
 }
 
 /// Returns a number that identifies this run of the process. The number is sent to other nodes, so it must not reveal any bytes of the
@@ -97,6 +101,21 @@ impl Links {
 
     pub(super) fn statuses(&self) -> impl Iterator<Item = &Status> {
         self.up.values().filter_map(|link| link.status.as_ref())
+    }
+
+    /// Returns the links that this node has dialled and that have delivered a status, each with the dialled address.
+    pub(super) fn dialled(&self) -> impl Iterator<Item = (ConnId, &Address, &Status)> {
+        self.up.iter().filter_map(|(conn, link)| {
+            let (address, _) = self.peers.address(*conn).filter(|(_, is_dialled)| *is_dialled)?;
+            Some((*conn, address, link.status.as_ref().or(link.own_status.as_ref())?))
+        })
+    }
+
+    /// Whether the log of the node with this disk is known to have diverged from this node's.
+    pub(super) fn has_diverged(&self, disk: u64) -> bool {
+        self.up
+            .values()
+            .any(|link| link.has_diverged && link.status.as_ref().is_some_and(|status| status.disk == disk))
     }
 
     /// Keeps the links to the process with this `process_id` from timing out. If that process is a member, returns its node number.

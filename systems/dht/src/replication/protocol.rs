@@ -5,6 +5,7 @@
 
 use crate::config::replication::Replication;
 use crate::config::tls::TlsAddress;
+use crate::log::history::Mark;
 use crate::log::replicated::Checkpoint;
 use crate::membership::member_list::{Endpoint, MemberList};
 use crate::protocol::archive;
@@ -58,7 +59,7 @@ pub(super) enum SnapshotPart {
         position: SnapshotPosition,
         checkpoint: Checkpoint,
     },
-    /// A [record](crate::log::record) of effects, a piece of one, or the shard map.
+    /// A [record](crate::log::record) of effects, a piece of one, the shard map, or a membership record that holds only the history.
     Record(Vec<u8>),
     /// The snapshot is complete, and all writes that it includes are committed.
     End,
@@ -98,7 +99,23 @@ pub(super) struct Status {
     pub(super) checksum: Option<(u64, u64)>,
 }
 
+/// A node's report on its own condition. A release without such reports has the default value.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Health {
+    pub(super) is_disk_hung: bool,
+    /// The node lacks data, or is still catching up with the leader.
+    pub(super) is_syncing: bool,
+    /// The members to which the node has a link.
+    pub(super) links: Option<Vec<u16>>,
+}
+
 impl Status {
+    const DISK_HUNG: &str = "disk-hung";
+    const SYNCING: &str = "syncing";
+    const LINKS: &str = "links";
+    const HISTORY: &str = "history";
+    const DIVERGED: &str = "diverged";
+    const OFFER_TO_FORM: &str = "offer-to-form";
     const TLS_HOST: &str = "tls-host";
     const TLS_PORT: &str = "tls-port";
     const CLUSTER_CLIENT_PORT: &str = "cluster-client-port";
@@ -117,6 +134,52 @@ impl Status {
             (Self::STORED_SETTINGS, Some(String::new())),
         ];
         parts.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)))
+    }
+
+    /// Returns the entries of `options` that describe the current state of this node. The methods below read them.
+    pub(super) fn state_options(
+        health: &Health,
+        history: Option<Mark>,
+        has_diverged: bool,
+        offer_to_form: Option<String>,
+    ) -> impl Iterator<Item = (String, String)> + use<> {
+        let list = |nodes: &Vec<u16>| nodes.iter().map(u16::to_string).collect::<Vec<_>>().join(" ");
+        let parts = [
+            (Self::DISK_HUNG, health.is_disk_hung.then(String::new)),
+            (Self::SYNCING, health.is_syncing.then(String::new)),
+            (Self::LINKS, health.links.as_ref().map(list)),
+            (Self::HISTORY, history.map(|mark| mark.to_string())),
+            (Self::DIVERGED, has_diverged.then(String::new)),
+            (Self::OFFER_TO_FORM, offer_to_form),
+        ];
+        parts.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)))
+    }
+
+    pub(super) fn health(&self) -> Health {
+        Health {
+            is_disk_hung: self.is_disk_hung(),
+            is_syncing: self.option(Self::SYNCING).is_some(),
+            links: self.option(Self::LINKS).map(|nodes| nodes.split(' ').flat_map(str::parse).collect()),
+        }
+    }
+
+    pub(super) fn is_disk_hung(&self) -> bool {
+        self.option(Self::DISK_HUNG).is_some()
+    }
+
+    /// Returns the last entry that the sender has applied.
+    pub(super) fn history(&self) -> Option<Mark> {
+        Mark::parse(self.option(Self::HISTORY)?)
+    }
+
+    /// Whether the sender has found that its log has diverged from the receiver's.
+    pub(super) fn reports_divergence(&self) -> bool {
+        self.option(Self::DIVERGED).is_some()
+    }
+
+    /// Returns the addresses of the nodes with which the sender would [form](super::forming) a new cluster.
+    pub(super) fn offer_to_form(&self) -> Option<&str> {
+        self.option(Self::OFFER_TO_FORM)
     }
 
     fn option(&self, wanted: &str) -> Option<&str> {

@@ -6,6 +6,7 @@ use crate::log::replicated::{self, Committed};
 use crate::message::DhtContext;
 use crate::protocol::archive;
 use crate::replication::directive::Directive;
+use crate::replication::joining::TO_JOIN_AGAIN;
 use consensus::{ArchivedMessage, Effect, ParseError, Role};
 use machine::{ConnId, NodeId, WallTime};
 use rkyv::rancor::Failure;
@@ -30,7 +31,7 @@ impl Replica {
         match result {
             Ok(()) => {}
             Err(ParseError::Malformed) => self.close_link(conn, cx),
-            Err(error @ ParseError::Contradiction) => self.fail(&error.to_string(), cx),
+            Err(error @ ParseError::Contradiction) => self.fail(&format!("{error}; {TO_JOIN_AGAIN}"), cx),
         }
     }
 
@@ -137,12 +138,12 @@ impl Replica {
         }
     }
 
-    /// Whether a member is reachable and has space on its disk.
+    /// Whether a member is reachable, and its disk is neither full nor hung.
     pub(super) fn can_store(&self, node: u16) -> bool {
         if node == self.me() {
-            !self.is_disk_full
+            !self.is_disk_full && !self.health.is_disk_hung
         } else {
-            self.links.status_of(node).is_some_and(|status| !status.is_disk_full)
+            self.links.status_of(node).is_some_and(|status| !status.is_disk_full && !status.is_disk_hung())
         }
     }
 }

@@ -19,6 +19,7 @@ use crate::config::replication::Replication;
 use crate::log::replicated::Placement;
 use crate::message::DhtContext;
 use crate::protocol::archive;
+use crate::replication::joining::RESOLVE_TICKS;
 use crate::shard_map::topology::Topology;
 use crate::shard_map::{ShardId, ShardMap};
 use coordinator::Coordination;
@@ -128,6 +129,11 @@ impl Shards {
         self.map.as_ref().is_some_and(|map| map.has_grown())
     }
 
+    /// Whether this node has a shard map, or another shard expects a member at this node's address.
+    pub(super) fn knows_a_cluster(&self) -> bool {
+        self.map.is_some() || self.mesh.links.values().any(|link| link.greeting.expected.is_some())
+    }
+
     /// Returns this node's shard with the newest map, unless the cluster has never stored a map.
     fn placement(&self) -> Option<Placement> {
         let map = self.map.clone().filter(|map| map.epoch > 0)?;
@@ -181,6 +187,9 @@ impl Replica {
         self.shards.is_stale = true;
         for silent in self.shards.mesh.peers.tick(cx) {
             self.close_shard_link(silent, cx);
+        }
+        if self.shards.ticks.is_multiple_of(RESOLVE_TICKS) {
+            self.close_misdirected_shard_links(cx);
         }
         self.repeat_map_version(cx);
         if let Some((_, why)) = self.shards.removal.take_if(|(at, _)| *at <= self.shards.ticks) {

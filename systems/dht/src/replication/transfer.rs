@@ -4,7 +4,7 @@
 //! follower limits the speed at which the snapshot is taken, so the memory that a transfer needs does not depend on the size of the data.
 
 use super::{PIECE_MAX, Replica};
-use crate::log::record::RecordWriter;
+use crate::log::record::{self, RecordWriter};
 use crate::message::DhtContext;
 use crate::replication::checkpoints::SnapshotPoint;
 use crate::replication::protocol::{Control, SnapshotPart};
@@ -151,6 +151,11 @@ impl Replica {
             self.links.send(link, &Control::Snapshot { number, part }, cx);
             if let Some(placement) = &self.entries.placement {
                 let part = SnapshotPart::Record(placement.record());
+                self.links.send(link, &Control::Snapshot { number, part }, cx);
+            }
+            // A release without histories reports no health either.
+            if self.links.status_of(node).is_some_and(|status| status.health().links.is_some()) {
+                let part = SnapshotPart::Record(self.entries.history.insert_into(vec![record::MEMBERSHIP]));
                 self.links.send(link, &Control::Snapshot { number, part }, cx);
             }
             self.transfers_begun += 1;

@@ -3,6 +3,7 @@
 use super::Replica;
 use crate::membership::view::{MemberView, Standing, View};
 use crate::message::{DhtContext, FromSequencer, Message};
+use crate::replication::protocol::Status;
 use crate::stats::core_stats::CoreStats;
 use machine::{Metrics, NodeId};
 use wire::link_tls::LinkTls;
@@ -14,6 +15,11 @@ impl Replica {
             let is_me = member.node == self.me();
             let status = self.links.status_of(member.node);
             let replicated = progress.iter().find(|(node, _)| node.0 == member.node).map(|(_, index)| *index);
+            let health =
+                if is_me { self.health.clone() } else { status.map(Status::health).unwrap_or_default() };
+            let is_unlinked = |other: &u16| {
+                *other != member.node && health.links.as_ref().is_some_and(|links| !links.contains(other))
+            };
             MemberView {
                 node: member.node,
                 disk: member.disk,
@@ -55,6 +61,16 @@ impl Replica {
                 } else {
                     status.is_some_and(|status| status.is_disk_full)
                 },
+                is_disk_hung: health.is_disk_hung,
+                is_syncing: health.is_syncing,
+                has_diverged: self.links.has_diverged(member.disk),
+                unlinked: self
+                    .member_list()
+                    .members
+                    .iter()
+                    .map(|other| other.node)
+                    .filter(is_unlinked)
+                    .collect(),
                 index: if is_me {
                     self.group.applied()
                 } else {

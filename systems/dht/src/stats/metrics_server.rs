@@ -40,7 +40,16 @@ pub(crate) enum PageRoute {
     Keys,
     Replication,
     Shards,
-    Health { must_lead: bool },
+    Health(Probe),
+}
+
+/// The question that a health check asks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Probe {
+    Serves,
+    Leads,
+    /// Whether the node has its data and its vote, so that another node may be replaced next.
+    IsReady,
 }
 
 /// This core's share of the server.
@@ -53,11 +62,12 @@ pub(crate) fn new(host_names: &[Box<str>]) -> MetricsServer {
         Route::get("/keys", PageRoute::Keys).for_readers(true),
         Route::get("/replication", PageRoute::Replication).for_readers(true),
         Route::get("/shards", PageRoute::Shards).for_readers(true),
-        Route::get("/healthz", PageRoute::Health { must_lead: false }).read_only(),
-        Route::get("/healthz/leader", PageRoute::Health { must_lead: true }).read_only(),
+        Route::get("/healthz", PageRoute::Health(Probe::Serves)).read_only(),
+        Route::get("/healthz/leader", PageRoute::Health(Probe::Leads)).read_only(),
+        Route::get("/readyz", PageRoute::Health(Probe::IsReady)).read_only(),
     ];
     let mut server = HttpServer::new(config, routes);
-    server.guard(Tokens::default(), |route| matches!(route, PageRoute::Health { .. }));
+    server.guard(Tokens::default(), |route| matches!(route, PageRoute::Health(_)));
     server
 }
 

@@ -166,6 +166,16 @@ pub(crate) fn write_metrics(view: &View, into: &mut Metrics) {
         );
         gauge("is_disk_full", "1 if the member's disk is full", member.is_disk_full.into());
         gauge(
+            "is_disk_hung",
+            "1 if the member's disk has stopped completing writes",
+            member.is_disk_hung.into(),
+        );
+        gauge(
+            "has_diverged",
+            "1 if the member's log has diverged from this node's",
+            member.has_diverged.into(),
+        );
+        gauge(
             "has_different_data",
             "1 if a checksum has shown that the member's data differ",
             member.has_different_data.into(),

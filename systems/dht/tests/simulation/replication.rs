@@ -6,6 +6,7 @@
 
 mod clients;
 mod cluster;
+mod disks;
 mod faults;
 mod features;
 mod history;

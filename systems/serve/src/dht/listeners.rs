@@ -50,7 +50,7 @@ pub(super) struct PortOptions {
     /// free port. Other Sentinel clients can use --port [default: none]
     #[arg(long, env = "RINGWISE_SENTINEL_PORT", value_name = "PORT")]
     pub(super) sentinel_port: Option<u16>,
-    /// Port for the status page, /metrics and /healthz [default: 9121; with --key-file, --port plus 2742; with --port 0, a free port]
+    /// Port for the status page, /metrics, /healthz and /readyz [default: 9121; with --key-file, --port plus 2742; with --port 0, a free port]
     #[arg(long, env = "RINGWISE_METRICS_PORT", value_name = "PORT")]
     metrics_port: Option<u16>,
     #[command(flatten)]

@@ -37,7 +37,8 @@ pub(super) struct ReplicationOptions {
     #[arg(long, env = "RINGWISE_DHT_ACCEPT_KEY_FILE", value_name = "FILE")]
     accept_key_file: Option<PathBuf>,
     /// Join the cluster of the node with this address. PORT is that node's --port; add @LINKPORT if that node has a --link-port.
-    /// Without this option, a new node creates a cluster. Repeatable
+    /// Without this option, a new node creates a cluster. If all nodes have the same list, which names every one of them, they form a
+    /// cluster once all of them are running and empty. Repeatable
     #[arg(long, env = "RINGWISE_JOIN", value_delimiter = ',', value_name = "HOST:PORT[@LINKPORT]", value_parser = link_address)]
     join: Vec<Address>,
     /// Name of this node's shard. With --join, the node joins the shard of this name. If there is no such shard, the node creates it,
@@ -133,7 +134,7 @@ impl ReplicationOptions {
             return Ok(());
         }
         if !self.join.iter().all(is_on_this_machine) && path.try_exists().is_ok_and(|exists| !exists) {
-            return Err("the file does not exist: copy it from the node that --join names".to_owned());
+            return Err("the file does not exist: copy it from a node that --join names, or see \"Three machines\" in the manual".to_owned());
         }
         if key_file::create_if_missing(path).map_err(|error| format!("cannot create the file: {error}"))? {
             logs::say(

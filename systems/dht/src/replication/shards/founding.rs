@@ -152,7 +152,7 @@ impl Replica {
     /// Keeps a wiped node without `--join` from creating a new cluster at an address where other shards expect a member.
     fn accept_claim(&mut self, cx: &mut impl DhtContext) {
         let expected = self.shards.mesh.links.values().find_map(|link| link.greeting.expected.clone());
-        let Some(name) = expected.filter(|_| self.joining.seeds.is_empty() && !self.is_claimed_by_shard())
+        let Some(name) = expected.filter(|_| !self.joining.seeds.has_others() && !self.is_claimed_by_shard())
         else {
             return;
         };
@@ -218,16 +218,16 @@ impl Replica {
         is_replaced || (is_map_current && is_abandoned)
     }
 
-    /// Whether this node may join the group of the node that sent `status`, although that node is not in `--join`. That is allowed if both
-    /// have the same `--shard`, and this node has waited in vain for a map from the nodes in `--join`.
+    /// Whether this node may join the group of the node that sent `status`, although that node is not in `--join`. That is allowed if this
+    /// node has waited in vain for the nodes in `--join`, and has either no `--shard` or the same as the sender.
     pub(in crate::replication) fn may_join_without_seeds(&self, status: &Status) -> bool {
         self.shards.map.is_none()
             && self.shards.ticks >= peers::REDIAL_TICKS
-            && self.config.shard.as_deref().is_some_and(|name| status.shard_name() == Some(name))
+            && self.config.shard.as_deref().is_none_or(|name| status.shard_name() == Some(name))
     }
 
     pub(super) fn can_join_again(&self) -> bool {
-        self.config.shard.is_some() && !self.joining.seeds.is_empty()
+        self.config.shard.is_some() && self.joining.seeds.has_others()
     }
 
     /// Leaves the current Raft group, in which this node has never held keys, and restarts as a new node.

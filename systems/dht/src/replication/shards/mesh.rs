@@ -186,12 +186,28 @@ impl Replica {
 
     pub(super) fn on_greeting(&mut self, conn: ConnId, greeting: Greeting, cx: &mut impl DhtContext) {
         let Some(link) = self.shards.mesh.links.get_mut(&conn) else { return };
-        if greeting.process == process_id(&self.config) {
-            return self.joining.seeds.retain(|seed| Some(seed) != link.dialled.as_ref());
+        let is_this_node = greeting.process == process_id(&self.config);
+        let dialled = link.dialled.clone();
+        if !is_this_node {
+            let host = greeting.seen_from.clone();
+            link.greeting = greeting;
+            self.learn_host(host, cx);
         }
-        let host = greeting.seen_from.clone();
-        link.greeting = greeting;
-        self.learn_host(host, cx);
+        self.on_seed_answer(dialled.as_ref(), is_this_node, cx);
+    }
+
+    /// Closes the links whose host name has led to a node of another shard than the expected one, so that the name is resolved again.
+    pub(super) fn close_misdirected_shard_links(&mut self, cx: &mut impl DhtContext) {
+        let (Some(map), mesh) = (&self.shards.map, &self.shards.mesh) else { return };
+        let is_misdirected = |link: &ShardLink| {
+            let name = link.dialled.as_ref().filter(|address| matches!(address, Address::Name(..)));
+            let Some(Some(expected)) = name.and_then(|name| mesh.dialled.get(name)) else { return false };
+            let is_foreign = link.version.is_some() && !link.is_in_cluster(map);
+            link.leader_of.is_none() && link.identity(map).map_or(is_foreign, |node| node.shard != *expected)
+        };
+        let links: Vec<_> =
+            mesh.links.iter().filter(|(_, link)| is_misdirected(link)).map(|(conn, _)| *conn).collect();
+        links.into_iter().for_each(|conn| self.close_shard_link(conn, cx));
     }
 
     /// Closes a link, or cleans up after the other side has closed it. If the link connects two leaders, either of them may have lost
@@ -329,7 +345,7 @@ impl Replica {
             wanted.extend(others.map(|endpoint| (endpoint.link_address(), Some(shard.id))));
         }
         if needs_seeds && !self.are_seeds_members() {
-            self.joining.seeds.iter().for_each(|seed| _ = wanted.entry(seed.clone()).or_default());
+            self.joining.seeds.others().for_each(|seed| _ = wanted.entry(seed.clone()).or_default());
         }
         wanted
     }

@@ -113,7 +113,9 @@ pub(super) struct Cluster<'a> {
     pub(super) job_queues: Vec<String>,
     pub(super) limits: Limits,
     snapshot_after: u64,
-    uses_names: bool,
+    pub(super) uses_names: bool,
+    /// If this is not empty, it is the `--join` of every node.
+    pub(super) common_join: Vec<NodeId>,
     checked_failures: usize,
     /// The log messages of the nodes and the actions of the operator. All of these events are printed if the test fails.
     events: Vec<(Instant, String)>,
@@ -138,6 +140,7 @@ impl<'a> Cluster<'a> {
             limits: Limits::default(),
             snapshot_after: [0, 2000, 20_000][rng.below(3) as usize],
             uses_names: rng.below(2) == 0,
+            common_join: Vec::new(),
             checked_failures: 0,
             events: Vec::new(),
             reached: BTreeSet::new(),
@@ -250,13 +253,9 @@ impl<'a> Cluster<'a> {
                 true => Address::Name(format!("node{}", other.0).into(), LINK_PORT),
                 false => Address::Ip((self.sim.ip_address(other), LINK_PORT).into()),
             };
-            replication.join = self
-                .members()
-                .into_iter()
-                .filter(|other| *other != host)
-                .take(SEEDS_MAX)
-                .map(address)
-                .collect();
+            let others = self.members().into_iter().filter(|other| *other != host).take(SEEDS_MAX);
+            let seeds = if self.common_join.is_empty() { others.collect() } else { self.common_join.clone() };
+            replication.join = seeds.into_iter().map(address).collect();
         }
         let base = Config {
             resp: Some(([0, 0, 0, 0], 6379).into()),

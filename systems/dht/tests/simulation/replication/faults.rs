@@ -23,6 +23,7 @@ pub(super) enum Fault {
     IsolateWithinShard,
     SlowDisk,
     FullDisk,
+    HungDisk,
     WallJump,
     Drift,
     Transfer,
@@ -31,7 +32,7 @@ pub(super) enum Fault {
     Remove,
 }
 
-const FAULTS: [Fault; 16] = [
+const FAULTS: [Fault; 17] = [
     Fault::Kill,
     Fault::PowerCut,
     Fault::PowerCutOfAll,
@@ -42,6 +43,7 @@ const FAULTS: [Fault; 16] = [
     Fault::CutOneLink,
     Fault::SlowDisk,
     Fault::FullDisk,
+    Fault::HungDisk,
     Fault::WallJump,
     Fault::Drift,
     Fault::Transfer,
@@ -120,6 +122,8 @@ impl Nemesis {
             Fault::IsolateShard => {
                 self.active.extend(members.iter().map(|host| (now + 2 * span, fault, *host)))
             }
+            // A node notices a hung disk only after five seconds.
+            Fault::HungDisk => self.active.push((now + 6 * span, fault, host)),
             _ => self.active.push((now + span.saturating_sub(500 * MS), fault, host)),
         }
         let may_change_members = self.leaving.is_none() && cluster.has_stable_members();
@@ -157,6 +161,7 @@ impl Nemesis {
             }
             Fault::SlowDisk => cluster.sim.set_disk_delay(host, span / 3),
             Fault::FullDisk => cluster.sim.fill_disk(host),
+            Fault::HungDisk => cluster.sim.set_disk_hung(host, true),
             Fault::WallJump => {
                 let by_ms = *cluster.rng.pick(&[-HOUR_MS, -300, 300, HOUR_MS]).expect("there are jumps");
                 cluster.move_wall(host, by_ms * 1000);
@@ -237,6 +242,7 @@ fn repair(fault: Fault, host: NodeId, cluster: &mut Cluster<'_>) {
         | Fault::CutOneLink => cluster.reconnect(host),
         Fault::SlowDisk => cluster.sim.set_disk_delay(host, Duration::ZERO),
         Fault::FullDisk => cluster.sim.free_disk(host),
+        Fault::HungDisk => cluster.sim.set_disk_hung(host, false),
         Fault::Kill | Fault::PowerCut | Fault::PowerCutOfAll | Fault::Terminate => cluster.start(host),
         _ => return,
     }

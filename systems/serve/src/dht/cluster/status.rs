@@ -32,6 +32,16 @@ pub(super) struct Member {
     role: String,
     pub(super) reachable: bool,
     disk_full: bool,
+    /// Earlier releases do not report this field and the next three.
+    #[serde(default)]
+    disk_hung: bool,
+    #[serde(default)]
+    syncing: bool,
+    #[serde(default)]
+    diverged: bool,
+    /// The members to which this member has no link.
+    #[serde(default)]
+    unlinked: Vec<u16>,
     data_differs: bool,
     different_options: Vec<String>,
     index: u64,
@@ -50,7 +60,11 @@ impl Member {
     }
 
     fn can_store(&self) -> bool {
-        self.reachable && !self.disk_full
+        self.reachable && !self.disk_full && !self.disk_hung
+    }
+
+    fn is_linked_to(&self, other: &Self) -> bool {
+        !self.unlinked.contains(&other.node) && !other.unlinked.contains(&self.node)
     }
 }
 
@@ -101,23 +115,42 @@ impl Status {
         self.committed.saturating_sub(member.index)
     }
 
-    /// Returns how many more voter failures the cluster can survive, or `None` if the cluster cannot accept writes now.
-    pub(super) fn tolerated_failures(&self) -> Option<usize> {
-        let voters = || self.members.iter().filter(|member| member.is_voter());
-        let majority = voters().count() / 2 + 1;
-        self.leader.and(voters().filter(|member| member.can_store()).count().checked_sub(majority))
+    fn voters(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.is_voter())
     }
 
-    /// Whether the cluster could survive the failure of a node, and all members are up to date.
+    /// Returns how many more voter failures the cluster is certain to survive, or `None` if the cluster cannot accept writes now. Only
+    /// voters that have the data, store writes and are all linked to each other can be relied on.
+    pub(super) fn tolerated_failures(&self) -> Option<usize> {
+        let majority = self.voters().count() / 2 + 1;
+        let is_serving = self.member(self.leader?).is_some_and(|leader| !leader.syncing && !leader.disk_hung)
+            && self.voters().filter(|voter| voter.can_store()).count() >= majority;
+        let working: Vec<_> = self.voters().filter(|voter| voter.can_store() && !voter.syncing).collect();
+        is_serving.then(|| largest_linked_group(&working).saturating_sub(majority))
+    }
+
+    /// Returns the pairs of reachable members that have no link to each other.
+    fn missing_links(&self) -> impl Iterator<Item = (u16, u16)> {
+        let reachable = || self.members.iter().filter(|member| member.reachable);
+        reachable().flat_map(move |one| {
+            let others = reachable().filter(move |other| one.node < other.node && !one.is_linked_to(other));
+            others.map(move |other| (one.node, other.node))
+        })
+    }
+
+    /// Whether the cluster could survive the failure of a node, and all members are up to date and linked to each other.
     pub(super) fn is_healthy(&self) -> bool {
         let is_settled = |member: &Member| {
             member.can_store()
+                && !member.syncing
                 && !member.data_differs
                 && member.role != "leaving"
                 && member.index > 0
                 && self.lag(member) <= LAG_MAX
         };
-        self.tolerated_failures() > Some(0) && self.members.iter().all(is_settled)
+        self.tolerated_failures() > Some(0)
+            && self.members.iter().all(is_settled)
+            && self.missing_links().next().is_none()
     }
 
     pub(super) fn summary(&self) -> String {
@@ -130,6 +163,11 @@ impl Status {
                 "The cluster is serving, but needs three nodes to survive a failure.".to_owned()
             }
             Some(0) => "The cluster is serving, but cannot survive a failure now.".to_owned(),
+            Some(count) if count < (self.voters().count() - 1) / 2 => {
+                format!(
+                    "The cluster is serving with fewer voters or links than it should have; further failures that it survives: {count}."
+                )
+            }
             Some(1) => "The cluster is serving, and survives the failure of any one node.".to_owned(),
             Some(count) => format!("The cluster is serving, and survives the failure of any {count} nodes."),
         }
@@ -156,10 +194,12 @@ impl Status {
     pub(super) fn rows(&self) -> Vec<[String; 5]> {
         let row = |member: &Member| {
             let state = match member {
+                Member { diverged: true, .. } => "DIVERGED",
                 Member { reachable: false, .. } => "unreachable",
                 Member { data_differs: true, .. } => "DIFFERS",
                 Member { disk_full: true, .. } => "disk full",
-                Member { index: 0, .. } => "syncing",
+                Member { disk_hung: true, .. } => "disk hangs",
+                Member { index: 0, .. } | Member { syncing: true, .. } => "syncing",
                 Member { .. } => "up",
             };
             let lag = if member.reachable { self.lag(member).to_string() } else { "-".to_owned() };
@@ -170,9 +210,18 @@ impl Status {
 
     pub(super) fn warnings(&self) -> Vec<String> {
         let differing = self.members.iter().filter(|member| !member.different_options.is_empty());
-        differing
-            .map(|member| format!("on node {}, {}", member.node, member.different_options.join(", ")))
-            .collect()
+        let options = differing
+            .map(|member| format!("on node {}, {}", member.node, member.different_options.join(", ")));
+        let links = self
+            .missing_links()
+            .map(|(one, other)| format!("nodes {one} and {other} have no link to each other"));
+        let diverged = self.members.iter().filter(|member| member.diverged).map(|member| {
+            format!(
+                "the logs of nodes {} and {} have diverged, and each may hold the last copy of some writes: see \"Restored disks\" in the manual",
+                self.node, member.node
+            )
+        });
+        options.chain(links).chain(diverged).collect()
     }
 
     pub(super) fn json(&self) -> serde_json::Value {
@@ -184,18 +233,27 @@ impl Status {
     }
 }
 
+/// Returns the size of the largest subset of `members` in which every pair is linked. A cluster has at most nine members.
+fn largest_linked_group(members: &[&Member]) -> usize {
+    let Some((first, rest)) = members.split_first() else { return 0 };
+    let linked: Vec<_> = rest.iter().copied().filter(|other| first.is_linked_to(other)).collect();
+    largest_linked_group(rest).max(1 + largest_linked_group(&linked))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::json;
 
     /// Builds a status with one member for each word of `roles`. The word is the member's role. The suffix `!` marks an unreachable
-    /// member, and `~` a member that lags far behind.
+    /// member, `~` a member that lags far behind, `#` one whose disk hangs, `+` one that is syncing, and `/` one without a link to node 2.
     fn status(roles: &str) -> Status {
         let member = |(node, word): (u16, &str)| {
             json!({
-                "node": node, "address": format!("db:{node}"), "role": word.trim_end_matches(['!', '~']),
+                "node": node, "address": format!("db:{node}"), "role": word.trim_end_matches(['!', '~', '#', '+', '/']),
                 "reachable": !word.ends_with('!'), "disk_full": false, "data_differs": false,
+                "disk_hung": word.ends_with('#'), "syncing": word.ends_with('+'),
+                "unlinked": Vec::from_iter(word.ends_with('/').then_some(2)),
                 "different_options": [], "index": if word.ends_with('~') { 1 } else { 5000 },
             })
         };
@@ -206,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn only_reachable_voters_count_towards_tolerated_failures() {
+    fn only_working_and_linked_voters_count_towards_tolerated_failures() {
         for (roles, tolerated, is_healthy) in [
             ("leader", Some(0), false),
             ("leader learner learner", Some(0), false),
@@ -214,6 +272,11 @@ mod tests {
             ("leader follower follower~", Some(1), false),
             ("leader follower follower!", Some(0), false),
             ("leader follower follower follower follower!", Some(1), false),
+            ("leader follower follower#", Some(0), false),
+            ("leader follower follower+", Some(0), false),
+            ("leader follower follower/", Some(0), false),
+            ("leader follower follower/ follower/ follower", Some(1), false),
+            ("leader# follower follower", None, false),
             ("leader follower! follower!", None, false),
             ("follower follower follower", None, false),
         ] {
