@@ -2,6 +2,7 @@
 
 use crate::blob::Blob;
 use crate::blob_store::BlobRequest;
+use crate::buffer_pressure::BufferPressure;
 use crate::closing::Progress;
 use crate::event::{Address, Command, Dial, Signal, User};
 use crate::forward::ForwardedCall;
@@ -82,6 +83,27 @@ pub trait Context {
     /// Returns how many more bytes can be written before back-pressure applies, or 0 if the connection has ended. A
     /// service with a lot of output should stop at 0 and continue in `on_writable`.
     fn writable_bytes(&self, conn: ConnId) -> usize;
+
+    /// Makes the connection's buffers count towards the budget that all cores share, and reports that the memory that the
+    /// service itself holds for the connection has changed from `before` to `after` bytes. The charge ends with the
+    /// connection. If the budget is exceeded, accepted connections end with `BufferLimit`. The simulator has no budget.
+    #[doc(hidden)]
+    fn charge_buffers(&mut self, conn: ConnId, before: usize, after: usize) {
+        let _ = (conn, before, after);
+    }
+
+    /// Sets the budget of [`charge_buffers`](Self::charge_buffers), and lets the runtime slow connections down as the
+    /// budget fills. Every core must set the same number of bytes.
+    #[doc(hidden)]
+    fn set_buffer_budget(&mut self, bytes: usize) {
+        let _ = bytes;
+    }
+
+    /// Returns how much of the budget from [`set_buffer_budget`](Self::set_buffer_budget) is in use.
+    #[doc(hidden)]
+    fn buffer_pressure(&self) -> BufferPressure {
+        BufferPressure::Low
+    }
 
     /// Registers a short heartbeat message for `conn`. While this core is stuck in a long event, another thread writes
     /// the heartbeat to `conn`, so that the peer can see that the process is alive. `None` removes the registration.

@@ -18,6 +18,7 @@ mod archived_ids;
 pub mod blob;
 pub mod blob_store;
 mod blocking_work;
+mod buffer_pressure;
 #[doc(hidden)]
 pub mod child_options;
 pub mod closing;
@@ -49,6 +50,8 @@ pub mod work;
 pub use blob::Blob;
 pub use blob_store::{BlobError, BlobEvent, BlobKey, BlobRequest};
 pub use blocking_work::{BlockingWork, WorkError};
+#[doc(hidden)]
+pub use buffer_pressure::BufferPressure;
 pub use closing::{Closing, Ending, Progress, Reader};
 pub use context::Context;
 pub use core_call::{ArchivedCoreCall, Caller, CoreCall, CoreCallEvent};

@@ -5,6 +5,8 @@
 //! valid.
 
 mod backpressure;
+mod budget;
+mod charges;
 mod closing;
 mod connection;
 pub(crate) mod descriptor_table;
@@ -22,6 +24,7 @@ mod tls_layer;
 
 use crate::io_uring::{Op, Tag};
 use crate::tls::Stream;
+pub(crate) use budget::{Budget, SharedTotal};
 use connection::{Connection, State};
 pub(crate) use connection::{Kind, Owner};
 pub(crate) use handshake_queue::Handshakes;
@@ -134,9 +137,10 @@ impl Connections {
         self.table.get(id.0).map_or(0, Connection::unsent_bytes)
     }
 
-    /// Returns how many more bytes can be queued before the unsent output reaches `most` bytes, or 0 if the connection has ended.
+    /// Returns how many more bytes can be queued before the unsent output reaches `most` bytes, or 0 if the connection has ended
+    /// or is throttled.
     pub(crate) fn writable_bytes(&self, id: ConnId, most: usize) -> usize {
-        let conn = self.table.get(id.0).filter(|conn| conn.is_usable());
+        let conn = self.table.get(id.0).filter(|conn| conn.is_usable() && !conn.is_throttled);
         conn.map_or(0, |conn| most.saturating_sub(conn.unsent_bytes()))
     }
 

@@ -4,7 +4,7 @@
 use crate::blob_store::BlobStore;
 use crate::cluster::Links;
 use crate::config::Limits;
-use crate::connections::{Connections, Handshakes};
+use crate::connections::{Budget, Connections, Handshakes};
 use crate::cores::channels::CoreChannels;
 use crate::io_uring::Ring;
 use crate::lifecycle::CoreLifecycle;
@@ -17,10 +17,10 @@ use crate::timers::RuntimeTimers;
 use crate::wal::storage::Storage;
 use machine::forward::ForwardedCall;
 use machine::{
-    Address, Blob, BlobEvent, BlobRequest, ChildEvent, ChildId, Command, ConnId, Context, CoreId, Dial,
-    DisconnectReason, Event, EventTiming, Input, Instant, LinkEvent, ListenerId, Listening, LogPosition,
-    Message, Metrics, NodeId, Now, Opened, Parcel, Peer, Progress, Seed, Service, ShardInfo, Signal,
-    StorageEvent, Ticket, TimerId, Timers, TlsRole, TlsSession, User, Work,
+    Address, Blob, BlobEvent, BlobRequest, BufferPressure, ChildEvent, ChildId, Command, ConnId, Context,
+    CoreId, Dial, DisconnectReason, Event, EventTiming, Input, Instant, LinkEvent, ListenerId, Listening,
+    LogPosition, Message, Metrics, NodeId, Now, Opened, Parcel, Peer, Progress, Seed, Service, ShardInfo,
+    Signal, StorageEvent, Ticket, TimerId, Timers, TlsRole, TlsSession, User, Work,
 };
 use socket2::SockRef;
 use std::collections::VecDeque;
@@ -42,6 +42,7 @@ pub(crate) struct CoreContext<M> {
     pub(crate) service_timers: Timers,
     pub(crate) runtime_timers: RuntimeTimers,
     pub(crate) connections: Connections,
+    pub(crate) budget: Budget,
     pub(crate) handshakes: Handshakes,
     pub(crate) channels: CoreChannels,
     pub(crate) listeners: Listeners,
@@ -150,6 +151,18 @@ impl<M: Message> Context for CoreContext<M> {
 
     fn writable_bytes(&self, conn: ConnId) -> usize {
         self.connections.writable_bytes(conn, self.limits.output_high)
+    }
+
+    fn charge_buffers(&mut self, conn: ConnId, before: usize, after: usize) {
+        self.charge_for_service(conn, before, after);
+    }
+
+    fn set_buffer_budget(&mut self, bytes: usize) {
+        self.set_budget(bytes);
+    }
+
+    fn buffer_pressure(&self) -> BufferPressure {
+        self.budget.pressure
     }
 
     fn send_when_stalled(&mut self, conn: ConnId, heartbeat: Option<&[u8]>) {

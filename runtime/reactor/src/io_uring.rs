@@ -118,6 +118,12 @@ impl Ring {
         self.push(entry, tag);
     }
 
+    /// Like `receive`, but the request ends after it has filled at most one buffer.
+    pub(crate) fn receive_once(&mut self, fd: RawFd, tag: Tag) {
+        let receive = opcode::Recv::new(types::Fd(fd), std::ptr::null_mut(), 0).buf_group(BUFFER_GROUP);
+        self.push(receive.build().flags(squeue::Flags::BUFFER_SELECT), tag);
+    }
+
     /// Like `receive`, but with receive timestamps. `template` must stay valid until the kernel has read it, which
     /// happens before this core's next turn.
     pub(crate) fn receive_timestamped(&mut self, fd: RawFd, template: *const libc::msghdr, tag: Tag) {

@@ -4,7 +4,7 @@
 use crate::blob_store::BlobStore;
 use crate::cluster::{ClusterConfig, Links};
 use crate::config::{Limits, RuntimeConfig};
-use crate::connections::{Connections, Handshakes, descriptor_table};
+use crate::connections::{Budget, Connections, Handshakes, SharedTotal, descriptor_table};
 use crate::context::CoreContext;
 use crate::cores::channels::{CoreChannels, CoreHandles, Inbox};
 use crate::cores::contention::Contention;
@@ -52,6 +52,7 @@ struct CoreStart<S: Service> {
     configs: Receiver<S::Config>,
     seed: Seed,
     limits: Limits,
+    buffered_bytes: SharedTotal,
     rx_timestamps: bool,
     spin: Duration,
     /// Unpins the core while other threads compete for its CPU. It is `None` if the core is not pinned, or if its CPU
@@ -184,6 +185,7 @@ where
     let recovery = Arc::new(Recovery::default());
     let mut work = Vec::new();
     let mut configs = Vec::new();
+    let buffered_bytes = SharedTotal::default();
     for (index, inbox) in inboxes.into_iter().enumerate() {
         let core = CoreId(index as u16);
         let (config_sender, core_configs) = flume::unbounded();
@@ -196,6 +198,7 @@ where
             configs: core_configs,
             seed: Seed::new(config.seed).derive("core", index as u64),
             limits: config.limits,
+            buffered_bytes: buffered_bytes.clone(),
             rx_timestamps: config.rx_timestamps,
             spin: config.spin,
             contention: (is_pinned && config.cores.is_empty()).then(|| Contention::new(cpus[index])),
@@ -290,6 +293,7 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
         service_timers: Timers::new(),
         runtime_timers: RuntimeTimers::default(),
         connections: Connections::new(shard, start.rx_timestamps),
+        budget: Budget::new(start.buffered_bytes, shard.cores, &limits),
         handshakes: Handshakes::new(start.listen.tls(), shard.cores, start.warn),
         channels: CoreChannels::new(shard.core, start.cores, deliveries, marks),
         listeners: Listeners::new(start.listen),

@@ -21,6 +21,8 @@ pub(crate) enum RuntimeTimer {
     Delivery,
     /// Retry starting threads for blocking work.
     WorkThreads,
+    /// Check the buffers of all connections against their budget.
+    Buffers,
     /// Depending on the connection's state: time out its dial, time out its TLS handshake, or check whether its close
     /// is making progress.
     Connection(ConnId),
@@ -28,7 +30,7 @@ pub(crate) enum RuntimeTimer {
 
 impl RuntimeTimer {
     /// Returns the timer's ID. A connection's timer uses the connection's key, whose upper 32 bits are never 0, so it
-    /// cannot collide with the fixed IDs 1 to 7.
+    /// cannot collide with the fixed IDs 1 to 8.
     fn id(self) -> TimerId {
         TimerId(match self {
             Self::Accept => 1,
@@ -38,6 +40,7 @@ impl RuntimeTimer {
             Self::Links => 5,
             Self::Delivery => 6,
             Self::WorkThreads => 7,
+            Self::Buffers => 8,
             Self::Connection(id) => id.0.to_bits(),
         })
     }
@@ -51,6 +54,7 @@ impl RuntimeTimer {
             5 => Self::Links,
             6 => Self::Delivery,
             7 => Self::WorkThreads,
+            8 => Self::Buffers,
             key => Self::Connection(ConnId(Key::from_bits(key))),
         }
     }

@@ -140,6 +140,7 @@ impl<S: Service> Core<S> {
         self.cx.flush_storage();
         self.cx.flush_children();
         self.cx.flush_connections();
+        self.cx.enforce_budget();
     }
 
     fn fire_timers(&mut self) -> bool {
@@ -160,6 +161,7 @@ impl<S: Service> Core<S> {
                 RuntimeTimer::Redial => self.cx.redial_links(),
                 RuntimeTimer::Metrics => self.cx.finish_collections(),
                 RuntimeTimer::WorkThreads => self.cx.start_work_threads(),
+                RuntimeTimer::Buffers => self.cx.check_buffers(),
                 RuntimeTimer::Links => self.cx.check_links(),
                 // This timer only wakes the core. At the end of the turn, `report` checks whether a shutdown can proceed.
                 RuntimeTimer::Delivery => {}

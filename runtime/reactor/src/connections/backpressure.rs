@@ -110,6 +110,7 @@ impl<S: Service> Core<S> {
         }
         self.deliver_buffered(id);
         self.report_read_closed(id);
+        self.cx.recount(id, false);
         self.cx.update_receive(id);
     }
 }

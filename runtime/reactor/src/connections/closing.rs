@@ -35,6 +35,7 @@ impl<M> CoreContext<M> {
         self.runtime_timers.set(RuntimeTimer::Connection(id), first_look);
         self.update_receive(id);
         self.mark_dirty(id);
+        self.recount(id, false);
     }
 
     /// Continues a graceful close once all output has been passed to the kernel.
@@ -106,6 +107,7 @@ impl<M> CoreContext<M> {
                 conn.output.clear();
                 self.pending.push_back(PendingEvent::Closed(id, reason));
                 self.update_receive(id);
+                self.recount(id, false);
             }
             State::Disconnected => {}
             State::Flushing(_) | State::Lingering(_) | State::Dead => self.kill(id),
@@ -176,6 +178,7 @@ impl<M> CoreContext<M> {
         self.runtime_timers.set(RuntimeTimer::Connection(id), None);
         requests.into_iter().flatten().for_each(|op| self.ring.cancel(tag(op, id)));
         self.cancel_attempts(id);
+        self.recount(id, false);
         self.release(id);
     }
 

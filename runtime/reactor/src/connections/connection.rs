@@ -1,5 +1,6 @@
 //! The state of one connection, including its io_uring requests that have not completed yet.
 
+use super::budget::Charge;
 use super::input_buffer::UnconsumedInput;
 use super::output_buffer::OutputBuffer;
 use super::socket::tcp_info;
@@ -111,6 +112,12 @@ pub(super) struct Connection {
     /// Whether the unsent output has reached the high-water mark. If so, the service must be notified when the output
     /// has drained.
     pub(super) is_over_high: bool,
+    /// Whether the connection is not writable because of pressure on the buffer budget. This implies `is_over_high`.
+    pub(super) is_throttled: bool,
+    /// Whether the peer is a client, which may be reset to keep the buffer budget.
+    pub(super) is_accepted: bool,
+    /// `None` if the connection does not count towards the buffer budget.
+    pub(super) charge: Option<Charge>,
     /// Whether a poll for errors is in flight. While the connection is not being read, this poll detects that the peer
     /// has disappeared.
     pub(super) is_hangup_polled: bool,
@@ -142,6 +149,9 @@ impl Connection {
             _permit: None,
             is_dirty: false,
             is_over_high: false,
+            is_throttled: false,
+            is_accepted: false,
+            charge: None,
             is_hangup_polled: false,
             has_rx_timestamps: false,
             sent_at: None,

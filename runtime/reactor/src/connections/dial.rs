@@ -52,7 +52,7 @@ impl<M> CoreContext<M> {
     ) {
         let owner = if tls == TlsMode::Off { Owner::Service } else { Owner::Listener };
         let conn = Connection::new(Some(fd), Kind::Socket, owner, State::Open);
-        let id = self.insert(Connection { _permit: permit.map(Box::new), ..conn });
+        let id = self.insert(Connection { _permit: permit.map(Box::new), is_accepted: true, ..conn });
         match tls {
             TlsMode::Off => self.pending.push_back(PendingEvent::Opened(id, opened)),
             TlsMode::Optional | TlsMode::Required => self.accept_tls(id, opened, tls == TlsMode::Optional),

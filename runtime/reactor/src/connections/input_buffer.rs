@@ -28,6 +28,10 @@ impl InputBuffer {
         &self.bytes[self.start..]
     }
 
+    pub(super) fn memory(&self) -> usize {
+        self.bytes.capacity()
+    }
+
     pub(super) fn push(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }

@@ -36,6 +36,16 @@ impl OutputBuffer {
         self.waiting
     }
 
+    /// Returns the bytes that dropping the buffer would free. A blob that has another owner does not count.
+    pub(super) fn memory(&self) -> usize {
+        if self.waiting == 0 {
+            return 0;
+        }
+        let owned =
+            self.chunks.iter().filter(|chunk| !matches!(chunk, Chunk::Blob(blob) if blob.is_shared()));
+        self.tail.capacity() + owned.map(|chunk| chunk.bytes().len()).sum::<usize>()
+    }
+
     fn has_capacity(&self) -> bool {
         self.tail.capacity() > 0
     }

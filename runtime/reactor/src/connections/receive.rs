@@ -9,7 +9,7 @@ use crate::io_uring::{Completion, Op};
 use crate::timers::clock;
 use crate::tls::Status;
 use crate::turn::Core;
-use machine::{Blob, ConnId, DisconnectReason, Event, Input, Instant, Service};
+use machine::{Blob, BufferPressure, ConnId, DisconnectReason, Event, Input, Instant, Service};
 use std::io;
 
 enum Arrived {
@@ -42,8 +42,10 @@ impl<M> CoreContext<M> {
                     && conn.has_rx_timestamps
                 {
                     self.ring.receive_timestamped(fd, timestamps.header(), tag(op, id));
-                } else {
+                } else if self.budget.pressure == BufferPressure::Low {
                     self.ring.receive(fd, tag(op, id));
+                } else {
+                    self.ring.receive_once(fd, tag(op, id));
                 }
             }
             // Keep the multishot receive, which uses small shared buffers. The only reason to cancel it here is to let
@@ -74,6 +76,7 @@ impl<M> CoreContext<M> {
     /// Runs after each receive completion. If the connection is dead, releases it. Otherwise, if the receive request has ended and the
     /// connection still wants input, starts a new request.
     fn after_receive(&mut self, id: ConnId, has_ended: bool) {
+        self.recount(id, true);
         if self.connections.table.get(id.0).is_none_or(super::Connection::is_dead) {
             self.release(id);
         } else if has_ended {

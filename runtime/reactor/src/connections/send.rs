@@ -1,5 +1,6 @@
 //! Sending. Writes are buffered per connection and flushed at the end of the turn.
 
+use super::budget::THROTTLED_OUTPUT_MAX;
 use super::connection::{Connection, Kind, Owner, State, WriteHalf};
 use super::output_buffer::{OutputBuffer, SLICES_MAX};
 use super::socket::{disconnect_reason, shut_down_write};
@@ -7,7 +8,7 @@ use super::tag;
 use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::{Op, Tag};
 use crate::timers::clock;
-use machine::{Blob, ConnId, DisconnectReason};
+use machine::{Blob, BufferPressure, ConnId, DisconnectReason};
 use std::io;
 use std::os::fd::RawFd;
 
@@ -40,12 +41,19 @@ impl<M> CoreContext<M> {
         let Some(conn) = connections.table.get_mut(id.0).filter(|conn| conn.is_usable()) else { return };
         push(conn.write_buffer(), &mut connections.spare_buffers);
         let waiting = conn.unsent_bytes();
-        conn.is_over_high |= waiting >= self.limits.output_high;
+        conn.is_throttled |= waiting >= THROTTLED_OUTPUT_MAX && self.budget.pressure != BufferPressure::Low;
+        conn.is_over_high |= waiting >= self.limits.output_high || conn.is_throttled;
+        let must_recount = conn.is_over_high && conn.charge.is_some();
         if waiting > self.limits.output_max && conn.owner == Owner::Service {
             self.disconnect(id, DisconnectReason::BufferLimit);
         } else if !conn.is_dirty {
             conn.is_dirty = true;
             connections.dirty.push(id);
+        }
+        // Other output is counted after the flush. Large responses cannot wait for that, because one turn can produce many.
+        if must_recount {
+            self.recount(id, false);
+            self.enforce_budget();
         }
     }
 
@@ -84,6 +92,9 @@ impl<M> CoreContext<M> {
                 for (tag, result) in results.drain(..) {
                     self.complete_send(tag, result);
                 }
+            }
+            for id in some {
+                self.recount(*id, false);
             }
         }
         self.connections.send_results = results;
@@ -193,11 +204,12 @@ impl<M> CoreContext<M> {
     /// Performs the actions that were deferred until the output had been sent: calling `on_writable`, sending the FIN,
     /// or finishing a close.
     fn after_flush(&mut self, id: ConnId) {
-        let low = self.limits.output_low;
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
+        let low = if conn.is_throttled { THROTTLED_OUTPUT_MAX } else { self.limits.output_low };
         let waiting = conn.unsent_bytes();
         if conn.is_over_high && waiting < low {
             conn.is_over_high = false;
+            conn.is_throttled = false;
             if conn.is_usable() && conn.owner == Owner::Service {
                 self.pending.push_back(PendingEvent::Writable(id));
             }

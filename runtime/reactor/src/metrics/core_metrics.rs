@@ -11,6 +11,7 @@ impl<M> CoreContext<M> {
         let Counters { sends, accepted, bytes_in, bytes_out, no_buffers, .. } = self.counters;
         let idle = idle_nanos / 1000;
         self.write_link_metrics(into);
+        self.budget.write_metrics(into);
         self.stall_detector.write_metrics(into);
         self.handshakes.write_metrics(self.shard.core.0 == 0, into);
         if self.shard.core.0 == 0 {
