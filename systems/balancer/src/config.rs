@@ -360,6 +360,10 @@ pub struct Settings {
     pub http2: bool,
     /// Cookie affinity, redirects, header rules, the rate limit, the maintenance mode and error pages.
     pub rules: Rules,
+    /// The bytes that [`Http2`](crate::Http2) may buffer for all connections of all cores together. Transfers slow down once a
+    /// quarter of this is in use, and clients are reset if it is exceeded. The default is 192 MiB. This field is ignored in the
+    /// settings of an individual application.
+    pub buffer_memory: usize,
 }
 
 impl Settings {
@@ -391,6 +395,7 @@ impl From<Config> for Settings {
             host: None,
             http2: true,
             rules: Rules::default(),
+            buffer_memory: 192 << 20,
             config,
         }
     }

@@ -58,6 +58,10 @@ impl<T> ConnectionTable<T> {
         self.entries.iter().flatten().map(|(conn, value)| (*conn, &**value))
     }
 
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (ConnId, &mut T)> {
+        self.entries.iter_mut().flatten().map(|(conn, value)| (*conn, &mut **value))
+    }
+
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
         self.entries.iter_mut().flatten().map(|(_, value)| &mut **value)
     }

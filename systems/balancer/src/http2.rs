@@ -18,8 +18,10 @@
 //! | the life cycle of sessions | `multiplexer`, `session` |
 //! | requests from clients, and requests to replicas | `clients`, `replicas` |
 //! | the translation of messages | `heads`, `incoming`, `outgoing` |
+//! | the limit on the memory of all sessions | `budget` |
 //! | running `h2` without an executor | `task`, `transport` |
 
+mod budget;
 mod clients;
 mod context;
 mod heads;

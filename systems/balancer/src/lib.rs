@@ -13,6 +13,7 @@
 //! - a request is retried only if none of its body was sent;
 //! - a non-idempotent request is retried only if the connection attempt failed;
 //! - memory per connection is bounded: reading from one side pauses while the other side cannot accept more;
+//! - with [`Http2`], the buffers of all connections together stay within [`Settings::buffer_memory`];
 //! - a response is either forwarded completely, or the client can detect that it was truncated.
 //!
 //! | look for | in |

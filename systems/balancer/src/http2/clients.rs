@@ -3,7 +3,10 @@
 
 use super::heads::{self, Malformed};
 use super::incoming::Incoming;
-use super::limits::{DISCARD_TIMEOUT, INTERIM_MAX};
+use super::limits::{
+    CLIENT_WINDOW, DISCARD_TIMEOUT, INTERIM_MAX, REUSED_HEAD_MAX, REUSED_STREAMS_MAX, STREAMS_MAX,
+    stream_window,
+};
 use super::multiplexer::Multiplexer;
 use super::outgoing::OutgoingBody;
 use super::session::{Accepted, Peer, Session};
@@ -12,15 +15,19 @@ use super::task::Task;
 use crate::config::response_limits;
 use h2::Reason;
 use http::Method;
-use machine::{ConnId, Context, DisconnectReason, Instant, Opened, TimerId};
+use machine::{BufferPressure, ConnId, Context, DisconnectReason, Instant, Opened, TimerId};
 use wire::Outcome;
 use wire::http::{Asked, Framing, ResponseReader};
 
 impl Multiplexer {
     pub(super) fn accept_client(&mut self, conn: ConnId, opened: Opened, now: Instant) {
-        let peer = Peer::client(opened, &self.options.limits, &self.transport);
+        let streams_max = self.streams_allowed();
+        let window = stream_window(CLIENT_WINDOW, self.pressure);
+        let peer = Peer::client(opened, &self.options.limits, streams_max, window, &self.transport);
         let mut session =
             Session::new(Task::new(conn, &self.ready), peer, now, now + self.options.timeouts.head);
+        session.streams_max = streams_max;
+        session.window = window;
         session.is_draining = self.is_shutting_down;
         self.sessions.insert(conn, session);
         self.counters.clients += 1;
@@ -29,7 +36,17 @@ impl Multiplexer {
     /// Assigns a request to a stream, which is the virtual HTTP/1.1 connection that the service sees. An idle stream of the
     /// session `conn` is reused if there is one. Otherwise a new stream is created.
     pub(super) fn accept_request(&mut self, conn: ConnId, (request, mut responder): Accepted) {
+        let streams_allowed = self.streams_allowed();
         let Some(session) = self.sessions.get_mut(conn) else { return };
+        let active = session.streams.len() - session.idle.len();
+        if session.streams_max < STREAMS_MAX {
+            // The session began under pressure, and `h2` cannot raise its limit. Once the pressure has ended, a client that
+            // needs more streams is sent to a new connection.
+            session.is_draining |= self.pressure == BufferPressure::Low && active + 1 >= session.streams_max;
+        } else if streams_allowed < STREAMS_MAX && active >= streams_allowed {
+            self.counters.refusals += 1;
+            return responder.send_reset(Reason::REFUSED_STREAM);
+        }
         let Peer::Client(_, opened) = &session.peer else { return };
         self.counters.requests += 1;
         let idle = std::iter::from_fn(|| session.idle.pop()).find(|id| self.streams.get_open(*id).is_some());
@@ -48,6 +65,7 @@ impl Multiplexer {
         }
         stream.asked = if head.method == Method::HEAD { Asked::Head } else { Asked::Plain };
         stream.interim_count = 0;
+        stream.head_bytes = stream.incoming.buffer.len();
         stream.role = Role::Client(Some(responder));
         stream.task.wake();
     }
@@ -57,6 +75,7 @@ impl Multiplexer {
         id: ConnId,
         cx: &mut impl Context,
     ) -> Result<(), DisconnectReason> {
+        let has_room = self.streams.len() <= REUSED_STREAMS_MAX;
         let stream = self.streams.get_mut(id).ok_or(DisconnectReason::Closed)?;
         let conn = stream.session;
         let Some(session) = self.sessions.get_mut(conn) else { return Err(stream.reset(Reason::CANCEL)) };
@@ -91,7 +110,7 @@ impl Multiplexer {
             cx.set_timer(TimerId(id.to_bits()), DISCARD_TIMEOUT);
             return Ok(());
         }
-        if !is_open || !stream.incoming.is_consumed() {
+        if !is_open || !stream.incoming.is_consumed() || !has_room || stream.head_bytes > REUSED_HEAD_MAX {
             return Err(DisconnectReason::Closed);
         }
         stream.role = Role::Client(None);

@@ -62,7 +62,7 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
         if !is_stream(conn) {
             self.runtime.write(conn, bytes);
         } else if let Some(stream) = self.multiplexer.streams.get_open(conn) {
-            stream.write(bytes);
+            stream.write(bytes, self.runtime.buffer_pressure());
         }
     }
 

@@ -45,11 +45,13 @@ impl<S: Service<Config = Settings, Message = Message>> Service for Http2<S> {
     const COALESCE_WAKEUPS: bool = S::COALESCE_WAKEUPS;
 
     fn start(settings: &Settings, cx: &mut impl Context) -> Self {
+        cx.set_buffer_budget(settings.buffer_memory);
         let mut multiplexer = Multiplexer::new(settings, cx.shard());
         Self { service: S::start(settings, &mut multiplexer.wrap(cx)), multiplexer, batch: Vec::new() }
     }
 
     fn on_open(&mut self, conn: ConnId, opened: Opened, cx: &mut impl Context) {
+        cx.charge_buffers(conn, 0, 0);
         if self.multiplexer.is_session(conn) {
             return self.multiplexer.on_writable(conn, cx);
         }
@@ -76,6 +78,7 @@ impl<S: Service<Config = Settings, Message = Message>> Service for Http2<S> {
             self.multiplexer.accept_client(conn, *opened, cx.now());
         }
         if self.multiplexer.is_session(conn) {
+            self.multiplexer.follow_pressure(cx);
             self.multiplexer.on_bytes(conn, input, cx);
             self.run_ready(cx);
         } else {
@@ -112,6 +115,7 @@ impl<S: Service<Config = Settings, Message = Message>> Service for Http2<S> {
     }
 
     fn on_turn_end(&mut self, cx: &mut impl Context) {
+        self.multiplexer.follow_pressure(cx);
         self.run_ready(cx);
         self.service.on_turn_end(&mut self.multiplexer.wrap(cx));
         self.run_ready(cx);
@@ -127,6 +131,7 @@ impl<S: Service<Config = Settings, Message = Message>> Service for Http2<S> {
     }
 
     fn on_reload(&mut self, settings: &Settings, cx: &mut impl Context) {
+        cx.set_buffer_budget(settings.buffer_memory);
         self.multiplexer.options = settings.into();
         self.service.on_reload(settings, &mut self.multiplexer.wrap(cx));
     }
@@ -184,6 +189,7 @@ impl<S: Service<Message = Message>> Http2<S> {
                     self.multiplexer.poll_session(id, &[], cx);
                 } else {
                     self.run_stream(id, cx);
+                    self.multiplexer.recount(id, cx);
                 }
             }
         }

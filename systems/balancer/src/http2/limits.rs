@@ -1,5 +1,6 @@
 //! The bounds on the memory, time and work that one HTTP/2 connection, called a *session*, can use.
 
+use machine::BufferPressure;
 use std::time::Duration;
 use wire::http::Limits;
 
@@ -18,6 +19,23 @@ pub(super) const REPLICA_WINDOW: u32 = 128 * 1024;
 
 /// Once a stream has this many unsent bytes, the service sees it as not writable.
 pub(super) const UNSENT_MAX: usize = 128 * 1024;
+
+/// Replaces `UNSENT_MAX` while the buffer budget is under pressure.
+pub(super) const THROTTLED_UNSENT_MAX: usize = 8 * 1024;
+
+/// The number of concurrent streams that a client may have even under critical pressure.
+pub(super) const STREAMS_MIN: usize = 8;
+
+/// The approximate memory in bytes of a client's request in `h2`, this layer and the proxy, without its head and body.
+pub(super) const STREAM_BYTES: usize = 3 * 1024;
+
+/// Under critical pressure, a client is not read while its unconsumed input has grown by more than this many bytes.
+pub(super) const UNREAD_GROWTH_MAX: usize = 32 * 1024;
+
+/// A client's stream is kept for another request only if its core has at most this many streams, and if the head of its
+/// request had at most [`REUSED_HEAD_MAX`] bytes. An idle stream keeps the buffers for that head.
+pub(super) const REUSED_STREAMS_MAX: usize = 4096;
+pub(super) const REUSED_HEAD_MAX: usize = 4096;
 
 /// The maximum number of 1xx responses that are forwarded for one request. Further 1xx responses are dropped. The limit is
 /// needed because flow control does not apply to these responses.
@@ -62,6 +80,15 @@ pub(super) const REFUSALS_MAX: u8 = 12;
 /// If a request to a replica is cancelled before its response begins, and its session has received nothing for this long, the
 /// network path may be dead. The session then gets no new requests.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(2);
+
+/// Returns the flow-control window of a stream whose window is `full` without pressure on the buffer budget.
+pub(super) fn stream_window(full: u32, pressure: BufferPressure) -> u32 {
+    match pressure {
+        BufferPressure::Low => full,
+        BufferPressure::High => 64 * 1024,
+        _ => 16 * 1024,
+    }
+}
 
 /// Returns the flow-control window of a whole session. It is the sum of the windows of all streams, so stalled streams cannot
 /// block the others.

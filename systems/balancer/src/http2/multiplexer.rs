@@ -3,14 +3,15 @@
 
 use super::limits::STALL_TIMEOUT;
 use super::session::{Peer, Session};
-use super::stream::{Role, State, Streams};
+use super::stream::{Charge, Role, State, Streams};
 use super::task::ReadyQueue;
 use super::transport::Transport;
 use crate::config::{Settings, Timeouts};
 use crate::connection_table::ConnectionTable;
 use h2::Reason;
 use machine::{
-    Address, ConnId, Context, DisconnectReason, Input, Instant, Metrics, Opened, ShardInfo, TimerId,
+    Address, BufferPressure, ConnId, Context, DisconnectReason, Input, Instant, Metrics, Opened, ShardInfo,
+    TimerId,
 };
 use std::collections::BTreeMap;
 use std::task::Poll;
@@ -20,6 +21,7 @@ use wire::http::Limits;
 #[derive(Debug)]
 pub(super) struct Options {
     pub(super) accepts_plain: bool,
+    pub(super) buffer_memory: usize,
     pub(super) limits: Limits,
     pub(super) timeouts: Timeouts,
 }
@@ -28,6 +30,7 @@ impl From<&Settings> for Options {
     fn from(settings: &Settings) -> Self {
         Self {
             accepts_plain: settings.http2,
+            buffer_memory: settings.buffer_memory,
             limits: settings.config.limits,
             timeouts: settings.config.timeouts,
         }
@@ -39,6 +42,7 @@ pub(super) struct Counters {
     pub(super) clients: usize,
     pub(super) requests: u64,
     pub(super) resets: u64,
+    pub(super) refusals: u64,
     errors: u64,
 }
 
@@ -55,6 +59,9 @@ pub(super) struct Multiplexer {
     pub(super) ready: ReadyQueue,
     pub(super) transport: Transport,
     pub(super) counters: Counters,
+    pub(super) cores: usize,
+    /// The pressure on the buffer budget to which the sessions have been adjusted.
+    pub(super) pressure: BufferPressure,
     pub(super) is_shutting_down: bool,
     /// The service sends `ClientsGone` to tell core 0 that it may stop the replicas. A request may still arrive after GOAWAY,
     /// so the layer holds the message back until the last client session has closed. In the meantime, this field holds the
@@ -75,6 +82,8 @@ impl Multiplexer {
             ready: ReadyQueue::default(),
             transport: Transport::default(),
             counters: Counters::default(),
+            cores: shard.cores.into(),
+            pressure: BufferPressure::Low,
             is_shutting_down: false,
             report_clients_gone_to: None,
             is_service_done: false,
@@ -101,7 +110,9 @@ impl Multiplexer {
         let Some(session) = self.sessions.get_mut(conn) else { return };
         session.flood_guard.unread_streams = 0;
         session.task.wake();
-        cx.resume(conn);
+        if !session.backlog.is_paused {
+            cx.resume(conn);
+        }
     }
 
     /// Lets a session read `input` and write its pending frames. Returns the number of bytes that it has read.
@@ -135,6 +146,7 @@ impl Multiplexer {
                 }
                 Poll::Ready(None) => break,
                 Poll::Pending => {
+                    session.adjust_window(self.pressure);
                     if before != (session.preface_by, session.is_draining) {
                         let streams = session.streams.iter().filter_map(|id| self.streams.get(*id));
                         streams.for_each(|stream| stream.task.wake());
@@ -229,6 +241,7 @@ impl Multiplexer {
 
     /// Removes a stream, which makes `h2` reset it if it is unfinished. Returns whether the service was still using it.
     pub(super) fn remove_stream(&mut self, id: ConnId, cx: &mut impl Context) -> bool {
+        self.set_charge(id, Charge::default(), cx);
         let Some(stream) = self.streams.remove(id) else { return false };
         cx.cancel_timer(TimerId(id.to_bits()));
         if let Some(session) = self.sessions.get_mut(stream.session) {
@@ -246,7 +259,7 @@ impl Multiplexer {
     }
 
     pub(super) fn write_metrics(&self, into: &mut Metrics) {
-        let Counters { clients, requests, resets, errors } = self.counters;
+        let Counters { clients, requests, resets, refusals, errors } = self.counters;
         let upstreams = self.sessions.len() - clients;
         into.gauge("balancer_http2_clients", "open HTTP/2 connections of clients", clients as i64);
         into.gauge("balancer_http2_upstreams", "open HTTP/2 connections to replicas", upstreams as i64);
@@ -255,6 +268,11 @@ impl Multiplexer {
             "balancer_http2_resets_total",
             "HTTP/2 requests that clients cancelled or did not complete correctly",
             resets,
+        );
+        into.counter(
+            "balancer_http2_refused_total",
+            "HTTP/2 requests refused because more than half of --buffer-memory was in use",
+            refusals,
         );
         into.counter(
             "balancer_http2_errors_total",

@@ -5,12 +5,12 @@
 //! payload. When a stream has too much unsent output, the service sees the stream as not writable.
 
 use super::heads::{self, Malformed};
-use super::limits::UNSENT_MAX;
+use super::limits::{THROTTLED_UNSENT_MAX, UNSENT_MAX};
 use super::task::Task;
 use crate::config::response_limits;
 use bytes::Buf;
 use h2::SendStream;
-use machine::Progress;
+use machine::{BufferPressure, Progress};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -136,16 +136,19 @@ pub(super) struct Outgoing {
     /// The bytes that the service has written since the last poll.
     pub(super) buffer: Vec<u8>,
     pub(super) body: Option<OutgoingBody>,
+    /// The limit on unsent bytes. It changes only during a write, so a stream never stops being writable unnoticed.
+    unsent_max: usize,
     meter: Arc<Meter>,
 }
 
 impl Outgoing {
     pub(super) fn new(task: Task, spare_buffers: SpareBuffers) -> Self {
         let meter = Meter { queued: 0.into(), sent: 0.into(), task, spare_buffers };
-        Self { buffer: Vec::new(), body: None, meter: Arc::new(meter) }
+        Self { buffer: Vec::new(), body: None, unsent_max: UNSENT_MAX, meter: Arc::new(meter) }
     }
 
-    pub(super) fn write(&mut self, bytes: &[u8]) {
+    pub(super) fn write(&mut self, bytes: &[u8], pressure: BufferPressure) {
+        self.unsent_max = if pressure == BufferPressure::Low { UNSENT_MAX } else { THROTTLED_UNSENT_MAX };
         if self.body.is_none() && self.buffer.capacity() == 0 {
             self.buffer = self.meter.spare_buffers.take();
         }
@@ -177,8 +180,12 @@ impl Outgoing {
         self.meter.queued.load(Relaxed) == 0
     }
 
+    pub(super) fn unsent_bytes(&self) -> usize {
+        self.buffer.len() + self.meter.queued.load(Relaxed)
+    }
+
     pub(super) fn writable_bytes(&self) -> usize {
-        UNSENT_MAX.saturating_sub(self.buffer.len() + self.meter.queued.load(Relaxed))
+        self.unsent_max.saturating_sub(self.unsent_bytes())
     }
 
     pub(super) fn progress(&self) -> Progress {

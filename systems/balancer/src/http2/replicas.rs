@@ -11,7 +11,7 @@ use super::limits::{INTERIM_MAX, REFUSALS_MAX, REPLAY_MAX, SILENCE_MAX, STREAMS_
 use super::multiplexer::Multiplexer;
 use super::outgoing::{OutgoingBody, Payload};
 use super::session::{Peer, Session};
-use super::stream::{Call, Exchange, Role, State, Stream, Target};
+use super::stream::{Call, Charge, Exchange, Role, State, Stream, Target};
 use super::task::Task;
 use crate::config::response_limits;
 use h2::Reason;
@@ -87,6 +87,7 @@ impl Multiplexer {
     /// Detaches a stream from its session and chooses a session for it again. The stream's request must be unsent. Each
     /// reassignment counts as a refusal, and this method fails when the count reaches `REFUSALS_MAX`.
     fn reassign(&mut self, id: ConnId, cx: &mut impl Context) -> Result<(), DisconnectReason> {
+        self.set_charge(id, Charge::default(), cx);
         let Some(Stream { role: Role::Replica(call), session, .. }) = self.streams.get_mut(id) else {
             return Ok(());
         };

@@ -2,7 +2,7 @@
 
 use super::limits::{
     CLIENT_WINDOW, LIFETIME_RESETS_MAX, LINGER, REPLICA_WINDOW, RESET_PERIOD, RESETS_MAX, STREAMS_MAX,
-    UNREAD_STREAMS_MAX, header_list_max, session_window,
+    UNREAD_STREAMS_MAX, header_list_max, session_window, stream_window,
 };
 use super::outgoing::Payload;
 use super::stream::Target;
@@ -10,7 +10,7 @@ use super::task::Task;
 use super::transport::Transport;
 use crate::config::response_limits;
 use h2::{Reason, RecvStream, client, server};
-use machine::{ConnId, Instant, Opened};
+use machine::{BufferPressure, ConnId, Instant, Opened};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
@@ -32,11 +32,17 @@ pub(super) enum Peer {
 }
 
 impl Peer {
-    pub(super) fn client(opened: Opened, limits: &Limits, transport: &Transport) -> Self {
+    pub(super) fn client(
+        opened: Opened,
+        limits: &Limits,
+        streams_max: usize,
+        window: u32,
+        transport: &Transport,
+    ) -> Self {
         let handshake = server::Builder::new()
-            .max_concurrent_streams(STREAMS_MAX as u32)
+            .max_concurrent_streams(streams_max as u32)
             .max_pending_accept_reset_streams(RESETS_MAX as usize)
-            .initial_window_size(CLIENT_WINDOW)
+            .initial_window_size(window)
             .initial_connection_window_size(session_window(CLIENT_WINDOW))
             .max_header_list_size(header_list_max(limits))
             .handshake(transport.clone());
@@ -88,6 +94,16 @@ impl FloodGuard {
     }
 }
 
+/// The input that waits in the streams of one session.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    pub(super) bytes: usize,
+    /// The value of `bytes` when the pressure last changed.
+    pub(super) earlier_bytes: usize,
+    /// Whether the session is not read because its backlog has grown too much.
+    pub(super) is_paused: bool,
+}
+
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) task: Task,
@@ -95,8 +111,12 @@ pub(super) struct Session {
     pub(super) streams: Vec<ConnId>,
     /// In a client's session, the streams that have no request in progress and can be reused.
     pub(super) idle: Vec<ConnId>,
-    /// The number of streams that a replica allows. It is an estimate until the replica's preface arrives.
+    /// The number of streams that a replica allows, or that a client is allowed. For a replica, it is an estimate until the
+    /// replica's preface arrives.
     pub(super) streams_max: usize,
+    /// The flow-control window of each stream, as last announced to the peer.
+    pub(super) window: u32,
+    pub(super) backlog: Backlog,
     /// The deadline for the peer's preface, or `None` once that has arrived.
     pub(super) preface_by: Option<Instant>,
     /// Whether new requests should use another session.
@@ -117,6 +137,8 @@ impl Session {
             streams: Vec::new(),
             idle: Vec::new(),
             streams_max: STREAMS_MAX,
+            window: REPLICA_WINDOW,
+            backlog: Backlog::default(),
             preface_by: Some(preface_by),
             is_draining: false,
             used_at: now,
@@ -157,6 +179,24 @@ impl Session {
                 self.is_draining |= allowed == 0 && self.preface_by.is_none();
                 ended.map(|()| None)
             }
+        }
+    }
+
+    /// Announces the stream window that suits the pressure on the buffer budget, and schedules the poll that sends it. `h2`
+    /// refuses while earlier settings are unacknowledged, so this is tried again after every poll.
+    pub(super) fn adjust_window(&mut self, pressure: BufferPressure) {
+        let window = stream_window(if self.is_client() { CLIENT_WINDOW } else { REPLICA_WINDOW }, pressure);
+        if window == self.window {
+            return;
+        }
+        let is_queued = match &mut self.peer {
+            Peer::NewClient(..) => false,
+            Peer::Client(connection, _) => connection.set_initial_window_size(window).is_ok(),
+            Peer::Replica { connection, .. } => connection.set_initial_window_size(window).is_ok(),
+        };
+        if is_queued {
+            self.window = window;
+            self.task.wake();
         }
     }
 

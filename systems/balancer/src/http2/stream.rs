@@ -7,7 +7,7 @@ use super::task::{ReadyQueue, Task};
 use h2::client::ResponseFuture;
 use h2::server::SendResponse;
 use machine::id::Key;
-use machine::{Address, ConnId, DisconnectReason, Opened, ShardInfo, Slab, Tls};
+use machine::{Address, BufferPressure, ConnId, DisconnectReason, Opened, ShardInfo, Slab, Tls};
 use std::time::Duration;
 use wire::http::Asked;
 
@@ -79,6 +79,14 @@ pub(super) enum Role {
     Replica(Box<Call>),
 }
 
+/// The memory of a stream, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Charge {
+    pub(super) total: usize,
+    /// The part of `total` that the peer has sent and the service has not consumed.
+    pub(super) unread: usize,
+}
+
 #[derive(Debug)]
 pub(super) struct Stream {
     pub(super) task: Task,
@@ -96,11 +104,15 @@ pub(super) struct Stream {
     pub(super) is_paused: bool,
     /// Whether the unsent output has reached its limit since the last `on_writable` event.
     pub(super) is_blocked: bool,
+    /// The size of the head of a client's current request.
+    pub(super) head_bytes: usize,
+    /// The memory that is charged to the stream's session.
+    pub(super) charge: Charge,
 }
 
 impl Stream {
-    pub(super) fn write(&mut self, bytes: &[u8]) {
-        self.outgoing.write(bytes);
+    pub(super) fn write(&mut self, bytes: &[u8], pressure: BufferPressure) {
+        self.outgoing.write(bytes, pressure);
         self.is_blocked |= self.outgoing.writable_bytes() == 0;
         self.task.wake();
     }
@@ -154,6 +166,8 @@ impl Streams {
             opened,
             is_paused: false,
             is_blocked: false,
+            head_bytes: 0,
+            charge: Charge::default(),
         });
         id
     }
@@ -173,6 +187,10 @@ impl Streams {
 
     pub(super) fn remove(&mut self, id: ConnId) -> Option<Stream> {
         self.slab.remove(toggle_stream_bit(id.0))
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.slab.len()
     }
 
     pub(super) fn open_ids(&self) -> impl Iterator<Item = ConnId> {

@@ -112,10 +112,7 @@ impl Proxy {
         if matches!(client.phase, Phase::Responding | Phase::Tunnel) {
             return self.abort_client(conn, cx);
         }
-        // Close the connection if its output buffer is full. Otherwise, a client that pipelines requests and never reads
-        // the responses could fill the balancer's memory.
-        let is_backlogged = client.is_traffic && cx.writable_bytes(conn) == 0;
-        if !client.keep_alive || !client.body.is_done() || self.is_shutting_down || is_backlogged {
+        if !client.keep_alive || !client.body.is_done() || self.is_shutting_down {
             self.write_response(conn, response, false, cx);
             return self.close_client(conn, cx);
         }

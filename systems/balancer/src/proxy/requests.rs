@@ -48,6 +48,8 @@ impl Proxy {
         while !input.bytes().is_empty() {
             let Some(client) = self.clients.get_mut(conn) else { return };
             match client.phase {
+                // A client that pipelines requests must read its responses before it gets more.
+                Phase::Idle if cx.writable_bytes(conn) == 0 => return self.leave_unread(conn, input, cx),
                 Phase::Idle => {
                     if !self.read_head(conn, input, cx) {
                         return;
@@ -298,6 +300,7 @@ impl Proxy {
     fn end_input(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get(conn) else { return };
         match client.phase {
+            Phase::Idle if client.is_paused => {}
             Phase::Idle => self.close_client(conn, cx),
             Phase::Tunnel => {
                 if let Some(to) = client.upstream {

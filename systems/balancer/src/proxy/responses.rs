@@ -221,7 +221,7 @@ impl Proxy {
     }
 
     /// Handles a connection that has become writable again. If `conn` leads to a replica, the proxy resumes reading from
-    /// the client. If `conn` leads to a client, the proxy resumes reading from the replica.
+    /// the client. If `conn` leads to a client, the proxy resumes reading from the replica, or reads the client's next request.
     pub(crate) fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context) {
         if let Some(upstream) = self.upstreams.get(conn) {
             if let Some(client) = upstream.client {
@@ -229,7 +229,9 @@ impl Proxy {
             }
             return;
         }
-        let Some(from) = self.clients.get(conn).and_then(|client| client.upstream) else { return };
+        let Some(from) = self.clients.get(conn).and_then(|client| client.upstream) else {
+            return self.resume_client(conn, cx);
+        };
         if let Some(upstream) = self.upstreams.get_mut(from).filter(|upstream| upstream.is_paused) {
             upstream.is_paused = false;
             cx.resume(from);

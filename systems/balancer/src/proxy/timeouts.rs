@@ -79,6 +79,7 @@ impl Proxy {
         let (reader, is_replica, span) = match client.phase {
             Phase::Sent => (client.upstream?, true, response),
             Phase::Responding => (conn, false, response),
+            Phase::Idle if client.is_paused => (conn, false, response),
             Phase::Tunnel => (conn, false, TUNNEL_IDLE),
             Phase::Idle | Phase::Queued | Phase::ReceivingOwn | Phase::AwaitingOwn => return None,
         };

@@ -15,6 +15,9 @@ const INTERVAL_MIN: Duration = Duration::from_millis(10);
 /// The lowest value of `--head-max`. Hardly any request head is smaller.
 const HEAD_MIN: usize = 64;
 
+/// The lowest value of `--buffer-memory`. With less, a few ordinary transfers would exceed the budget.
+const BUFFER_MEMORY_MIN: usize = 16 << 20;
+
 /// Reads a duration for which 0 means no delay.
 pub(super) fn delay(text: &str) -> Result<Duration, String> {
     values::span(text).map(|span| span.min(NEVER))
@@ -40,6 +43,12 @@ pub(super) fn head_size(text: &str) -> Result<usize, String> {
         size if (HEAD_MIN..=HEAD_CEILING + 1).contains(&size) => Ok(size),
         _ => Err(format!("it must be between {HEAD_MIN} bytes and 64kb")),
     }
+}
+
+/// Reads the budget for the buffers of all connections.
+pub(super) fn buffer_memory(text: &str) -> Result<usize, String> {
+    let size = values::size(text)?;
+    (size >= BUFFER_MEMORY_MIN).then_some(size).ok_or_else(|| "it must be at least 16mb".into())
 }
 
 /// Reads the limit on the number of request headers.

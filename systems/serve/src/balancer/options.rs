@@ -4,8 +4,8 @@ use super::acme::AcmeOptions;
 use super::command_options::AppCommand;
 use super::container_cleanup::Sweep;
 use super::option_values::{
-    KeyOption, Statuses, delay, factor, head_size, header_count, health_host, interval, key, network, path,
-    ports, signal, statuses, timeout,
+    KeyOption, Statuses, buffer_memory, delay, factor, head_size, header_count, health_host, interval, key,
+    network, path, ports, signal, statuses, timeout,
 };
 use super::rule_options::RuleOptions;
 use crate::login_options::LoginOptions;
@@ -108,6 +108,10 @@ pub(super) struct Serve {
     /// Accept HTTP/2 from clients: negotiated on TLS connections, and with prior knowledge on plain connections
     #[arg(long, env = "RINGWISE_HTTP2", default_value = "on", action = ArgAction::Set, value_name = "on|off", value_parser = one_of(SWITCH))]
     pub(super) http2: bool,
+    /// Memory for the buffered requests and responses of all connections, at least 16mb. Transfers slow down once a quarter of it
+    /// is in use, and clients are disconnected if it is exceeded
+    #[arg(long, env = "RINGWISE_BUFFER_MEMORY", default_value = "192mb", value_name = "BYTES", value_parser = buffer_memory)]
+    pub(super) buffer_memory: usize,
     /// Address or host name that the admin port listens on
     #[arg(long, env = "RINGWISE_ADMIN_LISTEN", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST), value_name = "HOST",
           value_parser = values::host)]

@@ -290,6 +290,7 @@ impl Serve {
             settings.health_timeout = settings.health_timeout.max(HEALTH_TIMEOUT_MIN);
         }
         settings.http2 = self.http2;
+        settings.buffer_memory = self.buffer_memory;
         settings.websocket_drain = self.timeouts.websocket_drain_timeout;
         settings.shutdown_drain = Some(self.common.drain_timeout);
         settings.health_timeout = self.health.health_timeout.unwrap_or(settings.health_timeout);
