@@ -5,9 +5,11 @@ Usage: scheduler_files.py PATH-OF-SCHEDULER [--full]
 With --full, the test that uploads a directory tree and fetches it again uses 50,000 small files instead of 300.
 """
 
+import contextlib
 import hashlib
 import os
 import random
+import re
 import shutil
 import subprocess
 import sys
@@ -16,10 +18,12 @@ from pathlib import Path
 
 import requests
 from _scheduler_files import FOUNDERS, PAGE, WAIT_SECONDS_MAX, Cluster, wait_until
-from _server import ready, run, stop
+from _server import address, ready, run, stop
+from _stalled import connect, peak_mib
 from _tls_programs import SERVER, TRUST, Program, Secrets, finished, get
 
 SMALL_FILES = 50_000 if "--full" in sys.argv else 300
+DOWNLOADS_MAX = 128
 LARGE = random.Random(1).randbytes(2_500_000)
 
 
@@ -122,6 +126,25 @@ def test_files_of_an_ordinary_user():
     with Cluster("--snapshot-every=100") as cluster:
         for check in (check_round_trip, check_dependents, check_failures, check_repair):
             check(cluster)
+
+
+def test_stalled_downloads_hold_little_memory_and_make_room_for_others():
+    with Cluster() as cluster:
+        job = cluster.submit("head -c 4000000 /dev/urandom > out", "--output=out")
+        cluster.run("fetch", "--wait", job)
+        path = f"/api/v1/jobs/{job}/files/out"
+        before = peak_mib(cluster.processes[1])
+        with contextlib.ExitStack() as stack:
+            for _ in range(DOWNLOADS_MAX):
+                client = stack.enter_context(connect(address(cluster.address(1))))
+                client.sendall(f"GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
+                assert client.recv(12) == b"HTTP/1.1 200"
+            resets = re.compile(rb"^reactor_buffer_resets_total\S* [1-9]", re.MULTILINE)
+            wait_until(lambda: resets.search(cluster.get("/metrics", 1)), "the reset of stalled clients")
+            assert cluster.get(path, 1) == (cluster.home / "out").read_bytes()
+        growth = peak_mib(cluster.processes[1]) - before
+        print(f"    the node's peak memory grew by {growth} MiB")
+        assert growth < 300
 
 
 def test_only_unreferenced_files_are_deleted():

@@ -173,6 +173,7 @@ impl<R: Copy> HttpServer<R> {
         let mut session = Box::new(Session::new(conn, node, cx.now(), &self.config.limits));
         let is_full = self.sessions.len() >= self.config.limits.connections_max;
         self.sessions.add(conn);
+        cx.charge_buffers(conn, 0, 0);
         self.counts.accepted += 1;
         if is_full || self.is_draining {
             self.counts.refused += 1;
@@ -416,7 +417,8 @@ impl<R: Copy> HttpServer<R> {
             session.is_paused = false;
             cx.resume(conn);
         }
-        let deadline = session.deadline(&self.config.limits).map(|(at, _)| at);
+        session.update_charge(cx);
+        let deadline = session.next_check(&self.config.limits, cx.now());
         if let Some(at) = deadline
             && session.armed.is_none_or(|armed| at < armed)
         {

@@ -151,6 +151,7 @@ impl Api {
                 self.respond_here(request.id, status, body, cx);
                 continue;
             }
+            self.uploads.charge_unannounced(&event, cx);
             if let Some(shared) = &mut self.shared {
                 shared.on_http(event, &mut self.uploads, cx.now());
                 continue;

@@ -1,8 +1,9 @@
 //! Streams a job's output files as HTTP responses, for both the nodes and the front end.
 //!
 //! The files are stored in chunks. The *owner*, which is the node's API or the front end, supplies those chunks. A download asks for its
-//! next chunk only when the connection can take more data, so each download holds at most a few chunks in memory. If a download fails after
-//! its response has begun, the connection is reset, so that the client cannot mistake a truncated download for a complete one.
+//! next chunk only when the connection can take more data, so each download holds at most a few chunks in memory. That memory counts
+//! towards the runtime's buffer budget, which limits what stalled clients can hold together. If a download fails after its response has
+//! begun, the connection is reset, so that the client cannot mistake a truncated download for a complete one.
 
 use crate::file_set::{Digest, Download, Manifest, Reader, relative_path};
 use machine::{Blob, BlockingWork, ConnId, Context, DisconnectReason, Parcel, Ticket};
@@ -27,7 +28,7 @@ pub(crate) const OCTETS: &str = "application/octet-stream";
 const DOWNLOADS_MAX: usize = 128;
 
 /// The maximum number of bytes that are written to a connection at once.
-const PART_MAX: usize = 256 << 10;
+const PART_MAX: usize = 64 << 10;
 
 /// The response to `GET /api/v1/jobs/ID/manifest`.
 #[derive(Serialize, Deserialize)]
@@ -52,6 +53,8 @@ struct Transfer {
     is_waiting_for_chunk: bool,
     /// The number of bytes of the sink's output that have been sent.
     sent: usize,
+    /// The bytes that are charged to the runtime's buffer budget.
+    charged: usize,
     /// `None` until the manifest arrives, and during blocking work.
     converter: Option<Converter>,
 }
@@ -89,6 +92,7 @@ impl Downloads {
             has_begun: false,
             is_waiting_for_chunk: false,
             sent: 0,
+            charged: 0,
             converter: None,
         };
         self.transfers.insert(request.id.conn(), transfer);
@@ -126,6 +130,7 @@ impl Downloads {
             if reader.wanted().is_none() {
                 sink.finish();
             }
+            sink.output.shrink_to_fit();
             Ok(Converter { reader, sink })
         };
         self.work.run(conn, convert, cx);
@@ -157,7 +162,10 @@ impl Downloads {
                 cx.abort(conn);
                 server.on_close(conn, DisconnectReason::Broken, cx);
             }
-            Some(transfer) => server.refuse(transfer.request, status, why, cx),
+            Some(transfer) => {
+                cx.charge_buffers(conn, transfer.charged, 0);
+                server.refuse(transfer.request, status, why, cx);
+            }
             None => {}
         }
     }
@@ -170,7 +178,15 @@ impl Downloads {
         cx: &mut impl Context,
     ) -> Vec<(ConnId, Digest)> {
         let mut wanted = Vec::new();
-        self.transfers.retain(|conn, transfer| server.owns(*conn) && transfer.step(&mut wanted, server, cx));
+        self.transfers.retain(|conn, transfer| {
+            let continues = server.owns(*conn) && transfer.step(&mut wanted, server, cx);
+            let converter = transfer.converter.as_ref().filter(|_| continues);
+            let bytes = converter.map_or(0, |each| each.reader.memory() + each.sink.output.capacity());
+            if bytes != transfer.charged {
+                cx.charge_buffers(*conn, core::mem::replace(&mut transfer.charged, bytes), bytes);
+            }
+            continues
+        });
         wanted
     }
 }

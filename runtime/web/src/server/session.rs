@@ -12,6 +12,10 @@ use std::net::IpAddr;
 use wire::http::{Body, RequestReader};
 use wire::websocket::Socket;
 
+/// The progress of a client whose output buffer is full is polled this many times within the stall timeout. The timeout starts
+/// at the poll that last saw progress, so it can be late by one interval.
+const STALL_CHECKS: u32 = 12;
+
 #[derive(Debug)]
 pub(crate) enum Reading {
     /// Between requests, or within a head.
@@ -100,6 +104,10 @@ pub(crate) struct Session {
     pub(crate) is_body_paused: bool,
     /// Whether the connection closes after its last pending response.
     pub(crate) is_closing: bool,
+    /// An upper estimate of the received bytes of an incomplete WebSocket message.
+    pub(crate) message_bytes: usize,
+    /// The bytes that are charged to the runtime's buffer budget.
+    charged: usize,
 }
 
 impl Session {
@@ -128,6 +136,8 @@ impl Session {
             is_end_deferred: false,
             is_body_paused: false,
             is_closing: false,
+            message_bytes: 0,
+            charged: 0,
         }
     }
 
@@ -170,6 +180,24 @@ impl Session {
             (self.received, self.received_at) = (received, now);
         }
         was_reading || (!progress.is_delivered && reads_until >= now)
+    }
+
+    /// Charges the buffers that the runtime cannot see to its budget.
+    pub(crate) fn update_charge(&mut self, cx: &mut impl Context) {
+        let decoded = match &self.reading {
+            Reading::Whole(_, BufferedBody::Chunks { decoded, .. }) => decoded.len(),
+            _ => 0,
+        };
+        let bytes = self.replies.buffered_bytes() + decoded + self.message_bytes;
+        if bytes != self.charged {
+            cx.charge_buffers(self.conn, core::mem::replace(&mut self.charged, bytes), bytes);
+        }
+    }
+
+    /// Returns when the connection's timer must fire next.
+    pub(crate) fn next_check(&self, limits: &Limits, now: Instant) -> Option<Instant> {
+        let (at, kind) = self.deadline(limits)?;
+        Some(if kind == DeadlineKind::Stall { at.min(now + limits.stall / STALL_CHECKS) } else { at })
     }
 
     /// Returns the deadline for the client's next action, or `None` if the client is waiting for the service.

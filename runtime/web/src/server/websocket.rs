@@ -26,6 +26,12 @@ impl<R: Copy> HttpServer<R> {
         if before.len() > rest.len() {
             (session.heartbeat_at, session.awaits_pong) = (cx.now(), false);
         }
+        session.message_bytes = match incoming {
+            None | Some(Incoming::Pong) => {
+                (session.message_bytes + before.len() - rest.len()).min(self.config.limits.message_max)
+            }
+            Some(Incoming::Text(_) | Incoming::Binary(_) | Incoming::Closed) => 0,
+        };
         let conn = session.conn;
         if !self.buffer.is_empty() {
             cx.write(conn, &self.buffer);

@@ -44,6 +44,7 @@ impl Dht {
                 Outcome::Partial { need } => {
                     if need >= BLOB_MIN {
                         input.require(need);
+                        cx.charge_buffers(session.conn, 0, 0);
                     }
                     return;
                 }

@@ -53,6 +53,10 @@ impl Dht {
                     if reader.blob_pending() {
                         input.require(need);
                     }
+                    if need.max(input.bytes().len()) >= BLOB_MIN {
+                        // From now on, the runtime's limit on the buffers of stalled clients covers this client.
+                        cx.charge_buffers(session.conn, 0, 0);
+                    }
                     return;
                 }
                 Outcome::Fault(_) if self.access.needs_routing && self.divert_fault(session, cx) => {}

@@ -11,7 +11,7 @@ use crate::message::{Cx, Requester, Response};
 use crate::persistence::Store;
 use machine::{Blob, Context, CoreId};
 use std::collections::BTreeMap;
-use web::{Ended, Request, RequestId};
+use web::{Ended, HttpEvent, Request, RequestId};
 use wire::http::Framing;
 
 /// Uploads in progress.
@@ -47,6 +47,19 @@ impl Uploads {
         }
         self.incoming.insert(request.id, (IncomingData::new(id), announced));
         Ok(request.head.framing != Framing::None)
+    }
+
+    /// An upload without an announced length has reserved nothing, so its bytes are charged to the runtime's buffer budget. Call this
+    /// before the event is handled.
+    pub(super) fn charge_unannounced(&self, event: &HttpEvent<'_, Endpoint>, cx: &mut impl Context) {
+        let (request, part) = match event {
+            HttpEvent::BodyPart(request, bytes) => (request, Some(bytes.len())),
+            HttpEvent::BodyEnd(request) => (request, None),
+            HttpEvent::Request(_) | HttpEvent::Message(..) => return,
+        };
+        if let Some((data, 0)) = self.incoming.get(request) {
+            cx.charge_buffers(request.conn(), data.length(), part.map_or(0, |part| data.length() + part));
+        }
     }
 
     /// Appends a chunk of the body to an upload.

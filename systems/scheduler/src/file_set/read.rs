@@ -77,6 +77,11 @@ impl Reader {
         self.entries
     }
 
+    /// Returns the size of the chunks that the reader holds.
+    pub(crate) fn memory(&self) -> usize {
+        self.index.len() + self.data.as_ref().map_or(0, |(_, chunk)| chunk.len())
+    }
+
     /// Takes the chunk that `wanted` returned, and passes entries and their contents to `sink` until another chunk is needed.
     ///
     /// # Errors
@@ -133,6 +138,8 @@ impl Reader {
         file.chunk += 1;
         file.offset = 0;
         self.file.take_if(|file| file.size == 0);
+        // A file that continues has used up the chunk.
+        self.data.take_if(|_| self.file.is_some());
         Ok(())
     }
 }

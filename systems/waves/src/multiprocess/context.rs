@@ -57,6 +57,10 @@ impl<C: Cx> Context for MemberContext<'_, C> {
         self.cx.clocks()
     }
 
+    fn charge_buffers(&mut self, conn: ConnId, before: usize, after: usize) {
+        self.cx.charge_buffers(conn, before, after);
+    }
+
     fn writable_bytes(&self, conn: ConnId) -> usize {
         self.cx.writable_bytes(conn)
     }
