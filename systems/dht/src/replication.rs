@@ -69,6 +69,8 @@ pub(crate) struct Replica {
     config: Replication,
     /// The names and values of the options that should be the same on all nodes.
     options: Vec<(String, String)>,
+    /// Like `options`, but including those that the shard has stored as settings.
+    effective_options: Vec<(String, String)>,
     /// Whether the shard has ever stored a setting.
     has_stored_settings: bool,
     /// The last known election timeout of each member. An entry is kept after the member's link has closed, because the member may just
@@ -131,6 +133,7 @@ impl Replica {
         }
         let mut replica = Self {
             options: Vec::new(),
+            effective_options: Vec::new(),
             has_stored_settings: false,
             election_timeouts: BTreeMap::new(),
             cores: cx.shard().cores,

@@ -30,6 +30,7 @@ impl Replica {
             ("authentication", if is_open { "off" } else { "on" }.to_owned()),
         ];
         self.options = options.map(|(name, value)| (name.to_owned(), value)).into();
+        self.effective_options.clone_from(&self.options);
         self.options.retain(|(name, _)| !stored.is_some_and(|stored| stored.contains(name)));
         self.has_stored_settings = stored.is_some();
     }

@@ -59,7 +59,7 @@ impl Replica {
             is_leader: self.shards.leads_in.is_some(),
             state: self.shards.states.current.get(&shard)?.clone(),
             options: self
-                .options
+                .effective_options
                 .iter()
                 .filter(|(name, _)| SHARED_OPTIONS.contains(&name.as_str()))
                 .cloned()
