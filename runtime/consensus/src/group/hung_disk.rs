@@ -22,6 +22,8 @@ pub(crate) struct DiskProgress {
     durable: LogPosition,
     /// How long records have been waiting since the disk last completed a write.
     waited: Duration,
+    /// The term and the index of the empty entry that this node has proposed as the leader, after it found that its disk hangs.
+    test_entry: Option<(u64, u64)>,
 }
 
 impl DiskProgress {
@@ -30,7 +32,7 @@ impl DiskProgress {
     }
 
     pub(crate) fn on_durable(&mut self, position: LogPosition) {
-        (self.durable, self.waited) = (position, Duration::ZERO);
+        *self = Self { logged: self.logged, durable: position, ..Self::default() };
     }
 
     /// `elapsed` must exclude the time for which the process was paused, because a completion may then be waiting unread.
@@ -48,7 +50,7 @@ impl DiskProgress {
 impl Group {
     /// Returns whether the disk has completed none of the group's pending records for five seconds, or for four election timeouts if that
     /// is longer. Such a node accepts no entries and takes no part in elections until its disk completes a write. If it is the leader, it
-    /// steps down as soon as a majority has stored entries without it.
+    /// steps down, provided that a majority can still store entries.
     #[must_use]
     pub fn is_disk_hung(&self) -> bool {
         self.disk.waited >= HUNG_AFTER.max(self.config.election * ELECTION_TIMEOUTS)
@@ -72,18 +74,23 @@ impl Group {
         !(needs_disk && self.is_disk_hung())
     }
 
-    /// A leader whose disk hangs makes way for another node, provided that a majority can store entries. If that is not so, for example
-    /// because all nodes share the hung storage, no successor could be elected, and this leader can at least still serve reads.
+    /// A leader whose disk hangs proposes an empty entry, and makes way for another node once a majority has stored that entry. If no
+    /// majority can, for example because all nodes share the hung storage, no successor could be elected either, and this leader can at
+    /// least still serve reads.
     pub(crate) fn step_down_if_disk_hangs(&mut self) {
         if self.role() != Role::Leader || !self.is_disk_hung() {
             return;
         }
-        let raft = &self.raft().raft;
-        let voters = raft.prs().conf().voters().ids();
-        let is_ahead = |member: &u64| {
-            raft.prs().get(*member).is_some_and(|progress| progress.matched > raft.raft_log.persisted)
+        let Some((_, index)) = self.disk.test_entry.filter(|(term, _)| *term == self.term()) else {
+            if self.raft().propose(Vec::new(), Vec::new()).is_ok() {
+                self.disk.test_entry = Some((self.term(), self.last_index()));
+            }
+            return;
         };
-        if 2 * voters.iter().filter(is_ahead).count() > voters.iter().count() {
+        let progress = self.raft().raft.prs();
+        let voters = progress.conf().voters().ids();
+        let has_stored = |member: &u64| progress.get(*member).is_some_and(|it| it.matched >= index);
+        if 2 * voters.iter().filter(has_stored).count() > voters.iter().count() {
             self.step_down();
         }
     }

@@ -148,6 +148,24 @@ fn a_slow_disk_causes_no_election() {
     });
 }
 
+#[test]
+fn an_idle_leader_with_a_hung_disk_steps_down_only_if_a_majority_can_store_entries() {
+    for_clusters(2, delays(), |cluster| {
+        cluster.use_realistic_settings();
+        cluster.form(3);
+        let (leader, followers) = cluster.roles();
+        cluster.sim.set_disk_hung(leader, true);
+        let has_majority = cluster.sim.seed() % 2 == 0;
+        if !has_majority {
+            cluster.submit(leader, "SET key yes");
+            cluster.run_for(100 * MS);
+            cluster.sim.set_disk_hung(followers[0], true);
+        }
+        cluster.run_for(11_000 * MS);
+        assert_eq!(cluster.roles().0 != leader, has_majority);
+    });
+}
+
 /// Until the cluster is complete, the loss of its first node's disk would lose an acknowledged write.
 #[test]
 fn a_new_cluster_acknowledges_no_write_before_all_its_nodes_vote() {
