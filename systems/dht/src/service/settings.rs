@@ -8,6 +8,7 @@
 //! is not checked, and exits with a request to upgrade it.
 
 use super::Dht;
+use crate::clients::pipe::Origin;
 use crate::clients::session::Session;
 use crate::commands::replicaof::in_config_set;
 use crate::commands::row::Command;
@@ -67,6 +68,14 @@ impl Dht {
             let Some(old) = self.member_with_support(Some(false)) else {
                 return self.store_settings(session, words, changes);
             };
+            // The client expects a change of the follower that has forwarded the command.
+            if session.origin != Origin::Direct {
+                return Err(format!(
+                    "ERR the node at {} must be upgraded before CONFIG SET can be forwarded",
+                    old.endpoint
+                )
+                .into());
+            }
             self.warn_of_settings(&format!(
                 "CONFIG SET has changed only this node, because the node at {} runs a version without stored settings: repeat the \
                  command after the upgrade",

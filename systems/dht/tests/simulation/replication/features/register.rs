@@ -61,7 +61,7 @@ impl Register {
     /// Asserts that some write explains each read. If `may_vanish` is set, a read may find no value at any time, but the value must then
     /// not return.
     pub(super) fn check(&self, name: &str, may_vanish: bool) {
-        for read in self.0.iter().filter(|read| !read.is_write && !(may_vanish && read.version.is_none())) {
+        for read in self.0.iter().filter(|read| !read.is_write && (read.version.is_some() || !may_vanish)) {
             let explains = |write: &Operation| {
                 write.is_write
                     && !write.is_refused
