@@ -1,4 +1,4 @@
-"""Clients and replicas that transfer as much as they can and then stall. One thread drives thousands of them."""
+"""Clients that transfer as much as they can and then stall. One thread drives thousands of them."""
 
 import contextlib
 import re
@@ -22,16 +22,19 @@ def peak_mib(process):
     return int(re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{process.pid}/status").read_text())[1]) >> 10
 
 
-def small_socket():
+def small_socket(segment_size=None):
     """Returns a socket whose kernel buffers do not grow, so that a stall reaches the server soon."""
     created = socket.socket()
+    if segment_size:
+        # The peer's kernel sizes its send buffer by the segment size, which is otherwise 64 KiB on the loopback device.
+        created.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, segment_size)
     created.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 16384)
     created.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 65536)
     return created
 
 
-def connect(address, tls=None):
-    connection = small_socket()
+def connect(address, tls=None, segment_size=None):
+    connection = small_socket(segment_size)
     connection.settimeout(60)
     connection.connect(address)
     return tls.wrap_socket(connection, server_hostname="localhost") if tls else connection
@@ -104,37 +107,6 @@ class Http2Uploader(Sender):
         elif kind == h2.RST_STREAM:
             self.windows.pop(stream, None)
         return b""
-
-
-class Replica:
-    """Accepts connections, sends `first` and `repeated` on each once a request has arrived, and reads nothing."""
-
-    def __init__(self, first=b"", repeated=b""):
-        self.output = first, repeated
-        self.listener = small_socket()
-        self.listener.bind(("127.0.0.1", 0))
-        self.listener.listen(4096)
-        self.listener.setblocking(False)
-        self.address = f"127.0.0.1:{self.listener.getsockname()[1]}"
-        self.silent, self.senders = [], []
-
-    def step(self):
-        with contextlib.suppress(BlockingIOError):
-            while True:
-                self.silent.append(self.listener.accept()[0])
-        for connection in self.silent[:]:
-            with contextlib.suppress(BlockingIOError, ConnectionError):
-                has_request = connection.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT)
-                self.silent.remove(connection)
-                if has_request:
-                    self.senders.append(Sender(connection, *self.output))
-                else:
-                    connection.close()
-        return step_all(self.senders)
-
-    def close(self):
-        for connection in self.listener, *self.silent, *(sender.connection for sender in self.senders):
-            connection.close()
 
 
 def step_all(peers):

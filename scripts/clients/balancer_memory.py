@@ -2,8 +2,9 @@
 
 Usage: balancer_memory.py PATH-OF-BALANCER [--full]
 
-By default, the kinds of stalled connections are mixed in two runs. With --full, each kind also gets runs of its own,
-with and without TLS. Each run prints the balancer's peak resident memory.
+The visitors and the stalled clients use the same application. By default, all kinds of stalled connections are mixed in
+one run. With --full, each kind also gets runs of its own, with and without TLS.
+Each run prints the balancer's peak resident memory.
 """
 
 import contextlib
@@ -12,19 +13,19 @@ import os
 import socket
 import subprocess
 import sys
-import tempfile
 import threading
-from pathlib import Path
 
 from _balancer import Balancer, until
 from _certificates import Authority
 from _server import address, run
-from _stalled import FILLER, Http2Uploader, Replica, Sender, connect, http2_requests, peak_mib, step_all
+from _stalled import FILLER, Http2Uploader, Sender, connect, http2_requests, peak_mib, small_socket, step_all
 
+IS_FULL = "--full" in sys.argv
 CONNECTIONS = 1000
 MEMORY_MAX_MIB = 512
-# With the default of --replica-max, this many replicas can take a request from every connection.
-REPLICAS = 4
+REPLICA_MAX = 256
+STALLED_MAX = 1024
+SEGMENT_SIZE = 1460
 # Each core has its own receive buffers, so the number of cores must not depend on the machine.
 CORES = ",".join(map(str, sorted(os.sched_getaffinity(0))[:2]))
 CA = Authority()
@@ -32,29 +33,46 @@ TLS = [*CA.issue("server").server_options(), "--tls-port", "0"]
 CLIENT_TLS = CA.context()
 BODY = os.urandom(1 << 20)
 ENDLESS = b"Content-Length: 1000000000000\r\n\r\n"
+UNFINISHED = b"POST / HTTP/1.1\r\nHost: patient\r\n" + ENDLESS + b"start"
 
 # Each kind has its ALPN protocol, and a function that turns a connection into a stalling client.
 KINDS = {
     "HTTP/1 uploads": ("http/1.1", lambda to: Sender(to, b"POST / HTTP/1.1\r\nHost: deaf\r\n" + ENDLESS, FILLER)),
+    "HTTP/1 unfinished uploads": ("http/1.1", lambda to: Sender(to, UNFINISHED)),
     "HTTP/1 downloads": ("http/1.1", lambda to: Sender(to, b"GET / HTTP/1.1\r\nHost: endless\r\n\r\n")),
     "HTTP/2 uploads": ("h2", lambda to: Http2Uploader(to, 1, b"deaf")),
     "HTTP/2 downloads": ("h2", lambda to: Sender(to, http2_requests(1, False, b"endless"))),
     "HTTP/2 uploads on 128 streams": ("h2", lambda to: Http2Uploader(to, 128, b"deaf")),
+    "HTTP/2 unfinished uploads on 128 streams": ("h2", lambda to: Sender(to, http2_requests(128, True, b"patient"))),
     "HTTP/2 downloads on 128 streams": ("h2", lambda to: Sender(to, http2_requests(128, False, b"endless"))),
 }
 
 
 class Site(http.server.BaseHTTPRequestHandler):
-    """The application of the other visitors. A GET returns as many bytes as its path says, and a POST its own body."""
+    """The application. For a visitor, a GET returns as many bytes as its path says, and a POST its own body.
+
+    The host "endless" sends a response without an end, "patient" reads a whole upload, and "deaf" reads none of it.
+    """
 
     protocol_version = "HTTP/1.1"
     wbufsize = 1 << 16
 
     def do_GET(self):
+        if self.headers["Host"] == "endless":
+            self.connection.sendall(b"HTTP/1.1 200 OK\r\n" + ENDLESS)
+            while True:
+                self.connection.sendall(BODY)
         self.reply(BODY[: int(self.path[1:])])
 
     def do_POST(self):
-        self.reply(self.rfile.read(int(self.headers["Content-Length"])))
+        if self.headers["Host"] == "deaf":
+            self.server.has_ended.wait()
+            self.close_connection = True
+        elif self.headers["Host"] == "patient":
+            while self.rfile.read1():
+                pass
+        else:
+            self.reply(self.rfile.read(int(self.headers["Content-Length"])))
 
     def reply(self, body):
         self.send_response_only(200)
@@ -63,54 +81,72 @@ class Site(http.server.BaseHTTPRequestHandler):
         self.wfile.write(body)
 
 
-class SiteServer(http.server.ThreadingHTTPServer):
-    request_queue_size = 1024
+class Replica(http.server.ThreadingHTTPServer):
+    request_queue_size = 4096
+
+    def __init__(self):
+        super().__init__(("127.0.0.1", 0), Site, bind_and_activate=False)
+        self.socket.close()
+        self.socket = small_socket(SEGMENT_SIZE)
+        self.server_bind()
+        self.server_activate()
+        self.has_ended = threading.Event()
+        threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
 
     def handle_error(self, request, client_address):
         """Ignores the resets with which the balancer cancels requests."""
 
-
-SITE = SiteServer(("127.0.0.1", 0), Site)
-threading.Thread(target=SITE.serve_forever, daemon=True).start()
+    def __exit__(self, *_):
+        self.shutdown()
+        self.server_close()
 
 
 class Scene(contextlib.ExitStack):
-    """A balancer under the memory limit, with stalling replicas and clients."""
+    """A balancer under the memory limit, with its replica and stalling clients."""
 
     def __init__(self, *options):
         super().__init__()
         self.options, self.clients = options, []
-        self.deaf = [Replica() for _ in range(REPLICAS)]
-        self.endless = [Replica(b"HTTP/1.1 200 OK\r\n" + ENDLESS, FILLER * 4) for _ in range(REPLICAS)]
+        self.replica = self.enter_context(Replica())
 
     def __enter__(self):
-        folder = Path(self.enter_context(tempfile.TemporaryDirectory()))
-        text = (
-            f'state-directory = "state"\n[app.site]\nreplicas = 1\nreplica-address = "127.0.0.1:{SITE.server_port}"\n'
-        )
-        for name, replicas in ("deaf", self.deaf), ("endless", self.endless):
-            addresses = [replica.address for replica in replicas]
-            text += f'[app.{name}]\nhost = "{name}"\nreplicas = {REPLICAS}\nreplica-address = {addresses}\n'
-        (folder / "balancer.toml").write_text(text)
-        options = ["--config", "balancer.toml", "--cores", CORES, "--drain-timeout", "1s", *TLS, *self.options]
+        options = [
+            "--replicas",
+            "1",
+            "--cores",
+            CORES,
+            "--drain-timeout",
+            "1s",
+            *TLS,
+            *self.options,
+        ]
+        options += ["--replica-address", f"127.0.0.1:{self.replica.server_port}"]
         limit = ["prlimit", f"--data={MEMORY_MAX_MIB << 20}"]
-        self.balancer = self.enter_context(Balancer(*options, folder=folder, under=limit))
+        self.balancer = self.enter_context(Balancer(*options, under=limit))
         self.callback(self.disconnect)
-        until(lambda: self.balancer.metric("balancer_replicas_healthy") == 2 * REPLICAS + 1, "healthy replicas")
+        self.balancer.settled(1)
         return self
 
     def add(self, kind, is_tls):
         protocol, create = KINDS[kind]
         CLIENT_TLS.set_alpn_protocols([protocol])
         at = address(self.balancer.keys["tls" if is_tls else "http"])
-        self.clients.append(create(connect(at, CLIENT_TLS if is_tls else None)))
+        self.clients.append(create(connect(at, CLIENT_TLS if is_tls else None, SEGMENT_SIZE)))
         self.clients[-1].step()
 
-    def run_until_stalled(self):
-        quiet_rounds = 0
+    def run_until_stalled(self, in_flight=0):
+        """Lets the clients send until this many requests are in flight and the balancer's buffers have stopped growing.
+
+        With --full, they continue until all are blocked, which can take longer than the balancer's timeouts.
+        """
+        until(lambda: self.balancer.metric("balancer_in_flight") >= in_flight, "the stalled requests are in flight")
+        quiet_rounds = most = 0
         while quiet_rounds < 3:
-            quiet_rounds = 0 if step_all([*self.clients, *self.deaf, *self.endless]) else quiet_rounds + 1
+            has_sent = step_all(self.clients)
             assert self.balancer.ask("GET", "/0")[0] == 200
+            buffered = self.balancer.metric("reactor_buffered_bytes")
+            quiet_rounds = 0 if has_sent and (IS_FULL or buffered > 1.05 * most) else quiet_rounds + 1
+            most = max(most, buffered)
 
     def check_visitors(self):
         secure = f"https://{self.balancer.keys['tls']}"
@@ -121,37 +157,45 @@ class Scene(contextlib.ExitStack):
     def disconnect(self):
         for client in self.clients:
             client.connection.close()
-        for replica in *self.deaf, *self.endless:
-            replica.close()
+        # The balancer cannot notice that a client has gone while the client's upload is unread.
+        self.replica.has_ended.set()
 
     def resets(self):
         return int(self.balancer.metric("reactor_buffer_resets_total"))
 
 
-def check_stalls(name, variants):
-    """Stalls connections of the given kinds, each with or without TLS. Returns how many the balancer has reset."""
+def check_stalls(name, kinds, tls_choices):
+    """Stalls connections of the given kinds, and checks that visitors are served and that memory stays bounded."""
+    variants = [(kind, is_tls) for kind in kinds for is_tls in tls_choices]
     with Scene() as scene:
         for number in range(CONNECTIONS):
             scene.add(*variants[number % len(variants)])
-        scene.run_until_stalled()
-        buffered = int(scene.balancer.metric("reactor_buffered_bytes")) >> 20
+        scene.run_until_stalled(in_flight=CONNECTIONS)
+        buffered = int(scene.balancer.metric("reactor_buffered_bytes"))
         scene.check_visitors()
         peak, resets = peak_mib(scene.balancer.process), scene.resets()
-        print(f"    {name}: peak {peak} MiB, {buffered} MiB buffered, {resets} clients reset", flush=True)
-        assert buffered > 0 and peak < MEMORY_MAX_MIB
+        print(f"    {name}: peak {peak} MiB, {buffered >> 20} MiB buffered, {resets} clients reset", flush=True)
+        assert peak < MEMORY_MAX_MIB
+        assert buffered > 0 or kinds == ["HTTP/1 unfinished uploads"]
+        assert resets == 0 or all("HTTP/2" in kind for kind in kinds)
+        assert scene.balancer.metric("balancer_upstreams") <= REPLICA_MAX + STALLED_MAX
         scene.disconnect()
         # The request for the metrics may itself be counted.
         until(lambda: scene.balancer.metric("reactor_buffered_bytes") < 1024, "the budget is free again")
-        return resets
 
 
-def test_stalled_http1_clients_are_slowed_down_but_not_reset():
-    variants = [(kind, is_tls) for kind in KINDS if "HTTP/1" in kind for is_tls in (False, True)]
-    assert check_stalls("HTTP/1", variants) == 0
+def test_stalled_clients_are_slowed_down_and_leave_room_for_visitors():
+    # TLS handshakes take most of the time, so only one connection in eight uses TLS.
+    check_stalls("all kinds", KINDS, [True] + 7 * [False])
 
 
-def test_stalled_http2_clients_leave_room_for_visitors():
-    check_stalls("HTTP/2", [(kind, is_tls) for kind in KINDS if "HTTP/2" in kind for is_tls in (False, True)])
+def test_stalled_uploads_count_towards_an_explicit_limit():
+    with Scene("--replica-max", "2", "--queue-timeout", "2s") as scene:
+        # Each core has a share of the limit, and it is practically certain that each gets one of these clients.
+        scene.clients = [Sender(connect(scene.balancer.http), UNFINISHED) for _ in range(40)]
+        step_all(scene.clients)
+        until(lambda: scene.balancer.metric("balancer_in_flight") == 2, "the uploads are in flight")
+        assert scene.balancer.ask("GET", "/0")[0] == 503
 
 
 def test_clients_are_reset_if_slowing_them_down_is_not_enough():
@@ -180,12 +224,12 @@ def test_pipelined_requests_wait_until_the_client_reads():
         assert client.makefile("rb").read().count(BODY[:size]) == count
 
 
-if "--full" in sys.argv:
+if IS_FULL:
 
     def test_each_kind_alone():
         for kind in KINDS:
             for is_tls in False, True:
-                check_stalls(f"{kind}, TLS" if is_tls else kind, [(kind, is_tls)])
+                check_stalls(f"{kind}, TLS" if is_tls else kind, [kind], [is_tls])
 
 
 if __name__ == "__main__":

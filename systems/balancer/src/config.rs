@@ -364,6 +364,10 @@ pub struct Settings {
     /// quarter of this is in use, and clients are reset if it is exceeded. The default is 192 MiB. This field is ignored in the
     /// settings of an individual application.
     pub buffer_memory: usize,
+    /// The number of stalled uploads and downloads of each replica, over all cores, that do not count towards
+    /// [`Config::replica_max`]. With the default of 0, that limit is strict.
+    #[doc(hidden)]
+    pub stalled_max: u32,
 }
 
 impl Settings {
@@ -396,6 +400,7 @@ impl From<Config> for Settings {
             http2: true,
             rules: Rules::default(),
             buffer_memory: 192 << 20,
+            stalled_max: 0,
             config,
         }
     }

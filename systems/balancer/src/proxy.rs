@@ -26,6 +26,7 @@ mod requests;
 mod responses;
 mod retries;
 mod site_rules;
+mod stalls;
 mod timeouts;
 mod upstream;
 
@@ -42,6 +43,7 @@ use applications::{Apps, Pools};
 pub(crate) use client::{AdminRequest, ClientPort, OwnRequest};
 use client::{Client, Phase};
 use machine::{ConnId, Metrics, Rng, Seed, ShardInfo};
+pub(crate) use stalls::STALL_CHECK;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use upstream::Upstream;
@@ -90,6 +92,8 @@ pub(crate) struct Proxy {
     /// Replicas that have gained capacity, so their queues must be checked.
     freed: Vec<(PoolId, ReplicaIndex)>,
     next_ticket: u64,
+    /// Whether [`STALL_CHECK`] is set.
+    is_stall_check_due: bool,
     /// The rate limit buckets that this core owns.
     buckets: Buckets,
     /// The requests that wait for a rate limit token from another core, by ticket. A client has one such request at a time.
@@ -125,6 +129,7 @@ impl Proxy {
             unplaced: VecDeque::new(),
             freed: Vec::new(),
             next_ticket: 0,
+            is_stall_check_due: false,
             buckets: Buckets::default(),
             awaiting_tokens: BTreeMap::new(),
             stripped_target: String::new(),
@@ -146,7 +151,7 @@ impl Proxy {
         self.access_log.reload(config.access_log.as_ref());
         self.clients.values_mut().for_each(|client| client.address.set_trust(&config.trusted_proxies));
         for (id, pool) in self.pools.iter_mut() {
-            pool.view.reload(&self.apps[pool.app].settings.config, shard.core.0, shard.cores);
+            pool.view.reload(&self.apps[pool.app].settings, shard.core.0, shard.cores);
             // The in-flight limit may have been raised.
             self.freed.extend(pool.view.replicas().map(|replica| (id, replica.instance.index)));
         }

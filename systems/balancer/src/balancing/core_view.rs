@@ -8,7 +8,7 @@ use super::bounded_load::{FULL_WEIGHT, Load, mean_bound};
 use super::choice::{Choice, ChoiceReason, JUMPS_MAX, choose};
 use super::key::Key;
 use super::key_owners::KeyOwners;
-use crate::config::Config;
+use crate::config::Settings;
 use crate::health::FailureCounts;
 use crate::replica_id::{ReplicaIndex, ReplicaInstance};
 use machine::{Address, ConnId, Instant, Rng, Tls};
@@ -44,8 +44,11 @@ pub struct ReplicaView {
     pub(crate) rotation: Rotation,
     /// The pool of idle connections, with the most recently used one last.
     pub(crate) idle: Vec<ConnId>,
-    /// The queued requests, in arrival order. Each entry holds the client's connection and a number that identifies the queued request.
+    /// The queued requests, in the order in which they will be sent. Each entry holds the client's connection and a number that
+    /// identifies the queued request.
     pub(crate) queue: VecDeque<(ConnId, u64)>,
+    /// The number of requests in flight whose transfer has stalled.
+    pub(crate) stalled: u32,
     pub(crate) failures: FailureCounts,
     /// When slow start began, or `None` if the replica receives its full share.
     slow_since: Option<Instant>,
@@ -69,6 +72,8 @@ pub struct CoreView {
     total: u32,
     changes: u64,
     max: u32,
+    /// This core's portion of [`Settings::stalled_max`].
+    stalled_max: u32,
     factor: u32,
     slow_start: Duration,
     /// Whether any replica is serving or is expected to serve soon.
@@ -82,7 +87,8 @@ fn core_limit(max: u32, core: u16, cores: u16) -> u32 {
 }
 
 impl CoreView {
-    pub(crate) fn new(config: &Config, core: u16, cores: u16) -> Self {
+    pub(crate) fn new(settings: &Settings, core: u16, cores: u16) -> Self {
+        let config = &settings.config;
         Self {
             owners: KeyOwners::new(config.algorithm),
             replicas: Vec::new(),
@@ -90,6 +96,7 @@ impl CoreView {
             total: 0,
             changes: 0,
             max: core_limit(config.replica_max, core, cores),
+            stalled_max: core_limit(settings.stalled_max, core, cores),
             factor: config.load_factor,
             slow_start: config.timeouts.slow_start,
             is_expecting: true,
@@ -106,7 +113,9 @@ impl CoreView {
         self.is_expecting
     }
 
-    pub(crate) fn reload(&mut self, config: &Config, core: u16, cores: u16) {
+    pub(crate) fn reload(&mut self, settings: &Settings, core: u16, cores: u16) {
+        let config = &settings.config;
+        self.stalled_max = core_limit(settings.stalled_max, core, cores);
         self.max = core_limit(config.replica_max, core, cores);
         (self.factor, self.slow_start) = (config.load_factor, config.timeouts.slow_start);
         for load in &mut self.loads {
@@ -163,6 +172,7 @@ impl CoreView {
             rotation: Rotation::In,
             idle: Vec::new(),
             queue: VecDeque::new(),
+            stalled: 0,
             failures: FailureCounts::default(),
             slow_since: (!is_warm).then_some(now),
         });
@@ -231,10 +241,11 @@ impl CoreView {
             Some(index) if !tried.contains(&index) => index,
             _ => self.choose(key, tried, rng)?.replica,
         };
+        let has_room = self.has_room(index);
         let load = &mut self.loads[index.as_usize()];
         self.total += 1;
         // A new request must not overtake the requests that are already queued.
-        if load.waiting == 0 && load.in_flight < load.max {
+        if load.waiting == 0 && has_room {
             load.in_flight += 1;
             Some(Placement::Send(index))
         } else {
@@ -246,11 +257,45 @@ impl CoreView {
     /// If the replica has queued requests and is under its in-flight limit, counts one queued request as in flight instead and
     /// returns true.
     pub(crate) fn admit(&mut self, index: ReplicaIndex) -> bool {
+        let has_room = self.has_room(index);
         let Some(load) = self.loads.get_mut(index.as_usize()) else { return false };
-        let is_admitted = load.waiting > 0 && load.in_flight < load.max;
+        let is_admitted = load.waiting > 0 && has_room;
         load.in_flight += u32::from(is_admitted);
         load.waiting -= u32::from(is_admitted);
         is_admitted
+    }
+
+    /// Whether the replica is under its in-flight limit.
+    #[inline]
+    fn has_room(&self, index: ReplicaIndex) -> bool {
+        let Load { in_flight, max, .. } = self.load(index);
+        in_flight < max || in_flight - max < self.stalled(index).min(self.stalled_max)
+    }
+
+    fn stalled(&self, index: ReplicaIndex) -> u32 {
+        self.replica(index).map_or(0, |replica| replica.stalled)
+    }
+
+    /// Whether stalled requests may be exempt from the in-flight limit.
+    pub(crate) fn exempts_stalled(&self) -> bool {
+        self.stalled_max > 0
+    }
+
+    /// Whether the replica's stalled requests would fill at least half of its in-flight limit.
+    pub(crate) fn has_many_stalled(&self, index: ReplicaIndex) -> bool {
+        self.stalled(index) >= self.max.div_ceil(2)
+    }
+
+    /// Returns the number of the replica's stalled requests that still count towards its in-flight limit.
+    pub(crate) fn excess_stalled(&self, index: ReplicaIndex) -> u32 {
+        self.stalled(index).saturating_sub(self.stalled_max)
+    }
+
+    /// Whether any replica has stalled requests, or is at its in-flight limit and could gain room from finding some.
+    pub(crate) fn needs_stall_checks(&self) -> bool {
+        let is_full = |index| self.load(index).in_flight >= self.max;
+        self.replicas()
+            .any(|replica| replica.stalled > 0 || self.exempts_stalled() && is_full(replica.instance.index))
     }
 
     /// Stops counting a request as queued for the replica.

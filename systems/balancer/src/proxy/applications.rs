@@ -147,7 +147,7 @@ pub(crate) struct Pools(Vec<PoolView>);
 
 impl Pools {
     pub(super) fn new(settings: &Settings, shard: ShardInfo) -> Self {
-        let view = CoreView::new(&settings.config, shard.core.0, shard.cores);
+        let view = CoreView::new(settings, shard.core.0, shard.cores);
         Self(vec![PoolView { view, responses: ResponseCounts::default(), app: AppIndex::DEFAULT }])
     }
 
@@ -191,8 +191,7 @@ impl Proxy {
             ArchivedPoolChange::Open { app: name, version } => {
                 let app = self.apps.find_or_insert(name);
                 self.apps[app].open_pools += 1;
-                let view =
-                    CoreView::new(&self.apps[app].settings.config, cx.shard().core.0, cx.shard().cores);
+                let view = CoreView::new(&self.apps[app].settings, cx.shard().core.0, cx.shard().cores);
                 let responses = ResponseCounts::of_version(name, version.to_native());
                 put(&mut self.pools.0, id.0 as usize, PoolView { view, responses, app });
             }

@@ -110,6 +110,8 @@ pub(super) struct Client {
     pub(super) trailers: Vec<u8>,
     /// Whether part of the body has been forwarded to a replica. The body is not stored, so the request then cannot be retried.
     pub(super) is_body_sent: bool,
+    /// The number of body bytes that have been forwarded, over all requests of the connection.
+    pub(super) uploaded: u64,
     pub(super) tried: [ReplicaIndex; ATTEMPTS_MAX],
     pub(super) attempts: usize,
     /// A retry avoids the replicas in `tried`, except for this many entries at the start. Those replicas may be chosen again,
@@ -168,6 +170,7 @@ impl Client {
             is_chunked: false,
             trailers: Vec::new(),
             is_body_sent: false,
+            uploaded: 0,
             tried: [ReplicaIndex(u16::MAX); ATTEMPTS_MAX],
             attempts: 0,
             attempts_forgiven: 0,

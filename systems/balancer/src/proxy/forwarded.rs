@@ -26,6 +26,8 @@ pub(super) struct ClientAddress {
     pub(super) is_trusted: bool,
     pub(super) is_tls: bool,
     pub(super) is_http2: bool,
+    /// For an HTTP/2 stream, the peer's address and port, which identify the connection that carries the stream.
+    pub(super) session: Option<SocketAddr>,
 }
 
 impl ClientAddress {
@@ -35,7 +37,7 @@ impl ClientAddress {
             Address::Unix(_) | Address::Name(..) => None,
         };
         let text = ip.map_or_else(|| "unknown".into(), |ip| ip.to_string().into());
-        let mut address = Self { text, ip, is_trusted: false, is_tls: false, is_http2: false };
+        let mut address = Self { text, ip, is_trusted: false, is_tls: false, is_http2: false, session: None };
         address.set_trust(trusted);
         address
     }

@@ -34,6 +34,9 @@ impl Proxy {
                 if let Some(replica) = self.pools[pool].view.replica_mut(index) {
                     replica.queue.push_back((conn, ticket));
                 }
+                if self.pools[pool].view.exempts_stalled() {
+                    self.schedule_stall_check(cx);
+                }
             }
             None => self.await_replica(conn, self.pools[pool].view.is_expecting(), cx),
         }

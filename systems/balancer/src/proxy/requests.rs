@@ -29,6 +29,9 @@ impl Proxy {
         let mut address = ClientAddress::new(from, &self.config.trusted_proxies);
         address.is_tls = cx.is_tls(conn);
         address.is_http2 = http2::is_stream(conn);
+        if let (true, Address::Ip(peer)) = (address.is_http2, from) {
+            address.session = Some(*peer);
+        }
         let client = Client::new(port, address, self.config.limits, cx.now());
         self.clients.insert(conn, client);
         let span = if self.is_shutting_down { LINGER } else { self.config.timeouts.idle };
@@ -269,6 +272,7 @@ impl Proxy {
             }
         };
         client.is_body_sent = true;
+        client.uploaded += piece.used as u64;
         client.trailers.extend_from_slice(&bytes[piece.trailers]);
         let is_complete = client.body.is_done();
         let trailers = is_complete.then_some(&client.trailers[..]);

@@ -64,6 +64,18 @@ impl Proxy {
         }
         match self.slow_reader(conn, cx) {
             Some(slow) if slow.until > cx.now() => self.set_deadline(conn, slow.until, cx),
+            slow => self.time_out(conn, slow, cx),
+        }
+    }
+
+    /// Ends a request as if its timeout had expired.
+    pub(super) fn time_out_early(&mut self, conn: ConnId, cx: &mut impl Context) {
+        let slow = self.slow_reader(conn, cx);
+        self.time_out(conn, slow, cx);
+    }
+
+    fn time_out(&mut self, conn: ConnId, slow: Option<SlowReader>, cx: &mut impl Context) {
+        match slow {
             Some(SlowReader { is_replica: true, .. }) => {
                 self.metrics.timeouts += 1;
                 self.send_error_response(conn, 504, "The replica did not read the request in time", cx);

@@ -3,6 +3,7 @@
 
 use super::Proxy;
 use super::client::Phase;
+use super::stalls::Transfer;
 use crate::balancing::Rotation;
 use crate::config::response_limits;
 use crate::http2::is_stream;
@@ -37,6 +38,8 @@ pub(super) struct Upstream {
     /// The connection was taken from the pool, so the replica may have closed it just as the request was sent.
     pub(super) is_reused: bool,
     pub(super) is_paused: bool,
+    /// The progress of the current request, if the last check for stalls found that it could stall.
+    pub(super) transfer: Option<Transfer>,
     idle_since: Instant,
 }
 
@@ -55,6 +58,7 @@ impl Upstream {
             is_connected: false,
             is_reused: false,
             is_paused: false,
+            transfer: None,
             idle_since: now,
         }
     }
@@ -146,6 +150,7 @@ impl Proxy {
             return self.end_upstream(conn, cx);
         }
         let Upstream { pool, replica: instance, .. } = *upstream;
+        let transfer = upstream.transfer.take();
         upstream.client = None;
         upstream.body = None;
         upstream.trailers.clear();
@@ -158,7 +163,7 @@ impl Proxy {
             Some(replica) if replica.rotation != Rotation::Draining => replica.idle.push(conn),
             Some(_) | None => self.end_upstream(conn, cx),
         }
-        self.finish_request(pool, instance);
+        self.finish_request(pool, instance, transfer);
     }
 
     /// Ends a connection to a replica, and its request if it has one. A connection with a request is reset. An idle
@@ -167,7 +172,7 @@ impl Proxy {
         let Some(upstream) = self.upstreams.remove(conn) else { return };
         if upstream.client.is_some() {
             cx.abort(conn);
-            return self.finish_request(upstream.pool, upstream.replica);
+            return self.finish_request(upstream.pool, upstream.replica, upstream.transfer);
         }
         cx.close(conn);
         if let Some(replica) = self.pools[upstream.pool].view.replica_mut(upstream.replica.index) {
@@ -197,7 +202,12 @@ impl Proxy {
         None
     }
 
-    fn finish_request(&mut self, pool: PoolId, instance: ReplicaInstance) {
+    fn finish_request(&mut self, pool: PoolId, instance: ReplicaInstance, transfer: Option<Transfer>) {
+        if transfer.is_some_and(|transfer| transfer.is_stalled)
+            && let Some(replica) = self.pools[pool].view.replica_mut(instance.index)
+        {
+            replica.stalled -= 1;
+        }
         if self.pools[pool].view.finish(instance.index) {
             self.idle.push((pool, instance));
         }

@@ -11,6 +11,7 @@ mod requests;
 mod rules;
 mod slow_connections;
 mod smuggling_oracle;
+mod stalled_transfers;
 mod static_replicas;
 mod transcripts;
 mod unhealthy_replicas;

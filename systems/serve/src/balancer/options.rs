@@ -168,9 +168,9 @@ pub(super) struct Serve {
     #[arg(long, env = "RINGWISE_REPLICAS", default_value_t = REPLICAS)]
     pub(super) replicas: usize,
     /// Maximum number of requests in flight to one replica. The limit is divided equally among the cores, so it must be at
-    /// least the number of cores. Further requests are queued
-    #[arg(long, env = "RINGWISE_REPLICA_MAX", default_value_t = 256, value_name = "COUNT")]
-    pub(super) replica_max: u32,
+    /// least the number of cores. Further requests are queued [default: 256, plus up to 1024 stalled uploads and downloads]
+    #[arg(long, env = "RINGWISE_REPLICA_MAX", value_name = "COUNT")]
+    pub(super) replica_max: Option<u32>,
     /// Maximum number of replicas that are started at the same time. The same limit applies to stopping replicas, except at
     /// shutdown, which stops all replicas together
     #[arg(long, env = "RINGWISE_START_BATCH", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]

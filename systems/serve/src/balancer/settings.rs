@@ -44,6 +44,12 @@ const KILL_TIME: Duration = Duration::from_secs(2);
 /// The defaults of `--start-timeout`: first for a demo replica, then for a user's application, which may take longer to load.
 const START_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(60));
 
+/// The default of `--replica-max`.
+const REPLICA_MAX: u32 = 256;
+
+/// Without `--replica-max`, a replica may have this many stalled transfers in addition to [`REPLICA_MAX`] requests.
+const STALLED_MAX: u32 = 1024;
+
 /// The prefix of the environment variables that set Ringwise options. Replicas do not inherit them, because a replica may be
 /// a Ringwise program itself.
 const OWN_VARIABLES: &str = "RINGWISE_";
@@ -291,6 +297,7 @@ impl Serve {
         }
         settings.http2 = self.http2;
         settings.buffer_memory = self.buffer_memory;
+        settings.stalled_max = if self.replica_max.is_some() { 0 } else { STALLED_MAX };
         settings.websocket_drain = self.timeouts.websocket_drain_timeout;
         settings.shutdown_drain = Some(self.common.drain_timeout);
         settings.health_timeout = self.health.health_timeout.unwrap_or(settings.health_timeout);
@@ -300,11 +307,11 @@ impl Serve {
     }
 
     fn config(&self, traffic: SocketAddr, admin: SocketAddr, cores: usize) -> Result<Config, ExitError> {
-        if (self.replica_max as usize) < cores {
+        let replica_max = self.replica_max.unwrap_or(REPLICA_MAX);
+        if (replica_max as usize) < cores {
             return Err(ExitError::misuse(format!(
-                "--replica-max {} is divided among {cores} cores, so some could send no request: set it to at least {cores}, \
-                 or use fewer --cores",
-                self.replica_max
+                "--replica-max {replica_max} is divided among {cores} cores, so some could send no request: set it to at least {cores}, \
+                 or use fewer --cores"
             )));
         }
         let key = match &self.key {
@@ -332,7 +339,7 @@ impl Serve {
         let default_factor = if config.key.identifies_client() { 0 } else { config.load_factor };
         config.load_factor = self.load_factor.unwrap_or(default_factor);
         config.replicas = self.replicas;
-        config.replica_max = self.replica_max;
+        config.replica_max = replica_max;
         config.start_batch = usize::from(self.start_batch);
         config.replica_env = replica_env();
         config.shows_output = self.replica.replica_command.is_some();
