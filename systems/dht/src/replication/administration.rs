@@ -63,7 +63,7 @@ impl Replica {
             return Err("the cluster has a leader, so it needs no recovery".to_owned());
         }
         if self.is_suspended() || !self.has_data() || self.is_disk_full {
-            return Err("this node has no complete copy of the data, or its disk is full".to_owned());
+            return Err("this node has no complete copy of the data, or its disk is full: recover on a node that has the data".to_owned());
         }
         if let Some(other) = self.member_list().members.iter().find(|member| {
             self.links

@@ -25,17 +25,18 @@ impl Replica {
         }
         let mut processes = BTreeSet::from([process_id(&self.config)]);
         seeds.others().find_map(|seed| {
-            let problem = match self.links.dialled().find(|(_, address, _)| *address == seed) {
-                None => "does not answer",
-                Some((.., status)) if !processes.insert(status.process) => {
-                    "leads to the same node as another address"
-                }
-                Some((.., status)) if status.offer_to_form() != Some(offer) => {
-                    "is not an empty node with the same --join"
-                }
-                Some(_) => return None,
+            let Some((.., status)) = self.links.dialled().find(|(_, address, _)| *address == seed) else {
+                return Some(format!("{seed} does not answer"));
             };
-            Some(format!("{seed} {problem}"))
+            match status.offer_to_form() {
+                _ if !processes.insert(status.process) => {
+                    Some(format!("{seed} leads to the same node as another address"))
+                }
+                Some(theirs) => (theirs != offer).then(|| {
+                    format!("{seed} has the addresses {theirs}, and all nodes must spell them alike")
+                }),
+                None => Some(format!("{seed} has data, or its --join does not name itself and the others")),
+            }
         })
     }
 

@@ -44,7 +44,7 @@ pub const TO_JOIN_AGAIN: &str = "keep this data directory until you have checked
 
 /// The advice for a node that finds another cluster in the place of its own.
 const IF_LAST_COPY: &str = "if that cluster was created because nodes had lost their disks, this directory may hold the last copy \
-    of the data: stop that cluster, start this node again, and run `dht cluster recover` on it";
+    of the data: stop that cluster, and run `dht cluster recover` on this node while it runs";
 
 #[derive(Debug)]
 pub(super) struct Joining {
@@ -159,7 +159,7 @@ impl Replica {
         let obstacle = self.offer_to_form().and_then(|offer| self.obstacle_to_forming(&offer));
         let seeds = self.joining.seeds.describe();
         let forming = obstacle.map(|obstacle| {
-            format!("a new cluster forms only when all nodes in --join ({seeds}) are running and empty, but {obstacle}")
+            format!("a new cluster forms only when all nodes in --join are running and empty (their link addresses are {seeds}), but {obstacle}")
         });
         forming.or_else(|| self.explain_search()).unwrap_or_else(|| {
             let version = if self.are_seeds_members() { "" } else { ", or it runs a version without shards" };
@@ -395,7 +395,9 @@ impl Replica {
     }
 
     fn refuse_own_data(&mut self, cx: &mut impl DhtContext) {
-        self.fail(&format!("the data directory holds unrelated data, which joining a cluster would destroy; {TO_JOIN_AGAIN}"), cx);
+        let why = "the data directory holds unrelated data, which joining a cluster would destroy; to create a cluster from these \
+                   data, start this node without --join";
+        self.fail(&format!("{why}; otherwise {TO_JOIN_AGAIN}"), cx);
     }
 
     fn on_member_status(&mut self, status: Status, cx: &mut impl DhtContext) {
@@ -448,7 +450,13 @@ impl Replica {
         let may_be_other_shard = !self.are_seeds_members();
         if is_expected && (is_alone || is_stray) && !may_be_other_shard {
             let why = format!("the data directory belongs to another cluster than that of the node at {at}");
-            self.fail(&format!("{why}; {IF_LAST_COPY}; otherwise {TO_JOIN_AGAIN}"), cx);
+            // A node that is alone may itself be the one that has lost its disk and created an empty cluster.
+            let advice = if is_alone { String::new() } else { format!("{IF_LAST_COPY}; otherwise ") };
+            self.fail(&format!("{why}; {advice}{TO_JOIN_AGAIN}"), cx);
+        } else if is_stray && ours.members.iter().any(|member| member.endpoint == *at) {
+            self.warn_once(format!(
+                "the node at {at} belongs to another cluster, and is ignored; {IF_LAST_COPY}"
+            ));
         } else {
             self.warn_once(format!("the node at {at} belongs to another cluster, and is ignored"));
         }

@@ -8,6 +8,7 @@ use crate::log::replicated;
 use crate::membership::member_list::{Member, MemberList};
 use crate::message::DhtContext;
 use consensus::{Change, Members};
+use core::cmp::Reverse;
 use machine::NodeId;
 
 /// The maximum number of members. The leader sends every write to each of them.
@@ -139,11 +140,12 @@ impl Replica {
         let wanted = (staying.len().saturating_sub(1) | 1) + leaving.len();
         let voters = group.voters.len();
         if voters > wanted {
+            // An operator who shrinks a cluster usually removes the newest members, so those lose their votes first.
             return group
                 .voters
                 .iter()
                 .filter(|node| **node != me)
-                .min_by_key(|node| self.can_store(node.0))
+                .min_by_key(|node| (self.can_store(node.0), Reverse(node.0)))
                 .copied()
                 .map(Change::Learner);
         }

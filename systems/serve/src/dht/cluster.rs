@@ -307,7 +307,7 @@ fn recover(nodes: &mut Nodes<'_>, is_confirmed: bool) -> Result<(), ExitError> {
             "The data of {survivor} now form shard {shard}. Start only that shard's other nodes with empty data directories, --join and --shard {shard}."
         ),
         None => format!(
-            "The data of {survivor} now form a new cluster. Start the other nodes with empty data directories and --join."
+            "The data of {survivor} now form a new cluster. Start the other nodes with empty data directories and a --join that names this node."
         ),
     });
     Ok(())
