@@ -236,8 +236,11 @@ def test_a_request_does_not_get_the_outcome_of_an_earlier_reload():
         with (site.folder / "page.html").open("w") as page:
             fcntl.fcntl(page, fcntl.F_SETSIG, signal.SIGURG)  # The default, SIGIO, would end this process.
             fcntl.fcntl(page, fcntl.F_SETLEASE, fcntl.F_WRLCK)
-            reload()
+            earlier = reload()
             until(lambda: fcntl.fcntl(page, fcntl.F_GETLEASE) != fcntl.F_WRLCK, "the reload opens the page")
+            if earlier:
+                # The client stays until now, because the balancer cannot find the user of a closed socket.
+                earlier.close()
             site.configure(section + settings)
             connection = send(path)
             # This round trip gives the balancer time to read the request.
@@ -246,7 +249,7 @@ def test_a_request_does_not_get_the_outcome_of_an_earlier_reload():
             return connection.getresponse().status
 
     with new_site(SHOP) as site, site.serving() as balancer:
-        for name, reload in [("two", sighup), ("three", lambda: send("/reload").close())]:
+        for name, reload in [("two", sighup), ("three", lambda: send("/reload"))]:
             assert status_during(reload, "/reload", "replicaz = 2") == 400
             (site.folder / "env").write_text(f"APP_KEY={name}")
             assert status_during(reload, "/apps/shop/deploy", 'replica-env-file = "env"') == 200
