@@ -12,6 +12,7 @@
 
 mod access;
 mod applications;
+mod caller;
 mod change_log;
 mod client;
 mod control_requests;
@@ -38,8 +39,8 @@ use crate::message::Context;
 use crate::metrics::RequestMetrics;
 use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
 use crate::rules::Buckets;
-pub(crate) use access::Caller;
 use applications::{Apps, Pools};
+pub(crate) use caller::Caller;
 pub(crate) use client::{AdminRequest, ClientPort, OwnRequest};
 use client::{Client, Phase};
 use machine::{ConnId, Metrics, Rng, Seed, ShardInfo};

@@ -3,11 +3,10 @@
 //! An *operator* may do both. An operator has a token with full access, or is a local user whom the balancer trusts.
 
 use super::Proxy;
+use super::caller::{Caller, Operator};
 use super::client::ClientPort;
 use crate::message::Context;
-use core::fmt;
 use machine::{ConnId, User};
-use std::net::IpAddr;
 use web::{Login, Tokens, is_local};
 use wire::http::RequestHead;
 
@@ -17,57 +16,6 @@ const OTHER_USER: &str =
 
 /// The status and the message with which a request is refused.
 type Denial = (u16, &'static str);
-
-/// The sender of a request that is allowed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Caller {
-    Operator(Operator),
-    /// The caller may only read, and must not see commands or output, because they may contain secrets.
-    Viewer,
-}
-
-/// Identifies an operator in the log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Operator {
-    /// `name` comes from a line `NAME:TOKEN` of the token file. `from` is `None` for a Unix socket.
-    Token {
-        name: Option<Box<str>>,
-        from: Option<IpAddr>,
-    },
-    OwnUser,
-    /// Another local user, or any client of a trusted local proxy.
-    LocalUser,
-}
-
-impl fmt::Display for Operator {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Token { name, from } => {
-                match name {
-                    Some(name) => write!(f, "the token of {name:?}")?,
-                    None => f.write_str("a token without a name")?,
-                }
-                from.map_or(Ok(()), |from| write!(f, " from {from}"))
-            }
-            Self::OwnUser => f.write_str("the balancer's user or root"),
-            Self::LocalUser => f.write_str("an unidentified local user"),
-        }
-    }
-}
-
-impl Caller {
-    /// Returns the part of a problem's description that the caller may see. The text after the first `: ` or `; ` may quote a
-    /// command or output, as in "exited with status 1; its last output was: …".
-    pub(crate) fn visible_part<'a>(&self, problem: &'a str) -> &'a str {
-        match self {
-            Self::Operator(_) => problem,
-            Self::Viewer => {
-                let end = [": ", "; "].into_iter().filter_map(|mark| problem.find(mark)).min();
-                &problem[..end.unwrap_or(problem.len())]
-            }
-        }
-    }
-}
 
 impl Proxy {
     /// Identifies the sender of a request to the balancer itself, or refuses the request.

@@ -4,7 +4,7 @@
 //! text from the client is quoted and escaped, so that it cannot forge a line of the log.
 
 use super::Proxy;
-use super::access::Operator;
+use super::caller::Operator;
 use crate::control::{self, ReplicaSelection};
 use machine::ConnId;
 use wire::http::RequestHead;

@@ -1,7 +1,7 @@
 //! The state of a client connection and its current request.
 
 use super::AppIndex;
-use super::access::Caller;
+use super::caller::Caller;
 use super::forwarded::ClientAddress;
 use crate::access_log::Entry;
 use crate::balancing::Key;

@@ -6,7 +6,7 @@ mod caller;
 mod functions;
 mod pubsub;
 mod register;
-mod watch;
+mod watchers;
 
 use super::cluster::Cluster;
 use crate::model::Data;
@@ -31,7 +31,7 @@ pub(super) fn all(cluster: &mut Cluster<'_>) -> Vec<Box<dyn Feature>> {
     vec![
         Box::new(cache::Cache::default()),
         Box::new(pubsub::PubSub::default()),
-        Box::new(watch::Watchers::default()),
+        Box::new(watchers::Watchers::default()),
         // This check comes last, because it moves the leadership, which disconnects the subscribers.
         Box::new(functions::Functions::new(cluster)),
     ]
