@@ -248,6 +248,8 @@ fn advance(key: &str, hosts: &[NodeId], cluster: &mut Cluster<'_>) {
 /// Copies the disks of `restored`, writes `day`, and stops all nodes. Then puts the copies back.
 fn restore_old_disks(restored: &[NodeId], cluster: &mut Cluster<'_>) {
     let members = cluster.members();
+    // The copies must show that the last promotion is committed, or the restored nodes would not be a majority.
+    cluster.run_for(100 * MS);
     restored.iter().for_each(|host| cluster.sim.power_cut(*host));
     let images: Vec<_> = restored.iter().map(|host| cluster.sim.copy_disk(*host)).collect();
     cluster.settle();
