@@ -2,7 +2,7 @@
 //!
 //! Of every hundred requests, 80 are answered after 10 ms, 13 after 20 ms, 6 after 40 ms, and one is never answered. If `CORE` is given,
 //! the server is pinned to that CPU and spins instead of sleeping, because the wake-up latency would add to each response time.
-//! `scripts/clients/loadgen_known_times.py` uses this server.
+//! `tests/loadgen/test_known_times.py` uses this server.
 
 use machine::{ConnId, Context, Input, Instant, ListenerId, Listening, Service, TimerId};
 use reactor::{ExitError, RuntimeConfig};

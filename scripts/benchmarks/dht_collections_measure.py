@@ -21,7 +21,7 @@ import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from _measure import CPUS, cpu_seconds, pinned, server
+from measure import CPUS, cpu_seconds, pinned, server
 
 # For each type, the command that adds element {n}. Element names are 20 bytes long, as in redis-benchmark.
 ADDITIONS = {

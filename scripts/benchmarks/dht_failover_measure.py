@@ -18,11 +18,10 @@ import signal
 import statistics
 from collections.abc import Callable, Iterator
 
-from _failover import LOAD, VALKEY_OPTIONS, Valkey, outages, stopped_by
-from _namespaces import drop_packets, network, set_plugged
-from _reference_servers import install
-from _replicas import FIRST_THREE, Cluster, default_loadgen
-from _server import unshared
+from dht.cluster.replicas import FIRST_THREE, Cluster, default_loadgen
+from failover import LOAD, VALKEY_OPTIONS, Valkey, outages, stopped_by
+from support.namespaces import drop_packets, network, set_plugged, unshared
+from support.reference_servers import install
 
 
 @contextlib.contextmanager

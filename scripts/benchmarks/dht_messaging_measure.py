@@ -24,9 +24,9 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from _measure import CPUS, cpu_seconds, pinned, server
-from _reference_servers import install
-from _resp import Wire, encoded
+from measure import CPUS, cpu_seconds, pinned, server
+from support.reference_servers import install
+from support.resp import Wire, encoded
 
 CONNECTIONS = 50
 SUBSCRIBERS = 1000

@@ -20,8 +20,9 @@ import subprocess
 import time
 from collections.abc import Callable
 
-from _replicas import ask, default_loadgen, until
-from _shards import ShardedCluster
+from dht.cluster.replicas import ask, default_loadgen
+from dht.cluster.shards import ShardedCluster
+from support.waiting import until
 
 CPUS = sorted(os.sched_getaffinity(0))
 SECONDS_MAX = 1800

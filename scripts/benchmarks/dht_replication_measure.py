@@ -24,11 +24,12 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from _dht_messaging_measure import CONNECTIONS, benchmark
-from _measure import CPUS, cpu_seconds, server
-from _reference_servers import install
-from _replicas import Cluster, appending, ask, default_loadgen, until
-from _server import resident
+from dht.cluster.replicas import Cluster, appending, ask, default_loadgen
+from dht_messaging_measure import CONNECTIONS, benchmark
+from measure import CPUS, cpu_seconds, server
+from support.processes import resident
+from support.reference_servers import install
+from support.waiting import until
 
 SET = "SET key:__rand_int__ xxx"
 GET = "GET key:__rand_int__"

@@ -21,9 +21,9 @@ import tempfile
 import time
 import types
 
-from _faas import Faas, eventually, pickled, scratch
-from _faas_processes import children
-from _faas_record import keep, load as load_averages
+from faas.server import Faas, eventually, pickled, scratch
+from support.process_tree import children
+from faas_record import keep, load as load_averages
 
 NO_OP_ARGUMENTS = pickled(((), {}))
 

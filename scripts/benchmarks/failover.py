@@ -5,9 +5,10 @@ import random
 import time
 from collections.abc import Callable, Iterator
 
-from _namespaces import host, inside
-from _ports import claim
-from _replicas import FIRST_THREE, Cluster, Processes, appending, ask, until
+from dht.cluster.replicas import FIRST_THREE, Cluster, Processes, appending, ask
+from support.namespaces import host, inside
+from support.ports import claim
+from support.waiting import until
 
 # loadgen reports a gap between writes only if the gap is at least this long. If loadgen reports no gap for a round,
 # this value is used as the round's result.

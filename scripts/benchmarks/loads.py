@@ -14,12 +14,13 @@ import signal
 import subprocess
 import time
 
-from _failover import Valkey, outages, stopped_by
-from _measure import CPUS
-from _replicas import ask, until
-from _server import resident
+from dht.cluster.replicas import ask
+from failover import Valkey, outages, stopped_by
+from measure import CPUS
 from ratios import BYTES, INVALID, MILLISECONDS, PER_CPU_SECOND, PER_SECOND, Sample
 from servers import celery_worker, task_client
+from support.processes import resident
+from support.waiting import until
 from testbed import CLIENT_CPUS, CpuTimer, Server, Testbed, kill
 from tools import HERE, ROOT
 

@@ -34,8 +34,8 @@ import profiles
 import results
 import rows
 import tools
-from _measure import CPUS
-from _resp import Closed
+from measure import CPUS
+from support.resp import Closed
 from testbed import Testbed, undisturbed
 from tools import ROOT, Unusable
 

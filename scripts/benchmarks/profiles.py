@@ -6,8 +6,8 @@ import tempfile
 from collections import Counter
 
 import loads
-from _measure import CPUS
 from flame import Frame, Stacks
+from measure import CPUS
 from rows import Row
 from testbed import Server, Testbed, family
 from tools import Unusable

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from functools import partial
 
 import loads
-from _measure import CPUS
 from loads import h2load, p99, replicated_writes, tasks, throughput, valkey_benchmark
+from measure import CPUS
 from ratios import Sample
 from servers import IO_THREADS, proxy, store, task_service, three_nodes, tool_of
 from testbed import Server, Testbed

@@ -28,9 +28,9 @@ import tempfile
 import threading
 import time
 
-from _balancer import until
-from _scheduler import ENDS, Scheduler, address, kill
-from _server import free_ports
+from support.waiting import until
+from scheduler.server import ENDS, Scheduler, address, kill
+from support.ports import free_ports
 
 # A job that no worker ever has room for: a queue that nobody takes from, as beanstalkd's without a consumer.
 WAITING = '{"program":"true","interpreter":"sh","cpu":1024}'

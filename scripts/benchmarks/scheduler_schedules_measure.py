@@ -11,8 +11,8 @@ import sys
 import time
 from typing import Any
 
-from _balancer import descendants
-from _scheduler import Scheduler
+from scheduler.server import Scheduler
+from support.process_tree import descendants
 
 # The time that the cluster gets to finish its work before it counts as idle.
 SETTLE_SECONDS = 5

@@ -12,8 +12,9 @@ import pwd
 import subprocess
 from pathlib import Path
 
-from _failover import Valkey
-from _replicas import Cluster, ask, until
+from dht.cluster.replicas import Cluster, ask
+from failover import Valkey
+from support.waiting import until
 from testbed import CLIENT_CPUS, Server, Testbed
 from tools import HERE
 

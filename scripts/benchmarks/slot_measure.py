@@ -9,7 +9,7 @@ import time
 
 import dill
 
-from _slot import Zygote
+from faas.slot import Zygote
 
 
 def at(values, share):

@@ -12,12 +12,13 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from _certificates import Authority, Pair
-from _faas_processes import children
-from _measure import CPUS, cpu_seconds
-from _ports import claim, release
-from _replicas import Processes, until
+from dht.cluster.replicas import Processes
+from measure import CPUS, cpu_seconds
 from ratios import INVALID, Sample
+from support.certificates import Authority, Pair
+from support.ports import claim, release
+from support.process_tree import children
+from support.waiting import until
 
 # Load generators, and the web server behind the proxies, use the upper half of the CPUs.
 CLIENT_CPUS = CPUS[len(CPUS) // 2 :]

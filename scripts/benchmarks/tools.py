@@ -10,7 +10,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from _reference_servers import PACKAGES, SERVERS, install
+from support.reference_servers import PACKAGES, SERVERS, install
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
@@ -74,7 +74,7 @@ def find_library(name: str, may_install: bool) -> str:
         pins, debian = HERE / "requirements.txt", "python3-venv"
         commands = [[sys.executable, "-m", "venv", "."], ["bin/python3", "-m", "pip", "install", "-qr", pins]]
     else:
-        pins, debian = ROOT / "scripts/clients/frameworks/package-lock.json", "npm"
+        pins, debian = ROOT / "tests/frameworks/package-lock.json", "npm"
         commands = [["cp", pins, pins.with_name("package.json"), "."], ["npm", "ci", "--silent", "--no-audit"]]
     stamp = folder / "installed.txt"
     if not stamp.exists() or stamp.read_text() != pins.read_text():

@@ -15,9 +15,10 @@ import subprocess
 from pathlib import Path
 
 import requests
-from _measure import CPUS, cpu_seconds
-from _ports import claim
-from _replicas import Processes, until
+from dht.cluster.replicas import Processes
+from measure import CPUS, cpu_seconds
+from support.ports import claim
+from support.waiting import until
 
 ROOT = Path(__file__).resolve().parents[2]
 SOURCES = ROOT / "scripts/web_bench"

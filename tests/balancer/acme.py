@@ -12,14 +12,17 @@ import signal
 import socket
 import ssl
 import subprocess
-import sys
 import tempfile
 from pathlib import Path
 
-from _balancer import PATIENCE_SECONDS, alive, until
-from _certificates import Authority
-from _namespaces import ip
-from _server import first_line, ready, stop, unshared
+from support.certificates import Authority
+from support.namespaces import ip, unshared
+from support.process_tree import alive
+from support.processes import first_line, ready, stop
+from support.programs import BALANCER
+from support.waiting import until
+
+from balancer.server import PATIENCE_SECONDS
 
 DIRECTORY = "https://localhost:14000/dir"
 HOSTS = """
@@ -102,7 +105,7 @@ class Site:
 
     @contextlib.contextmanager
     def balancer(self):
-        command = [os.path.abspath(sys.argv[1]), "serve", "--config", self.file]
+        command = [BALANCER, "serve", "--config", self.file]
         with open(self.folder / "balancer.log", "w") as log:
             self.process = subprocess.Popen(command, env=self.env, stdout=subprocess.PIPE, stderr=log, text=True)
         self.pid = self.process.pid

@@ -17,8 +17,8 @@ import subprocess
 import sys
 import tempfile
 
-from _server import free_ports
-from _web_servers import WebServer
+from support.ports import free_ports
+from support.web_servers import WebServer
 
 NODE_MODULES = pathlib.Path(__file__).resolve().parents[2] / "target/node/node_modules"
 BIG = bytes(range(256)) * 400_000  # a little over 100 MB
@@ -229,7 +229,7 @@ FILES = {
 @contextlib.contextmanager
 def applications():
     """Yields a directory that contains all applications. The commands in COMMANDS must be run in that directory."""
-    assert (NODE_MODULES / "ws").exists(), f"{NODE_MODULES} lacks ws: copy scripts/clients/node/ there, and `npm ci`"
+    assert (NODE_MODULES / "ws").exists(), f"{NODE_MODULES} lacks ws: copy tests/dht/node/ there, and `npm ci`"
     # Set PATH as `source bin/activate` would. Debian installs nginx in /usr/sbin.
     os.environ["PATH"] = f"{pathlib.Path(sys.executable).parent}:{os.environ['PATH']}:/usr/sbin"
     os.environ["NODE_PATH"] = str(NODE_MODULES)

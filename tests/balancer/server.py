@@ -9,11 +9,13 @@ import json
 import os
 import socket
 import subprocess
-import sys
-import time
 
-from _ports import RANGE_LENGTH, RANGE_STARTS, claim, release
-from _server import address, ready, stop
+from support.ports import RANGE_LENGTH, RANGE_STARTS, claim, release
+from support.process_tree import alive, command_of, descendants
+from support.waiting import until
+from support.ports import address
+from support.processes import Process, ready, stop
+from support.programs import BALANCER
 
 PATIENCE_SECONDS = 30
 
@@ -25,12 +27,12 @@ class Balancer:
         self.options, self.folder, self.under, self.log_level = options, folder, under, log_level
 
     def __enter__(self):
-        command = [*self.under, os.path.abspath(sys.argv[1]), "serve", "--port", "0", "--admin-port", "0"]
+        command = [*self.under, BALANCER, "serve", "--port", "0", "--admin-port", "0"]
         command += ["--log-level", self.log_level, *self.options]
         # A replica binds its port some time after the balancer has checked it, so no other test may use these ports.
         self.first_port = claim(RANGE_STARTS)
         env = {**os.environ, "RINGWISE_REPLICA_PORTS": f"{self.first_port}-{self.first_port + RANGE_LENGTH - 1}"}
-        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=self.folder, env=env)
+        self.process = Process(command, stdout=subprocess.PIPE, text=True, cwd=self.folder, env=env)
         keys = ready(self.process, "balancer")
         self.keys = keys
         self.site = "http://" + keys["http"]
@@ -97,55 +99,7 @@ class Balancer:
 
 def demo_replicas():
     """Returns the line of a configuration file that gives applications demo replicas."""
-    return f"replica-command = \"'{os.path.abspath(sys.argv[1])}' replica --port {{port}} --id {{id}}\"\n"
-
-
-def until(holds, what):
-    """Waits for something that must come to hold."""
-    late = time.monotonic() + PATIENCE_SECONDS
-    while not holds():
-        assert time.monotonic() < late, f"waited {PATIENCE_SECONDS} s: {what() if callable(what) else what}"
-        time.sleep(0.02)
-
-
-def command_of(pid):
-    try:
-        with open(f"/proc/{pid}/cmdline", "rb") as file:
-            return file.read().decode().split("\0")
-    except OSError:
-        return []
-
-
-def descendants(pid):
-    """All processes below `pid`, also those that are started by its keeper."""
-    children = {}
-    for entry in os.listdir("/proc"):
-        if entry.isdigit():
-            try:
-                with open(f"/proc/{entry}/stat") as file:
-                    parent = int(file.read().rsplit(")", 1)[1].split()[1])
-            except OSError:
-                continue
-            children.setdefault(parent, []).append(int(entry))
-    found, left = [], [pid]
-    while left:
-        below = children.get(left.pop(), [])
-        found += below
-        left += below
-    return found
-
-
-def alive(pids):
-    """Those that run; one that has ended and waits to be reaped by somebody else does not."""
-    running = []
-    for pid in pids:
-        try:
-            with open(f"/proc/{pid}/stat") as file:
-                if file.read().rsplit(")", 1)[1].split()[0] != "Z":
-                    running.append(pid)
-        except OSError:
-            continue
-    return running
+    return f"replica-command = \"'{BALANCER}' replica --port {{port}} --id {{id}}\"\n"
 
 
 def say(where, data, wait=3.0):

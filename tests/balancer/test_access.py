@@ -8,11 +8,11 @@ import json
 import os
 import pathlib
 import subprocess
-import sys
 import tempfile
 
-from _balancer import PATIENCE_SECONDS, Balancer, demo_replicas, until
-from _server import run
+from support.waiting import until
+
+from balancer.server import PATIENCE_SECONDS, Balancer, demo_replicas
 
 NOBODY = 65534
 TOKENS = 'auth-file = "tokens"\n'
@@ -135,7 +135,3 @@ def test_other_local_users_need_a_token():
         with (balancer.folder / "balancer.toml").open("a") as file:
             file.write("[app.shop]\n")
         assert [ask(balancer, "POST /reload", user=NOBODY)[0] for _ in range(2)] == [200, 403]
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -16,8 +16,9 @@ import subprocess
 import sys
 import tempfile
 
-import _server
-from _balancer import Balancer, say, until
+from support.waiting import until
+
+from balancer.server import Balancer, say
 
 GET = b"GET /home HTTP/1.1\r\nHost: a\r\n\r\n"
 AT_ONCE = 20
@@ -200,4 +201,4 @@ if __name__ == "__main__":
     if "cost" in sys.argv[2:]:
         compare_cost()
     else:
-        _server.run(sys.modules[__name__])
+        run(sys.modules[__name__])

@@ -16,9 +16,11 @@ import threading
 import time
 from pathlib import Path
 
-from _acme import Site, get, isolate, plain
-from _balancer import PATIENCE_SECONDS, demo_replicas, until
-from _server import run
+from support.programs import BALANCER
+from support.waiting import until
+
+from balancer.acme import Site, get, isolate, plain
+from balancer.server import PATIENCE_SECONDS, demo_replicas
 
 ACME = 'acme-email = "admin@shop.example"\nreplicas = 1\n' + demo_replicas()
 SHOP = '[app.shop]\nhost = "shop.example"\n'
@@ -46,7 +48,7 @@ def listen(host, port):
 
 
 def check(site):
-    command = [sys.argv[1], "check", site.file]
+    command = [BALANCER, "check", site.file]
     return subprocess.run(command, env=site.env, text=True, capture_output=True, check=False)
 
 
@@ -290,7 +292,7 @@ def test_check_explains_each_host_and_creates_nothing():
 def test_user_who_cannot_bind_port_80_gets_advice():
     site = Site(ACME + SHOP)
     shutil.chown(site.folder, "nobody")
-    program = shutil.copy(sys.argv[1], site.folder)
+    program = shutil.copy(BALANCER, site.folder)
     command = [program, "serve", "--config", site.file]
     result = subprocess.run(
         command, user="nobody", env=site.env, text=True, capture_output=True, check=False, timeout=PATIENCE_SECONDS

@@ -7,11 +7,10 @@ then with two replicas that the balancer starts.
 import sys
 import time
 
-from _applications import COMMANDS, Replica, applications
-from _balancer import Balancer
-from _server import run
-from _visitor import Visitor, check_application
-from balancer_bodies import MEMORY_MAX, watched
+from balancer.applications import COMMANDS, Replica, applications
+from balancer.server import Balancer
+from balancer.test_bodies import MEMORY_MAX, watched
+from balancer.visitor import Visitor, check_application
 
 REPLICAS = 2
 FOLDER = []  # holds the directory of the applications

@@ -4,12 +4,12 @@ import hashlib
 import os
 import signal
 import socket
-import sys
 import threading
 import time
 
-import _server
-from _balancer import Balancer, alive, descendants, until
+from balancer.server import Balancer
+from support.process_tree import alive, descendants
+from support.waiting import until
 
 GIGABYTE = 1 << 30
 PART = bytes(range(256)) * 1024
@@ -232,7 +232,3 @@ def test_killed_it_leaves_no_process():
         os.kill(balancer.process.pid, signal.SIGKILL)
         balancer.process.wait()
         until(lambda: not alive(below), f"processes are left: {alive(below)}")
-
-
-if __name__ == "__main__":
-    _server.run(sys.modules[__name__])

@@ -6,13 +6,12 @@ import contextlib
 import http.client
 import json
 import socket
-import sys
 import threading
 import time
 
-import _server
-from _balancer import Balancer, say, until
-from balancer_bodies import Origin
+from balancer.server import Balancer, say
+from support.waiting import until
+from balancer.test_bodies import Origin
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 
@@ -294,7 +293,3 @@ def test_classic_off_gives_the_paths_to_replicas():
         assert status == 404 and body["status"] == "failure", body
         status, body = balancer.json("POST", "/add", {"n": 1, "hostnames": ["S5"]}, port=balancer.admin)
         assert status == 200 and body["message"]["replicas"] == ["Server-1", "S5"], body
-
-
-if __name__ == "__main__":
-    _server.run(sys.modules[__name__])

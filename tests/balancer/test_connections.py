@@ -5,15 +5,15 @@ import http
 import os
 import resource
 import socket
-import sys
 import threading
 
 import websockets.exceptions
 import websockets.sync.client
 import websockets.sync.server
 
-import _server
-from _balancer import Balancer, until
+from support.processes import resident
+from balancer.server import Balancer
+from support.waiting import until
 
 IDLE = 9000
 # Of ours; the kernel has about as much again for each socket.
@@ -32,7 +32,7 @@ def test_nine_thousand_idle_connections_cost_little_each():
         # What is allocated once is not a connection's.
         for _ in range(100):
             assert balancer.ask("GET", "/home")[0] == 200
-        before = _server.resident(balancer.process)
+        before = resident(balancer.process)
         conns = [socket.create_connection(balancer.http, timeout=30) for _ in range(IDLE)]
         for first in range(0, IDLE, 100):
             some = conns[first : first + 100]
@@ -41,7 +41,7 @@ def test_nine_thousand_idle_connections_cost_little_each():
             for conn in some:
                 assert conn.recv(65536).startswith(b"HTTP/1.1 200 ")
         until(lambda: balancer.metric("balancer_clients") >= IDLE, "all connections are there")
-        each = (_server.resident(balancer.process) - before) / IDLE
+        each = (resident(balancer.process) - before) / IDLE
         print(f"    {each:.0f} bytes each of {IDLE} idle connections, {before >> 20} MiB without them")
         assert each < BYTES_EACH_MAX, each
         # All of them still serve.
@@ -95,7 +95,3 @@ def test_websockets_pass_through():
             with concurrent.futures.ThreadPoolExecutor(CHATS) as pool:
                 list(pool.map(chat, range(CHATS)))
             until(lambda: balancer.metric("balancer_in_flight") == 0, "nothing is in flight any more")
-
-
-if __name__ == "__main__":
-    _server.run(sys.modules[__name__])

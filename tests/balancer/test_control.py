@@ -7,10 +7,12 @@ import signal
 import sys
 import tempfile
 
-import _server
-from _balancer import Balancer, alive, descendants, until
-from balancer_load import Load
-from balancer_upgrade import keepers_below
+from balancer.server import Balancer
+from support.process_tree import alive, descendants
+from support.waiting import until
+from balancer.test_load import Load
+from balancer.test_upgrade import keepers_below
+from support.programs import BALANCER
 
 FAILURE = {"status": "failure"}
 
@@ -78,7 +80,7 @@ def test_what_does_not_start_is_taken_back_with_its_reason():
 # Takes connections, notes what is asked, and says what it is told to: nothing, or an answer.
 STAND_IN = """
 import socket, sys, threading
-port, said, notes = int(sys.argv[1]), sys.argv[2], sys.argv[3]
+port, said, notes = int(BALANCER), sys.argv[2], sys.argv[3]
 listener = socket.create_server(("127.0.0.1", port), backlog=64)
 def attend(conn):
     with open(notes, "ab") as file:
@@ -104,7 +106,7 @@ def test_nothing_is_routed_to_what_did_not_start():
             program.write_text(f"#!/bin/sh\n{line}\n")
             program.chmod(0o755)
 
-        become(f'exec {os.path.abspath(sys.argv[1])} replica --port "$1" --id "$2"')
+        become(f'exec {BALANCER} replica --port "$1" --id "$2"')
         stand_in = f'exec {sys.executable} {folder}/stand_in.py "$1"'
         # The shell drops line ends at the end, so there is a body.
         unwell = "HTTP/1.1 503 Busy\\r\\nContent-Length: 2\\r\\nConnection: close\\r\\n\\r\\nno"
@@ -147,7 +149,7 @@ def test_nothing_is_routed_to_what_did_not_start():
             _, told = balancer.json("GET", "/distribution", port=balancer.admin)
             assert [each["hostname"] for each in told["replicas"]] == ["Server-1", "Server-2"], told
             # A name that was taken back is free again.
-            become(f'exec {os.path.abspath(sys.argv[1])} replica --port "$1" --id "$2"')
+            become(f'exec {BALANCER} replica --port "$1" --id "$2"')
             assert balancer.json("POST", "/add", {"n": 1, "hostnames": ["S5"]})[0] == 200
 
 
@@ -194,7 +196,3 @@ def test_only_the_paths_that_are_ours_are_ours():
         status, body = balancer.json("GET", "/explain?key=123456", port=balancer.admin)
         assert status == 200 and list(body) == ["key", "candidates", "chosen", "why"], body
         assert body["chosen"] == "Server-1"
-
-
-if __name__ == "__main__":
-    _server.run(sys.modules[__name__])

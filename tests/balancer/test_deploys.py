@@ -18,9 +18,13 @@ import sys
 import tempfile
 import threading
 
-import _server
-from _balancer import PATIENCE_SECONDS, Balancer, alive, descendants, until
-from _certificates import Authority
+from support.certificates import Authority
+from support.process_tree import alive, descendants
+from support.processes import first_line
+from support.programs import BALANCER
+from support.waiting import until
+
+from balancer.server import PATIENCE_SECONDS, Balancer
 
 IS_FULL = "--full" in sys.argv
 APPLICATION = """
@@ -63,7 +67,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
 socketserver.TCPServer.allow_reuse_address = True
 socketserver.TCPServer.request_queue_size = 128
 if sys.argv[1:]:
-    server = socketserver.ThreadingUnixStreamServer(sys.argv[1], Handler)
+    server = socketserver.ThreadingUnixStreamServer(BALANCER, Handler)
 else:
     server = socketserver.ThreadingTCPServer(("127.0.0.1", int(os.environ["PORT"])), Handler)
 server.handle_error = lambda *_: None
@@ -100,7 +104,7 @@ class Site:
 
     def start(self, *words):
         file = ["balancer.toml"] if words == ("check",) else ["--config", "balancer.toml"]
-        command = [os.path.abspath(sys.argv[1]), *words, *file]
+        command = [BALANCER, *words, *file]
         return subprocess.Popen(command, cwd=self.folder, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
 
     def run(self, *words, status=0):
@@ -344,7 +348,7 @@ def test_hot_upgrade_keeps_the_canary_and_the_output():
         before = users()
         assert {answer["name"] for answer in before} == {"one", "two"}
         balancer.process.send_signal(signal.SIGUSR2)
-        successor = int(_server.first_line(balancer.process).rsplit("pid=", 1)[1])
+        successor = int(first_line(balancer.process).rsplit("pid=", 1)[1])
         follower = None
         try:
             balancer.process.wait(PATIENCE_SECONDS)
@@ -428,4 +432,4 @@ def test_no_request_fails_during_deploys_and_rollbacks():
 
 if __name__ == "__main__":
     sys.argv = [word for word in sys.argv if word != "--full"]
-    _server.run(sys.modules[__name__])
+    run(sys.modules[__name__])

@@ -13,11 +13,13 @@ import signal
 import sys
 import time
 
-import _server
-from _balancer import Balancer, descendants, until
-from _engine import Engine
-from balancer_deploys import SHOP, new_site
-from balancer_load import Load
+from balancer.server import Balancer
+from support.process_tree import descendants
+from support.waiting import until
+from balancer.engine import Engine
+from balancer.test_deploys import SHOP, new_site
+from balancer.test_load import Load
+from support.programs import BALANCER
 
 KILLS = int(os.environ.get("RINGWISE_KILLS", "4"))
 PROFILE = pathlib.Path(__file__).resolve().parents[1] / "container/seccomp.json"
@@ -154,11 +156,11 @@ def test_sweep_removes_what_is_left():
     value = {"Image": "ringwise-replica", "Labels": {"ringwise.balancer": "ringwise"}}
     assert engine.ask("POST", "/containers/create?name=old", value)[0] == 201
     assert engine.ask("POST", "/containers/create?name=other", {"Image": "ringwise-replica"})[0] == 201
-    status, said = engine.run(sys.argv[1], "sweep", "--docker-socket", engine.socket)
+    status, said = engine.run(BALANCER, "sweep", "--docker-socket", engine.socket)
     assert (status, said) == (0, "1 containers and 1 networks removed\n"), said
     assert engine.names() == ["other"]
     engine.ask("DELETE", "/containers/other")
-    status, said = engine.run(sys.argv[1], "sweep", "--docker-socket", "/no/such/socket")
+    status, said = engine.run(BALANCER, "sweep", "--docker-socket", "/no/such/socket")
     assert status == 3 and "no Docker Engine answers at /no/such/socket" in said, said
 
 
@@ -261,8 +263,8 @@ def test_the_image_of_the_balancer_serves_and_stops():
 
 
 if __name__ == "__main__":
-    _server.root_or_skip("starts a Docker Engine")
+    root_or_skip("starts a Docker Engine")
     with Engine() as engine:
-        engine.image("ringwise-replica", sys.argv[1], "replica")
-        engine.image("ringwise-balancer", sys.argv[1], "balancer")
-        _server.run(sys.modules[__name__])
+        engine.image("ringwise-replica", BALANCER, "replica")
+        engine.image("ringwise-balancer", BALANCER, "balancer")
+        run(sys.modules[__name__])

@@ -7,19 +7,21 @@ import signal
 import socket
 import string
 import struct
-import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import unquote
 
-import _http2 as h2
 import grpc
-from _balancer import PATIENCE_SECONDS, Balancer, alive, until
-from _certificates import Authority
-from _http2 import proxied, read_until
-from _server import first_line, run
+from support import http2 as h2
+from support.certificates import Authority
+from support.http2 import proxied, read_until
+from support.process_tree import alive
+from support.processes import first_line
+from support.waiting import until
+
+from balancer.server import PATIENCE_SECONDS, Balancer
 
 CA = Authority()
 PAIR = CA.issue("server")
@@ -219,7 +221,3 @@ def test_the_protocol_belongs_to_the_deployed_version():
                 assert status == 200, body
                 assert balancer.ask("GET", "/home", headers={"Host": "api.example"})[0] == 200
                 assert replica.metric("balancer_http2_requests_total") == count, path
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -6,15 +6,17 @@ import select
 import signal
 import socket
 import subprocess
-import sys
 import threading
 
-import _http2 as h2
-from _balancer import Balancer, alive, say, until
-from _certificates import Authority
-from _http2 import connect, proxied, read_until
-from _server import first_line, run
-from _tls import read_to_end
+from dht.tls import read_to_end
+from support import http2 as h2
+from support.certificates import Authority
+from support.http2 import connect, proxied, read_until
+from support.process_tree import alive
+from support.processes import first_line
+from support.waiting import until
+
+from balancer.server import Balancer, say
 
 CA = Authority()
 TLS = [*CA.issue("server").server_options(), "--tls-port", "0"]
@@ -226,7 +228,3 @@ def test_a_request_that_races_with_goaway_is_served():
                 for pid in successors:
                     os.kill(pid, signal.SIGTERM)
                     until(lambda pid=pid: not alive([pid]), "the new process exits")
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

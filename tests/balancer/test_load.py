@@ -14,8 +14,8 @@ import signal
 import sys
 import time
 
-import _server
-from _balancer import Balancer, until
+from balancer.server import Balancer
+from support.waiting import until
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 AT_ONCE = 10_000
@@ -239,4 +239,4 @@ def test_removing_under_load_cuts_nothing():
 if __name__ == "__main__":
     # By default, scanning ten thousand waiting tasks for garbage takes much of the time.
     gc.set_threshold(100_000)
-    _server.run(sys.modules[__name__])
+    run(sys.modules[__name__])

@@ -15,10 +15,12 @@ import subprocess
 import sys
 import threading
 
-from _balancer import Balancer, until
-from _certificates import Authority
-from _server import address, run
-from _stalled import FILLER, Http2Uploader, Sender, connect, http2_requests, peak_mib, small_socket, step_all
+from support.certificates import Authority
+from support.ports import address
+from support.stalled import FILLER, Http2Uploader, Sender, connect, http2_requests, peak_mib, small_socket, step_all
+from support.waiting import until
+
+from balancer.server import Balancer
 
 IS_FULL = "--full" in sys.argv
 CONNECTIONS = 1000
@@ -230,7 +232,3 @@ if IS_FULL:
         for kind in KINDS:
             for is_tls in False, True:
                 check_stalls(f"{kind}, TLS" if is_tls else kind, [kind], [is_tls])
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -9,12 +9,14 @@ import signal
 import sys
 import tempfile
 
-from _balancer import Balancer, alive, until
-from _browser import Browser
-from _server import run
-from balancer_bodies import Origin
-from balancer_bounds import Counted, static
-from balancer_upgrade import Lines, upgrade
+from support.browser import Browser
+from support.process_tree import alive
+from support.waiting import until
+
+from balancer.server import Balancer
+from balancer.test_bodies import Origin
+from balancer.test_bounds import Counted, static
+from balancer.test_upgrade import Lines, upgrade
 
 APPLICATION = """
 import os, time
@@ -162,7 +164,3 @@ def test_the_admin_page_shows_failed_starts_and_counts_only_traffic():
         browser.until("document.getElementById('restarts').innerText > 0", "the restarts are counted")
         assert report(balancer)["statuses"] == {"503": 1}
         until(lambda: report(balancer)["clients"] == 0, "connections to the admin port are not clients")
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -4,21 +4,21 @@ If a directory is given as the second argument, screenshots at the widths of a l
 """
 
 import json
-import os
 import sys
 
-from _balancer import until
-from _browser import Browser
-from _certificates import Authority
-from _server import run
-from balancer_access import READERS, SHOP, serving
-from balancer_rules import application, configured, get, mirror
+from support.browser import Browser
+from support.certificates import Authority
+from support.programs import BALANCER
+from support.waiting import until
+
+from balancer.test_access import READERS, SHOP, serving
+from balancer.test_rules import application, configured, get, mirror
 
 SITES = f"""
 [app.shop]
 host = ["shop.example", "www.shop.example"]
 replicas = 2
-replica-command = '''sh -c 'echo "<b>started</b>"; exec "$0" replica --port $PORT' '{os.path.abspath(sys.argv[1])}' '''
+replica-command = '''sh -c 'echo "<b>started</b>"; exec "$0" replica --port $PORT' '{BALANCER}' '''
 [app.old]
 host = "old.example"
 redirect = "https://shop.example"
@@ -115,7 +115,3 @@ def test_a_thousand_applications_are_paged_and_filtered_with_problems_first():
         click(browser, "#applications-rows tr:only-child a")
         shows(browser, "#selected", "s777")
         assert not browser.wrong, browser.wrong
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -1,11 +1,9 @@
 """What HTTP forbids, sent as raw bytes: each is refused with its status and a close, and costs nobody else anything."""
 
 import socket
-import sys
 import time
 
-import _server
-from _balancer import Balancer, say
+from balancer.server import Balancer, say
 
 GOOD = b"GET /home HTTP/1.1\r\nHost: a\r\n\r\n"
 # (what is sent, the status, the RFC and section that says so)
@@ -136,7 +134,3 @@ def test_versions_methods_and_expectations():
             assert conn.recv(65536) == b"HTTP/1.1 100 Continue\r\n\r\n"
             conn.sendall(b"abc")
             assert conn.recv(65536).startswith(b"HTTP/1.1 404 ")
-
-
-if __name__ == "__main__":
-    _server.run(sys.modules[__name__])

@@ -11,15 +11,16 @@ import os
 import pathlib
 import random
 import socket
-import sys
 import tempfile
 import threading
 import time
 from collections import Counter
 
-from _balancer import Balancer, until
-from _server import free_ports, run
-from balancer_bodies import Origin
+from support.ports import free_ports
+from support.waiting import until
+
+from balancer.server import Balancer
+from balancer.test_bodies import Origin
 
 RELOADS = 20
 ADDRESSES = 6
@@ -246,7 +247,3 @@ def test_without_replicas_the_answer_is_503_at_once():
 
 def milliseconds(times):
     return f"{1000 * min(times):.1f} to {1000 * max(times):.1f}"
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

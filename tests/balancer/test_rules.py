@@ -7,15 +7,16 @@ import json
 import os
 import pathlib
 import subprocess
-import sys
 import tempfile
 import threading
 
 import requests
-from _applications import NODE_MODULES
-from _balancer import Balancer, until
-from _certificates import Authority
-from _server import run
+from support.certificates import Authority
+from support.programs import BALANCER
+from support.waiting import until
+
+from balancer.applications import NODE_MODULES
+from balancer.server import Balancer
 
 SOCKET_IO = pathlib.Path(__file__).resolve().with_name("_socket_io.js")
 HTML = "text/html,application/xhtml+xml,*/*;q=0.8"
@@ -83,7 +84,7 @@ def test_a_canary_is_sticky_by_cookie():
     def greetings():
         return [get(balancer, "/home", Cookie=cookie).text for cookie in cookies]
 
-    command = f"'{os.path.abspath(sys.argv[1])}' replica --port {{port}} --id {{id}}"
+    command = f"'{BALANCER}' replica --port {{port}} --id {{id}}"
     with configured(f'[app.shop]\nreplica-command = "{command}"\nreplicas = 1\nkey = "cookie"') as balancer:
         cookies = [get(balancer, "/home").headers["Set-Cookie"].split(";")[0] for _ in range(40)]
         assert balancer.ask("POST", "/apps/shop/deploy?canary=50", port=balancer.admin)[0] == 200
@@ -217,7 +218,7 @@ def test_check_reports_invalid_rules_with_their_line():
         for line, expected in cases.items():
             for section in ["", "[app.shop]"]:
                 file.write_text(f'{section}\nreplica-command = "sleep 60"\n{line}\n')
-                done = subprocess.run([sys.argv[1], "check", file], capture_output=True, text=True, check=False)
+                done = subprocess.run([BALANCER, "check", file], capture_output=True, text=True, check=False)
                 assert done.returncode == 2 and expected in done.stderr and "line 3" in done.stderr, (line, done)
 
 
@@ -244,9 +245,5 @@ def test_check_compares_redirects_with_routes():
         file = pathlib.Path(name, "balancer.toml")
         for rule, error in cases.items():
             file.write_text(f'{text}redirect = "{rule}"')
-            done = subprocess.run([sys.argv[1], "check", file], capture_output=True, text=True, check=False)
+            done = subprocess.run([BALANCER, "check", file], capture_output=True, text=True, check=False)
             assert done.returncode == (2 if error else 0) and (error or "") in done.stderr, (rule, done)
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -20,12 +20,13 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from _acme import Site, get, is_listening, isolate
-from _applications import NGINX, applications
-from _balancer import until
-from _browser import Browser
-from _certificates import EC, openssl
-from _server import run, stop
+from support.browser import Browser
+from support.certificates import EC, openssl
+from support.processes import stop
+from support.waiting import until
+
+from balancer.acme import Site, get, is_listening, isolate
+from balancer.applications import NGINX, applications
 
 CONFIG = """
 listen = "0.0.0.0"

@@ -11,17 +11,21 @@ import signal
 import socket
 import ssl
 import subprocess
-import sys
 import threading
 from contextlib import contextmanager
 
 import requests
-from _balancer import Balancer, alive, until
-from _browser import Browser
-from _certificates import Authority
-from _server import address, first_line, run
+from support.browser import Browser
+from support.certificates import Authority
+from support.ports import address
+from support.process_tree import alive
+from support.processes import first_line
+from support.programs import BALANCER
+from support.waiting import until
 from websockets.sync.client import connect
 from websockets.sync.server import serve
+
+from balancer.server import Balancer
 
 CA = Authority()
 SERVER = CA.issue("server")
@@ -154,7 +158,7 @@ def test_check_reads_the_certificates():
         (SERVER, "replica-address = ['https://127.0.0.1', '127.0.0.1:80']", 2, "all replicas use TLS"),
     ]:
         done = subprocess.run(
-            [sys.argv[1], "check", write_config(pair, more=more)], check=False, capture_output=True, text=True
+            [BALANCER, "check", write_config(pair, more=more)], check=False, capture_output=True, text=True
         )
         assert done.returncode == status and text in done.stdout + done.stderr, done
 
@@ -192,7 +196,3 @@ def test_the_page_works_over_https():
         until(lambda: ask(f"https://{balancer.keys['tls']}/rep").json()["message"]["N"] == 2, "a replica is added")
         browser.picture("balancer-https.png")
         assert not browser.wrong, browser.wrong
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -13,12 +13,12 @@ import tempfile
 import time
 from contextlib import contextmanager
 
-import _visitor
-from _applications import COMMANDS, applications
-from _balancer import Balancer
-from _server import free_ports, run
-from _visitor import Visitor
-from _web_servers import WebServer
+from support.ports import free_ports
+from support.web_servers import WebServer
+
+from balancer.applications import COMMANDS, applications
+from balancer.server import Balancer
+from balancer.visitor import Visitor
 
 CLIENT = "127.0.0.9"
 PROXY = "127.0.0.1"
@@ -104,16 +104,16 @@ def behind_tls(name, *options):
 def check_trusted(name):
     with behind_tls(name, "--trusted-proxy", PROXY) as (_, proxy, visitor):
         began = time.monotonic()
-        _visitor.greets(visitor, proxy.site)
-        known = _visitor.logs_in(visitor, proxy.site)
+        visitor.greets(visitor, proxy.site)
+        known = visitor.logs_in(visitor, proxy.site)
         assert known["client"] == CLIENT, known
         headers = {each.lower(): value for each, value in known["headers"].items()}
         outer = proxy.site.removeprefix("https://")
         assert (headers["x-forwarded-proto"], headers["x-forwarded-host"]) == ("https", outer), headers
-        _visitor.uploads(visitor, proxy.site)
-        between = _visitor.receives_events(visitor, proxy.site)
-        if name in _visitor.WITH_WEBSOCKETS:
-            _visitor.echoes_over_websocket(proxy.site, ssl.create_default_context(cafile=proxy.certificate))
+        visitor.uploads(visitor, proxy.site)
+        between = visitor.receives_events(visitor, proxy.site)
+        if name in visitor.WITH_WEBSOCKETS:
+            visitor.echoes_over_websocket(proxy.site, ssl.create_default_context(cafile=proxy.certificate))
         seconds = time.monotonic() - began
         print(f"    {name}: {known['url']} for {known['client']}, {seconds:.1f} s, events after {between} ms")
 

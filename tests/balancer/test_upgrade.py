@@ -13,15 +13,15 @@ import shlex
 import signal
 import socket
 import subprocess
-import sys
 import tempfile
 import threading
 import time
 from unittest import mock
 
-import _server
-from _balancer import Balancer, alive, command_of, descendants, until
-from balancer_load import Load
+from balancer.server import Balancer
+from support.process_tree import alive, command_of, descendants
+from support.waiting import until
+from balancer.test_load import Load
 
 RECONFIGURATIONS = int(os.environ.get("RECONFIGURATIONS", "10"))
 UPGRADES = int(os.environ.get("UPGRADES", "2"))
@@ -282,7 +282,3 @@ def test_a_reload_changes_what_may_change_and_says_what_may_not():
             status, body = balancer.json("POST", "/reload", port=balancer.admin)
             assert status == 400 and 'there is no option "prot"' in body["message"], body
             assert balancer.ask("GET", "/home")[0] == 200
-
-
-if __name__ == "__main__":
-    _server.run(sys.modules[__name__])

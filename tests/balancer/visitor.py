@@ -8,9 +8,10 @@ import itertools
 import time
 
 import requests
-from _applications import BIG, STATIC_SITES, WITH_WEBSOCKETS
 from requests.adapters import HTTPAdapter
 from websockets.sync.client import connect
+
+from balancer.applications import BIG, STATIC_SITES, WITH_WEBSOCKETS
 
 BIG_HASH = hashlib.blake2b(BIG).hexdigest()
 WAIT_SECONDS_MAX = 60

@@ -13,10 +13,12 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 import dill
-from _replicas import until
-from _server import address, addresses, ready, run, stop
+from support.ports import address, addresses
+from support.processes import ready, stop
+from support.programs import DHT
+from support.waiting import until
 
-PROGRAMS = Path(sys.argv[1]).resolve().parent
+PROGRAMS = Path(DHT).resolve().parent
 FULL, READER = "full-token", "read-token"
 FAILURES_MAX = 5
 
@@ -177,7 +179,3 @@ def test_unsafe_combinations_are_refused():
             command = [PROGRAMS / "waves", "up", "--port", "0", "--read-token-file", *options.split()]
             done = subprocess.run(command, check=False, capture_output=True, text=True, cwd=folder, timeout=60)
             assert done.returncode == 2 and text in done.stderr, done
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

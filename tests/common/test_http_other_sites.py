@@ -15,16 +15,17 @@ import pathlib
 import pickle
 import re
 import subprocess
-import sys
 import time
 import urllib.error
 import urllib.request
 
-from _browser import WAIT_SECONDS_MAX, Browser
-from _server import addresses, ready, run, stop
+from support.browser import WAIT_SECONDS_MAX, Browser
+from support.ports import addresses
+from support.processes import ready, stop
+from support.programs import DHT
 
 ROOT = pathlib.Path(__file__).parents[2]
-PROGRAMS = pathlib.Path(sys.argv[1]).parent
+PROGRAMS = pathlib.Path(DHT).parent
 
 ROUTE = re.compile(r'Route::(?:new\()?(?:Method::)?(\w+)[(,]\s*"([^"]+)"[^)]*\)(\.read_only\(\))?')
 
@@ -214,7 +215,3 @@ def balancer(browser):
         control = [("GET", "/add"), ("POST", "/add"), ("DELETE", "/rm")]
         ours = [("POST", "/kill?hostname=Server-1"), ("POST", "/reload")]
         withstands(browser, admin, control + ours, state, ("POST", "/kill?hostname=Server-1"), body)
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -4,10 +4,10 @@ the slow are told 408, and the server's memory stays what it was."""
 import resource
 import selectors
 import socket
-import sys
 import threading
 
-from _server import Server, resident, run
+from dht.server import Server
+from support.processes import resident
 
 SLOW = 2000
 # Bytes that each of those who never read asks for: pages of some twenty kilobytes.
@@ -105,7 +105,3 @@ def test_who_never_reads_costs_a_bounded_amount():
 def server_address(server):
     host, port = server.keys["metrics"].rsplit(":", 1)
     return host, int(port)
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

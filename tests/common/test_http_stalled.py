@@ -3,13 +3,15 @@
 import contextlib
 import re
 import subprocess
-import sys
 import urllib.request
 from pathlib import Path
 
-from _balancer import until
-from _server import Server, address, ready, run, stop
-from _stalled import connect
+from dht.server import Server
+from support.ports import address
+from support.processes import ready, stop
+from support.programs import DHT
+from support.stalled import connect
+from support.waiting import until
 
 PART = bytes(3 << 20)
 # Together, these clients exceed the limit of 64 MiB for one core.
@@ -29,7 +31,7 @@ def stall(stack, at, start):
 def test_stalled_uploads_are_reset_until_they_fit_the_limit():
     with contextlib.ExitStack() as stack:
         dht = stack.enter_context(Server("--cores", "0"))
-        command = [Path(sys.argv[1]).with_name("waves"), "up", "--port", "0", "--cores", "0", "--log-level", "error"]
+        command = [Path(DHT).with_name("waves"), "up", "--port", "0", "--cores", "0", "--log-level", "error"]
         process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
         stack.callback(stop, process)
         waves = ready(process, "waves")["http"]
@@ -38,7 +40,3 @@ def test_stalled_uploads_are_reset_until_they_fit_the_limit():
         for at in dht.keys["metrics"], waves:
             until(lambda at=at: metric(at, "reactor_buffer_resets_total") > 0, "clients are reset")
             until(lambda at=at: metric(at, "reactor_buffered_bytes") < 72 << 20, "the others fit the limit")
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -22,7 +22,9 @@ import sys
 import tempfile
 
 import redis
-from _server import address, free_ports, ready
+from support.ports import address, free_ports
+from support.processes import ready
+from support.programs import DHT
 
 RECORD = pathlib.Path(__file__).with_suffix(".json")
 # With --dump-before, Callgrind writes and resets its counters whenever the server calls getpeername. The servers call
@@ -64,7 +66,7 @@ def parse_counts(dump):
 
 @contextlib.contextmanager
 def running(program, *arguments, under=(), folder=None):
-    command = [*under, pathlib.Path(sys.argv[1]).absolute().with_name(program), *arguments]
+    command = [*under, pathlib.Path(DHT).absolute().with_name(program), *arguments]
     with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, text=True) as process:
         try:
             yield process

@@ -10,7 +10,8 @@ import os
 import subprocess
 import sys
 
-from _server import Server, unshared
+from dht.server import Server
+from support.namespaces import unshared
 
 ANY_ADDRESS = "--any-address"
 HOST = "10.77.0.1"

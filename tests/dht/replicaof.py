@@ -1,8 +1,10 @@
 """Helpers for the tests in which dht follows a Redis server."""
 
-from _replicas import ask, until
-from _resp import Error, Wire
-from redis_files import READ, ask_all, comparable, read_hashes
+from support.resp import Error, Wire
+from support.waiting import until
+
+from dht.cluster.replicas import ask
+from dht.test_redis_files import READ, ask_all, comparable, read_hashes
 
 Address = tuple[str, int]
 

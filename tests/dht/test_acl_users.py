@@ -5,16 +5,18 @@ The tests cover the ACL file, restarts, the ports other than the main one, faile
 
 import json
 import signal
-import sys
 import tempfile
 import urllib.request
 from pathlib import Path
 
 import redis
-from _replicas import Cluster, ask, until
-from _resp import Closed, Wire, decoded
-from _server import Server, run
-from framed import Client as FramedClient
+from support.programs import DHT
+from support.resp import Closed, Wire, decoded
+from support.waiting import until
+
+from dht.cluster.replicas import Cluster, ask
+from dht.server import Server
+from dht.test_framed import Client as FramedClient
 
 LIBRARY = "#!lua name=library\nredis.register_function('read', function(_, a) return redis.call('get', a[1]) end)"
 
@@ -143,7 +145,7 @@ class ClusterWithUsers(Cluster):
 
 
 def test_users_are_replicated_and_survive_failovers_and_restarts():
-    with ClusterWithUsers(sys.argv[1], "--log-segment", "1mb") as cluster:
+    with ClusterWithUsers(DHT, "--log-segment", "1mb") as cluster:
         conf = cluster.folder / "redis.conf"
         conf.write_text("user admin on >sesame ~* &* +@all\nuser old on >olives ~* &* +@all\n")
         cluster.options += ("--config", conf)
@@ -181,7 +183,7 @@ def test_users_are_replicated_and_survive_failovers_and_restarts():
 
 
 def test_the_acl_file_of_a_cluster_revives_no_user_and_lost_access_can_be_restored():
-    with ClusterWithUsers(sys.argv[1], "--log-segment", "1mb") as cluster:
+    with ClusterWithUsers(DHT, "--log-segment", "1mb") as cluster:
         file = cluster.folder / "users.acl"
         file.write_text("user admin on >sesame ~* +@all\n")
         cluster.options += ("--aclfile", file)
@@ -200,7 +202,3 @@ def test_the_acl_file_of_a_cluster_revives_no_user_and_lost_access_can_be_restor
         cluster.commands[1][-2] = "--auth-file"
         cluster.start(1)
         assert cluster.admin(1, "rescue rope")("ACL USERS") == [b"app", b"default", b"rescue"]
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

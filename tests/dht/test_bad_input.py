@@ -9,11 +9,10 @@ import os
 import random
 import socket
 import struct
-import sys
 import threading
 import time
 
-from _server import Server, run
+from dht.server import Server
 
 PATIENCE = 30
 MIB = 1024 * 1024
@@ -232,7 +231,3 @@ def test_a_key_over_its_bound_is_refused_and_the_connection_lives():
         (length,) = struct.unpack(">I", sock.recv(4))
         assert sock.recv(length) == b"SUCCESS"
         good.served_and_bounded()
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

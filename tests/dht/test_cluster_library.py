@@ -3,12 +3,11 @@
 It is given the shared port alone, as a user would give it, and must find the cores' own ports by itself.
 """
 
-import sys
 
 from redis.cluster import ClusterNode, RedisCluster
 from redis.crc import key_slot
 
-from _server import Server, run
+from dht.server import Server
 
 SLOTS = 16384
 
@@ -147,7 +146,3 @@ def test_reading_from_replicas_is_taken_though_there_are_none():
     with Server() as server:
         r = cluster(server, read_from_replicas=True)
         assert r.set("k", "v") and r.get("k") == b"v"
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

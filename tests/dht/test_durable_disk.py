@@ -13,8 +13,10 @@ import sys
 import tempfile
 import time
 
-from _resp import Error, Wire, decoded
-from _server import Server, root_or_skip, run, unshared
+from support.resp import Error, Wire, decoded
+from dht.server import Server
+from support.namespaces import unshared
+from support.programs import DHT
 
 VALUE = b"v" * 20_000
 # How long a change may take to be noticed; nothing is measured by it.
@@ -189,7 +191,7 @@ def test_a_start_on_a_read_only_disk_says_so():
             Client(server.resp).ask("SET", "key", "1")
         command("mount", "-o", "remount,ro", str(place))
         for words in [["serve", "--port", "0", "--durability", "sync", "--data"], ["check"], ["export"]]:
-            ended = subprocess.run([sys.argv[1], *words, str(place / "data")], capture_output=True, text=True, timeout=60)
+            ended = subprocess.run([DHT, *words, str(place / "data")], capture_output=True, text=True, timeout=60)
             if words[0] == "serve":
                 assert ended.returncode == 5, ended
                 assert "Read-only file system" in ended.stderr, ended.stderr

@@ -12,11 +12,12 @@ import pathlib
 import random
 import socket
 import subprocess
-import sys
 import tempfile
 import time
 
-from _server import free_ports, ready, run, stop
+from support.ports import free_ports
+from support.processes import ready, stop
+from support.programs import DHT
 
 KILLS = int(os.environ.get("RINGWISE_KILLS", "10"))
 KILLS_FOR_SECONDS = 25
@@ -30,7 +31,7 @@ class Killed:
 
     def __init__(self, folder):
         self.port = free_ports(1)[0]
-        self.command = [sys.argv[1], "serve", "--port", str(self.port), "--frame-port", "0",
+        self.command = [DHT, "serve", "--port", str(self.port), "--frame-port", "0",
                         "--core-port", "0", "--metrics-port", "0", "--data", str(folder),
                         "--durability", "sync", "--snapshot-after", "1mb", *os.environ.get("RINGWISE_SERVE", "").split()]
         self.start()
@@ -57,7 +58,7 @@ def killed_under_load(seed, most):
         history, kept = folder / "history.csv", folder / "report"
         hears = free_ports(1)[0]
         loadgen = subprocess.Popen(
-            [str(pathlib.Path(sys.argv[1]).with_name("loadgen")), "run", f"resp://127.0.0.1:{server.port}",
+            [str(pathlib.Path(DHT).with_name("loadgen")), "run", f"resp://127.0.0.1:{server.port}",
              "--connections", "50", "--rate", str(RATE), "--mix", "get=50,set=50", "--keys", "20000",
              "--duration", f"{seconds}s", "--seed", str(seed), "--timeout", "1s", "--events", f"127.0.0.1:{hears}",
              "--history", str(history), "--out", str(kept)],
@@ -100,7 +101,3 @@ def test_nothing_acknowledged_is_gone_after_any_kill():
         print(f"    {len(starts)} kills: {acknowledged} writes acknowledged, none gone")
     starts.sort()
     print(f"    from a start to READY: {starts[len(starts) // 2]:.3f} s in the middle, {starts[-1]:.3f} s at most")
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

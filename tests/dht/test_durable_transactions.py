@@ -12,15 +12,16 @@ import contextlib
 import os
 import random
 import subprocess
-import sys
 import tempfile
 import threading
 import time
 
 import redis
-from _server import address, ready, run
 from redis.backoff import NoBackoff
 from redis.retry import Retry
+from support.ports import address
+from support.processes import ready
+from support.programs import DHT
 
 KILLS = int(os.environ.get("RINGWISE_KILLS", "8"))
 WRITERS = 6
@@ -141,7 +142,7 @@ def killed_server(folder, durability):
     """Starts a server on all CPUs, yields its address, and kills the server with SIGKILL at the end of the block."""
     options = ["--data", folder, "--durability", durability, "--log-level", "error"]
     options += ["--snapshot-after", "256kb", "--log-segment", "256kb"]
-    command = [sys.argv[1], "serve", "--port", "0", *options]
+    command = [DHT, "serve", "--port", "0", *options]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         try:
             yield address(ready(process, "dht")["resp"])
@@ -189,7 +190,3 @@ def test_sync_keeps_every_acknowledged_transaction():
 
 def test_batch_keeps_a_prefix_of_whole_transactions():
     kill_repeatedly("batch")
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

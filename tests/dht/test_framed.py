@@ -3,9 +3,8 @@
 import hashlib
 import socket
 import struct
-import sys
 
-from _server import Server, run
+from dht.server import Server
 
 VALUE_MAX = 16 * 1024 * 1024
 
@@ -95,7 +94,3 @@ def test_what_is_put_here_is_seen_over_resp():
         with socket.create_connection(server.resp, timeout=30) as resp:
             resp.sendall(b"GET shared\r\n")
             assert resp.recv(64) == b"$9\r\none table\r\n"
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

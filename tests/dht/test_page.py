@@ -6,13 +6,12 @@ Given a second word, screenshots are left in that folder.
 
 import itertools
 import socket
-import sys
 import threading
 import time
 import urllib.request
 
-from _browser import WAIT_SECONDS_MAX, Browser
-from _server import Server, run
+from support.browser import WAIT_SECONDS_MAX, Browser
+from dht.server import Server
 
 
 def busy(server, stop):
@@ -84,7 +83,3 @@ def listeners(page):
     with urllib.request.urlopen(f"{page}metrics", timeout=WAIT_SECONDS_MAX) as answer:
         lines = answer.read().decode().splitlines()
     return sum(int(line.split()[1]) for line in lines if line.startswith("web_listeners{"))
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -5,14 +5,14 @@ If a directory is given as the second argument, a screenshot is saved there.
 
 import json
 import pathlib
-import sys
 import tempfile
 import urllib.request
 
-from _balancer import until
-from _browser import Browser
-from _resp import Wire
-from _server import Server, run
+from support.browser import Browser
+from support.resp import Wire
+from support.waiting import until
+
+from dht.server import Server
 
 MARKUP = "<img src=x onerror=alert(1)>"
 
@@ -67,7 +67,3 @@ def test_a_server_with_a_password_hides_the_names():
             found = report()
             assert [key["name"] for key in found["largest"]] == [None] * 10, found
             assert all(key["name"] is None for key in found["hottest"]), found
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

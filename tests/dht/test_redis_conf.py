@@ -7,15 +7,16 @@ import pathlib
 import re
 import socket
 import subprocess
-import sys
 import tempfile
 import time
 import unittest
 import urllib.request
 
 import redis
-from _redis_server import installed
-from _server import first_line, free_ports, run, stop
+from support.ports import free_ports
+from support.processes import first_line, stop
+from support.programs import DHT
+from support.redis_server import installed
 
 TIMEOUT = 60
 SOCKET_ONLY = "port 0\nunixsocket dht.sock\n"
@@ -39,7 +40,7 @@ class Dht:
         if conf is not None:
             (home / "redis.conf").write_text(conf)
             options = ("--config", "redis.conf", *options)
-        command = [os.path.abspath(sys.argv[1]), "serve", "--log-segment", "64kb", *options]
+        command = [DHT, "serve", "--log-segment", "64kb", *options]
         with tempfile.NamedTemporaryFile(dir=home, delete=False) as log:
             self.log = pathlib.Path(log.name)
             self.process = subprocess.Popen(command, cwd=home, stdout=subprocess.PIPE, stderr=log, text=True)
@@ -240,7 +241,7 @@ def test_invalid_users_are_refused():
 def test_an_export_from_the_port_of_one_core_warns_that_it_is_partial():
     with directory() as home, Dht(home, None, "--port", "0") as dht:
         for address, warns in [(dht.ready["resp"], False), (re.split("[,-]", dht.ready["cores"])[0], True)]:
-            done = subprocess.run([sys.argv[1], "export", address], check=True, capture_output=True, text=True)
+            done = subprocess.run([DHT, "export", address], check=True, capture_output=True, text=True)
             assert ("only its share" in done.stderr) == warns, done.stderr
 
 
@@ -346,7 +347,3 @@ def test_cluster_tools_accept_several_nodes():
             for key in range(100):
                 cluster.set(key, "value")
             check_cluster(first.ready["resp"], 100)
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -6,14 +6,15 @@ redis_exports.py DHT
 import os
 import pathlib
 import subprocess
-import sys
 import tempfile
 import time
 
-from _redis_server import Redis
-from _reference_servers import references
-from _resp import Error, Wire, decoded, encoded
-from _server import Server, run
+from support.programs import DHT
+from support.redis_server import Redis
+from support.reference_servers import references
+from support.resp import Error, Wire, decoded, encoded
+
+from dht.server import Server
 
 SERVERS, _ = references()
 SECONDS_MAX = 120
@@ -160,7 +161,7 @@ def output_of(*command, data=b""):
 
 
 def export(source, *options):
-    return output_of(sys.argv[1], "export", *options, source if isinstance(source, str) else place(source))
+    return output_of(DHT, "export", *options, source if isinstance(source, str) else place(source))
 
 
 def place(server):
@@ -222,7 +223,7 @@ def test_exports_of_a_server_and_of_its_directory_have_all_keys():
         for commands, file in exports:
             for data in (commands, file):
                 with Server() as target:
-                    output_of(sys.argv[1], "import", "-", "--to", place(target), data=data)
+                    output_of(DHT, "import", "-", "--to", place(target), data=data)
                     check_equal(target, expected, "dht import")
             for reference in targets[:1]:
                 check_commands(commands, Redis(reference.program), expected)
@@ -295,6 +296,3 @@ def test_a_replica_is_refused():
         ask_all(wire, [["REPLCONF", "listening-port", 1], ["REPLCONF", "capa", "eof", "capa", "psync2"]])
         for request in [["PSYNC", "?", -1], ["SYNC"]]:
             assert wire.ask(*request).startswith(b"-ERR a Redis replica cannot follow this server")
-
-
-run(sys.modules[__name__])

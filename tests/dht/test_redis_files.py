@@ -18,9 +18,12 @@ import sys
 import tempfile
 import time
 
-from _redis_server import Redis, installed
-from _resp import Error, Wire, decoded, encoded
-from _server import Server, free_ports, run
+from support.ports import free_ports
+from support.programs import DHT
+from support.redis_server import Redis, installed
+from support.resp import Error, Wire, decoded, encoded
+
+from dht.server import Server
 
 SERVERS = sys.argv[2:] or [installed()]
 SEED = int(os.environ.get("SEED", "1"))
@@ -222,7 +225,7 @@ def fill(server, seed):
 
 
 def dht(*words, data=b"", under=()):
-    command = [*under, sys.argv[1], *map(str, words)]
+    command = [*under, DHT, *map(str, words)]
     done = subprocess.run(command, check=False, input=data, capture_output=True, timeout=SECONDS_MAX)
     return done.returncode, done.stdout, done.stderr.decode()
 
@@ -332,7 +335,3 @@ def test_a_snapshot_is_not_held_in_memory():
             "import", "-", "--to", place(server), data=data, under=["prlimit", f"--data={64 << 20}"]
         )
         assert status == 0 and "imported 64 keys" in messages, messages
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

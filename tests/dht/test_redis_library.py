@@ -4,7 +4,6 @@ core's own port, RESP2 and RESP3.
 
 import asyncio
 import concurrent.futures
-import sys
 import threading
 import time
 
@@ -12,7 +11,7 @@ import redis
 import redis.asyncio
 from redis.exceptions import LockError
 
-from _server import Server, run
+from dht.server import Server
 
 
 def client(server, **options):
@@ -345,7 +344,3 @@ def test_decoded_answers_and_urls():
         host, port = server.resp
         r = redis.Redis.from_url(f"redis://{host}:{port}/0?protocol=3", decode_responses=True)
         assert r.set("grün", "blau") and r.get("grün") == "blau" and r.keys() == ["grün"]
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

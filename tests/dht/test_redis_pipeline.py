@@ -5,12 +5,12 @@ the machine as much as on the server.
 """
 
 import multiprocessing
-import sys
 import time
 
 import redis
-from _resp import Wire
-from _server import Server, run
+from support.resp import Wire
+
+from dht.server import Server
 
 REQUESTS = 1_000_000
 KEYS = 1000
@@ -52,7 +52,3 @@ def test_a_pipeline_of_a_million_requests():
         p50, p99, most = (1000 * waited[int(share * (len(waited) - 1))] for share in (0.5, 0.99, 1))
         print(f"  {REQUESTS} requests in {seconds:.1f} s; beside them {len(waited)} of another client: ", end="")
         print(f"p50 {p50:.2f} ms, p99 {p99:.2f} ms, at most {most:.2f} ms")
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

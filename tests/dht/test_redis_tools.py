@@ -1,10 +1,9 @@
 """The tools on everybody's machine: redis-cli and redis-benchmark, in every mode that asks something of a server."""
 
 import subprocess
-import sys
 
-from _resp import encoded
-from _server import Server, run
+from support.resp import encoded
+from dht.server import Server
 
 PIPED = 100_000
 
@@ -130,7 +129,3 @@ def test_redis_benchmark_drives_every_core():
         ]
         assert [row.split(",")[0].strip('"') for row in rows] == ["SET", "GET", "INCR"], printed
         assert "rror" not in printed, printed
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -2,20 +2,23 @@
 
 import contextlib
 import socket
-import sys
 import time
 import urllib.request
 from collections.abc import Iterator
 
-from _certificates import Authority
-from _ports import claim
-from _redis_server import Redis
-from _replicaof import Address, await_error, catch_up, check_equal, follow, info
-from _replicas import WAIT_SECONDS_MAX, Cluster, Processes, ask, until
-from _resp import Wire, decoded
-from _server import Server, run
-from _shards import stream
-from redis_files import ask_all
+from support.certificates import Authority
+from support.ports import claim
+from support.programs import DHT
+from support.redis_server import Redis
+from support.resp import Wire, decoded
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
+
+from dht.cluster.replicas import Cluster, Processes, ask
+from dht.cluster.shards import stream
+from dht.replicaof import Address, await_error, catch_up, check_equal, follow, info
+from dht.server import Server
+from dht.test_redis_files import ask_all
 
 LIBRARY = "#!lua name=lib\nredis.register_function{function_name='one', callback=function() return 1 end}"
 SENTINEL = "sentinel-0123abcd-cmd"
@@ -57,7 +60,7 @@ class Durable(Processes):
         if self.processes:
             self.kill("dht")
         self.log("dht").write_text("")
-        self.spawn("dht", [sys.argv[1], "serve", "--port", 0, "--data", self.data("dht"), *options])
+        self.spawn("dht", [DHT, "serve", "--port", 0, "--data", self.data("dht"), *options])
         ready = until(lambda: self.log("dht").read_text().partition(" resp=127.0.0.1:")[2], "READY")
         return "127.0.0.1", int(ready.split()[0])
 
@@ -233,7 +236,7 @@ def test_promotion_without_a_primary_overrides_a_later_setting() -> None:
 
 
 def test_setting_applies_only_to_a_new_cluster() -> None:
-    with primary() as redis, primary() as other, Cluster(sys.argv[1]) as cluster:
+    with primary() as redis, primary() as other, Cluster(DHT) as cluster:
         ask(redis.resp, "SET", "k", "v")
         # The node loads the files of a Redis replica first, which must not count as the cluster's own data.
         cluster.data(1).mkdir(0o700)
@@ -252,7 +255,7 @@ def test_setting_applies_only_to_a_new_cluster() -> None:
 
 
 def test_stale_setting_does_not_replace_the_data_of_a_cluster() -> None:
-    with primary() as redis, Cluster(sys.argv[1]) as cluster:
+    with primary() as redis, Cluster(DHT) as cluster:
         cluster.add(1, None)
         for node in (2, 3):
             cluster.add(node, 1, "--replicaof", *redis.resp)
@@ -295,7 +298,7 @@ def test_sentinel_cannot_undo_the_promotion() -> None:
             replies = ask_all(wire, [["CLIENT", "SETNAME", SENTINEL], ["REPLICAOF", *redis.resp], ["GET", "new"]])
         assert b"from a Sentinel" in replies[1] and replies[2] == b"1", replies
 
-    with primary() as old, primary() as redis, Cluster(sys.argv[1], "--election-timeout", "1s") as cluster:
+    with primary() as old, primary() as redis, Cluster(DHT, "--election-timeout", "1s") as cluster:
         cluster.form()
         leader = cluster.addresses[cluster.leader()]
         follow(leader, old.resp)
@@ -329,7 +332,7 @@ def test_redis_conf_with_tls_and_password() -> None:
 
 
 def test_new_leader_carries_on() -> None:
-    with primary() as redis, Cluster(sys.argv[1]) as cluster, Wire(redis.resp) as source:
+    with primary() as redis, Cluster(DHT) as cluster, Wire(redis.resp) as source:
         cluster.form()
         source.socket.settimeout(WAIT_SECONDS_MAX)
 
@@ -356,7 +359,3 @@ def test_new_leader_carries_on() -> None:
         leader = cluster.addresses[cluster.leader(set(cluster.processes) - {4})]
         until(lambda: b"second" in ask(leader, "SHARDING", "STATUS"), "the second shard")
         until(lambda: b"several shards" in ask(leader, "REPLICAOF", *redis.resp), "the refusal")
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -10,14 +10,15 @@ The primary receives random requests from the generators of compare_redis.py. dh
 import random
 import sys
 
-import _requests
-from _allowed import is_comparable
-from _redis_server import Redis
-from _reference_servers import install, references, version_of
-from _replicaof import Address, catch_up, check_equal, follow
-from _replicas import ask
-from _resp import Wire, encoded
-from _server import Server, run
+from support.redis_server import Redis
+from support.reference_servers import install, references, version_of
+from support.resp import Wire, encoded
+
+from dht.cluster.replicas import ask
+from dht.compare import all_requests
+from dht.compare.allowed import is_comparable
+from dht.replicaof import Address, catch_up, check_equal, follow
+from dht.server import Server
 
 IS_FULL = "--full" in sys.argv
 ROUNDS = 34 if IS_FULL else 1
@@ -28,7 +29,7 @@ EXCLUDED = ("subscribe", "sync", "replconf", "monitor", "script|debug")
 OVERFLOWING = ("bitfield", "decrby", "lset", "setrange")
 
 
-def is_defined(request: _requests.Request, version: tuple) -> bool:
+def is_defined(request: all_requests.Request, version: tuple) -> bool:
     overflows = request.name in OVERFLOWING and any(b"922337203685477" in word for word in request.words)
     return not overflows and is_comparable(request, version)
 
@@ -40,12 +41,12 @@ def write_randomly(primary: Address, seed: str, family: str, known: set[str], ve
     transactions, because Redis 7 replicates a transaction with a single write as a plain command.
     """
     source = random.Random(seed)
-    names = [name for name in _requests.DATA if _requests.FORMS.get(name, name).split("|")[0] in known]
+    names = [name for name in all_requests.DATA if all_requests.FORMS.get(name, name).split("|")[0] in known]
     names = [name for name in names if not any(word in name for word in EXCLUDED)]
-    weights = [20 if name in _requests.FAMILIES[family] else 1 for name in names]
-    requests = _requests.initial_keys(source, names, family)
+    weights = [20 if name in all_requests.FAMILIES[family] else 1 for name in names]
+    requests = all_requests.initial_keys(source, names, family)
     for name in source.choices(names, weights, k=REQUESTS_PER_FAMILY):
-        requests.append(_requests.request(source, False, name, names))
+        requests.append(all_requests.request(source, False, name, names))
     sent = [each.words for each in requests if each.words and is_defined(each, version)]
     with Wire(primary) as wire:
         wire.ask("SELECT", source.choice([0, 0, 1]))
@@ -63,19 +64,19 @@ def check_server(program: str, is_diskless: bool) -> None:
         known = {row[0].decode() for row in ask(redis.resp, "COMMAND")}
         ask(witness.resp, "REPLICAOF", *redis.resp)
         for number in range(ROUNDS):
-            for index, family in enumerate(_requests.FAMILIES):
+            for index, family in enumerate(all_requests.FAMILIES):
                 seed = f"{family} {number}"
                 sent = write_randomly(redis.resp, seed, family, known, version)
                 # Once per round, force a full sync, so that dht receives the keys in a snapshot rather than as
                 # commands. Each round does this for a different family of commands.
-                if index == number % len(_requests.FAMILIES):
+                if index == number % len(all_requests.FAMILIES):
                     assert ask(dht.resp, "REPLICAOF", "NO", "ONE") == b"OK"
                     follow(dht.resp, redis.resp)
                     catch_up(witness.resp, redis.resp)
                 try:
                     check_equal(dht.resp, redis.resp, witness.resp)
                 except AssertionError:
-                    print(*map(_requests.shown, sent), f"{program}, seed {seed}", sep="\n")
+                    print(*map(all_requests.shown, sent), f"{program}, seed {seed}", sep="\n")
                     raise
                 ask(redis.resp, "FLUSHALL")
 
@@ -88,7 +89,3 @@ def test_contents_are_equal_after_random_requests() -> None:
         programs = [server.program for server in servers] + ([install("redis-server", "6.2.6")] if IS_FULL else [])
     for number, program in enumerate(programs):
         check_server(program, is_diskless=number % 2 == 1)
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

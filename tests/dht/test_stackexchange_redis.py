@@ -7,11 +7,12 @@ keys in several slots.
 """
 
 import re
-import sys
 
-from _resp import Error, Wire, decoded, encoded
-from _server import Server, address, run
 from redis.crc import key_slot
+from support.ports import address
+from support.resp import Error, Wire, decoded, encoded
+
+from dht.server import Server
 
 SLOTS = 16384
 IDENTITY = bytes(range(240, 256))
@@ -114,7 +115,3 @@ def test_the_subscription_connection_stays_open():
         talk(wire, START)
         wire.ask("SUBSCRIBE", "__Booksleeve_MasterChanged")
         assert b"pong" in wire.ask("PING").lower()
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

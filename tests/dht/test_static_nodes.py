@@ -8,13 +8,14 @@ import re
 import signal
 import socket
 import subprocess
-import sys
 import tempfile
 import time
 from pathlib import Path
 
-from _server import Server, free_ports, run
-from framed import Client
+from dht.server import Server
+from support.ports import free_ports
+from dht.test_framed import Client
+from support.programs import DHT
 
 SECONDS_MAX = 60
 VECTORS = {"100000": 3, "199999": 1, "200000": 3, "899999": 3, "123456": 6, "abc": 2}
@@ -58,7 +59,7 @@ def table(count, placement="md5-mod", **more):
 def pipe(text, *options):
     """What `dht client` says to these lines: status, answers, sentences."""
     done = subprocess.run(
-        [sys.argv[1], "client", *options], input=text, capture_output=True, text=True, timeout=SECONDS_MAX
+        [DHT, "client", *options], input=text, capture_output=True, text=True, timeout=SECONDS_MAX
     )
     return done.returncode, done.stdout, done.stderr
 
@@ -68,7 +69,7 @@ class Talk:
 
     def __init__(self, *options):
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-        self.process = subprocess.Popen([sys.argv[1], "client", *options], text=True, bufsize=1, **pipes)
+        self.process = subprocess.Popen([DHT, "client", *options], text=True, bufsize=1, **pipes)
 
     def ask(self, line):
         self.process.stdin.write(line + "\n")
@@ -168,7 +169,7 @@ def test_the_prompt_of_a_server_serves_the_whole_table_and_ends_it():
         words = ["serve", "--port", "0", "--nodes", file, "--id", "1", "--prompt", "--log-level", "error"]
         here, there = (next(str(key) for key in range(1000) if node_of(str(key), 2) == node) for node in (1, 0))
         lines = f"put {here} first\nput {there} second\nget {here}\nget {there}\nexit\n"
-        done = subprocess.run([sys.argv[1], *words], input=lines, capture_output=True, text=True, timeout=SECONDS_MAX)
+        done = subprocess.run([DHT, *words], input=lines, capture_output=True, text=True, timeout=SECONDS_MAX)
         assert done.returncode == 0, done.stderr
         ready, *answers = done.stdout.splitlines()
         assert ready.startswith("READY dht ")
@@ -209,10 +210,6 @@ def test_a_list_that_cannot_be_meant_is_refused_with_status_2():
         }
         for text, words in wrong.items():
             file.write_text("" if text == "not a list" else text)
-            command = [sys.argv[1], "serve", "--port", "0", "--nodes", str(file)]
+            command = [DHT, "serve", "--port", "0", "--nodes", str(file)]
             done = subprocess.run(command, capture_output=True, text=True, timeout=SECONDS_MAX)
             assert done.returncode == 2 and words in done.stderr, (text, done.returncode, done.stderr)
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -5,12 +5,13 @@ import json
 import os
 import pathlib
 import subprocess
-import sys
 
 import redis
-from _certificates import Authority
-from _replicas import until
-from _server import address, addresses, free_ports, ready, run, stop
+from support.certificates import Authority
+from support.ports import address, addresses, free_ports
+from support.processes import ready, stop
+from support.programs import DHT
+from support.waiting import until
 
 HERE = pathlib.Path(__file__).resolve().parent
 NODE_MODULES = pathlib.Path(os.environ.get("NODE_PATH", HERE.parents[1] / "target/node/node_modules"))
@@ -29,7 +30,7 @@ KEYS = "abcdefghijkl"
 class Node(contextlib.AbstractContextManager):
     def __init__(self, *options):
         self.options = options
-        command = [sys.argv[1], "serve", "--log-level", "error", *map(str, options)]
+        command = [DHT, "serve", "--log-level", "error", *map(str, options)]
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
         self.keys = ready(self.process, "dht")
         self.port = address(self.keys["resp"])[1]
@@ -51,7 +52,7 @@ def execute(*command, stdin="", status=0):
 
 
 def dht(*words, **expectations):
-    return execute(sys.argv[1], *words, **expectations)
+    return execute(DHT, *words, **expectations)
 
 
 def cli(node, *words, client=CLIENT, **expectations):
@@ -143,7 +144,7 @@ def test_subcommands_and_the_prompt_use_tls():
         node.tls.set("large", large)
         backup = CA.folder / "backup"
         for form in [[], ["--rdb"]]:
-            backup.write_bytes(subprocess.check_output([sys.argv[1], "export", node.url, *form, *DIAL], timeout=120))
+            backup.write_bytes(subprocess.check_output([DHT, "export", node.url, *form, *DIAL], timeout=120))
             node.tls.flushall()
             dht("import", backup, "--to", f"localhost:{node.tls_port}", *DIAL)
             assert node.tls.mget("apples", "large") == ["5", large]
@@ -212,7 +213,3 @@ def test_sentinel_clients_get_the_address_for_their_connection():
         stop(leader.process)
         until(lambda: unreachable() == [leader.tls_port], "the stopped node to be listed with its TLS port")
         assert stack.enter_context(Node(*leader.options)).tls_port == leader.tls_port
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -5,15 +5,15 @@ import shutil
 import signal
 import ssl
 import subprocess
-import sys
 import textwrap
 import threading
 import time
 from pathlib import Path
 
-from _certificates import RSA, Authority, Pair, openssl
-from _server import run
-from _tls import WAIT_SECONDS_MAX, TlsServer, connect_tls, ping, wait_until
+from support.certificates import RSA, Authority, Pair, openssl
+from support.programs import DHT
+
+from dht.tls import WAIT_SECONDS_MAX, TlsServer, connect_tls, ping, wait_until
 
 AUTHORITY = Authority()
 EXPIRED = AUTHORITY.issue("expired", days=0)
@@ -41,7 +41,7 @@ def served_name(server, name="localhost"):
 
 def dht(*words):
     return subprocess.run(
-        [sys.argv[1], *map(str, words)], check=False, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX
+        [DHT, *map(str, words)], check=False, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX
     )
 
 
@@ -182,6 +182,3 @@ def test_metric_and_doctor_show_the_expiry():
     wait_until(lambda: time.time() > EXPIRED_AFTER)
     result = dht("doctor", *EXPIRED.server_options())
     assert result.returncode == 3 and f"{EXPIRED.cert} expired on" in result.stdout, result
-
-
-run(sys.modules[__name__])

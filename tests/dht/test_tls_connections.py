@@ -10,12 +10,12 @@ import os
 import random
 import socket
 import ssl
-import sys
 import time
 
-from _certificates import Authority
-from _server import address, run
-from _tls import PING, PONG, ManualClient, TlsServer, connect, connect_tls, ping, read_to_end, wait_until
+from support.certificates import Authority
+from support.ports import address
+
+from dht.tls import PING, PONG, ManualClient, TlsServer, connect, connect_tls, ping, read_to_end, wait_until
 
 RECORD_MAX = 16384
 AUTHORITY = Authority()
@@ -210,6 +210,3 @@ def test_connections_per_address_are_limited_across_cores_and_ports():
         assert server.metric("reactor_address_limit_refused_total") == 1
         clients[0].close()
         wait_until(is_served)
-
-
-run(sys.modules[__name__])

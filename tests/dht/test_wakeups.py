@@ -9,11 +9,10 @@ import pathlib
 import re
 import socket
 import statistics
-import sys
 import tempfile
 import time
 
-from _server import Server, run
+from dht.server import Server
 
 REQUESTS = 60
 # The pause before each request. It is long enough for every core to go to sleep.
@@ -86,7 +85,3 @@ def test_an_idle_server_sleeps():
         time.sleep(IDLE_SECONDS)
         woken = sum(sleeps(server.process)) - before
         assert woken <= WAKEUPS_PER_SECOND_MAX * IDLE_SECONDS * len(server.cores), woken
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -6,20 +6,20 @@ three features use transactions or scripts.
 """
 
 import asyncio
-import sys
 
 import aiocache
 import django.conf
 import flask_caching
 import flask_session
 import redis
-from _server import Server, run
 from django.core.cache import cache, caches
 from django.http import HttpResponse
 from django.test import Client
 from django.urls import path
 from django.views.decorators.cache import cache_page
 from flask import Flask, session
+
+from dht.server import Server
 
 
 def url(server, database):
@@ -157,7 +157,3 @@ def test_aiocache():
 
     with Server() as server:
         asyncio.run(use(*server.resp))
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

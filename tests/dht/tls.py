@@ -4,13 +4,14 @@ import contextlib
 import socket
 import ssl
 import subprocess
-import sys
 import tempfile
 import time
 import urllib.request
 from pathlib import Path
 
-from _server import address, ready, stop
+from support.ports import address
+from support.processes import ready, stop
+from support.programs import DHT
 
 WAIT_SECONDS_MAX = 60
 PING, PONG = b"PING\r\n", b"+PONG\r\n"
@@ -20,7 +21,7 @@ class TlsServer:
     """`dht serve` with a plain port, `resp`, and a TLS port, `tls`."""
 
     def __init__(self, *options):
-        self.command = [sys.argv[1], "serve", "--port", "0", "--tls-port", "0", *map(str, options)]
+        self.command = [DHT, "serve", "--port", "0", "--tls-port", "0", *map(str, options)]
 
     def __enter__(self):
         self.errors = tempfile.NamedTemporaryFile()

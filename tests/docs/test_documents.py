@@ -26,15 +26,15 @@ import threading
 import time
 from typing import TYPE_CHECKING
 
-import _document
-import _links
-from _server import root_or_skip
+from support.programs import DHT
+
+from docs import document, links
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-PROGRAMS = pathlib.Path(sys.argv[1]).resolve().parent
+PROGRAMS = pathlib.Path(DHT).resolve().parent
 # A debug build of the scheduler needs several seconds to start a cluster on a busy machine.
 SECONDS_MAX = 40
 # How long to wait, after a command has exited, for expected output that a background program prints in response.
@@ -71,7 +71,7 @@ class Shell:
         )
         for descriptor in reads, prints, self.background:
             os.close(descriptor)
-        self.run(_document.Command(0, NETWORK))
+        self.run(document.Command(0, NETWORK))
 
     def open_terminal(self) -> int:
         """Returns a terminal whose output goes to `lines`. curl and redis-cli print differently without a terminal."""
@@ -87,7 +87,7 @@ class Shell:
         except OSError:  # all processes have closed the terminal
             self.lines.put(None)
 
-    def run(self, command: _document.Command) -> str:
+    def run(self, command: document.Command) -> str:
         """Runs a command. Returns a description of the failure, or an empty string on success."""
         # Like a user, wait for a background program's READY line.
         typed = command.without_comment()
@@ -112,7 +112,7 @@ class Shell:
                 line, status = done[1], int(done[2])
                 deadline = deadline if background else time.monotonic() + LATE_SECONDS_MAX
             printed.append(line)
-            if missing and _document.matches(missing[0], REPLICA_BANNER.sub("", line) or line):
+            if missing and document.matches(missing[0], REPLICA_BANNER.sub("", line) or line):
                 missing.pop(0)
         if status is None:
             why = f"did not end within {SECONDS_MAX} s, or ended the shell; it printed:"
@@ -189,7 +189,7 @@ def stale_copies(text: str) -> Iterator[str]:
 
     Tests compile those files, so a copy that matches its file is known to compile.
     """
-    for file, shown in _document.COPY.findall(text):
+    for file, shown in document.COPY.findall(text):
         if not (ROOT / file).is_file() or (ROOT / file).read_text() != shown:
             yield f"its copy of {file} differs from that file: paste the file in again"
 
@@ -198,8 +198,8 @@ def run(path: pathlib.Path) -> list[str]:
     """Checks a page and returns its failures."""
     name, began = path.relative_to(ROOT), time.monotonic()
     text = path.read_text()
-    page = _document.read(text)
-    wrong = [f"{name}: {why}" for why in (*mentions(text), *stale_copies(text), *_links.broken(path))]
+    page = document.read(text)
+    wrong = [f"{name}: {why}" for why in (*mentions(text), *stale_copies(text), *links.broken(path))]
     with tempfile.TemporaryDirectory(prefix="ringwise-page-", ignore_cleanup_errors=True) as place:
         folder = pathlib.Path(place)
         folder.chmod(0o755)  # faas functions and scheduler jobs run as other users, who need access.

@@ -22,14 +22,16 @@ import tempfile
 import time
 import urllib.request
 
-from _certificates import Authority
-from _resp import Wire, decoded
-from _server import Server, ready, run, stop
+from dht.server import Server
+from support.certificates import Authority
+from support.processes import ready, stop
+from support.programs import DHT
+from support.resp import Wire, decoded
 
 DOCS = pathlib.Path(__file__).resolve().parents[2] / "docs"
-FOLDER = pathlib.Path(sys.argv[1]).resolve().parent
-MADE = "<!-- made by scripts/clients/reference.py -->\n"
-AGAIN = "target/python/bin/python3 scripts/clients/reference.py target/debug/dht --write"
+FOLDER = pathlib.Path(DHT).resolve().parent
+MADE = "<!-- made by tests/docs/test_reference.py -->\n"
+AGAIN = "target/python/bin/python3 tests/docs/test_reference.py target/debug/dht --write"
 PROGRAMS = ["dht", "balancer", "faas", "scheduler", "waves", "loadgen"]
 # The options that these commands have in common are listed once, for all servers.
 SERVING = ["dht serve", "balancer serve", "faas serve", "scheduler up", "waves up"]

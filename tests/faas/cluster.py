@@ -9,8 +9,8 @@ import sys
 import time
 from pathlib import Path
 
-from _ports import claim
-from _server import first_line
+from support.ports import claim
+from support.processes import first_line
 
 WAIT_SECONDS_MAX = 120
 

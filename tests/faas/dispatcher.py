@@ -11,6 +11,7 @@ import sys
 import threading
 import time
 import uuid
+from support.programs import FAAS
 
 # Workers run the first python3 of PATH: let it be this one, which has dill.
 os.environ["PATH"] = os.path.dirname(sys.executable) + os.pathsep + os.environ.get("PATH", "")
@@ -213,7 +214,7 @@ class Worker:
     """A real `faas worker`, started as its operator would; `words` are the ones behind `worker`."""
 
     def __init__(self, address, *words, program=None, slots=2, mode="--pull", env=None):
-        command = [program or sys.argv[1], "worker", mode, str(slots), address, *words]
+        command = [program or FAAS, "worker", mode, str(slots), address, *words]
         env = {**os.environ, **(env or {})}
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env=env)
         self.said = []

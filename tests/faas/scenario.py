@@ -15,7 +15,8 @@ import traceback
 from pathlib import Path
 
 import ringwise
-from _faas_cluster import WAIT_SECONDS_MAX, Cluster, connected_workers, until
+
+from faas.cluster import WAIT_SECONDS_MAX, Cluster, connected_workers, until
 
 ROOT = Path(__file__).resolve().parents[2]
 GROUP = "scenario"

@@ -11,9 +11,11 @@ import time
 import dill
 import requests
 
-from _faas_stores import replace_store
-from _faas_worker import Worker
-from _server import address, ready, stop
+from faas.stores import replace_store
+from faas.worker import Worker
+from support.ports import address
+from support.processes import ready, stop
+from support.programs import FAAS
 
 # Workers run the first python3 of PATH: let it be this one, which has dill.
 os.environ["PATH"] = os.path.dirname(sys.executable) + os.pathsep + os.environ.get("PATH", "")
@@ -35,8 +37,8 @@ class Faas:
     """One running `faas serve`. Workers of the tests join with `worker()`."""
 
     def __init__(self, *options, mode="push", store="memory", program=None):
-        store = replace_store(store, program or sys.argv[1])
-        self.command = [program or sys.argv[1], "serve", "--port", "0", "--mode", mode, "--store", store, *options]
+        store = replace_store(store, program or FAAS)
+        self.command = [program or FAAS, "serve", "--port", "0", "--mode", mode, "--store", store, *options]
         self.mode, self.process, self.workers = mode, None, []
         self.http = requests.Session()
 

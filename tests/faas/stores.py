@@ -12,8 +12,9 @@ import tempfile
 import uuid
 from pathlib import Path
 
-from _faas_cluster import Process
-from _redis_server import Redis
+from support.redis_server import Redis
+
+from faas.cluster import Process
 
 STORES = ("log", "redis", "dht")
 STORE = os.environ.get("RINGWISE_FAAS_STORE")

@@ -23,9 +23,11 @@ import sys
 import tempfile
 import time
 
-from _faas_stores import STORE, replace_store
-from _server import ready, run, stop
-from faas_large_data import MB, Relay
+from support.processes import ready, stop
+from support.programs import FAAS
+
+from faas.stores import STORE, replace_store
+from faas.test_large_data import MB, Relay
 
 PACKAGE = pathlib.Path(__file__).resolve().parents[2] / "systems/faas/client"
 PIP = ("-m", "pip", "--quiet", "--disable-pip-version-check")
@@ -83,8 +85,8 @@ def check(*words, **how):
 @contextlib.contextmanager
 def served():
     """Runs a service whose workers use the virtual environment. Yields the environment variables for a client."""
-    store = replace_store("memory", sys.argv[1])
-    words = [sys.argv[1], "serve", "--port", "0", "--store", store, "--workers", "2", "--python", python()]
+    store = replace_store("memory", FAAS)
+    words = [FAAS, "serve", "--port", "0", "--store", store, "--workers", "2", "--python", python()]
     process = subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
     try:
         yield {**os.environ, "RINGWISE_URL": "http://" + ready(process, "faas")["http"]}
@@ -116,7 +118,7 @@ def test_the_main_tests_of_the_package_pass_with_shared_stores():
 
 
 def pytest(*options, **variables):
-    env = {**os.environ, "RINGWISE_FAAS": os.path.abspath(sys.argv[1]), "PYTHONDONTWRITEBYTECODE": "1", **variables}
+    env = {**os.environ, "RINGWISE_FAAS": FAAS, "PYTHONDONTWRITEBYTECODE": "1", **variables}
     check(python(), "-m", "pytest", "-q", "-p", "no:cacheprovider", *options, PACKAGE / "tests", env=env)
 
 

@@ -3,17 +3,18 @@
 import contextlib
 import socket
 import subprocess
-import sys
 import tempfile
 from pathlib import Path
 
 import redis
-from _faas import Faas, pickled, sum_of
-from _faas_cluster import Process, fetch, until
-from _ports import claim
-from _redis_server import Redis, installed
-from _server import address, freeze, run
-from _tls_programs import AUTHORITY, DIAL, SERVER, TRUST, finished
+from support.ports import address, claim
+from support.processes import freeze
+from support.programs import FAAS
+from support.redis_server import Redis, installed
+from support.tls_programs import AUTHORITY, DIAL, SERVER, TRUST, finished
+
+from faas.cluster import Process, fetch, until
+from faas.server import Faas, pickled, sum_of
 
 PASSWORD = "s3cr@t/ +x"
 ENCODED_PASSWORD = "s3cr%40t%2F%20+x"
@@ -41,7 +42,7 @@ class Site(contextlib.ExitStack):
 
     def faas(self, *words, **variables):
         self.count += 1
-        return self.enter_context(Process(self.folder, f"faas-{self.count}", sys.argv[1], *words, **variables))
+        return self.enter_context(Process(self.folder, f"faas-{self.count}", FAAS, *words, **variables))
 
     def serve(self, *options, **variables):
         """Starts `faas serve`, and returns a client for it."""
@@ -72,7 +73,7 @@ def check_works(service):
 
 def check_refused(words, expected):
     action, *options = words.split()
-    done = finished(sys.argv[1], action, *(["--port", "0"] if action == "serve" else []), *options)
+    done = finished(FAAS, action, *(["--port", "0"] if action == "serve" else []), *options)
     assert done.returncode > 0 and expected in done.stderr and not done.stdout, done
     assert "s3cr" not in done.stderr, done.stderr
 
@@ -248,8 +249,4 @@ def test_a_sentinel_failover_is_followed():
 
 def test_the_scenario_passes_at_a_small_size():
     script = Path(__file__).resolve().parents[1] / "faas-cluster"
-    subprocess.run([script, "--programs", Path(sys.argv[1]).parent, "--tasks", "4000", "--kills", "3"], check=True)
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])
+    subprocess.run([script, "--programs", Path(FAAS).parent, "--tasks", "4000", "--kills", "3"], check=True)

@@ -6,15 +6,13 @@ How often each is killed stands in RINGWISE_KILLS; a few times where nobody says
 import os
 import random
 import signal
-import sys
 import threading
 import time
 
 import requests
 
-from _faas import WAIT_SECONDS_MAX, Faas, eventually, pickled, scratch, unpickled
-from _faas_processes import children
-from _server import run
+from faas.server import WAIT_SECONDS_MAX, Faas, eventually, pickled, scratch, unpickled
+from support.process_tree import children
 
 KILLS = int(os.environ.get("RINGWISE_KILLS", "3"))
 
@@ -130,7 +128,3 @@ def test_a_slot_is_killed():
         load.stop()
         print(f"  {load.judge()} tasks over {killed} kills of a slot; work went on within {slowest:.2f} s")
         assert killed, "there are slots to be killed"
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -11,14 +11,12 @@ import http.client
 import pathlib
 import pickle
 import socket
-import sys
 import tempfile
 import threading
 import time
 
-from _dispatcher import Worker
-from _faas import Faas, eventually
-from _server import run
+from faas.dispatcher import Worker
+from faas.server import Faas, eventually
 
 MB = 1_000_000
 WAIT_SECONDS = 60
@@ -179,7 +177,3 @@ def test_oversized_data_is_refused_before_it_is_sent():
         assert answer.status == 413, answer.status
         print(f"    refused after {(time.monotonic() - begun) * 1000:.0f} ms")
         connection.close()
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

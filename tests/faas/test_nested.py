@@ -20,9 +20,9 @@ import time
 from pathlib import Path
 from unittest import TestCase
 
-from _faas import WAIT_SECONDS_MAX, Faas, eventually
-from _server import run
-from _tls_programs import AUTHORITY, CLIENT, DIAL, MUTUAL, TOKEN, Program, Secrets
+from support.tls_programs import AUTHORITY, CLIENT, DIAL, MUTUAL, TOKEN, Program, Secrets
+
+from faas.server import WAIT_SECONDS_MAX, Faas, eventually
 
 SOURCE = Path(__file__).resolve().parents[2] / "systems/faas/client/src"
 sys.path.insert(0, str(SOURCE))
@@ -266,7 +266,3 @@ if "--full" in sys.argv:
             with raises(RuntimeError, "256 waiting tasks"):
                 next(concurrent.futures.as_completed([parent.submit() for _ in range(257)])).result()
             client.cancel_all()
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

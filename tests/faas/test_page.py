@@ -10,10 +10,10 @@ import sys
 import tempfile
 import time
 
-from _browser import Browser
-from _faas import Faas
-from _server import run
-from balancer_page import check_layout, click, shows
+from balancer.test_page import check_layout, click, shows
+from support.browser import Browser
+
+from faas.server import Faas
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "systems/faas/client/src"))
 from ringwise import Client
@@ -112,7 +112,3 @@ def test_the_page_finds_and_explains_tasks():
         browser.value(f"document.getElementById('lookup-id').value = '{stuck.task_id[:8]}'; lookup.requestSubmit()")
         assert stuck.task_id in browser.value("location.hash")
         assert not browser.wrong, browser.wrong
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

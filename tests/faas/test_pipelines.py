@@ -18,8 +18,9 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import requests
-from _faas import WAIT_SECONDS_MAX, Faas, eventually, pickled, scratch, unpickled
-from _server import run
+from support.programs import FAAS
+
+from faas.server import WAIT_SECONDS_MAX, Faas, eventually, pickled, scratch, unpickled
 
 MANY = 100_000 if "--full" in sys.argv else 2000
 BATCH_MAX = 10_000
@@ -56,7 +57,7 @@ class Call(dict[str, Any]):
 def worker(faas: Faas, *options: str, slots: int = 2) -> Iterator[None]:
     at = faas.dispatch
     address = f"unix:{at}" if isinstance(at, str) else f"tcp://{at[0]}:{at[1]}"
-    command = [sys.argv[1], "worker", "--push", str(slots), address, *options]
+    command = [FAAS, "worker", "--push", str(slots), address, *options]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
         try:
             yield

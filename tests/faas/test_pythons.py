@@ -16,8 +16,9 @@ import sys
 import tempfile
 
 import cloudpickle
-from _faas import Faas
-from _server import run
+from support.programs import FAAS
+
+from faas.server import Faas
 
 PICKLE_BY_VALUE = """
 import sys, cloudpickle
@@ -47,7 +48,7 @@ def pythons():
 
 def doctor(*words):
     """Runs `faas doctor` and returns its line about functions."""
-    done = subprocess.run([sys.argv[1], "doctor", *words], capture_output=True, text=True, timeout=180, check=False)
+    done = subprocess.run([FAAS, "doctor", *words], capture_output=True, text=True, timeout=180, check=False)
     line = next(line for line in done.stdout.splitlines() if " functions: " in line)
     assert done.returncode != 0 or line.startswith("ok"), done
     return line
@@ -115,7 +116,3 @@ def test_doctor_runs_a_task():
         ):
             line = with_module(source)
             assert line.startswith("lacks") and "cannot run tasks" in line and words in line, line
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

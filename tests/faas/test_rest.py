@@ -4,15 +4,13 @@ import concurrent.futures
 import json
 import os
 import subprocess
-import sys
 import time
 import uuid
 
 import dill
 import requests
 
-from _faas import WAIT_SECONDS_MAX, Faas, eventually, pickled, scratch, sum_of, unpickled
-from _server import run
+from faas.server import WAIT_SECONDS_MAX, Faas, eventually, pickled, scratch, sum_of, unpickled
 
 MISSING = "00000000-0000-4000-8000-000000000000"
 
@@ -443,7 +441,3 @@ def test_an_attempt_that_a_kill_ended_is_not_taken_for_the_next():
             assert again.get(f"/status/{task}").json()["status"] == "RUNNING"
             after.report(*given[1], result=dill.dumps(2))
             assert again.result(task) == ("COMPLETED", 2)
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

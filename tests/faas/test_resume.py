@@ -13,14 +13,17 @@ import subprocess
 import sys
 import time
 
-from _dispatcher import Worker
-from _faas import WAIT_SECONDS_MAX, Faas, eventually, pickled, scratch
-from _redis_server import Redis
-from _server import free_ports, freeze, run
 from redis import Redis as RedisClient
+from support.ports import free_ports
+from support.processes import freeze
+from support.redis_server import Redis
+
+from faas.dispatcher import Worker
+from faas.server import WAIT_SECONDS_MAX, Faas, eventually, pickled, scratch
 
 sys.path.insert(0, str(pathlib.Path(__file__).parents[2] / "systems/faas/client/src"))
 from ringwise import Client
+from support.programs import FAAS
 
 LARGE = 8_000_000
 
@@ -192,10 +195,6 @@ def test_task_waits_for_a_worker_with_its_label():
         assert faas.result(task) == ("COMPLETED", 3)
         assert [worker["labels"] for worker in workers(faas)] == [["gpu", "ssd"]]
         for words, error in [([closed, "--label", "a b"], "without spaces"), ([closed, f"tls://{closed}"], "or none")]:
-            command = [sys.argv[1], "worker", "1", *words]
+            command = [FAAS, "worker", "1", *words]
             refused = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX, check=False)
             assert refused.returncode == 2 and error in refused.stderr, refused
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

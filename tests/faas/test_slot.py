@@ -14,8 +14,7 @@ import time
 import cloudpickle
 import dill
 
-from _server import run
-from _slot import FOLDER, MIB, Died, Zygote
+from faas.slot import FOLDER, MIB, Died, Zygote
 
 RAISED, FUNCTION, ARGUMENTS, RESULT, OUTPUT = 1, 2, 3, 4, 8
 READS_DATA = 8
@@ -1001,7 +1000,3 @@ def test_bytes_of_another_python_are_told():
             else:
                 failed(report, FUNCTION, "another Python", version if version > "3.9" else "3.", "this is Python " + ours)
         assert zygote.slot().is_well(ADD)
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

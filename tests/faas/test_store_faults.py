@@ -10,15 +10,15 @@ import signal
 import socket
 import socketserver
 import subprocess
-import sys
 import threading
 import time
 import uuid
 
-from _faas import WAIT_SECONDS_MAX, eventually, pickled, sum_of
-from _server import freeze, run
-from faas_cluster import Site, check_works
-from faas_pipelines import Call, submit, value, worker
+from support.processes import freeze
+
+from faas.server import WAIT_SECONDS_MAX, eventually, pickled, sum_of
+from faas.test_cluster import Site, check_works
+from faas.test_pipelines import Call, submit, value, worker
 
 
 class ManualWorker:
@@ -283,7 +283,3 @@ def test_expired_tasks_leave_no_keys():
         lasting |= {b"functions", b"code", b"function_digests", b"function_use", b"run_times"}
         eventually(lambda: {key.split(b":")[1] for key in server.ask("KEYS", "*")} <= lasting)
         assert faas.get("/").json()["bytes"] == 0
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

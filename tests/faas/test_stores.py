@@ -9,12 +9,14 @@ import subprocess
 import sys
 from pathlib import Path
 
-from _faas_stores import STORES
+from support.programs import FAAS
+
+from faas.stores import STORES
 
 
 def passes(script, store):
     print(f"{script} with {store}", flush=True)
-    command = [sys.executable, Path(__file__).with_name(script), sys.argv[1]]
+    command = [sys.executable, Path(__file__).with_name(script), FAAS]
     return subprocess.call(command, env={**os.environ, "RINGWISE_FAAS_STORE": store}) == 0
 
 

@@ -8,9 +8,9 @@ import sys
 from pathlib import Path
 from unittest import TestCase, mock
 
-from _certificates import openssl
-from _server import free_ports, run
-from _tls_programs import (
+from support.certificates import openssl
+from support.ports import free_ports
+from support.tls_programs import (
     AUTHORITY,
     CLIENT,
     DIAL,
@@ -144,6 +144,3 @@ def test_the_client_survives_a_restart_but_not_an_untrusted_certificate():
             assert call(client, abs, -1) == 1
     with serve(*FOREIGN.server_options(), port=port), raises(TlsError, "certificate was refused"):
         call(client, abs, -1)
-
-
-run(sys.modules[__name__])

@@ -13,10 +13,10 @@ import time
 import dill
 import requests
 
-from _dispatcher import Worker
-from _faas import Faas, eventually, pickled, scratch, sum_of, unpickled
-from _nasty import close, eat, endless, fork, leave, speak
-from _server import run
+from faas.dispatcher import Worker
+from faas.server import Faas, eventually, pickled, scratch, sum_of, unpickled
+from faas.nasty import close, eat, endless, fork, leave, speak
+from support.programs import FAAS
 
 MODES = ("local", "pull", "push")
 WAIT_SECONDS = 60
@@ -177,7 +177,7 @@ def test_only_who_shows_a_token_is_served():
                     assert len(eventually(lambda: http.get(base + "/workers").json()["workers"])) == 1
                 assert whole.call(whole.register(lambda n: n + 1), 1) == ("COMPLETED", 2)
         none = subprocess.run(
-            [sys.argv[1], "serve", "--port", "0", "--store", "memory", "--auth-file", os.devnull], capture_output=True, text=True
+            [FAAS, "serve", "--port", "0", "--store", "memory", "--auth-file", os.devnull], capture_output=True, text=True
         )
         assert none.returncode == 2 and "the file contains no tokens" in none.stderr, none
 
@@ -220,7 +220,3 @@ def test_nasty_functions_fail_with_a_reason_and_others_are_unharmed(mode):
         state, error = whole.call(function, 3)
         if sys.version_info[:2] != (3, 13):
             assert state == "FAILED" and "another Python" in str(error), error
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -12,12 +12,12 @@ import time
 
 import dill
 
-from _dispatcher import (
+from faas.dispatcher import (
     CANCELLED, DIED, FUNCTION, NEEDS_FUNCTION, OUTPUT, RAISED, RETURNED, SLOT_LOST, TIMED_OUT,
     Dispatcher, Raw, Worker,
 )
-from _nasty import close, eat, endless, fork, leave, speak
-from _server import run
+from faas.nasty import close, eat, endless, fork, leave, speak
+from support.programs import FAAS
 
 MIB = 1024 * 1024
 KILLS = int(os.environ.get("RINGWISE_KILLS", "5"))
@@ -348,7 +348,7 @@ def test_sigterm_lets_running_tasks_finish():
 
 def test_an_operator_is_told_what_is_wrong():
     def refused(words, status, *sentences):
-        ended = subprocess.run([sys.argv[1], "worker", *words], capture_output=True, text=True, timeout=30)
+        ended = subprocess.run([FAAS, "worker", *words], capture_output=True, text=True, timeout=30)
         assert ended.returncode == status, (words, ended)
         for sentence in sentences:
             assert sentence in ended.stderr, (words, ended.stderr)
@@ -389,7 +389,3 @@ def serve(conn):
             conn.hear()
     except Exception:
         pass
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

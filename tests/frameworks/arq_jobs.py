@@ -3,11 +3,11 @@
 import asyncio
 import sys
 
-import _harness
 import arq
-from _harness import NUMBERS, SQUARES, URL, WAIT_SECONDS_MAX, wait_for_hang, worker
-from _server import run
 from arq.connections import RedisSettings
+
+from frameworks import harness
+from frameworks.harness import NUMBERS, SQUARES, URL, WAIT_SECONDS_MAX, wait_for_hang, worker
 
 WORKER = [sys.executable, "-m", "arq", "arq_jobs.Settings"]
 
@@ -23,7 +23,7 @@ async def retry_once(context):
 
 
 async def hang_once(_context):
-    return _harness.hang_once()
+    return harness.hang_once()
 
 
 class Settings:
@@ -61,7 +61,3 @@ def test_unique_jobs_delays_and_retries():
 
 def test_job_of_killed_worker_runs_again():
     asyncio.run(check_killed_worker())
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -16,15 +16,15 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from _harness import client, wait_until, worker
-from _ports import claim
-from _redis_server import Redis
-from _reference_servers import install
-from _relay import Relay
-from _replicaof import Address, catch_up, check_equal, follow
-from _replicas import ask
-from _server import address, run
 from celery import Celery
+from dht.cluster.replicas import ask
+from dht.replicaof import Address, catch_up, check_equal, follow
+from support.ports import address, claim
+from support.redis_server import Redis
+from support.reference_servers import install
+from support.relay import Relay
+
+from frameworks.harness import client, wait_until, worker
 
 JOBS_PER_PHASE = 3000 if "--full" in sys.argv else 100
 # The producer never stops, but it slows down to one job per interval while this many jobs are unfinished.
@@ -109,7 +109,3 @@ def test_no_job_is_lost_in_the_cut_over() -> None:
         finally:
             stop.set()
     print(f"  all {len(jobs)} jobs of {redis.program} have their results in dht")
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

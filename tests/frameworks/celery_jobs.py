@@ -3,10 +3,10 @@
 import sys
 import time
 
-import _harness
-from _harness import NUMBERS, SQUARES, URL, WAIT_SECONDS_MAX, wait_for_hang, wait_until, worker
-from _server import run
 from celery import Celery, chord
+
+from frameworks import harness
+from frameworks.harness import NUMBERS, SQUARES, URL, WAIT_SECONDS_MAX, wait_for_hang, wait_until, worker
 
 WORKER = [sys.executable, "-m", "celery", "--app", "celery_jobs", "worker", "--concurrency", "2"]
 VISIBILITY_SECONDS = 3
@@ -28,12 +28,12 @@ def total(numbers):
 
 @app.task(autoretry_for=[RuntimeError], default_retry_delay=1)
 def fail_once():
-    return _harness.fail_once()
+    return harness.fail_once()
 
 
 @app.task(acks_late=True)
 def hang_once():
-    return _harness.hang_once()
+    return harness.hang_once()
 
 
 def test_chords_retries_and_remote_control():
@@ -52,7 +52,3 @@ def test_job_of_killed_worker_is_redelivered():
     time.sleep(VISIBILITY_SECONDS + 1)
     with worker(*WORKER):
         assert result.get(WAIT_SECONDS_MAX) == "recovered"
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

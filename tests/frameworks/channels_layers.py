@@ -4,8 +4,6 @@ import asyncio
 import sys
 
 import django
-from _harness import NUMBERS, SQUARES, URL, WAIT_SECONDS_MAX, client, hang_once, wait_for_hang, wait_until, worker
-from _server import run
 from asgiref.testing import ApplicationCommunicator
 from channels.consumer import AsyncConsumer
 from channels.generic.websocket import AsyncWebsocketConsumer
@@ -13,6 +11,18 @@ from channels.layers import get_channel_layer
 from channels.routing import ChannelNameRouter
 from django.conf import settings
 from django.core.management import call_command
+
+from frameworks.harness import (
+    NUMBERS,
+    SQUARES,
+    URL,
+    WAIT_SECONDS_MAX,
+    client,
+    hang_once,
+    wait_for_hang,
+    wait_until,
+    worker,
+)
 
 WORKER = [sys.executable, __file__, "worker"]
 # The channel layer blocks for 5 seconds at a time, which is also the default socket timeout of redis-py 8. The timeout

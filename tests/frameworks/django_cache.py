@@ -1,16 +1,15 @@
 """django-redis behind a view, with the features that need scripts: counters and locks."""
 
 import concurrent.futures
-import sys
 
 import django
-from _harness import URL, WAIT_SECONDS_MAX
-from _server import run
 from django.conf import settings
 from django.core.cache import cache
 from django.http import JsonResponse
 from django.test import Client
 from django.urls import path
+
+from frameworks.harness import URL, WAIT_SECONDS_MAX
 
 VISITORS = 4
 VISITS = 10
@@ -48,7 +47,3 @@ def test_concurrent_requests_keep_sessions_and_counters():
         assert list(pool.map(browse, range(VISITORS))) == [list(range(1, VISITS + 1))] * VISITORS
     assert cache.get("count:atomic") == cache.get("count:locked") == VISITORS * VISITS
     assert cache.delete_pattern("count:*") == 2
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -5,14 +5,14 @@ Dramatiq's Lua script accesses keys that it does not declare in KEYS.
 
 import sys
 
-import _harness
 import dramatiq
-from _harness import NUMBERS, SQUARES, URL, WAIT_SECONDS_MAX, wait_for_hang, worker
-from _server import run
 from dramatiq import rate_limits, results
 from dramatiq.brokers.redis import RedisBroker
 from dramatiq.rate_limits.backends import RedisBackend as LimitBackend
 from dramatiq.results.backends import RedisBackend as ResultBackend
+
+from frameworks import harness
+from frameworks.harness import NUMBERS, SQUARES, URL, WAIT_SECONDS_MAX, wait_for_hang, worker
 
 WORKER = [sys.executable, "-m", "dramatiq", "dramatiq_jobs", "--processes", "1", "--threads", "4"]
 
@@ -22,8 +22,8 @@ broker = RedisBroker(url=URL, heartbeat_timeout=5000, maintenance_chance=1_000_0
 broker.add_middleware(results.Results(backend=ResultBackend(url=URL), store_results=True))
 dramatiq.set_broker(broker)
 
-fail_once = dramatiq.actor(_harness.fail_once, min_backoff=100, max_backoff=1000)
-hang_once = dramatiq.actor(_harness.hang_once)
+fail_once = dramatiq.actor(harness.fail_once, min_backoff=100, max_backoff=1000)
+hang_once = dramatiq.actor(harness.hang_once)
 
 
 @dramatiq.actor
@@ -62,7 +62,3 @@ def test_rate_limiter_admits_one_holder():
         assert not is_acquired
     with mutex.acquire() as is_acquired:
         assert is_acquired
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -25,7 +25,9 @@ from typing import NamedTuple
 HERE = pathlib.Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parent))
 
-from _replicas import WAIT_SECONDS_MAX, Cluster, until
+from dht.cluster.replicas import Cluster
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
 INSTALLED = HERE.parents[2] / "target/frameworks"
 PYTHON = INSTALLED / "python/bin/python3"

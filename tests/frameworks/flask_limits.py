@@ -2,12 +2,11 @@
 
 import collections
 import concurrent.futures
-import sys
 
-from _harness import URL
-from _server import run
 from flask import Flask
 from flask_limiter import Limiter
+
+from frameworks.harness import URL
 
 LIMIT = 25
 REPLICAS = 4
@@ -40,7 +39,3 @@ def test_replicas_share_a_moving_window():
 
 def test_replicas_share_a_sliding_window_counter():
     check("sliding-window-counter")
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

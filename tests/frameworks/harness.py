@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable, Iterator
 
 import redis
-from _faas_processes import children
+from support.process_tree import children
 
 URL = f"redis://{os.environ['RESP']}"
 # A test fails if it has to wait longer than this for any one condition or result.

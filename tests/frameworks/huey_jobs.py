@@ -2,10 +2,10 @@
 
 import sys
 
-import _harness
-from _harness import NUMBERS, SQUARES, URL, WAIT_SECONDS_MAX, wait_for_hang, wait_until, worker
-from _server import run
 from huey import PriorityRedisHuey
+
+from frameworks import harness
+from frameworks.harness import NUMBERS, SQUARES, URL, WAIT_SECONDS_MAX, wait_for_hang, wait_until, worker
 
 WORKER = [sys.executable, "-m", "huey.bin.huey_consumer", "huey_jobs.huey"]
 
@@ -20,12 +20,12 @@ def square(number):
 
 @huey.task(retries=1, retry_delay=1)
 def fail_once():
-    _harness.client.set("outcome", _harness.fail_once())
+    harness.client.set("outcome", harness.fail_once())
 
 
 @huey.task(priority=1)
 def hang_once():
-    return _harness.hang_once()
+    return harness.hang_once()
 
 
 def result(handle):
@@ -37,7 +37,7 @@ def test_pipelines_schedules_and_retries():
         assert result(huey.enqueue(square.s(2).then(square))) == [4, 16]
         assert result(square.schedule((3,), delay=1)) == 9
         fail_once()
-        wait_until(lambda: _harness.client.get("outcome") == b"retried")
+        wait_until(lambda: harness.client.get("outcome") == b"retried")
 
 
 def test_queued_jobs_survive_killed_worker():

@@ -4,9 +4,9 @@ import concurrent.futures
 import sys
 
 import redis
-from _harness import NUMBERS, URL, WAIT_SECONDS_MAX, client, wait_for_hang, wait_until, worker
-from _server import run
 from redis.cache import CacheConfig
+
+from frameworks.harness import NUMBERS, URL, WAIT_SECONDS_MAX, client, wait_for_hang, wait_until, worker
 
 THREADS = 4
 LOCK_HOLDER = "from _harness import *; client.lock('orphan', timeout=2).acquire(); hang_once()"
@@ -74,7 +74,3 @@ def test_client_side_cache_is_invalidated():
     assert client.info("stats")["keyspace_hits"] == hits, "the second reads must come from the client's cache"
     client.mset(dict.fromkeys(keys, "new"))
     wait_until(lambda: {cached.get(key) for key in keys} == {b"new"})
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

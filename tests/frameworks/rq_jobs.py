@@ -5,7 +5,10 @@ import operator
 import sys
 import time
 
-from _harness import (
+from rq import Queue, Retry
+from rq.command import send_stop_job_command
+
+from frameworks.harness import (
     NUMBERS,
     SQUARES,
     URL,
@@ -17,9 +20,6 @@ from _harness import (
     wait_until,
     worker,
 )
-from _server import run
-from rq import Queue, Retry
-from rq.command import send_stop_job_command
 
 WORKER = [sys.executable, "-m", "rq.cli", "worker", "--url", URL]
 
@@ -53,7 +53,3 @@ def test_job_of_killed_worker_is_retried():
     queue.started_job_registry.cleanup(time.time() + 3600)
     with worker(*WORKER):
         assert result(job) == "recovered"
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

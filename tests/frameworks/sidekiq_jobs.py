@@ -3,10 +3,8 @@
 import os
 import pathlib
 import subprocess
-import sys
 
-from _harness import NUMBERS, SQUARES, URL, WAIT_SECONDS_MAX, client, wait_for_hang, wait_until, worker
-from _server import run
+from frameworks.harness import NUMBERS, SQUARES, URL, WAIT_SECONDS_MAX, client, wait_for_hang, wait_until, worker
 
 JOBS = str(pathlib.Path(__file__).resolve().with_suffix(".rb"))
 WORKER = ["sidekiq", "--require", JOBS, "--concurrency"]
@@ -40,7 +38,3 @@ def test_queued_jobs_survive_killed_worker():
     assert client.llen("queue:default") == len(NUMBERS)
     with worker(*WORKER, "4"):
         wait_for_squares()
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

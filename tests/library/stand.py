@@ -6,9 +6,10 @@ does not reach. It is built beside the dht.
 
 import pathlib
 import subprocess
-import sys
 
-from _server import address, first_line, stop
+from support.ports import address
+from support.processes import first_line, stop
+from support.programs import DHT
 
 
 class Stand:
@@ -18,7 +19,7 @@ class Stand:
         self.words = words
 
     def __enter__(self):
-        program = pathlib.Path(sys.argv[1]).parent / "examples" / "stand"
+        program = pathlib.Path(DHT).parent / "examples" / "stand"
         self.process = subprocess.Popen([str(program), *self.words], stdout=subprocess.PIPE, text=True)
         line = first_line(self.process)
         self.address = address(line)

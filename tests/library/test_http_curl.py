@@ -1,11 +1,10 @@
 """curl: what people type first."""
 
 import subprocess
-import sys
 import tempfile
 
-from _server import Server, run
-from _stand import Stand
+from dht.server import Server
+from library.stand import Stand
 
 WAIT_SECONDS_MAX = "30"
 
@@ -82,7 +81,3 @@ def test_a_large_answer_waits_for_who_reads_slowly():
     with Stand("patient") as stand:
         said = curl("--limit-rate", "4M", f"{stand.page}/big?parts=600")
         assert len(said) == 6_000_000 and set(said) == {"x"}
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

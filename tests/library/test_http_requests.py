@@ -3,13 +3,12 @@
 import concurrent.futures
 import json
 import re
-import sys
 import time
 
 import requests
 
-from _server import Server, run
-from _stand import Stand
+from dht.server import Server
+from library.stand import Stand
 
 WAIT_SECONDS_MAX = 30
 
@@ -84,7 +83,3 @@ def test_live_values_of_the_table():
         assert second["at_ms"] >= first["at_ms"]
         assert sum(core["slots"] for core in second["cores"]) == 16384
         answer.close()
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

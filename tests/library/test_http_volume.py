@@ -2,12 +2,11 @@
 who reads slowly. What the process holds is looked at all along, and who behaves is served meanwhile."""
 
 import socket
-import sys
 import threading
 import time
 
-from _server import resident, run
-from _stand import Stand
+from support.processes import resident
+from library.stand import Stand
 
 BODY = 1 << 30
 # Sent at once, and the size of a chunk: large enough that Python is not what is waited for.
@@ -148,7 +147,3 @@ def test_a_gibibyte_to_who_reads_slowly():
         assert tail.endswith(b"x\r\n0\r\n\r\n"), tail
         around = len(b"%x\r\n\r\n" % 10_000)
         assert length == BIG_PARTS * (10_000 + around) + len(b"0\r\n\r\n"), length
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -1,12 +1,10 @@
 """Python's websockets: texts, bytes, pings, fragments, limits and the closing handshake."""
 
-import sys
 
 from websockets.exceptions import ConnectionClosed, InvalidStatus
 from websockets.sync.client import connect
 
-from _server import run
-from _stand import Stand
+from library.stand import Stand
 
 WAIT_SECONDS_MAX = 30
 
@@ -106,7 +104,3 @@ def test_many_sockets_at_once():
         assert [heard(socket) for socket in sockets] == [str(number) for number in range(100)]
         for socket in sockets:
             socket.close()
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -2,10 +2,8 @@
 
 import re
 import subprocess
-import sys
 
-from _server import run
-from _stand import Stand
+from library.stand import Stand
 
 WAIT_SECONDS_MAX = 60
 SECONDS = 2
@@ -41,7 +39,3 @@ def test_what_wrk_says_of_failures_is_seen():
     with Stand("patient") as stand:
         requests, wrong = load(f"{stand.page}/nothing", 10)
         assert wrong == [f"Non-2xx or 3xx responses: {requests}"], wrong
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

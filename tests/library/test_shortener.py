@@ -6,13 +6,13 @@ import json
 import queue
 import socket
 import subprocess
-import sys
 import tempfile
 import threading
 
 import requests
-from _ports import claim
-from _server import run, stop
+from support.ports import claim
+from support.processes import stop
+from support.programs import DHT
 
 LINK = {"url": "https://example.com/ä b", "password": "secret"}
 
@@ -20,7 +20,7 @@ LINK = {"url": "https://example.com/ä b", "password": "secret"}
 @contextlib.contextmanager
 def shortener(directory, *webhook):
     address = f"127.0.0.1:{claim()}"
-    with subprocess.Popen([sys.argv[1], directory, address, *webhook], stderr=subprocess.PIPE, text=True) as process:
+    with subprocess.Popen([DHT, directory, address, *webhook], stderr=subprocess.PIPE, text=True) as process:
         try:
             assert any("runs on" in line for line in process.stderr), "the program did not start"
             yield process, f"http://{address}"
@@ -88,11 +88,5 @@ def test_pipelined_requests_are_answered_after_a_half_close():
 
 def test_invalid_address_is_named():
     with tempfile.TemporaryDirectory() as directory:
-        ended = subprocess.run(
-            [sys.argv[1], directory, "8080"], capture_output=True, text=True, timeout=60, check=False
-        )
+        ended = subprocess.run([DHT, directory, "8080"], capture_output=True, text=True, timeout=60, check=False)
     assert ended.returncode == 3 and "cannot listen at `8080`" in ended.stderr, ended
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

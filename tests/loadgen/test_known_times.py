@@ -15,7 +15,8 @@ import subprocess
 import sys
 import tempfile
 
-from _server import ready, run, stop
+from support.processes import ready, stop
+from support.programs import LOADGEN
 
 QUIET = "quiet" in sys.argv[2:]
 TIMEOUT_MS = 100
@@ -31,7 +32,7 @@ WAIT_SECONDS_MAX = 120
 def measured(address, rate, connections, seconds):
     """Runs loadgen and returns its run.json."""
     with tempfile.TemporaryDirectory() as out:
-        command = [sys.argv[1], "run", f"http://{address}/", "-r", str(rate), "-c", str(connections)]
+        command = [LOADGEN, "run", f"http://{address}/", "-r", str(rate), "-c", str(connections)]
         command += ["-d", f"{seconds}s", "--timeout", f"{TIMEOUT_MS}ms", "--out", out]
         command += ["--cores", str(max(os.sched_getaffinity(0)))] if QUIET else []
         done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
@@ -42,7 +43,7 @@ def measured(address, rate, connections, seconds):
 
 def test_percentiles_have_the_known_times():
     core = [str(min(os.sched_getaffinity(0)))] if QUIET else []
-    program = pathlib.Path(sys.argv[1]).with_name("examples") / "known_times"
+    program = pathlib.Path(LOADGEN).with_name("examples") / "known_times"
     server = subprocess.Popen([program, *core], stdout=subprocess.PIPE, text=True)
     try:
         address = ready(server, "known_times")["http"]
@@ -58,7 +59,3 @@ def test_percentiles_have_the_known_times():
                 )
     finally:
         stop(server)
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

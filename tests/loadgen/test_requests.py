@@ -6,12 +6,11 @@ import pathlib
 import socket
 import socketserver
 import subprocess
-import sys
 import tempfile
 import threading
 
-from _replicas import until
-from _server import run
+from support.programs import LOADGEN
+from support.waiting import until
 
 WAIT_SECONDS_MAX = 60
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
@@ -60,7 +59,7 @@ class Server(socketserver.ThreadingTCPServer):
 
     def loadgen(self, url, *options, responses=(), count=1):
         """Runs loadgen, checks that it reports no errors, and returns the requests that it sent."""
-        done = self.record([sys.argv[1], "run", url, "-c", "1", "-n", str(count), "--json", *options], responses)
+        done = self.record([LOADGEN, "run", url, "-c", "1", "-n", str(count), "--json", *options], responses)
         assert done.returncode == 0 and json.loads(done.stdout)["errors"] == {}, (url, options, done)
         return self.requests
 
@@ -142,7 +141,7 @@ def test_a_redirect_that_is_not_followed_is_explained():
             ([redirect(301, f"https://{server.host}/")], f"another server, https://{server.host}"),
             ([redirect(302, "/")] * 21, "more than 20 times"),
         ]:
-            done = server.record([sys.argv[1], "run", server.url, "-c", "1", "-n", "1", "-L"], responses)
+            done = server.record([LOADGEN, "run", server.url, "-c", "1", "-n", "1", "-L"], responses)
             assert reason in done.stdout and len(server.requests) == len(responses), done
 
 
@@ -168,20 +167,16 @@ def test_text_files_are_read_in_every_common_encoding():
         for encoding, line_end in [("utf-8", "\r"), ("utf-8-sig", "\n"), ("utf-16", "\r\n")]:
             for path, text in texts.items():
                 path.write_bytes(text.replace("\n", line_end).encode(encoding))
-            done = server.record([sys.argv[1], "scenario", str(scenario)])
+            done = server.record([LOADGEN, "scenario", str(scenario)])
             assert server.requests == expected, (encoding, server.requests, done)
 
 
 def test_a_trial_without_measured_requests_does_not_meet_the_objective():
     with Server() as server:
         server.requests, server.responses = [], []
-        command = [sys.argv[1], "saturate", server.url, "-c", "1", "--start", "100", "--warm-up", "100s"]
+        command = [LOADGEN, "saturate", server.url, "-c", "1", "--start", "100", "--warm-up", "100s"]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
             until(lambda: len(server.requests) > 3, "the warm-up has begun")
             process.terminate()
             table, _ = process.communicate(timeout=WAIT_SECONDS_MAX)
         assert "100/s, Unsure" in table, table
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

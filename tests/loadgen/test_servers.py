@@ -10,8 +10,8 @@ import subprocess
 import sys
 import tempfile
 
-from _server import run
-from _web_servers import COMMANDS, WebServer
+from support.programs import LOADGEN
+from support.web_servers import COMMANDS, WebServer
 
 CONNECTIONS = 8
 # The requests are sent on two connections. nginx closes a connection after 1,000 requests, so loadgen must reconnect.
@@ -33,7 +33,7 @@ def output(command):
 def loadgen(url, *options):
     """Runs loadgen and returns its run.json."""
     with tempfile.TemporaryDirectory() as out:
-        output([sys.argv[1], "run", url, "-c", str(CONNECTIONS), "--out", out, *options])
+        output([LOADGEN, "run", url, "-c", str(CONNECTIONS), "--out", out, *options])
         with open(f"{out}/run.json") as file:
             return json.load(file)
 

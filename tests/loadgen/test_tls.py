@@ -2,12 +2,11 @@
 
 import json
 import subprocess
-import sys
 from pathlib import Path
 
-from _certificates import Authority
-from _server import run
-from _tls import WAIT_SECONDS_MAX, TlsServer
+from dht.tls import WAIT_SECONDS_MAX, TlsServer
+from support.certificates import Authority
+from support.programs import LOADGEN
 
 AUTHORITY = Authority()
 CLIENT = ["--tls-ca", AUTHORITY.cert, *AUTHORITY.issue("client").client_options()]
@@ -16,13 +15,13 @@ SMALL = ["--requests", 200, "--connections", 4, "--keys", 100, "--timeout", "30s
 
 def dht():
     server = TlsServer(*AUTHORITY.issue("server").server_options(), "--tls-client-ca", AUTHORITY.cert)
-    server.command[0] = Path(sys.argv[1]).with_name("dht")
+    server.command[0] = Path(LOADGEN).with_name("dht")
     return server
 
 
 def loadgen(*words):
     return subprocess.run(
-        [sys.argv[1], *map(str, words)], check=False, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX
+        [LOADGEN, *map(str, words)], check=False, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX
     )
 
 
@@ -62,6 +61,3 @@ def test_refused_certificate_ends_the_run_with_the_reason():
             result = loadgen("run", target, *SMALL, *options)
             assert result.returncode == 1 and reason in result.stderr, result
         measure(target, "--tls-server-name", "other.test", "--tls-insecure")
-
-
-run(sys.modules[__name__])

@@ -16,8 +16,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Self
 
-from _ports import claim
-from _server import ready
+from support.ports import claim
+from support.processes import ready
+from support.programs import SCHEDULER
 
 FOUNDERS = (1, 2, 3)
 PAGE = 0
@@ -39,7 +40,7 @@ class Cluster:
         self.links = [claim() for _ in range(6)]
         self.processes: dict[int, subprocess.Popen[str]] = {}
         # Copy the program, because the unprivileged user may be unable to enter the build directory.
-        self.program = [str(shutil.copy(sys.argv[1], self.home / "scheduler"))]
+        self.program = [str(shutil.copy(SCHEDULER, self.home / "scheduler"))]
         if os.getuid() == 0:
             # The limit on locked memory applies per user, so concurrent tests must run as different users.
             user = 100_000 + self.ports[PAGE]

@@ -16,9 +16,12 @@ import tempfile
 import threading
 import time
 
-from _balancer import alive, descendants, until
-from _ports import own_host
-from _server import address, ready, stop
+from support.process_tree import alive, descendants
+from support.waiting import until
+from support.ports import own_host
+from support.ports import address
+from support.processes import ready, stop
+from support.programs import SCHEDULER
 
 PATIENCE_SECONDS = 60
 ENDS = ("finished", "failed", "dead", "cancelled", "lost")
@@ -75,7 +78,7 @@ class Scheduler:
         return self
 
     def start(self):
-        command = [sys.argv[1], "up", "--workers", str(self.workers), "--port", "0", "--data", self.data, *self.options]
+        command = [SCHEDULER, "up", "--workers", str(self.workers), "--port", "0", "--data", self.data, *self.options]
         command += self.listen
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
         self.lines = []

@@ -11,12 +11,12 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 import time
 
-from _namespaces import host, inside, network
-from _scheduler import ENDS, PATIENCE_SECONDS
+from support.namespaces import host, inside, network
+from scheduler.server import ENDS, PATIENCE_SECONDS
+from support.programs import SCHEDULER
 
 NODES = 5
 ALL = range(1, NODES + 1)
@@ -49,7 +49,7 @@ class Spaces:
     def start(self, node):
         cluster = ",".join(f"{each}={host(each)}:{PORT}" + ("/log" if each == NODES else "") for each in ALL)
         word = "log" if node == NODES else "node"
-        command = [*inside(node), sys.argv[1], word, "--id", str(node), "--cluster", cluster]
+        command = [*inside(node), SCHEDULER, word, "--id", str(node), "--cluster", cluster]
         command += ["--data", f"{self.data}/{node}", "--listen", host(node), "--insecure-open", "--key-file", f"{self.data}/key"]
         process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
         self.processes[node] = process

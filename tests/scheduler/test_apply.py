@@ -4,11 +4,11 @@ import json
 import os
 import pathlib
 import subprocess
-import sys
 import tempfile
 
-from _scheduler import PATIENCE_SECONDS, Scheduler
-from _server import run
+from support.programs import SCHEDULER
+
+from scheduler.server import PATIENCE_SECONDS, Scheduler
 
 # This cron expression matches only a 29th of February that is a Sunday, so the schedule never fires during a test.
 LEAP_DAY = "0 12 29 feb */7"
@@ -45,7 +45,7 @@ def command(scheduler, *words, text="", status=0):
     """Runs a command. Returns its standard output, followed by its standard error if it is expected to fail."""
     env = {**os.environ, "RINGWISE_SERVER": "{}:{}".format(*scheduler.client), "TZ": "Asia/Tokyo"}
     done = subprocess.run(
-        [sys.argv[1], *words],
+        [SCHEDULER, *words],
         input=text,
         env=env,
         capture_output=True,
@@ -155,7 +155,3 @@ def test_files_are_applied_and_run():
         check_unknown_names(scheduler)
         check_schedules(scheduler)
         check_crontab(scheduler, directory)
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

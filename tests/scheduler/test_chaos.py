@@ -13,8 +13,8 @@ import random
 import threading
 import time
 
-from _scheduler_spaces import ALL, NODES, Spaces, ask, until
-from _server import unshared
+from scheduler.spaces import ALL, NODES, Spaces, ask, until
+from support.namespaces import unshared
 
 SECONDS = float(os.environ.get("RINGWISE_CHAOS_SECONDS", "20"))
 SENDERS = 4

@@ -17,10 +17,13 @@ import tempfile
 from pathlib import Path
 
 import requests
-from _scheduler_files import FOUNDERS, PAGE, WAIT_SECONDS_MAX, Cluster, wait_until
-from _server import address, ready, run, stop
-from _stalled import connect, peak_mib
-from _tls_programs import SERVER, TRUST, Program, Secrets, finished, get
+from support.ports import address
+from support.processes import ready, stop
+from support.programs import SCHEDULER
+from support.stalled import connect, peak_mib
+from support.tls_programs import SERVER, TRUST, Program, Secrets, finished, get
+
+from scheduler.files import FOUNDERS, PAGE, WAIT_SECONDS_MAX, Cluster, wait_until
 
 SMALL_FILES = 50_000 if "--full" in sys.argv else 300
 DOWNLOADS_MAX = 128
@@ -167,10 +170,10 @@ def test_files_with_tokens_tls_and_isolation():
     up = ["scheduler", "up", "--workers=1", "--port=0", *SERVER.server_options()]
     with Secrets() as secrets, Program(*up, *secrets.auth, "--data", secrets.folder / "data") as cluster:
         server = ["--server", cluster.url("client"), *TRUST, *secrets.auth]
-        submit = [sys.argv[1], "submit", *server, "--interpreter=sh -e", "--wait", "--output=file"]
+        submit = [SCHEDULER, "submit", *server, "--interpreter=sh -e", "--wait", "--output=file"]
         (secrets.folder / "file").write_bytes(LARGE)
         (secrets.folder / "file").chmod(0o600)
-        assert finished(sys.argv[1], "secrets", "set", *server, "WORD", text="swordfish").returncode == 0
+        assert finished(SCHEDULER, "secrets", "set", *server, "WORD", text="swordfish").returncode == 0
         options = ["--input", secrets.folder / "file", "--secret=WORD", "--keep-output"]
         done = finished(*submit, *options, "-", text="printf x >> file; echo $JOB_ID; echo is $WORD >&2")
         assert done.returncode == 0, done
@@ -189,11 +192,11 @@ def test_files_with_tokens_tls_and_isolation():
 def test_full_disk_refuses_files_but_not_jobs():
     with tempfile.TemporaryDirectory() as folder:
         script = 'mount -t tmpfs -o size=48m none "$1" && exec "$0" up --workers 1 --port 0 --data "$1"'
-        words = ["unshare", "-m" if os.getuid() == 0 else "-rm", "sh", "-c", script, sys.argv[1], folder]
+        words = ["unshare", "-m" if os.getuid() == 0 else "-rm", "sh", "-c", script, SCHEDULER, folder]
         process = subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
         try:
             server = ready(process, "scheduler")["client"]
-            submit = [sys.argv[1], "submit", "--server", server, "--interpreter=sh", "--wait"]
+            submit = [SCHEDULER, "submit", "--server", server, "--interpreter=sh", "--wait"]
             fill = f"fallocate -l $(( $(df --output=avail {folder} | tail -1) - 4096 ))K {folder}/filler"
             assert_fails(finished(*submit, "--output=out", "-", text=f"{fill}; touch out"), "disk is full")
             assert_fails(finished(*submit, "--input", __file__, "-", text="true"), "507: too few nodes")
@@ -201,7 +204,3 @@ def test_full_disk_refuses_files_but_not_jobs():
             assert finished(*submit, "--input", __file__, "-", text="true").returncode == 0
         finally:
             stop(process)
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

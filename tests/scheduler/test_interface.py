@@ -8,8 +8,9 @@ import tempfile
 import threading
 import urllib.parse
 
-from _balancer import until
-from _scheduler import Scheduler, address, attempt_is, outcome
+from support.waiting import until
+from scheduler.server import Scheduler, address, attempt_is, outcome
+from support.programs import SCHEDULER
 
 
 def jobs(scheduler):
@@ -276,7 +277,7 @@ def stop(scheduler):
 
     assert scheduler.ask("GET", "/stop", at=scheduler.log) == (200, "True")
     server = ":".join(map(str, scheduler.client))
-    done = subprocess.run([sys.argv[1], "logs", "--server", server], capture_output=True, text=True, timeout=60)
+    done = subprocess.run([SCHEDULER, "logs", "--server", server], capture_output=True, text=True, timeout=60)
     assert done.returncode == 1 and "418: I am simulating a crash" in done.stderr, done
     assert scheduler.ask("GET", "/stop", at=scheduler.log) == (200, "False")
     scheduler.settled()
@@ -286,7 +287,7 @@ def command_line(scheduler):
     server = ["--server", ":".join(map(str, scheduler.client))]
 
     def run(*words, stdin=None, status=0):
-        done = subprocess.run([sys.argv[1], *words], input=stdin, capture_output=True, text=True, timeout=60)
+        done = subprocess.run([SCHEDULER, *words], input=stdin, capture_output=True, text=True, timeout=60)
         assert done.returncode == status, (words, done.returncode, done.stdout, done.stderr)
         return done.stdout
 
@@ -318,7 +319,7 @@ def command_line(scheduler):
     run("frobnicate", status=2)
     run("list", "--server", "127.0.0.1:1", status=3)
     assert "submit" in run("--help")
-    follow = subprocess.Popen([sys.argv[1], "logs", "--follow", *server], stdout=subprocess.PIPE, text=True)
+    follow = subprocess.Popen([SCHEDULER, "logs", "--follow", *server], stdout=subprocess.PIPE, text=True)
     try:
         follow.stdout.readline()
         job = scheduler.send("print(3)")
@@ -338,7 +339,7 @@ def follow_output(scheduler):
         program = f"import os, time; print('early')\nwhile os.path.exists({stays.name!r}): time.sleep(0.05)\nprint('late')"
         job = scheduler.send(program, name="followed")
         server = ":".join(map(str, scheduler.nodes[0]))
-        words = [sys.argv[1], "result", "--follow", "--server", server, job]
+        words = [SCHEDULER, "result", "--follow", "--server", server, job]
         follower = subprocess.Popen(words, stdout=subprocess.PIPE, text=True)
         assert follower.stdout.readline() == "early\n"
         status, output = scheduler.json("GET", f"/api/v1/jobs/{job}/output")
@@ -346,7 +347,7 @@ def follow_output(scheduler):
         status, output = scheduler.json("GET", f"/api/v1/jobs/{job}/output?stdout=6")
         assert (status, output["stdout"]) == (200, ""), (status, output)
     assert follower.communicate(timeout=60)[0] == "late\n" and follower.returncode == 0, follower.returncode
-    listed = subprocess.run([sys.argv[1], "list", "--server", server], capture_output=True, text=True, timeout=60, check=True)
+    listed = subprocess.run([SCHEDULER, "list", "--server", server], capture_output=True, text=True, timeout=60, check=True)
     lines = listed.stdout.splitlines()
     assert any("followed" in line for line in lines) and max(map(len, lines)) <= 80, listed.stdout
 
@@ -356,7 +357,7 @@ def earlier_output(scheduler):
     server = ["--server", ":".join(map(str, scheduler.client))]
 
     def printed(*words):
-        return subprocess.run([sys.argv[1], *words, *server], capture_output=True, timeout=60, check=False).stdout
+        return subprocess.run([SCHEDULER, *words, *server], capture_output=True, timeout=60, check=False).stdout
 
     job = scheduler.send("printf '\\351%s' $ATTEMPT; exit 3", interpreter="sh", retries=2, retry_delay_s=0.5)
     followed = printed("result", "--follow", job)
@@ -373,7 +374,7 @@ def earlier_output(scheduler):
 
     # Who reads has had enough.
     job = scheduler.send("while echo more; do sleep 0.1; done", interpreter="sh", timeout_s=600)
-    follower = subprocess.Popen([sys.argv[1], "result", "--follow", job, *server], stdout=subprocess.PIPE)
+    follower = subprocess.Popen([SCHEDULER, "result", "--follow", job, *server], stdout=subprocess.PIPE)
     follower.stdout.close()
     assert follower.wait(timeout=60) == 0
     scheduler.json("POST", f"/api/v1/jobs/{job}/cancel")
@@ -381,7 +382,7 @@ def earlier_output(scheduler):
 
 def twice(scheduler):
     """Data that another keeps is no reason to try for ever."""
-    words = [sys.argv[1], "up", "--workers", str(scheduler.workers), "--port", "0", "--data", scheduler.data]
+    words = [SCHEDULER, "up", "--workers", str(scheduler.workers), "--port", "0", "--data", scheduler.data]
     done = subprocess.run(words, capture_output=True, text=True, timeout=60)
     assert done.returncode == 5, (done.returncode, done.stdout, done.stderr)
     assert "another process is using this data directory" in done.stderr, done.stderr

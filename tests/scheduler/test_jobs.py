@@ -17,9 +17,11 @@ import threading
 import time
 from pathlib import Path
 
-from _balancer import until
-from _certificates import Authority
-from _scheduler import PATIENCE_SECONDS, Scheduler, kill, outcome
+from support.certificates import Authority
+from support.programs import SCHEDULER
+from support.waiting import until
+
+from scheduler.server import PATIENCE_SECONDS, Scheduler, kill, outcome
 
 VALUE = "correct-horse-battery"
 TOKEN = "token-in-the-url"
@@ -48,7 +50,7 @@ def start_receiver(pair=None):
 
 
 def run(cluster, *words, stdin="", status=0):
-    command = [sys.argv[1], *words, "--server", "{}:{}".format(*cluster.client)]
+    command = [SCHEDULER, *words, "--server", "{}:{}".format(*cluster.client)]
     done = subprocess.run(command, check=False, input=stdin, capture_output=True, text=True, timeout=PATIENCE_SECONDS)
     assert done.returncode == status, done
     return done.stderr if status else done.stdout

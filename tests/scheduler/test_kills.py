@@ -19,8 +19,8 @@ import sys
 import threading
 import time
 
-from _balancer import until
-from _scheduler import ENDS, Scheduler, address, attempt_is, kill, outcome
+from support.waiting import until
+from scheduler.server import ENDS, Scheduler, address, attempt_is, kill, outcome
 
 ROUNDS = int(os.environ.get("RINGWISE_ROUNDS", "1"))
 

@@ -11,15 +11,17 @@ import re
 import sys
 
 import requests
-from _certificates import Authority
-from _ports import own_host
-from _relay import Relay
-from _replicas import FIRST_THREE, PORT, WAIT_SECONDS_MAX, Processes, until
-from _server import run
+from dht.cluster.replicas import FIRST_THREE, PORT, Processes
+from support.certificates import Authority
+from support.ports import own_host
+from support.programs import SCHEDULER
+from support.relay import Relay
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
 LINK_PORT = PORT + 1
 RELAY_PORT = PORT + 2
-NEW = [sys.argv[1], "node"]
+NEW = [SCHEDULER, "node"]
 OLD = [sys.argv[2], "node"] if sys.argv[2:] else [*NEW, "--tls-links", "off"]
 
 
@@ -73,6 +75,3 @@ def test_an_upgraded_cluster_encrypts_jobs_and_refuses_plain_and_foreign_nodes()
             nodes.launch(3, *command)
             until(lambda warning=warning: warning in nodes.log(1).read_text(), warning)
             nodes.await_links(encrypted=1, plain=0)
-
-
-run(sys.modules[__name__])

@@ -9,12 +9,14 @@ import json
 import pathlib
 import shutil
 import subprocess
-import sys
 import tempfile
 
-from _balancer import until
-from _scheduler import PATIENCE_SECONDS, Scheduler
-from _server import free_ports, ready, run
+from support.ports import free_ports
+from support.processes import ready
+from support.programs import SCHEDULER
+from support.waiting import until
+
+from scheduler.server import PATIENCE_SECONDS, Scheduler
 
 # A program exits with this status if it cannot use its data directory.
 UNREADABLE = 5
@@ -23,7 +25,7 @@ THREE = (1, 2, 3)
 
 def command(*words, program=None):
     return subprocess.run(
-        [sys.argv[1], *words], input=program, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False
+        [SCHEDULER, *words], input=program, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False
     )
 
 
@@ -46,7 +48,7 @@ class Nodes:
 
     def start(self, *nodes, members=THREE):
         for node in nodes:
-            words = [sys.argv[1], *self.words(node, members)]
+            words = [SCHEDULER, *self.words(node, members)]
             self.processes[node] = subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
             ready(self.processes[node], "scheduler")
 
@@ -156,6 +158,3 @@ def test_every_command_reports_truncated_output():
         until(lambda: "standard output is truncated" in errors("logs", job), "truncated output of a running job")
         scheduler.json("POST", f"/api/v1/jobs/{job}/cancel")
         until(lambda: "standard output is truncated" in errors("result", job), "truncated output of a cancelled job")
-
-
-run(sys.modules[__name__])

@@ -12,9 +12,9 @@ import subprocess
 import threading
 import time
 
-from _namespaces import host, inside
-from _scheduler_spaces import ALL, NODES, PORT, Spaces, ask, judge, leader, until
-from _server import unshared
+from support.namespaces import host, inside
+from scheduler.spaces import ALL, NODES, PORT, Spaces, ask, judge, leader, until
+from support.namespaces import unshared
 
 CUT_SECONDS = float(os.environ.get("RINGWISE_CUT_SECONDS", "8"))
 CUT_OFF = (1, 2)

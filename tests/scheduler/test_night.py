@@ -11,12 +11,13 @@ import shlex
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 import time
 
-from _balancer import until
-from _scheduler import Scheduler, kill, outcome
+from support.programs import SCHEDULER
+from support.waiting import until
+
+from scheduler.server import Scheduler, kill, outcome
 
 JOBS = 20
 MEMLOCK_BYTES = 8 << 20  # the default limit on most systems
@@ -87,13 +88,13 @@ def night(scheduler, texts):
 def main():
     with tempfile.TemporaryDirectory(prefix="scheduler-night-") as folder:
         words = as_user(folder)
-        program = shutil.copy(sys.argv[1], folder)
+        program = shutil.copy(SCHEDULER, folder)
         starter = os.path.join(folder, "start")
         with open(starter, "w") as file:
             file.write(f"#!/bin/sh\ncd {folder}\nexport HOME={folder} TMPDIR={folder}\n")
             file.write(f'exec {shlex.join([*words, program])} "$@"\n')
         os.chmod(starter, 0o755)
-        sys.argv[1] = starter
+        SCHEDULER = starter
         began = time.monotonic()
         # The cluster has two nodes besides the five workers, and all seven vote. It therefore keeps its majority while
         # three nodes are down. Without a majority, the remaining workers would lose their leases.

@@ -5,15 +5,14 @@ If a directory is given as the second argument, screenshots at the widths of a l
 
 import json
 import pathlib
-import sys
 import tempfile
 
-from _browser import Browser
-from _scheduler import Scheduler
-from _server import run
-from balancer_page import check_layout, click, shows
-from faas_page import is_red
-from scheduler_apply import LEAP_DAY, command
+from balancer.test_page import check_layout, click, shows
+from faas.test_page import is_red
+from support.browser import Browser
+
+from scheduler.server import Scheduler
+from scheduler.test_apply import LEAP_DAY, command
 
 PIPELINE = """
 timezone = "Europe/Berlin"
@@ -110,7 +109,3 @@ def test_the_page_shows_and_operates_schedules_runs_and_jobs():
         shows(browser, "#jobs", "latest")
         # A request may be refused during an election, and the page then repeats it.
         assert not [each for each in browser.wrong if "status of 503" not in str(each)], browser.wrong
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -18,9 +18,10 @@ import sys
 import time
 from pathlib import Path
 
-from _balancer import until
-from _scheduler import ENDS, PATIENCE_SECONDS, Scheduler, kill
-from _server import run
+from support.programs import SCHEDULER
+from support.waiting import until
+
+from scheduler.server import ENDS, PATIENCE_SECONDS, Scheduler, kill
 
 LARGE_PROGRAM = "echo $ARRAY_INDEX; exit\n#" + "x" * 100_000
 
@@ -28,7 +29,7 @@ LARGE_PROGRAM = "echo $ARRAY_INDEX; exit\n#" + "x" * 100_000
 def command(cluster: Scheduler, words: str, program: str = "", status: int = 0) -> str:
     """Runs a command. Returns its standard output, followed by its standard error if it is expected to fail."""
     done = subprocess.run(
-        [sys.argv[1], *words.split()],
+        [SCHEDULER, *words.split()],
         input=f"#!/bin/sh\n{program}",
         env={**os.environ, "RINGWISE_SERVER": "{}:{}".format(*cluster.client)},
         capture_output=True,

@@ -21,9 +21,12 @@ from collections.abc import Iterator
 from typing import Any, Self
 from unittest import mock
 
-from _balancer import until
-from _scheduler import PATIENCE_SECONDS
-from _server import free_ports, ready, run
+from support.ports import free_ports
+from support.processes import ready
+from support.programs import SCHEDULER
+from support.waiting import until
+
+from scheduler.server import PATIENCE_SECONDS
 
 RELEASED = pathlib.Path(__file__).parents[2] / "tests/released"
 REMOVED = "has been removed from its cluster"
@@ -31,7 +34,7 @@ REMOVED = "has been removed from its cluster"
 
 def command(*words: str, program: str | None = None) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.argv[1], *words], input=program, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False
+        [SCHEDULER, *words], input=program, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False
     )
 
 
@@ -80,7 +83,7 @@ class Machines:
         shutil.rmtree(self.root)
 
     def start(self, name: str, *words: str) -> str:
-        line = [str(pathlib.Path(sys.argv[1]).resolve()), *self.words.setdefault(name, words)]
+        line = [str(pathlib.Path(SCHEDULER).resolve()), *self.words.setdefault(name, words)]
         with (self.root / f"{name}.txt").open("w") as log:
             self.processes[name] = subprocess.Popen(line, stdout=subprocess.PIPE, stderr=log, text=True, cwd=self.root)
         self.address[name] = ready(self.processes[name], "scheduler")[name]
@@ -245,13 +248,10 @@ if "--full" in sys.argv:
                     )
                 )
             new = machines.join("node-2", first)
-            wait = [sys.argv[1], "nodes", "add", new, "--wait", "--server", first]
+            wait = [SCHEDULER, "nodes", "add", new, "--wait", "--server", first]
             subprocess.run(wait, check=True, timeout=10 * PATIENCE_SECONDS)
             output("nodes", "remove", "node-1", "--server", first)
             machines.kill("node-2")
             machines.start("node-2")
             wait_for_members(new, 1)
             assert json.loads(output("list", "--server", new, "--json"))["count"] == 11100
-
-
-run(sys.modules[__name__])

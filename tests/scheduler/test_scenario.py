@@ -13,8 +13,7 @@ import shutil
 import sys
 import time
 
-from _scheduler_files import FOUNDERS, Cluster, wait_until
-from _server import run
+from scheduler.files import FOUNDERS, Cluster, wait_until
 
 MEGABYTES = 500 if "--full" in sys.argv else 6
 
@@ -139,7 +138,3 @@ def test_pipeline_survives_kills_and_membership_changes():
                 peak = next(int(line.split()[1]) for line in status if line.startswith("VmHWM"))
             print(f"  peak memory of {f'node {node}' if node else 'the client page'}: {peak >> 10} MiB")
         print(f"  {MEGABYTES} MB verified; attempts:", {name: job["attempt"] for name, job in jobs.items()})
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -6,13 +6,12 @@ Usage: scheduler_schedules.py PATH-OF-SCHEDULER
 import datetime
 import pathlib
 import re
-import sys
 import tempfile
 import time
 
-from _balancer import until
-from _scheduler import Scheduler, kill
-from _server import run
+from support.waiting import until
+
+from scheduler.server import Scheduler, kill
 
 
 def call(scheduler, method, path, value=None):
@@ -64,6 +63,3 @@ def test_each_second_starts_one_run_across_failures():
         assert found == list(range(found[0], found[0] + counts["started"])), (found, counts)
         metric = rf'scheduler_occurrences_total.*"started".* {len(found)}\n'
         until(lambda: re.search(metric, scheduler.ask("GET", "/metrics", at=scheduler.nodes[0])[1]), metric)
-
-
-run(sys.modules[__name__])

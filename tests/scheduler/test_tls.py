@@ -4,11 +4,10 @@ Usage: scheduler_tls.py PATH-OF-SCHEDULER
 """
 
 import contextlib
-import sys
 
-from _balancer import until
-from _server import free_ports, run
-from _tls_programs import (
+from support.ports import free_ports
+from support.programs import SCHEDULER
+from support.tls_programs import (
     AUTHORITY,
     CLIENT,
     DIAL,
@@ -21,12 +20,13 @@ from _tls_programs import (
     finished,
     get,
 )
+from support.waiting import until
 
 UP = ["scheduler", "up", "--workers", "1", "--drain-timeout", "1s"]
 
 
 def output(*words, program=None):
-    done = finished(sys.argv[1], *words, text=program)
+    done = finished(SCHEDULER, *words, text=program)
     assert done.returncode == 0, done
     return done.stdout.strip()
 
@@ -62,9 +62,9 @@ def test_up_requires_client_certificates_on_every_port():
             (TRUST, "requires a client certificate"),
             ([*DIAL, "--tls-server-name", "other.test"], "does not have other.test"),
         ]:
-            done = finished(sys.argv[1], "result", *page, *options, "--wait", job)
+            done = finished(SCHEDULER, "result", *page, *options, "--wait", job)
             assert done.returncode == 2 and why in done.stderr, done
-        assert "requires TLS" in finished(sys.argv[1], "list", "--server", up.keys["client"]).stderr
+        assert "requires TLS" in finished(SCHEDULER, "list", "--server", up.keys["client"]).stderr
 
 
 def test_redirects_keep_the_scheme_with_a_second_port():
@@ -113,6 +113,3 @@ def test_a_running_job_cannot_read_a_renewed_key():
         # Only the new certificate lists the IP address.
         curl = ["curl", "--cacert", AUTHORITY.cert, f"https://{up.keys['log']}/healthz"]
         until(lambda: finished(*curl).returncode == 0, "the new certificate on a node")
-
-
-run(sys.modules[__name__])

@@ -7,7 +7,7 @@ import struct
 from collections import namedtuple
 
 import hpack
-from _balancer import PATIENCE_SECONDS, Balancer
+from balancer.server import PATIENCE_SECONDS, Balancer
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 DATA, HEADERS, _, RST_STREAM, SETTINGS, _, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = range(10)

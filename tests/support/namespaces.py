@@ -1,13 +1,43 @@
 """Simulates the machines of a cluster with network namespaces on one bridge, so that a test can cut their connections.
 
-A script must first call `unshared()` of _server.py, so that the bridge is in a namespace of its own. This module needs
-root and iproute2. `drop_packets` also needs iptables.
+The caller must first enter `unshared()`, which tests do through the fixture `own_network`, so that the bridge is in a
+namespace of its own. This module needs root and iproute2. `drop_packets` also needs iptables.
 """
 
 import contextlib
+import ctypes
 import os
 import subprocess
 from collections.abc import Iterable, Iterator
+
+CLONE_FS, CLONE_NEWNS, CLONE_NEWNET = 0x200, 0x20000, 0x40000000
+libc = ctypes.CDLL(None, use_errno=True)
+
+
+def check_call(result: int) -> None:
+    if result != 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+
+
+@contextlib.contextmanager
+def unshared() -> Iterator[None]:
+    """Moves this thread into new network and mount namespaces during the block. Only the loopback interface is up.
+
+    Threads and processes that start within the block inherit the namespaces. Threads that exist already do not.
+    """
+    with open("/proc/thread-self/ns/net") as network, open("/proc/thread-self/ns/mnt") as mounts:
+        folder = os.getcwd()
+        check_call(libc.unshare(CLONE_NEWNET | CLONE_NEWNS))
+        try:
+            subprocess.run(["mount", "--make-rprivate", "/"], check=True)
+            ip("link set lo up")
+            yield
+        finally:
+            # A thread cannot change its mount namespace while it shares its working directory with other threads.
+            check_call(libc.unshare(CLONE_FS))
+            check_call(libc.setns(mounts.fileno(), CLONE_NEWNS))
+            check_call(libc.setns(network.fileno(), CLONE_NEWNET))
+            os.chdir(folder)
 
 
 def ip(words: str) -> None:
@@ -29,9 +59,8 @@ def inside(machine: int) -> list[str]:
 
 @contextlib.contextmanager
 def network(machines: Iterable[int]) -> Iterator[None]:
-    """Creates the machines for the duration of the block. The script itself can reach all of them."""
+    """Creates the machines for the duration of the block. The caller itself can reach all of them."""
     with contextlib.ExitStack() as stack:
-        ip("link set lo up")
         ip("link add bridge type bridge")
         stack.callback(ip, "link del dev bridge")
         ip(f"addr add {host(254)}/24 dev bridge")

@@ -3,7 +3,7 @@
 The kernel gives ephemeral ports to any process, and our programs pick random ports below 30,240. The ports here lie
 outside both ranges. A test claims a port by binding an abstract Unix socket that is named after the port. The kernel
 closes that socket when the test exits.
-`free_port` in systems/serve/tests/program/mod.rs uses the same socket names, so Rust and Python tests do not collide.
+The Rust tests of the programs use the same socket names, so Rust and Python tests do not collide.
 """
 
 import contextlib
@@ -40,3 +40,22 @@ def own_host() -> str:
     Clients do not occupy ports on this address either, because connections to it have the source address 127.0.0.1.
     """
     return "127.76.{}.{}".format(*divmod(claim(), 256))
+
+
+def free_ports(count: int) -> list[int]:
+    return [claim() for _ in range(count)]
+
+
+def address(text: str) -> tuple[str, int]:
+    """Parses `host:port`."""
+    host, port = text.rsplit(":", 1)
+    return host, int(port)
+
+
+def addresses(text: str) -> list[tuple[str, int]]:
+    """Parses `host:port`, `host:first-last` or `host:port,port`."""
+    host, ports = text.rsplit(":", 1)
+    if "-" in ports:
+        first, last = ports.split("-")
+        return [(host, port) for port in range(int(first), int(last) + 1)]
+    return [(host, int(port)) for port in ports.split(",")]

@@ -1,22 +1,44 @@
-"""Processes below a process, by what the kernel says."""
+"""Finds processes and their descendants in /proc."""
 
-import pathlib
+import collections
+import os
+from collections.abc import Iterable
+from pathlib import Path
 
 
-def children(pid):
-    """Every process below that one."""
-    found, frontier = [], [pid]
-    parents = {}
-    for entry in pathlib.Path("/proc").iterdir():
-        if entry.name.isdigit():
-            try:
-                stat = (entry / "stat").read_text().rsplit(")", 1)[1].split()
-                name = (entry / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
-            except OSError:
-                continue
-            parents.setdefault(int(stat[1]), []).append((int(entry.name), name))
-    while frontier:
-        for child, name in parents.get(frontier.pop(), []):
-            found.append((child, name))
-            frontier.append(child)
+def read(pid: int, name: str) -> str:
+    """Returns a file of the process, or an empty string if the process is gone."""
+    try:
+        return Path(f"/proc/{pid}/{name}").read_bytes().decode(errors="replace")
+    except OSError:
+        return ""
+
+
+def status_fields(pid: int) -> list[str]:
+    """Returns the fields of `stat` that follow the name: the state, the parent's ID, and so on."""
+    return read(pid, "stat").rpartition(")")[2].split()
+
+
+def command_of(pid: int) -> list[str]:
+    return read(pid, "cmdline").split("\0")
+
+
+def descendants(pid: int) -> list[int]:
+    by_parent = collections.defaultdict(list)
+    for each in map(int, filter(str.isdigit, os.listdir("/proc"))):
+        if fields := status_fields(each):
+            by_parent[int(fields[1])].append(each)
+    found = list(by_parent[pid])
+    for child in found:
+        found += by_parent[child]
     return found
+
+
+def children(pid: int) -> list[tuple[int, str]]:
+    """Returns the ID and the command line of each descendant."""
+    return [(each, " ".join(command_of(each))) for each in descendants(pid)]
+
+
+def alive(pids: Iterable[int]) -> list[int]:
+    """Returns the processes that are still running. A zombie does not count."""
+    return [pid for pid in pids if status_fields(pid)[:1] not in ([], ["Z"])]

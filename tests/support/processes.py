@@ -1,62 +1,101 @@
-"""A dht process of one's own, what starting and stopping is for every program, and a runner for plain functions.
+"""Starts and stops the processes of tests and benchmarks.
 
-A script says `with Server() as server:` and talks to `server.resp` or `server.frame`. The process has free ports,
-is stopped by SIGTERM at the end, and must then exit with status 0: a server that cannot stop fails its script.
+Every process that runs in the background is a `Process`. It is killed at the end of the `scope` in which it started, so
+a failed test leaves nothing running. Each test and each test module has a scope.
 """
 
-import inspect
+import contextlib
 import os
-import pathlib
-import shutil
 import signal
 import subprocess
-import sys
+import tempfile
 import threading
-import traceback
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Any
 
-from _ports import claim
+from support.process_tree import descendants
+from support.timeouts import WAIT_SECONDS_MAX
 
-STOP_SECONDS_MAX = 20
-READY_SECONDS_MAX = 60
+LOG_LINES_MAX = 40
 
-
-class Server:
-    """One running `dht serve`, given more options if need be."""
-
-    def __init__(self, *options, under=()):
-        self.options = options
-        self.under = under  # a program that starts it, with its options
-        self.process = None
-
-    def __enter__(self):
-        command = [*self.under, sys.argv[1], "serve", "--port", "0", *self.options]
-        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
-        self.keys = ready(self.process, "dht")
-        self.resp = address(self.keys["resp"])
-        self.frame = address(self.keys["frame"])
-        self.cores = addresses(self.keys["cores"]) if "cores" in self.keys else []
-        return self
-
-    def __exit__(self, kind, value, trace):
-        stop(self.process)
+# The processes of all open scopes, in the order in which they started.
+started: list["Process"] = []
 
 
-def free_ports(count):
-    """Returns ports that no other test takes while this process runs."""
-    return [claim() for _ in range(count)]
+class Process(subprocess.Popen):
+    """A `Popen` whose standard output and standard error are appended to the file `log`, unless they are redirected.
+
+    Without `log`, the file is temporary. The words of the command may be paths or numbers.
+    """
+
+    def __init__(self, command: Iterable[object], log: Path | None = None, **options: Any) -> None:
+        self.has_temporary_log = log is None
+        if log is None:
+            descriptor, name = tempfile.mkstemp(prefix="ringwise-", suffix=".log")
+            os.close(descriptor)
+            log = Path(name)
+        self.log = log
+        # This handle keeps the log readable for a failure report even if the test has removed the log's directory.
+        self.log_file = log.open("a+b")
+        streams = {"stdin": subprocess.DEVNULL, "stdout": self.log_file, "stderr": self.log_file}
+        super().__init__([word if isinstance(word, bytes) else str(word) for word in command], **streams | options)
+        started.append(self)
+
+    def __exit__(self, *_: object) -> None:
+        self.kill_tree()
+
+    def logged(self) -> str:
+        """Returns the content of the log."""
+        descriptor = self.log_file.fileno()
+        return os.pread(descriptor, os.fstat(descriptor).st_size, 0).decode(errors="replace")
+
+    def kill_tree(self) -> None:
+        """Kills the process and its descendants. The parent is first, so that it cannot react to a child's death."""
+        if self.poll() is None:
+            for pid in [self.pid, *descendants(self.pid)]:
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
+            self.wait(WAIT_SECONDS_MAX)
 
 
-def first_line(process):
-    """What a process says first on standard output; nothing when it takes too long, and is killed."""
-    too_late = threading.Timer(READY_SECONDS_MAX, process.kill)
+@contextlib.contextmanager
+def scope() -> Iterator[None]:
+    """Kills the processes that started during the block, and removes their temporary logs."""
+    earlier = len(started)
+    try:
+        yield
+    finally:
+        while len(started) > earlier:
+            process = started.pop()
+            process.kill_tree()
+            process.log_file.close()
+            if process.has_temporary_log:
+                process.log.unlink(missing_ok=True)
+
+
+def log_tails() -> list[tuple[str, str]]:
+    """Returns a title and the last lines of each log of the open scopes that is not empty."""
+    tails = []
+    for process in {process.log: process for process in started}.values():
+        if lines := process.logged().splitlines()[-LOG_LINES_MAX:]:
+            state = "running" if process.poll() is None else f"status {process.returncode}"
+            tails.append((f"{' '.join(map(str, process.args))} ({state})", "\n".join(lines)))
+    return tails
+
+
+def first_line(process: subprocess.Popen) -> str:
+    """Returns the first line of the standard output. A process that takes too long is killed, and the line is empty."""
+    too_late = threading.Timer(WAIT_SECONDS_MAX, process.kill)
     too_late.start()
-    line = process.stdout.readline()
-    too_late.cancel()
-    return line.rstrip("\n")
+    try:
+        return process.stdout.readline().rstrip("\n")
+    finally:
+        too_late.cancel()
 
 
-def ready(process, program):
-    """Waits until a program serves: what its READY line says, by key."""
+def ready(process: subprocess.Popen, program: str) -> dict[str, str]:
+    """Waits until a program serves, and returns the fields of its READY line. Its output must be a text pipe."""
     line = first_line(process)
     assert line.startswith(f"READY {program} "), f"expected READY, got {line!r}"
     keys = dict(word.split("=", 1) for word in line.split()[2:])
@@ -64,78 +103,27 @@ def ready(process, program):
     return keys
 
 
-def stop(process):
-    """SIGTERM, at which a program must end in time, and well."""
+def stop(process: subprocess.Popen) -> None:
+    """Sends SIGTERM, after which the program must exit with status 0."""
     process.terminate()
     try:
-        status = process.wait(timeout=STOP_SECONDS_MAX)
+        status = process.wait(WAIT_SECONDS_MAX)
     except subprocess.TimeoutExpired:
         process.kill()
         process.wait()
-        raise AssertionError(f"did not stop within {STOP_SECONDS_MAX} s of SIGTERM") from None
+        raise AssertionError(f"did not stop within {WAIT_SECONDS_MAX} s of SIGTERM") from None
     assert status == 0, f"SIGTERM must end it with status 0, not {status}"
 
 
-def address(text):
-    """`host:port` as a pair."""
-    host, port = text.rsplit(":", 1)
-    return host, int(port)
-
-
-def addresses(text):
-    """`host:port`, `host:first-last` or `host:port,port` as a list of pairs."""
-    host, ports = text.rsplit(":", 1)
-    if "-" in ports:
-        first, last = ports.split("-")
-        return [(host, port) for port in range(int(first), int(last) + 1)]
-    return [(host, int(port)) for port in ports.split(",")]
-
-
-def resident(process):
-    """What a process that was started here holds of the machine's memory, in bytes."""
-    for line in pathlib.Path(f"/proc/{process.pid}/status").read_text().splitlines():
-        if line.startswith("VmRSS:"):
-            return int(line.split()[1]) * 1024
-    raise AssertionError("the kernel says how much it holds")
-
-
-def root_or_skip(what):
-    """For scripts that only root can run: for others it ends here, as passed, with a line that nobody overlooks."""
-    if os.geteuid() != 0:
-        print(f"  SKIPPED {pathlib.Path(sys.argv[0]).name}: it {what}, which takes root")
-        sys.exit(0)
-
-
-def unshared(*kinds):
-    """Runs this script again in a network namespace of its own, and in those of other kinds, so that nothing of it is seen
-    outside."""
-    if os.environ.get("RINGWISE_UNSHARED") != "1":
-        root_or_skip("makes network namespaces")
-        assert shutil.which("ip"), "needs ip: apt-get install iproute2"
-        os.environ["RINGWISE_UNSHARED"] = "1"
-        os.execvp("unshare", ["unshare", "--net", *kinds, sys.executable, *sys.argv])
-
-
-def freeze(process):
+def freeze(process: subprocess.Popen) -> None:
     """Sends SIGSTOP to a child and waits for it to stop, because its other threads keep running for a moment."""
     process.send_signal(signal.SIGSTOP)
     os.waitid(os.P_PID, process.pid, os.WSTOPPED)
 
 
-def run(module):
-    """Runs every function of `module` whose name begins with `test_`; exits with 1 when one failed."""
-    functions = [each for name, each in inspect.getmembers(module, inspect.isfunction) if name.startswith("test_")]
-    functions.sort(key=lambda function: function.__code__.co_firstlineno)
-    assert functions, "a script without tests proves nothing"
-    failed = 0
-    for function in functions:
-        try:
-            function()
-            print(f"  {function.__name__}: held")
-        except Exception:
-            failed += 1
-            print(f"  {function.__name__}: FAILED")
-            # Among the other lines, which whoever runs all scripts keeps.
-            traceback.print_exc(file=sys.stdout)
-    print(f"  {len(functions) - failed} held, {failed} failed")
-    sys.exit(1 if failed else 0)
+def resident(process: subprocess.Popen) -> int:
+    """Returns the resident memory of a process in bytes."""
+    for line in Path(f"/proc/{process.pid}/status").read_text().splitlines():
+        if line.startswith("VmRSS:"):
+            return int(line.split()[1]) * 1024
+    raise AssertionError("the process has exited")

@@ -2,20 +2,19 @@
 
 import os
 import shutil
-import subprocess
-import sys
 import tempfile
-import time
 
-from _ports import claim, release
-from _resp import Closed, Wire
-
-START_SECONDS_MAX = 20
+from support.ports import claim, release
+from support.processes import Process
+from support.resp import Wire
+from support.waiting import until
 
 
 def installed():
     """Returns the path of this machine's redis-server 7."""
-    return shutil.which("redis-server") or sys.exit("  redis-server 7 is missing here: apt-get install redis-server")
+    program = shutil.which("redis-server")
+    assert program, "redis-server 7 is missing here: apt-get install redis-server"
+    return program
 
 
 class Redis:
@@ -38,17 +37,14 @@ class Redis:
             **self.options,
         }
         words = [word for name, value in options.items() for word in (f"--{name.replace('_', '-')}", str(value))]
-        self.process = subprocess.Popen([self.program, *words])
-        deadline = time.monotonic() + START_SECONDS_MAX
-        while True:
-            try:
-                with Wire(self.resp) as wire:
-                    if wire.ask("PING") == b"+PONG\r\n":
-                        return self
-            except (OSError, Closed):
-                pass
-            assert self.process.poll() is None and time.monotonic() < deadline, "redis-server does not start"
-            time.sleep(0.05)
+        self.process = Process([self.program, *words])
+        until(self.is_ready, "redis-server to start")
+        return self
+
+    def is_ready(self):
+        assert self.process.poll() is None, "redis-server has exited"
+        with Wire(self.resp) as wire:
+            return wire.ask("PING") == b"+PONG\r\n"
 
     def __exit__(self, *_):
         self.process.terminate()

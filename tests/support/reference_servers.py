@@ -7,17 +7,14 @@ because that server is the only reference on a machine without micromamba.
 """
 
 import dataclasses
-import fcntl
 import pathlib
 import re
-import shutil
 import subprocess
 
-from _redis_server import installed
+from support.installs import conda_program
+from support.redis_server import installed
 
-SERVERS = pathlib.Path(__file__).resolve().parents[2] / "target/servers"
 PACKAGES = [("redis-server", "7.4.7"), ("redis-server", "8.8.0"), ("valkey-server", "9.1.0")]
-INSTALL_SECONDS_MAX = 300
 
 
 @dataclasses.dataclass
@@ -39,31 +36,10 @@ def references() -> tuple[list[Reference], list[str]]:
     programs, unavailable = [], []
     for name, version in PACKAGES:
         try:
-            programs.append(install(name, version))
+            programs.append(str(conda_program(name, version)))
         except (OSError, subprocess.SubprocessError) as error:
             unavailable.append(f"{name} {version} could not be installed: {error}")
     return [Reference(program, version_of(program)) for program in [*programs, installed()]], unavailable
-
-
-def install(name: str, version: str) -> str:
-    """Installs a package from conda-forge unless it is installed already, and returns the path of its program.
-
-    Scripts run in parallel, and micromamba creates a program's file before it has written the contents. A lock
-    therefore serializes the callers, and a marker file distinguishes a complete installation from an interrupted one.
-    """
-    prefix = SERVERS / f"{name}-{version}"
-    complete = prefix / "installation-complete"
-    SERVERS.mkdir(parents=True, exist_ok=True)
-    with open(SERVERS / "lock", "w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not complete.exists():
-            if not shutil.which("micromamba"):
-                raise FileNotFoundError("micromamba is not in PATH")
-            shutil.rmtree(prefix, ignore_errors=True)
-            command = ["micromamba", "create", "-qy", "-p", str(prefix), "-c", "conda-forge", f"{name}={version}"]
-            subprocess.run(command, check=True, timeout=INSTALL_SECONDS_MAX)
-            complete.touch()
-    return str(prefix / "bin" / name)
 
 
 def version_of(program: str) -> tuple[int, ...]:

@@ -12,7 +12,7 @@ BULK_KINDS = b"$=!"
 AGGREGATE_KINDS = b"*~>%"
 
 
-class Closed(Exception):
+class Closed(ConnectionError):
     """The server closed, or was silent for too long."""
 
 

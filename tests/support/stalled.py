@@ -8,7 +8,7 @@ import ssl
 import struct
 from pathlib import Path
 
-import _http2 as h2
+from support import http2 as h2
 
 FILLER = bytes(16384)
 WINDOW_MAX = 2**31 - 1

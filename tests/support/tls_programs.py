@@ -9,9 +9,10 @@ import tempfile
 from pathlib import Path
 
 import requests
-from _balancer import until
-from _certificates import Authority, Pair
-from _server import ready, stop
+
+from support.certificates import Authority, Pair
+from support.processes import ready, stop
+from support.waiting import until
 
 WAIT_SECONDS_MAX = 60
 TOKEN = "sesame"

@@ -15,7 +15,8 @@ import sys
 import tempfile
 import time
 
-from _server import READY_SECONDS_MAX, STOP_SECONDS_MAX, free_ports
+from support.ports import free_ports
+from support.timeouts import WAIT_SECONDS_MAX
 
 HELLO = """
 def wsgi(environ, start_response):
@@ -104,7 +105,7 @@ class WebServer:
         self.started.close()
 
     def wait_until_ready(self):
-        end = time.monotonic() + READY_SECONDS_MAX
+        end = time.monotonic() + WAIT_SECONDS_MAX
         while time.monotonic() < end and self.process.poll() is None:
             with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self.port), 1):
                 return
@@ -114,7 +115,7 @@ class WebServer:
     def stop(self):
         self.process.terminate()
         try:
-            self.process.wait(STOP_SECONDS_MAX)
+            self.process.wait(WAIT_SECONDS_MAX)
         except subprocess.TimeoutExpired:
             self.process.kill()
             self.process.wait()

@@ -13,8 +13,8 @@ from pathlib import Path
 from unittest import mock
 from xml.etree import ElementTree
 
-from _replicas import until
-from _server import run
+from support.programs import DHT
+from support.waiting import until
 
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.append(str(ROOT / "scripts/benchmarks"))
@@ -49,7 +49,7 @@ def test_rows_are_measured_and_saved():
     # Each run ends after a number of requests rather than after a short time, so the test also passes if the machine
     # stalls.
     amount = "-- --requests 5000 --duration 200s --timeout 100s"
-    bench("--programs", Path(sys.argv[1]).parent, "--save", saved, *options.split(), *amount.split())
+    bench("--programs", Path(DHT).parent, "--save", saved, *options.split(), *amount.split())
     units = {name: list(row.figures) for name, row in results.load(saved).items()}
     assert units == {name: [ratios.PER_CPU_SECOND, ratios.PER_SECOND] for name in names}
     refusal = bench("--record", saved, status=2)
@@ -217,7 +217,3 @@ def test_pages_match_the_recorded_run():
             results.replace_block(root / page, "")
     for page in PAGES:
         assert (root / page).read_text() == (ROOT / page).read_text(), "run scripts/bench --renew"
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -10,7 +10,8 @@ import subprocess
 import sys
 import tempfile
 
-import _server
+from support.namespaces import unshared
+from support.programs import DHT
 
 TREE = pathlib.Path(__file__).resolve().parents[2]
 
@@ -60,7 +61,7 @@ def test_a_package_is_installed_removed_and_purged() -> None:
     folder = pathlib.Path(scratch)
     for name in ("packages", "written", "work", "root"):
         (folder / name).mkdir()
-    programs = str(pathlib.Path(sys.argv[1]).parent)
+    programs = str(pathlib.Path(DHT).parent)
     words = ["dht", "--only", "deb", "--programs", programs, "--to", f"{scratch}/packages"]
     command(str(TREE / "scripts/package"), *words)
     [package] = (folder / "packages").glob("ringwise-dht_*.deb")
@@ -79,12 +80,12 @@ def test_a_package_is_installed_removed_and_purged() -> None:
 
 if __name__ == "__main__":
     # Use a PID namespace, so that all processes of the test are killed when it exits, even a container that hangs.
-    _server.unshared("--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
+    unshared("--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
     # The package is discarded right away, so use the fastest compression.
     os.environ.update(DPKG_DEB_COMPRESSOR_TYPE="gzip", DPKG_DEB_COMPRESSOR_LEVEL="1")
     with tempfile.TemporaryDirectory() as scratch:
         command("mount", "-t", "tmpfs", "none", scratch)
         try:
-            _server.run(sys.modules[__name__])
+            run(sys.modules[__name__])
         finally:
             command("umount", "--recursive", "--lazy", scratch)

@@ -2,11 +2,10 @@
 
 import pathlib
 import subprocess
-import sys
 import tempfile
 import zipfile
 
-import _server
+from support.programs import DHT
 
 TREE = pathlib.Path(__file__).resolve().parents[2]
 
@@ -22,11 +21,7 @@ def test_the_wheel_contains_both_licences():
 
 def test_the_apparmor_profile_names_the_installed_program():
     with tempfile.TemporaryDirectory() as folder:
-        subprocess.run([TREE / "scripts/packages/files", pathlib.Path(sys.argv[1]).parent, "faas", folder], check=True)
+        subprocess.run([TREE / "scripts/packages/files", pathlib.Path(DHT).parent, "faas", folder], check=True)
         profile = pathlib.Path(folder, "usr/share/ringwise/apparmor/ringwise-faas").read_text()
         [program] = [line.split()[2] for line in profile.splitlines() if line.startswith("profile ")]
         assert pathlib.Path(folder + program).is_file()
-
-
-if __name__ == "__main__":
-    _server.run(sys.modules[__name__])

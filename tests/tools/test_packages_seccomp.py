@@ -17,7 +17,7 @@ import sys
 import tempfile
 import threading
 
-import _server
+from dht.server import Server
 
 PROFILE = pathlib.Path(__file__).resolve().parents[1] / "container/seccomp.json"
 ARCHITECTURE = {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()]
@@ -75,7 +75,7 @@ def test_threads_and_processes_start():
 
 
 def test_a_server_runs_on_io_uring():
-    with _server.Server() as server, socket.create_connection(server.resp) as connection:
+    with Server() as server, socket.create_connection(server.resp) as connection:
         connection.sendall(b"PING\r\n")
         assert connection.recv(100) == b"+PONG\r\n"
 
@@ -93,4 +93,4 @@ def test_calls_that_docker_denies_are_denied():
 
 if __name__ == "__main__":
     load_profile()
-    _server.run(sys.modules[__name__])
+    run(sys.modules[__name__])

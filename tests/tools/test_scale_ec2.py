@@ -21,13 +21,14 @@ import time
 import urllib.parse
 from pathlib import Path
 
-from _server import run, unshared
+from support.namespaces import unshared
+from support.programs import DHT
 
 REGION = "eu-central-1"
 KEYS = {"aws_access_key_id": "made-up", "aws_secret_access_key": "made-up"}
 SECONDS_MAX = 180
 CALLER = "127.1.2.3"
-MEASURE = Path(sys.argv[1]).with_name("measure")
+MEASURE = Path(DHT).with_name("measure")
 PRICE = '{"terms": {"OnDemand": {"a": {"priceDimensions": {"b": {"pricePerUnit": {"USD": "0.4000000000"}}}}}}}'
 ERROR = "<Response><Errors><Error><Code>{}</Code><Message>As asked for.</Message></Error></Errors></Response>"
 
@@ -166,7 +167,7 @@ def start(one, *words, yes=True):
         "--machine-type",
         "c7i.large",
         "--program",
-        sys.argv[1],
+        DHT,
         *words,
     ]
     words += ["--address-service", one.environment["AWS_ENDPOINT_URL"] + "/address"]

@@ -14,8 +14,8 @@ import sys
 import tempfile
 import time
 
-from _browser import Browser
-from _server import root_or_skip, run
+from support.browser import Browser
+from support.programs import DHT
 
 SECONDS_MAX = 120
 GONE_SECONDS_MAX = 30
@@ -42,7 +42,7 @@ load = { by = "loadgen", options = { connections = 2, rate = "50", keys = 100, d
 
 def scale(*words, status=0, **environment):
     """Runs `measure scale`, which is built next to the program under test, and returns its output."""
-    command = [pathlib.Path(sys.argv[1]).with_name("measure"), "scale", *words]
+    command = [pathlib.Path(DHT).with_name("measure"), "scale", *words]
     done = subprocess.run(
         command, check=False, capture_output=True, text=True, timeout=SECONDS_MAX, env=os.environ | environment
     )
@@ -119,8 +119,8 @@ def test_a_run_leaves_a_report_and_nothing_else():
     with tempfile.TemporaryDirectory() as folder:
         scenario, before = pathlib.Path(folder, "two.toml"), spaces()
         scenario.write_text(SCENARIO)
-        loadgen = pathlib.Path(sys.argv[1]).with_name("loadgen")
-        words = ["--on", "here", "--program", sys.argv[1], "--loadgen", loadgen, "--save", folder]
+        loadgen = pathlib.Path(DHT).with_name("loadgen")
+        words = ["--on", "here", "--program", DHT, "--loadgen", loadgen, "--save", folder]
         text = scale("run", scenario, *words)
         until_gone(before)
         steps = json.loads(pathlib.Path(folder, "findings.json").read_text())["steps"]
@@ -139,7 +139,7 @@ def test_every_program_is_started_and_serves_the_load():
         with tempfile.TemporaryDirectory() as folder:
             scenario, before = pathlib.Path(folder, "three.toml"), spaces()
             scenario.write_text(OF_PROGRAM.format(program=program))
-            scale("run", scenario, "--program", pathlib.Path(sys.argv[1]).with_name(program), "--save", folder)
+            scale("run", scenario, "--program", pathlib.Path(DHT).with_name(program), "--save", folder)
             until_gone(before)
             [step] = json.loads(pathlib.Path(folder, "findings.json").read_text())["steps"]
             assert step["per_second"] > 0 and len(step["events"]) == 2, (program, step)
@@ -155,7 +155,7 @@ def run_shards(more):
     """
     with tempfile.TemporaryDirectory() as folder:
         pathlib.Path(folder, "shards.toml").write_text(SHARDS + more)
-        program = pathlib.Path(sys.argv[1]).resolve()
+        program = pathlib.Path(DHT).resolve()
         scale("run", "shards.toml", "--program", program, "--save", "out", RINGWISE_SCALE_FROM=folder)
         [step] = json.loads(pathlib.Path(folder, "out/findings.json").read_text())["steps"]
         assert not any(errors["kind"] in ("missing", "wrong_value") for errors in step["errors"]), step
@@ -188,7 +188,7 @@ def test_misspelt_options_are_rejected_before_anything_starts():
         with tempfile.TemporaryDirectory() as folder:
             scenario, out = pathlib.Path(folder, "wrong.toml"), pathlib.Path(folder, "out")
             scenario.write_text(text)
-            program = pathlib.Path(sys.argv[1]).with_name("balancer" if "balancer" in text else "dht")
+            program = pathlib.Path(DHT).with_name("balancer" if "balancer" in text else "dht")
             output = scale("run", scenario, "--program", program, "--save", out, status=1)
             assert expected in output and not out.exists(), output
 

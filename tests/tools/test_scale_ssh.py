@@ -16,7 +16,8 @@ import tempfile
 import time
 from pathlib import Path
 
-from _server import root_or_skip, run, unshared
+from support.namespaces import unshared
+from support.programs import DHT
 
 HOSTS = 4
 SSHD = os.environ.get("RINGWISE_SSHD") or "/usr/sbin/sshd"
@@ -96,7 +97,7 @@ def hosts():
 
 def begin(folder, seconds, nodes=3):
     (folder / "killed.toml").write_text(SCENARIO.format(seconds=seconds, nodes=nodes))
-    program = Path(sys.argv[1]).resolve()
+    program = Path(DHT).resolve()
     words = [program.with_name("measure"), "scale", "run", folder / "killed.toml", "--on", folder / "hosts.toml"]
     words += ["--program", program, "--save", folder / "out"]
     return subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
@@ -169,4 +170,3 @@ if not os.access(SSHD, os.X_OK):
     print(f"  SKIPPED {Path(sys.argv[0]).name}: there is no {SSHD}")
     sys.exit(0)
 unshared()
-run(sys.modules[__name__])

@@ -8,13 +8,14 @@ import json
 import os
 import signal
 import subprocess
-import sys
 import time
 import urllib.request
 
 from websockets.sync.client import connect
 
-from _server import addresses, ready, stop
+from support.ports import addresses
+from support.processes import ready, stop
+from support.programs import WAVES
 
 WAIT_SECONDS_MAX = 30
 
@@ -24,7 +25,7 @@ class Waves:
         self.options = options
 
     def __enter__(self):
-        command = [sys.argv[1], "up", "--port", "0", "--log-level", "error", *self.options]
+        command = [WAVES, "up", "--port", "0", "--log-level", "error", *self.options]
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, start_new_session=True)
         keys = ready(self.process, "waves")
         self.keys = keys

@@ -4,13 +4,14 @@ import json
 import random
 import re
 import socket
-import sys
 from contextlib import closing
 from http.client import HTTPConnection
 from urllib.request import urlopen
 
-from _server import address, free_ports, run, stop
-from _waves import WAIT_SECONDS_MAX, Waves, names, units_of, within
+from support.ports import address, free_ports
+from support.processes import stop
+
+from waves.server import WAIT_SECONDS_MAX, Waves, names, units_of, within
 
 NETWORK = ["--units", "3", "--processes", "--balancer", "none", "--edge-timeout", "20s"]
 
@@ -79,7 +80,3 @@ def test_a_request_that_waits_for_a_unit_is_answered_during_shutdown():
         within(lambda: has_running_wave(net.ports[0]), "the wave starts")
         stop(net.process)
         assert json.load(client.getresponse())["status"] == "error"
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

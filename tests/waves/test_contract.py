@@ -3,13 +3,11 @@
 import json
 import os
 import signal
-import sys
 import threading
 import time
 import urllib.request
 
-from _server import run
-from _waves import WAIT_SECONDS_MAX, Waves, is_alive, kill, message, names, units_of, within
+from waves.server import WAIT_SECONDS_MAX, Waves, is_alive, kill, message, names, units_of, within
 
 ALL = sorted(f"unit-{index}" for index in range(8))
 BOTH = [("--balancer", "none"), ("--balancer", "none", "--processes")]
@@ -228,7 +226,3 @@ def test_an_idle_network_uses_no_processor():
         print(f"      idle: {spent:.2f} s of processor time in 10 s")
         # A tick of the kernel's count is a thousandth of these ten seconds: one may fall on us by chance.
         assert spent <= 0.02, spent
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

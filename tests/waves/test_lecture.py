@@ -14,9 +14,9 @@ import subprocess
 import sys
 import tempfile
 
-from _browser import Browser
-from _server import run
-from _waves import Waves, within
+from support.browser import Browser
+
+from waves.server import Waves, within
 
 UNITS = 8
 # The network is a tree, and each link carries two messages.
@@ -265,7 +265,3 @@ def test_nothing_overlaps_or_is_cut_off():
                         click(browser, "next")
                     browser.picture(f"{moment}-{width}-{light}.png")
                     assert browser.value(FAULTS) == [], (width, light, moment, browser.value(FAULTS))
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

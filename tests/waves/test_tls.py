@@ -6,18 +6,17 @@ If a directory is given as the second argument, a screenshot of the page is save
 import json
 import queue
 import ssl
-import sys
 import threading
 from unittest import TestCase
 
 import requests
-from _browser import Browser
-from _certificates import Authority
-from _server import run
-from _waves import Waves, message, names, within
+from support.browser import Browser
+from support.certificates import Authority
 from websockets.exceptions import InvalidStatus
 from websockets.sync.client import connect
 from websockets.sync.server import serve
+
+from waves.server import Waves, message, names, within
 
 CA = Authority()
 SERVER = CA.issue("server")
@@ -88,7 +87,3 @@ def test_the_page_works_over_https():
         browser.until("probe.readyState === WebSocket.OPEN", "the page may open a WebSocket")
         browser.picture("waves-https.png")
         assert not browser.wrong, browser.wrong
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

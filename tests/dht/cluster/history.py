@@ -20,11 +20,11 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
 import redis
-from _replicas import until
 from redis.backoff import NoBackoff
 from redis.cluster import ClusterNode
 from redis.exceptions import RedisClusterException
 from redis.retry import Retry
+from support.waiting import until
 
 HERE = Path(__file__).resolve().parent
 NODE_MODULES = os.environ.get("NODE_PATH", str(HERE.parents[1] / "target/node/node_modules"))

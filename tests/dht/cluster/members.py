@@ -15,13 +15,13 @@ import traceback
 from typing import TYPE_CHECKING
 
 import redis
-from _ports import own_host
-from _server import address, ready, stop
+from support.ports import address, own_host
+from support.processes import ready, stop
+from support.programs import DHT
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-DHT = str(pathlib.Path(sys.argv[1]).resolve())
 SECONDS_MAX = 60
 
 

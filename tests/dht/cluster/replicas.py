@@ -12,32 +12,19 @@ import shutil
 import signal
 import subprocess
 import tempfile
-import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from _namespaces import host, inside
-from _ports import own_host
-from _resp import Closed, Wire, decoded
+from support.namespaces import host, inside
+from support.ports import own_host
+from support.resp import Closed, Wire, decoded
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
-# A test fails if a condition that it waits for is still false after this time.
-WAIT_SECONDS_MAX = 60
-POLL_SECONDS = 0.02
 LOG_LINES_MAX = 25
 # Each node has its own address, so all can use the same port.
 PORT = 4379
 FIRST_THREE = (1, 2, 3)
-
-
-def until(condition: Callable, what: str, seconds_max: float = WAIT_SECONDS_MAX):
-    """Polls until the condition returns a true value, and returns that value. A network error counts as false."""
-    deadline = time.monotonic() + seconds_max
-    while True:
-        with contextlib.suppress(OSError, Closed):
-            if value := condition():
-                return value
-        assert time.monotonic() < deadline, f"waited {seconds_max} s for {what}"
-        time.sleep(POLL_SECONDS)
 
 
 def ask(address: tuple[str, int], *words: object):

@@ -4,8 +4,11 @@ import contextlib
 import signal
 from collections.abc import Iterator
 
-from _replicas import WAIT_SECONDS_MAX, Cluster, appending, default_loadgen, until
-from replicated_faults import check_nodes
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
+
+from dht.cluster.replicas import Cluster, appending, default_loadgen
+from dht.cluster.test_faults import check_nodes
 
 LOAD = f"--connections 6 --rate 300 --final-timeout {WAIT_SECONDS_MAX}s"
 # The test waits for this many log entries, so that the load reaches every configuration of the cluster.

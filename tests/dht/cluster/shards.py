@@ -5,8 +5,11 @@ import random
 import shutil
 from collections.abc import Iterable
 
-from _replicas import PORT, WAIT_SECONDS_MAX, Cluster, ask, until
-from _resp import Wire, decoded, encoded
+from support.resp import Wire, decoded, encoded
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
+
+from dht.cluster.replicas import PORT, Cluster, ask
 
 REMOVED_STATUS = 2
 CLUSTER_PORT = PORT + 1

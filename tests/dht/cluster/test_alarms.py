@@ -4,12 +4,15 @@ replication_alarms.py DHT
 """
 
 import re
-import sys
 import time
 from pathlib import Path
 
 import redis
-from _replicas import WAIT_SECONDS_MAX, Cluster, until
+from support.programs import DHT
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
+
+from dht.cluster.replicas import Cluster
 
 VALUE = b"a value that occurs nowhere else"
 CHUNK_BYTES = 1 << 24
@@ -88,7 +91,7 @@ def test_a_long_command_causes_no_election(cluster):
 
 if __name__ == "__main__":
     # `--cores 0` gives each node a single core, on CPU 0, so the long command blocks the core that sends heartbeats.
-    with Cluster(sys.argv[1], "--checksum-interval", "300ms", "--cores", "0") as three:
+    with Cluster(DHT, "--checksum-interval", "300ms", "--cores", "0") as three:
         three.form()
         for test in (test_a_long_command_causes_no_election, test_a_changed_value_raises_an_alarm_for_its_node_alone):
             test(three)

@@ -11,12 +11,13 @@ import shutil
 import subprocess
 
 import redis
-from _balancer import until
-from _members import Machine, run_all
-from _server import address, root_or_skip
-from durable_disk import loop_disk
 from redis.backoff import NoBackoff
 from redis.retry import Retry
+from support.ports import address
+from support.waiting import until
+
+from dht.cluster.members import Machine, run_all
+from dht.test_durable_disk import loop_disk
 
 
 def is_written(machine, name, key):

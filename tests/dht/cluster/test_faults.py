@@ -21,10 +21,12 @@ import subprocess
 import time
 
 import redis
-from _namespaces import drop_packets, host, network
-from _replicas import FIRST_THREE, WAIT_SECONDS_MAX, Cluster, appending, default_loadgen, until
-from _resp import Closed, Wire
-from _server import unshared
+from support.namespaces import drop_packets, host, network, unshared
+from support.resp import Closed, Wire
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
+
+from dht.cluster.replicas import FIRST_THREE, Cluster, appending, default_loadgen
 
 MACHINES = range(1, 6)
 # The number of each kind of fault in the short run and in the full run. Each join is followed by a removal later.

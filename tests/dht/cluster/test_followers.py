@@ -16,9 +16,11 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from _resp import Closed, Error, Wire, decoded, encoded
-from _server import Server, run, stop
-from framed import Client as FramedClient
+from support.processes import stop
+from support.resp import Closed, Error, Wire, decoded, encoded
+
+from dht.server import Server
+from dht.test_framed import Client as FramedClient
 
 PASSWORD = "correct-horse"
 WAIT_SECONDS_MAX = 30

@@ -11,12 +11,14 @@ import subprocess
 import sys
 from pathlib import Path
 
-from _replicas import FIRST_THREE, WAIT_SECONDS_MAX, Cluster, ask, until
-from _rolling import lead, resume, stop, under_load
-from _server import run
-from _shards import ShardedCluster
+from support.programs import DHT
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
-DHT = sys.argv[1]
+from dht.cluster.replicas import FIRST_THREE, Cluster, ask
+from dht.cluster.rolling import lead, resume, stop, under_load
+from dht.cluster.shards import ShardedCluster
+
 OLDER_DHT = sys.argv[2] if sys.argv[2:] else DHT
 OTHER_KEY = "different cluster key"
 
@@ -97,7 +99,3 @@ def test_unusable_key_files_are_refused():
                 command, cwd=cluster.folder, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX, check=False
             )
             assert done.returncode == 2 and reason in done.stderr, done
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

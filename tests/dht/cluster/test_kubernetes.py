@@ -17,12 +17,13 @@ import urllib.request
 
 import redis
 import yaml
-from _balancer import until
-from _server import ready, run, stop, unshared
 from redis.backoff import NoBackoff
 from redis.retry import Retry
+from support.namespaces import unshared
+from support.processes import ready, stop
+from support.programs import DHT
+from support.waiting import until
 
-DHT = str(pathlib.Path(sys.argv[1]).resolve())
 MANIFESTS = list(yaml.safe_load_all((pathlib.Path(__file__).parents[1] / "container/kubernetes.yaml").read_text()))
 [SET] = [manifest["spec"] for manifest in MANIFESTS if manifest["kind"] == "StatefulSet"]
 [NAMES] = [manifest["spec"] for manifest in MANIFESTS if manifest["metadata"]["name"] == SET["serviceName"]]

@@ -11,9 +11,10 @@ import socket
 import time
 
 import redis
-from _members import SECONDS_MAX, Machine, run_all
-from _ports import EPHEMERAL_FIRST
-from _server import address, ready, stop
+from support.ports import EPHEMERAL_FIRST, address
+from support.processes import ready, stop
+
+from dht.cluster.members import SECONDS_MAX, Machine, run_all
 
 
 def a_wiped_node_becomes_a_new_member(machine: Machine) -> None:

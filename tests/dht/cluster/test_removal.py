@@ -9,9 +9,10 @@ when it learns of its removal, and on every later start.
 import pathlib
 import re
 
-from _members import SECONDS_MAX, Machine, run_all
-from _replicas import until
-from replicated_shards import expect_shards, join, sharding
+from support.waiting import until
+
+from dht.cluster.members import SECONDS_MAX, Machine, run_all
+from dht.cluster.test_shards import expect_shards, join, sharding
 
 TREE = pathlib.Path(__file__).resolve().parents[2]
 UNIT = (TREE / "scripts/packages/units/common").read_text()

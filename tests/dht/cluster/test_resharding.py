@@ -13,12 +13,13 @@ import itertools
 import random
 import time
 
-from _cluster_history import History
-from _namespaces import drop_packets, host, network
-from _replicas import FIRST_THREE, ask, default_loadgen, until
-from _server import unshared
-from _shards import ShardedCluster
-from replicated_faults import OPTIONS, Campaign, check_nodes
+from support.namespaces import drop_packets, host, network, unshared
+from support.waiting import until
+
+from dht.cluster.history import History
+from dht.cluster.replicas import FIRST_THREE, ask, default_loadgen
+from dht.cluster.shards import ShardedCluster
+from dht.cluster.test_faults import OPTIONS, Campaign, check_nodes
 
 MACHINES = range(1, 10)
 # These keys never change. They exist only so that the cluster has data to move. Each operation (a rebalance or a drain)

@@ -9,15 +9,16 @@ import json
 import os
 import pathlib
 import subprocess
-import sys
 import tempfile
 import urllib.error
 import urllib.request
 
 import redis
-from _balancer import until
-from _resp import Wire, decoded
-from _server import address, ready, run
+from support.ports import address
+from support.processes import ready
+from support.programs import DHT
+from support.resp import Wire, decoded
+from support.waiting import until
 
 PASSWORD = "correct-horse"
 HERE = pathlib.Path(__file__).resolve().parent
@@ -27,7 +28,7 @@ NODE_MODULES = pathlib.Path(os.environ.get("NODE_PATH", HERE.parents[1] / "targe
 class Node:
     def __init__(self, directory, name, *options):
         files = ["--data", directory / name, "--key-file", directory / "key", "--auth-file", directory / "users"]
-        command = [sys.argv[1], "serve", "--port", "0", "--log-level", "error", *files, *options]
+        command = [DHT, "serve", "--port", "0", "--log-level", "error", *files, *options]
         # The checks assume that the leader changes only when the test causes a change. The long election timeout
         # prevents other elections on an overloaded machine.
         command += ["--election-timeout", "1s"]
@@ -150,7 +151,3 @@ def test_sentinel_clients_follow_the_leader():
         until(lambda: "reaches 1 of 3 voters" in last.get("/healthz")[1], "the last node reports its minority")
         assert last.client.sentinel_masters() == {}
         assert last.client.role()[:4] == ["slave", "?", 0, "connect"]
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

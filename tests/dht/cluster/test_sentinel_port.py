@@ -2,14 +2,16 @@
 
 import contextlib
 import subprocess
-import sys
 
 import redis
-from _certificates import Authority
-from _ports import own_host
-from _replicas import FIRST_THREE, PORT, WAIT_SECONDS_MAX, Cluster, ask, until
-from _resp import Closed, Wire, decoded
-from _server import run
+from support.certificates import Authority
+from support.ports import own_host
+from support.programs import DHT
+from support.resp import Closed, Wire, decoded
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
+
+from dht.cluster.replicas import FIRST_THREE, PORT, Cluster, ask
 
 SENTINEL_PORT = PORT + 1
 TLS_PORT = PORT + 2
@@ -63,7 +65,7 @@ def is_sentinel(at):
 
 
 def test_the_port_is_a_sentinel_in_every_state_of_its_node():
-    with Cluster(sys.argv[1], *OPTIONS) as cluster:
+    with Cluster(DHT, *OPTIONS) as cluster:
         cluster.form()
         old = cluster.leader()
         for node in FIRST_THREE:
@@ -97,7 +99,7 @@ def test_the_port_is_a_sentinel_in_every_state_of_its_node():
 
 def test_discovery_needs_no_password_and_works_with_tls():
     authority = Authority()
-    with Cluster(sys.argv[1], *OPTIONS) as cluster:
+    with Cluster(DHT, *OPTIONS) as cluster:
         users = cluster.folder / "users"
         users.touch(0o600)
         users.write_text(PASSWORD)
@@ -123,13 +125,9 @@ def test_discovery_needs_no_password_and_works_with_tls():
 
 
 def test_the_port_needs_replication_and_a_number_of_its_own():
-    with Cluster(sys.argv[1]) as cluster:
+    with Cluster(DHT) as cluster:
         replicated = ["--data", cluster.data(1), "--key-file", cluster.key, "--listen", own_host(), "--port", PORT]
         for options, reason in [(["--port", 0], "needs --key-file"), (replicated, "has two uses")]:
-            command = [str(word) for word in [sys.argv[1], "serve", "--sentinel-port", PORT, *options]]
+            command = [str(word) for word in [DHT, "serve", "--sentinel-port", PORT, *options]]
             done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX, check=False)
             assert done.returncode == 2 and reason in done.stderr, done
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

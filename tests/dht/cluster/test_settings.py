@@ -10,11 +10,13 @@ import shutil
 import signal
 import sys
 
-from _redis_server import Redis
-from _replicas import Cluster, ask, until
-from _resp import Closed, Wire, decoded
-from _server import run
-from redis_files import ask_all
+from support.programs import DHT
+from support.redis_server import Redis
+from support.resp import Closed, Wire, decoded
+from support.waiting import until
+
+from dht.cluster.replicas import Cluster, ask
+from dht.test_redis_files import ask_all
 
 # A spurious election would close the connections of a test.
 STABLE = ("--election-timeout", "1s")
@@ -51,7 +53,7 @@ def followers(cluster: Cluster) -> list[int]:
 
 
 def test_setting_takes_effect_at_once_through_a_follower() -> None:
-    with Cluster(sys.argv[1], *STABLE) as cluster:
+    with Cluster(DHT, *STABLE) as cluster:
         cluster.form()
         first, second = followers(cluster)
         with Wire(cluster.addresses[first]) as wire:
@@ -80,7 +82,7 @@ def test_setting_takes_effect_at_once_through_a_follower() -> None:
 
 
 def test_settings_survive_failures_and_reach_new_nodes() -> None:
-    with Cluster(sys.argv[1], "--max-memory", "1gb", "--replication-backlog", "1mb") as cluster:
+    with Cluster(DHT, "--max-memory", "1gb", "--replication-backlog", "1mb") as cluster:
         cluster.form()
         present, absent = followers(cluster)
         cluster.kill(absent)
@@ -108,7 +110,7 @@ def test_settings_survive_failures_and_reach_new_nodes() -> None:
 
 
 def test_restart_in_place_keeps_the_settings_of_the_node() -> None:
-    with Cluster(sys.argv[1], *STABLE) as cluster, Redis(repl_diskless_sync_delay=0) as redis:
+    with Cluster(DHT, *STABLE) as cluster, Redis(repl_diskless_sync_delay=0) as redis:
         cluster.form()
         leader, others = cluster.leader(), followers(cluster)
         configure(cluster, leader, "masteruser", "copy", "masterauth", "hidden-password")
@@ -135,7 +137,7 @@ def test_restart_in_place_keeps_the_settings_of_the_node() -> None:
 
 
 def test_first_setting_waits_for_a_member_of_unknown_version() -> None:
-    with Cluster(sys.argv[1]) as cluster:
+    with Cluster(DHT) as cluster:
         cluster.form()
         for node in cluster.members:
             cluster.kill(node)

@@ -8,19 +8,21 @@ import itertools
 import os
 import struct
 import subprocess
-import sys
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import redis
-from _certificates import Authority
-from _replicas import PORT, WAIT_SECONDS_MAX, ask, until
-from _resp import Error, Wire, decoded
-from _server import run
-from _shards import CLUSTER_PORT, ShardedCluster, pipeline, stream
 from redis.crc import key_slot
+from support.certificates import Authority
+from support.programs import DHT
+from support.resp import Error, Wire, decoded
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
+
+from dht.cluster.replicas import PORT, ask
+from dht.cluster.shards import CLUSTER_PORT, ShardedCluster, pipeline, stream
 
 HERE = Path(__file__).resolve().parent
 NODE_MODULES = Path(os.environ.get("NODE_PATH", HERE.parents[1] / "target/node/node_modules"))
@@ -207,7 +209,7 @@ def check_a_lost_shard_fails_only_its_keys(shards: Shards) -> None:
 
 
 def test_clients_of_two_shards() -> None:
-    with Shards(sys.argv[1]) as shards:
+    with Shards(DHT) as shards:
         shards.launch_all(NODES, "--cluster-client-port", CLUSTER_PORT)
         assert shards.ask(B_REPLICA, "MSET", *(word for key in KEYS for word in (key, 1))) == b"OK"
         with shards.connect(A_REPLICA) as wire:
@@ -229,7 +231,7 @@ def test_the_cluster_client_port_accepts_tls() -> None:
     authority = Authority()
     options = ["--cluster-client-port", CLUSTER_PORT, "--tls-port", TLS_PORT, *authority.issue("node").server_options()]
     tls = {"ssl": True, "ssl_ca_certs": authority.cert, "ssl_check_hostname": False}
-    with Shards(sys.argv[1]) as shards:
+    with Shards(DHT) as shards:
         shards.launch_all((A, B), *options)
         for port, expected in ((TLS_PORT, 1), (CLUSTER_PORT, 2)):
             with redis.RedisCluster(*shards.at(B, port), **tls) as client:
@@ -241,7 +243,7 @@ def test_the_ordinary_ports_can_be_announced() -> None:
     authority = Authority()
     options = ["--cluster-announce", "node", "--tls-port", TLS_PORT, *authority.issue("node").server_options()]
     tls = {"ssl": True, "ssl_ca_certs": authority.cert, "ssl_check_hostname": False}
-    with Shards(sys.argv[1]) as shards:
+    with Shards(DHT) as shards:
         users = shards.folder / "users.acl"
         users.write_text("user default on nopass ~* &* +@all\nuser reader on >secret ~* +get +eval\n")
         shards.launch_all((A, B), *options, "--tls-links", "off", "--aclfile", users)
@@ -253,7 +255,3 @@ def test_the_ordinary_ports_can_be_announced() -> None:
         with shards.connect(B) as wire:
             assert pipeline(wire, "INCR key", "AUTH reader secret", "GET key") == [3, b"OK", b"3"]
             assert b"'del'" in wire.ask("EVAL", "return redis.call('del', KEYS[1])", 1, "key")
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -16,10 +16,11 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
-from _replicas import until
-from _resp import Wire, decoded
-from _server import run
-from _shards import CLUSTER_PORT, ShardedCluster, pipeline
+from support.programs import DHT
+from support.resp import Wire, decoded
+from support.waiting import until
+
+from dht.cluster.shards import CLUSTER_PORT, ShardedCluster, pipeline
 
 SOURCE, TARGET, TARGET_REPLICA = 1, 2, 3
 IS_FULL = "--full" in sys.argv
@@ -76,7 +77,7 @@ def await_import(shards: ShardedCluster, node: int) -> None:
 
 @contextlib.contextmanager
 def two_shards(*options: str) -> Iterator[ShardedCluster]:
-    with ShardedCluster(sys.argv[1], "--cluster-client-port", str(CLUSTER_PORT), *options) as shards:
+    with ShardedCluster(DHT, "--cluster-client-port", str(CLUSTER_PORT), *options) as shards:
         shards.launch(SOURCE, "a")
         shards.launch(TARGET, "b")
         yield shards
@@ -177,7 +178,7 @@ def copy_directories(shards: ShardedCluster) -> list[str]:
 
 
 def export(*words: str, error: str = "") -> bytes:
-    ended = subprocess.run([sys.argv[1], "export", *words], capture_output=True, check=False)
+    ended = subprocess.run([DHT, "export", *words], capture_output=True, check=False)
     assert ended.returncode == (5 if error else 0) and error.encode() in ended.stderr, (words, ended.stderr)
     return ended.stdout
 
@@ -285,7 +286,3 @@ def test_slots_move_while_commands_keep_the_stores_of_all_cores_busy() -> None:
         for search in searches:
             search.result()
         assert shards.ask(TARGET, "DBSIZE") == 100
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

@@ -9,14 +9,16 @@ import os
 import pty
 import signal
 import subprocess
-import sys
 import urllib.request
 
 import redis
-from _replicas import WAIT_SECONDS_MAX, until
-from _shards import ShardedCluster
 from redis.backoff import NoBackoff
 from redis.retry import Retry
+from support.programs import DHT
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
+
+from dht.cluster.shards import ShardedCluster
 
 # The node numbers. Each shard has one node, except that shard c also has a learner.
 MAIN, B, C, C_LEARNER, LATE = 1, 2, 3, 4, 5
@@ -345,7 +347,7 @@ STEPS = [
 ]
 
 if __name__ == "__main__":
-    with Shards(sys.argv[1]) as cluster:
+    with Shards(DHT) as cluster:
         for step in STEPS:
             step(cluster)
             print(f"  {step.__name__}: held", flush=True)

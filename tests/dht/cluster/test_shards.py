@@ -14,9 +14,11 @@ import sys
 from typing import Any
 
 import redis
-from _members import DHT, SECONDS_MAX, Machine, run_all
-from _replicas import until
-from _server import address, stop
+from support.ports import address
+from support.processes import stop
+from support.waiting import until
+
+from dht.cluster.members import DHT, SECONDS_MAX, Machine, run_all
 
 KEYS = 60
 

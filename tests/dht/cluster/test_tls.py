@@ -20,16 +20,19 @@ import urllib.request
 from pathlib import Path
 
 import redis
-from _certificates import Authority
-from _ports import own_host
-from _relay import Relay
-from _replicas import FIRST_THREE, PORT, WAIT_SECONDS_MAX, Cluster, ask, until
-from _resp import Closed, Wire
-from _server import run
+from support.certificates import Authority
+from support.ports import own_host
+from support.programs import DHT
+from support.relay import Relay
+from support.resp import Closed, Wire
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
+
+from dht.cluster.replicas import FIRST_THREE, PORT, Cluster, ask
 
 LINK_PORT = PORT + 10_000
 METRICS_PORT = PORT + 1
-NEW = [sys.argv[1], "serve"]
+NEW = [DHT, "serve"]
 OLD = [sys.argv[2], "serve"] if sys.argv[2:] else [*NEW, "--tls-links", "off"]
 PIPE_UPGRADE = b"\xf5"
 OPENING_PIPES_MAX = 1024
@@ -43,7 +46,7 @@ class Relayed(Cluster):
     """
 
     def __init__(self, rewrite=bytes):
-        super().__init__(sys.argv[1])
+        super().__init__(DHT)
         self.relay = Relay(rewrite)
         self.advertised = {}
 
@@ -118,7 +121,7 @@ def test_a_cluster_is_upgraded_node_by_node_and_then_refuses_plain_links():
 
 
 def test_many_clients_get_pipes_at_once_and_a_plain_pipe_is_refused():
-    with Cluster(sys.argv[1], "--election-timeout", "1s") as cluster, contextlib.ExitStack() as stack:
+    with Cluster(DHT, "--election-timeout", "1s") as cluster, contextlib.ExitStack() as stack:
         cluster.form()
         leader = cluster.leader()
         clients = [stack.enter_context(Wire(cluster.addresses[leader % 3 + 1])) for _ in range(300)]
@@ -240,6 +243,3 @@ def test_contradictory_options_are_refused():
         result = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX, check=False)
         assert result.returncode == 2, result
         assert expected in result.stderr, result
-
-
-run(sys.modules[__name__])

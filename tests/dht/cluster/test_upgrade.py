@@ -7,11 +7,12 @@ Without OLDER_DHT, the nodes are restarted with the same program. `loadgen` must
 
 import sys
 
-from _replicas import FIRST_THREE, Cluster, ask, until
-from _rolling import lead, resume, stop, under_load
-from _server import run
+from support.programs import DHT
+from support.waiting import until
 
-DHT = sys.argv[1]
+from dht.cluster.replicas import FIRST_THREE, Cluster, ask
+from dht.cluster.rolling import lead, resume, stop, under_load
+
 OLDER_DHT = sys.argv[2] if sys.argv[2:] else DHT
 # A node that misses this many of these values has missed more than the backlog holds, and needs a snapshot.
 FILLER = b"x" * 300_000
@@ -41,7 +42,3 @@ def test_no_write_is_lost_in_a_rolling_upgrade():
                 # Whatever the reply is, the new leader must log nothing that would make an older follower exit.
                 ask(cluster.addresses[node], "CONFIG", "SET", "maxmemory", f"{node}gb")
                 lead(cluster, 3)
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

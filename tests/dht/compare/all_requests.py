@@ -5,39 +5,39 @@ So a key's time to live is either long past or far away, two times that are comp
 equal, and whatever depends on the server alone is asked for in a way that the table in compare_redis.py judges.
 """
 
-import _bitmap_requests
-import _blocking_requests
-import _dump_requests
-import _function_requests
-import _geo_requests
-import _hyperloglog_requests
-import _pubsub_requests
-import _restore_requests
-import _script_requests
-import _set_requests
-import _sort_requests
-import _sorted_set_requests
-import _stream_requests
-from _data_requests import COMPARING_STRINGS, HASHES, LISTS, initial_field_expiry, initial_hash, initial_list, initial_string
-from _resp import encoded, inline
-from _server_requests import ADMINISTRATION, EXACT
+from dht.compare import bitmap_requests
+from dht.compare import blocking_requests
+from dht.compare import dump_requests
+from dht.compare import function_requests
+from dht.compare import geo_requests
+from dht.compare import hyperloglog_requests
+from dht.compare import pubsub_requests
+from dht.compare import restore_requests
+from dht.compare import script_requests
+from dht.compare import set_requests
+from dht.compare import sort_requests
+from dht.compare import sorted_set_requests
+from dht.compare import stream_requests
+from dht.compare.data_requests import COMPARING_STRINGS, HASHES, LISTS, initial_field_expiry, initial_hash, initial_list, initial_string
+from support.resp import encoded, inline
+from dht.compare.server_requests import ADMINISTRATION, EXACT
 
 # The families that have a module of their own.
 MORE_FAMILIES = {
-    "set": _set_requests.FAMILY,
-    "sorted_set": _sorted_set_requests.FAMILY,
-    "stream": _stream_requests.FAMILY,
-    "bitmap": _bitmap_requests.FAMILY,
-    "hyperloglog": _hyperloglog_requests.FAMILY,
-    "geo": _geo_requests.FAMILY,
-    "blocking_list": _blocking_requests.LIST_FAMILY,
-    "blocking_sorted_set": _blocking_requests.SORTED_SET_FAMILY,
-    "script": _script_requests.FAMILY,
-    "sort": _sort_requests.FAMILY,
-    "pubsub": _pubsub_requests.FAMILY,
-    "function": _function_requests.FAMILY,
-    "dump": _dump_requests.FAMILY,
-    "restore": _restore_requests.FAMILY,
+    "set": set_requests.FAMILY,
+    "sorted_set": sorted_set_requests.FAMILY,
+    "stream": stream_requests.FAMILY,
+    "bitmap": bitmap_requests.FAMILY,
+    "hyperloglog": hyperloglog_requests.FAMILY,
+    "geo": geo_requests.FAMILY,
+    "blocking_list": blocking_requests.LIST_FAMILY,
+    "blocking_sorted_set": blocking_requests.SORTED_SET_FAMILY,
+    "script": script_requests.FAMILY,
+    "sort": sort_requests.FAMILY,
+    "pubsub": pubsub_requests.FAMILY,
+    "function": function_requests.FAMILY,
+    "dump": dump_requests.FAMILY,
+    "restore": restore_requests.FAMILY,
 }
 KEYS = [b"a", b"b", b"c", b"n", b"{tag}a", b"{tag}b", b"", b"\x00\xff\r\n", b"key with space", b"A*[?]"]
 # 44 and 45 bytes: on both sides of the longest string that is embedded.

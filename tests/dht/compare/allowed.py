@@ -8,8 +8,8 @@ reference's version, and its reply to the previous request, which `PRECEDED_BY` 
 import re
 from collections import namedtuple
 
-from _resp import Error, Wire, decoded
-from _requests import COMMANDS, MORE_FAMILIES, NAMES
+from support.resp import Error, Wire, decoded
+from dht.compare.all_requests import COMMANDS, MORE_FAMILIES, NAMES
 
 Asked = namedtuple("Asked", "request relative redis previous version")
 Allowed = namedtuple("Allowed", "names judge reason")

@@ -1,6 +1,6 @@
 """Generates requests for the bitmap commands, for compare_redis.py."""
 
-from _request_family import Family
+from dht.compare.request_family import Family
 
 # The lengths of the test strings, in bytes. Several are at or next to a multiple of 8, the size of a machine word. The
 # last is large enough for the string to be stored as a blob.

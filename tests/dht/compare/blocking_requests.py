@@ -4,13 +4,13 @@ These requests either return at once or time out quickly. The case in which anot
 covered by compare_blocking.py.
 """
 
-import _sorted_set_requests
-from _data_requests import LISTS, initial_list
-from _request_family import Family
+from dht.compare import sorted_set_requests
+from dht.compare.data_requests import LISTS, initial_list
+from dht.compare.request_family import Family
 
 SHORT_TIMEOUTS = [b"0.001", b"1e-3", b"0.0001"]
 INVALID_TIMEOUTS = [b"-1", b"abc", b"", b"nan", b"9223372036854775807", b"1e100", b"0.001 "]
-SORTED_SETS = _sorted_set_requests.COMMANDS
+SORTED_SETS = sorted_set_requests.COMMANDS
 
 
 def timeout(m):
@@ -47,6 +47,6 @@ def is_comparable(request, version):
 LIST_FAMILY = Family(LIST_COMMANDS, create=lambda m, key: [initial_list(m, key)], is_comparable=is_comparable)
 SORTED_SET_FAMILY = Family(
     SORTED_SET_COMMANDS,
-    create=_sorted_set_requests.create,
-    allowed=[(list(SORTED_SET_COMMANDS), _sorted_set_requests.same_scores, "scores, as for ZPOPMIN")],
+    create=sorted_set_requests.create,
+    allowed=[(list(SORTED_SET_COMMANDS), sorted_set_requests.same_scores, "scores, as for ZPOPMIN")],
 )

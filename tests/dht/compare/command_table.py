@@ -1,6 +1,6 @@
 """Compares the command table of `dht` with that of a reference server, as `COMMAND INFO` reports them."""
 
-from _resp import decoded, elements
+from support.resp import decoded, elements
 
 PARTS = ["name", "arity", "flags", "first key", "last key", "key step", "ACL categories", "tips", "key specifications"]
 CHANGED_AFTER_7_0 = {"cluster|shards", "cluster|slots", "command|getkeys", "command|getkeysandflags", "wait"}

@@ -1,7 +1,8 @@
 """Generates the DUMP and replication requests that compare_redis.py sends."""
 
-from _request_family import Family
-from _resp import Wire, decoded
+from support.resp import Wire, decoded
+
+from dht.compare.request_family import Family
 
 SCRATCH_KEY = "restored payload"
 READS = {

@@ -4,9 +4,10 @@ Redis lists libraries and functions in no particular order, so the requests load
 function.
 """
 
-from _request_family import Family
-from _resp import Wire, decoded
-from _script_requests import keys_and_call
+from support.resp import Wire, decoded
+
+from dht.compare.request_family import Family
+from dht.compare.script_requests import keys_and_call
 
 HEAD = b"#!lua name=lib\n"
 CALLBACK = b"function(keys, args) return redis.call(unpack(args)) end"

@@ -1,6 +1,6 @@
 """Requests of the geo commands for compare_redis.py."""
 
-from _request_family import Family
+from dht.compare.request_family import Family
 
 # Members are scattered around these points. Some points lie at the edges of the geohash grid, where neighbouring cells
 # wrap around.

@@ -4,7 +4,7 @@ A HyperLogLog is stored as a string. Its bytes are therefore compared along with
 (a sequence of generated requests).
 """
 
-from _request_family import Family
+from dht.compare.request_family import Family
 
 # A HyperLogLog switches from the sparse (run-length) encoding to the dense encoding at about 1,700 elements.
 SIZES = [0, 1, 5, 5, 60, 400, 1600, 1700, 5000]

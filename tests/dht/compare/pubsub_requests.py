@@ -4,7 +4,7 @@ Only requests that get exactly one reply and create no subscription are generate
 other requests.
 """
 
-from _request_family import Family
+from dht.compare.request_family import Family
 
 UNSUBSCRIBING = ["unsubscribe", "punsubscribe", "sunsubscribe"]
 SUBSCRIBING = ["subscribe", "psubscribe", "ssubscribe"]

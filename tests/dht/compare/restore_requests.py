@@ -7,7 +7,7 @@ Redis later. Invalid contents are therefore generated only for plain encodings, 
 import functools
 import struct
 
-from _request_family import Family
+from dht.compare.request_family import Family
 
 MANY = [b"w%d" % number for number in range(200)]
 

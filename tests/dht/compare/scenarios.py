@@ -2,9 +2,10 @@
 
 import sys
 
-from _redis_server import Redis
-from _reference_servers import references
-from _server import Server
+from support.redis_server import Redis
+from support.reference_servers import references
+
+from dht.server import Server
 
 
 def compare(scenarios, rounds):

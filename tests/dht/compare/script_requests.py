@@ -2,7 +2,7 @@
 
 import hashlib
 
-from _request_family import Family
+from dht.compare.request_family import Family
 
 # The commands that scripts call. Their replies depend neither on the clock nor on the order of a hash table.
 CALLED = """

@@ -1,8 +1,9 @@
 """Generates requests on sets for compare_redis.py."""
 
-from _data_requests import count, counted, only_key, optional
-from _request_family import Family
-from _resp import decoded
+from support.resp import decoded
+
+from dht.compare.data_requests import count, counted, only_key, optional
+from dht.compare.request_family import Family
 
 # Sizes around the limits of the packed encodings, and one size at which dht's hash table has many segments.
 LARGE_SIZES = [60, 127, 128, 129, 300, 511, 512, 513, 1500]

@@ -2,7 +2,7 @@
 
 import itertools
 
-from _request_family import Family
+from dht.compare.request_family import Family
 
 # Only this file's requests write these keys, so the keys' types are known.
 LIST, SET, SORTED_SET = b"sort:list", b"sort:set", b"sort:zset"

@@ -4,9 +4,10 @@ import itertools
 import math
 import struct
 
-from _data_requests import LARGE_SIZES, count, counted, index
-from _request_family import Family
-from _resp import decoded
+from support.resp import decoded
+
+from dht.compare.data_requests import LARGE_SIZES, count, counted, index
+from dht.compare.request_family import Family
 
 MEMBERS = [b"a", b"b", b"c", b"d", b"aa", b"7", b"42", b"", b"\xff\x00\r\n", b"m" * 40, b"m" * 41, b"long" * 20]
 SCORES = [b"0", b"1", b"1", b"2", b"3", b"-1", b"1.5", b"-2.25", b"0.1", b"232", b"inf", b"-inf", b"+inf"]

@@ -8,8 +8,9 @@ every entry. The times in replies are compared with a tolerance.
 
 import re
 
-from _request_family import Family
-from _resp import decoded
+from support.resp import decoded
+
+from dht.compare.request_family import Family
 
 LARGEST = b"%d" % (2**64 - 1)
 EDGE_IDS = [b"0", b"0-0", b"0-1", LARGEST, b"3-" + LARGEST, LARGEST + b"-" + LARGEST, b"+3-01", b" 2"]

@@ -13,13 +13,14 @@ import os
 import sys
 from random import Random
 
-from _command_table import listed
-from _redis_server import Redis
-from _reference_servers import PACKAGES, install
-from _requests import COMMANDS, KEYS, request
-from _resp import Error, Wire, decoded, encoded
-from _server import Server
-from compare_redis import QUIET, bounds
+from support.redis_server import Redis
+from support.reference_servers import PACKAGES, install
+from support.resp import Error, Wire, decoded, encoded
+
+from dht.compare.all_requests import COMMANDS, KEYS, request
+from dht.compare.command_table import listed
+from dht.compare.test_redis import QUIET, bounds
+from dht.server import Server
 
 CHANGES = 4
 DRY_RUNS = 60

@@ -17,8 +17,9 @@ import shlex
 import string
 import time
 
-from _resp import PATIENCE_SECONDS, Wire, decoded, encoded
-from _scenarios import compare
+from support.resp import PATIENCE_SECONDS, Wire, decoded, encoded
+
+from dht.compare.scenarios import compare
 
 ROUNDS = 8
 CLIENTS = "abcd"

@@ -4,8 +4,9 @@ import contextlib
 import shlex
 import string
 
-from _resp import Wire, decoded, encoded
-from _scenarios import compare
+from support.resp import Wire, decoded, encoded
+
+from dht.compare.scenarios import compare
 
 ROUNDS = 6
 # The keys $x, $y and $z get new names in each round, so that the cores that own them vary.

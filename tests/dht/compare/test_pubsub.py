@@ -5,10 +5,11 @@ import random
 import re
 import sys
 
-from _redis_server import Redis
-from _reference_servers import references
-from _resp import Wire, encoded
-from _server import Server, run
+from support.redis_server import Redis
+from support.reference_servers import references
+from support.resp import Wire, encoded
+
+from dht.server import Server
 
 EPISODES = 40
 STEPS = 40
@@ -114,7 +115,3 @@ def test_monitors_receive_the_same_lines():
     with servers() as addresses:
         theirs, ours = map(monitored, addresses)
         assert theirs == ours, f"\n{theirs}\n{ours}"
-
-
-if __name__ == "__main__":
-    run(sys.modules[__name__])

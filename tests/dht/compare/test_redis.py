@@ -20,14 +20,14 @@ import os
 import random
 import sys
 
-import _command_table
-from _allowed import TABLE, Asked, allowed, is_comparable
-from _redis_server import Redis
-from _reference_servers import references
-from _requests import COMMANDS, DATA, DATABASES, FAMILIES, FORMS, MORE_FAMILIES, VALUE_BYTES_MAX
-from _requests import exactly, initial_keys, request, strange, with_context
-from _resp import Closed, Error, Wire, decoded, elements, encoded
-from _server import Server
+from dht.compare import command_table
+from dht.compare.allowed import TABLE, Asked, allowed, is_comparable
+from support.redis_server import Redis
+from support.reference_servers import references
+from dht.compare.all_requests import COMMANDS, DATA, DATABASES, FAMILIES, FORMS, MORE_FAMILIES, VALUE_BYTES_MAX
+from dht.compare.all_requests import exactly, initial_keys, request, strange, with_context
+from support.resp import Closed, Error, Wire, decoded, elements, encoded
+from dht.server import Server
 
 SEEDS = 3
 ROUNDS_MAX = 10
@@ -333,7 +333,7 @@ def compare(reference, dhts, seeds, report, covered):
     between the command tables."""
     requests = int(os.environ.get("RINGWISE_REQUESTS", REQUESTS))
     with Redis(reference.program, **LIMITS) as redis, Wire(redis.resp) as theirs:
-        listed = _command_table.listed(theirs)
+        listed = command_table.listed(theirs)
         available = [name for name in COMMANDS if FORMS.get(name, name) in listed]
         new = [name for name in available if name not in covered]
         compared = new if reference.is_newer else available
@@ -349,8 +349,8 @@ def compare(reference, dhts, seeds, report, covered):
                 number += 1
         covered.update(new)
         with Wire(dhts[False].resp) as ours:
-            names = set(new) & listed & _command_table.listed(ours)
-            return list(_command_table.differences(theirs, ours, names, reference.version))
+            names = set(new) & listed & command_table.listed(ours)
+            return list(command_table.differences(theirs, ours, names, reference.version))
 
 
 def bounds(text):
@@ -369,7 +369,7 @@ def main():
     one_core = Server("--cores", str(min(os.sched_getaffinity(0))), "--cluster-enabled", "no", *QUIET)
     with Server(*QUIET) as default, one_core as standalone:
         with Wire(default.resp) as wire:
-            unknown = _command_table.listed(wire) - set(COMMANDS)
+            unknown = command_table.listed(wire) - set(COMMANDS)
         ungenerated = sorted(name for name in unknown if name.partition("|")[0] not in OWN_COMMANDS)
         problems += [f"{name} is in COMMAND LIST, but no requests are generated for it" for name in ungenerated]
         for reference in servers:

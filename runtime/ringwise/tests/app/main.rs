@@ -1,4 +1,4 @@
-//! Tests of `ringwise::app`. See also `scripts/clients/library_shortener.py`.
+//! Tests of `ringwise::app`. See also `tests/library/test_shortener.py`.
 #![cfg(feature = "http")]
 
 mod process;

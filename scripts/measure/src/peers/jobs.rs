@@ -1,6 +1,6 @@
 //! Compares the scheduler's job submission with beanstalkd and etcd, and measures its recovery from killed processes.
 //!
-//! `scripts/clients/_scheduler_measure.py` takes the measurements through each system's usual interface. This module
+//! `scripts/benchmarks/scheduler_measure.py` takes the measurements through each system's usual interface. This module
 //! runs that script and turns its rows into a table.
 
 use super::bench::{number, run_script, text};
@@ -76,7 +76,7 @@ pub(super) fn measure(root: &Path, args: &Options) -> Result<Results, String> {
     let release = |name: &str| root.join("target/release").join(name);
     let Options { measure, times, rounds, seconds, connections, count, .. } = args;
     let mut command = Command::new("python3");
-    command.arg(root.join("scripts/clients/_scheduler_measure.py"));
+    command.arg(root.join("scripts/benchmarks/scheduler_measure.py"));
     command.arg(args.scheduler.clone().unwrap_or_else(|| release("scheduler"))).arg(measure.to_string());
     command.arg("--loadgen").arg(args.loadgen.clone().unwrap_or_else(|| release("loadgen")));
     command.args(["--connections", connections]);

@@ -1,4 +1,4 @@
-//! Tests the translation from HTTP/2 to HTTP/1.1 with random frames. `scripts/clients/balancer_http2.py` tests HTTP/2 with real peers.
+//! Tests the translation from HTTP/2 to HTTP/1.1 with random frames. `tests/balancer/test_http2.py` tests HTTP/2 with real peers.
 
 use super::smuggling_oracle::check;
 use machine::Seed;

@@ -1,4 +1,4 @@
-//! Tests SYNC, which sends a point-in-time snapshot as an RDB file. `scripts/clients/redis_exports.py` checks the format against real
+//! Tests SYNC, which sends a point-in-time snapshot as an RDB file. `tests/dht/test_redis_exports.py` checks the format against real
 //! servers.
 
 use crate::resp::{Connection, Request};

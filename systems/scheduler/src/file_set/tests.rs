@@ -1,4 +1,4 @@
-//! Tests of the reader with indexes that no packer would write. `scripts/clients/scheduler_files.py` tests real files.
+//! Tests of the reader with indexes that no packer would write. `tests/scheduler/test_files.py` tests real files.
 
 use super::*;
 

@@ -9,7 +9,7 @@ use web::client::percent_encode;
 /// A table row shows at most this many bytes of a program or a result. The job's own page has the full text.
 const TEXT_MAX: usize = 600;
 
-/// The results of the last crash test with real processes, written by `scripts/clients/scheduler_kills.py`.
+/// The results of the last crash test with real processes, written by `tests/scheduler/test_kills.py`.
 const CRASHES: &str = include_str!("crashes.json");
 
 /// Returns the text of the result column, which is `executing` until the job has ended.

@@ -189,7 +189,7 @@ mod tests {
         assert!((0..block.len()).all(|length| packing.unpack(&block[..length]).is_err()));
     }
 
-    /// Zipmaps are tested here because current servers do not write them. `scripts/clients/coming_from_redis.py` covers the other kinds of
+    /// Zipmaps are tested here because current servers do not write them. `tests/dht/test_coming_from_redis.py` covers the other kinds of
     /// blocks.
     #[test]
     fn a_zipmap_has_unused_bytes_and_long_lengths() {

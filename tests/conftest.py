@@ -1,0 +1,87 @@
+"""The options, fixtures and reports that all end-to-end tests share."""
+
+import os
+import resource
+from pathlib import Path
+
+import pytest
+
+pytest.register_assert_rewrite("support")
+
+from support import namespaces, processes
+
+NEEDS_ROOT = "needs root"
+NEEDS_OLDER = "needs --older"
+# With --strict-skips, a test that is skipped for any other reason fails.
+EXPECTED_SKIPS = (NEEDS_ROOT, NEEDS_OLDER)
+
+
+def pytest_addoption(parser):
+    parser.addoption("--full", action="store_true", help="run the tests at their full size, which can take hours")
+    parser.addoption("--older", type=Path, metavar="DIR", help="the programs of an earlier release, for upgrade tests")
+    parser.addoption("--strict-skips", action="store_true", help="fail tests that are skipped for an unexpected reason")
+
+
+def pytest_configure(config):
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    if config.getoption("--full"):
+        config.option.timeout = 0
+
+
+def pytest_collection_modifyitems(items):
+    for item in items:
+        if os.geteuid() != 0 and (item.get_closest_marker("root") or "own_network" in item.fixturenames):
+            item.add_marker(pytest.mark.skip(NEEDS_ROOT))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item):
+    report = yield
+    if report.failed:
+        report.sections += [(f"log of {title}", tail) for title, tail in processes.log_tails()]
+    return refuse_unexpected_skip(report, item.config)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector):
+    return refuse_unexpected_skip((yield), collector.config)
+
+
+def refuse_unexpected_skip(report, config):
+    if report.skipped and config.getoption("--strict-skips"):
+        reason = report.longrepr[2] if isinstance(report.longrepr, tuple) else "an expected failure"
+        if reason.removeprefix("Skipped: ") not in EXPECTED_SKIPS:
+            report.outcome, report.longrepr = "failed", f"unexpected skip: {reason}"
+    return report
+
+
+@pytest.fixture(scope="module", autouse=True)
+def module_scope():
+    with processes.scope():
+        yield
+
+
+@pytest.fixture(autouse=True)
+def process_scope():
+    with processes.scope():
+        yield
+
+
+@pytest.fixture(scope="module")
+def own_network():
+    """Runs the module's tests in network and mount namespaces of their own. Every test of the module must use it."""
+    with namespaces.unshared(), processes.scope():
+        yield
+
+
+@pytest.fixture(scope="session")
+def full(request):
+    """Whether the tests run at their full size."""
+    return request.config.getoption("--full")
+
+
+@pytest.fixture(scope="session")
+def older(request):
+    """The directory with the programs of an earlier release. Without one, the test is skipped."""
+    return (request.config.getoption("--older") or pytest.skip(NEEDS_OLDER)).absolute()
