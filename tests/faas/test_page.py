@@ -13,6 +13,7 @@ import time
 from balancer.test_page import check_layout, click, shows
 from support.browser import Browser
 
+from faas.page import is_red
 from faas.server import Faas
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "systems/faas/client/src"))
@@ -42,12 +43,6 @@ def choose(browser, name, value):
 def lists(browser, *names):
     shown = "[...document.querySelectorAll('#list a')].map((link) => link.text).sort().join()"
     browser.until(f"{shown} === {json.dumps(','.join(names))}", f"the list has {names}")
-
-
-def is_red(browser, selector):
-    colour = f"getComputedStyle(document.querySelector('{selector}')).color"
-    red, green, blue = browser.value(f"{colour}.match(/\\d+/g).map(Number)")
-    return red > 1.5 * max(green, blue)
 
 
 def close(browser):

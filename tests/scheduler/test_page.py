@@ -8,7 +8,7 @@ import pathlib
 import tempfile
 
 from balancer.test_page import check_layout, click, shows
-from faas.test_page import is_red
+from faas.page import is_red
 from support.browser import Browser
 
 from scheduler.server import Scheduler

@@ -4,17 +4,17 @@ import contextlib
 import os
 import shutil
 import subprocess
-import sys
 import tempfile
 from pathlib import Path
 
 import requests
 
 from support.certificates import Authority, Pair
-from support.processes import ready, stop
+from support.processes import Process, ready, stop
+from support.programs import FAAS, PROGRAMS
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-WAIT_SECONDS_MAX = 60
 TOKEN = "sesame"
 AUTHORITY = Authority()
 # Like a certificate from a public authority, this one lists no IP address.
@@ -27,24 +27,20 @@ DIAL = [*TRUST, *CLIENT.client_options()]
 
 
 class Program(contextlib.ExitStack):
-    """A process of the program under test. `keys` has the fields of its READY line."""
+    """A process of a program under test. `name` and the fields in `keys` are those of its READY line."""
 
     def __init__(self, name, *words):
         super().__init__()
-        self.log = Path(self.enter_context(tempfile.TemporaryDirectory()), "log")
-        with self.log.open("w") as log:
-            process = subprocess.Popen([sys.argv[1], *map(str, words)], stdout=subprocess.PIPE, stderr=log, text=True)
-        self.callback(stop, process)
-        try:
-            self.keys = ready(process, name)
-        except AssertionError as error:
-            raise AssertionError(self.log.read_text()) from error
+        program = FAAS if name == "worker" else PROGRAMS / name
+        self.process = Process([program, *words], stdout=subprocess.PIPE, text=True)
+        self.callback(stop, self.process)
+        self.keys = ready(self.process, name)
 
     def url(self, key, scheme="https"):
         return f"{scheme}://localhost:{self.keys[key].rsplit(':', 1)[1]}"
 
     def wait_for_log(self, text):
-        until(lambda: text in self.log.read_text(), f"{text!r} in the log")
+        until(lambda: text in self.process.logged(), f"{text!r} in the log")
 
 
 class Secrets(contextlib.ExitStack):
