@@ -1,10 +1,19 @@
-"""Creates certificates for the TLS tests with the openssl program."""
+"""Creates certificates for the TLS tests with the openssl program.
 
+An `Authority` creates its directory and its certificates only when one of their paths is first read. A module may
+therefore call `Authority`, `issue`, `self_signed` and the `..._options` methods while it is imported. It must not read
+`cert`, `key` or `folder`, or call `context`, until a test runs.
+"""
+
+import os
 import ssl
 import subprocess
 import tempfile
+import threading
 from pathlib import Path
 from typing import NamedTuple
+
+from support.timeouts import WAIT_SECONDS_MAX
 
 LOCAL_NAMES = "DNS:localhost,IP:127.0.0.1,IP:::1"
 EC = ("ec", "-pkeyopt", "ec_paramgen_curve:P-256")
@@ -12,7 +21,8 @@ RSA = ("rsa:2048",)
 
 
 def openssl(*words):
-    return subprocess.run(["openssl", *map(str, words)], check=True, capture_output=True).stdout
+    command = ["openssl", *map(str, words)]
+    return subprocess.run(command, check=True, capture_output=True, timeout=WAIT_SECONDS_MAX).stdout
 
 
 class Pair(NamedTuple):
@@ -22,46 +32,94 @@ class Pair(NamedTuple):
     key: str
 
     def server_options(self):
-        return ["--tls-cert", self.cert, "--tls-key", self.key]
+        return ["--tls-cert", self[0], "--tls-key", self[1]]
 
     def client_options(self):
-        return ["--tls-client-cert", self.cert, "--tls-client-key", self.key]
+        return ["--tls-client-cert", self[0], "--tls-client-key", self[1]]
+
+
+class LazyPath(os.PathLike):
+    """A file of an authority. Converting it to a string makes the authority create its files."""
+
+    def __init__(self, authority, name):
+        self.authority, self.name = authority, name
+
+    def __fspath__(self):
+        return str(self.authority.folder / self.name)
+
+    __str__ = __fspath__
+
+
+class LazyPair(Pair):
+    """A pair of `LazyPath`s, whose attributes are strings."""
+
+    cert = property(lambda self: str(self[0]))
+    key = property(lambda self: str(self[1]))
 
 
 class Authority:
     """A certificate authority in a temporary directory. `cert` is the path of its own certificate."""
 
-    def __init__(self, name="Test authority"):
-        self._temporary = tempfile.TemporaryDirectory(prefix="ringwise-certificates-")
-        self.folder = Path(self._temporary.name)
-        self.cert, self.key = self.self_signed(name, extension="keyUsage=critical,keyCertSign")
+    cert = property(lambda self: self._own.cert)
+    key = property(lambda self: self._own.key)
 
-    def _pair(self, name):
-        stem = self.folder / name.replace(" ", "-")
-        return Pair(f"{stem}.crt", f"{stem}.key")
+    def __init__(self, name="Test authority"):
+        self._lock = threading.RLock()
+        self._temporary = None
+        self._deferred = []
+        self._own = self.self_signed(name, extension="keyUsage=critical,keyCertSign")
+
+    @property
+    def folder(self):
+        """The directory, with all certificates that have been requested so far."""
+        with self._lock:
+            if not self._temporary:
+                self._temporary = tempfile.TemporaryDirectory(prefix="ringwise-certificates-")
+                while self._deferred:
+                    self._deferred.pop(0)()
+        return Path(self._temporary.name)
+
+    def _pair(self, name, create):
+        """Returns a new pair, for which `create` is called as soon as the directory exists."""
+        stem = name.replace(" ", "-")
+        pair = LazyPair(LazyPath(self, f"{stem}.crt"), LazyPath(self, f"{stem}.key"))
+        if self._temporary:
+            create(pair)
+        else:
+            self._deferred.append(lambda: create(pair))
+        return pair
+
+    def trust_options(self):
+        return ["--tls-ca", self._own[0]]
+
+    def client_ca_options(self):
+        return ["--tls-client-ca", self._own[0]]
 
     def self_signed(self, name, extension=f"subjectAltName={LOCAL_NAMES}", is_authority=True):
-        pair = self._pair(name)
-        new_key = ["-newkey", *EC, "-nodes", "-keyout", pair.key]
-        if not is_authority:
-            # Skip openssl's default configuration, whose basicConstraints would mark the certificate as an authority.
-            new_key += ["-config", "/dev/null"]
-        openssl("req", "-x509", *new_key, "-subj", f"/CN={name}", "-addext", extension, "-days", 365, "-out", pair.cert)
-        return pair
+        def create(pair):
+            words = ["-newkey", *EC, "-nodes", "-keyout", pair.key, "-subj", f"/CN={name}", "-addext", extension]
+            if not is_authority:
+                # Skip openssl's default configuration, which would mark the certificate as an authority.
+                words += ["-config", "/dev/null"]
+            openssl("req", "-x509", *words, "-days", 365, "-out", pair.cert)
+
+        return self._pair(name, create)
 
     def issue(self, name, names=LOCAL_NAMES, days=90, key=EC, issuer=None, is_authority=False):
-        """Issues a certificate for servers and clients. With `days=0`, it expires at the end of the current second.
-        With `names=None`, it has no extensions."""
-        pair = self._pair(name)
-        request, extensions = self.folder / "request", self.folder / "extensions"
-        openssl("req", "-newkey", *key, "-nodes", "-keyout", pair.key, "-subj", f"/CN={name}", "-out", request)
-        authority = "basicConstraints=critical,CA:TRUE\nkeyUsage=critical,keyCertSign\n"
-        extensions.write_text(authority if is_authority else f"subjectAltName={names}\n")
+        """Issues a certificate for servers and clients. With `days=0`, it expires at the end of the second in which it
+        is created. With `names=None`, it has no extensions."""
         issuer = issuer or self
-        signer = ["-CA", issuer.cert, "-CAkey", issuer.key, "-CAcreateserial"]
-        with_extensions = ["-extfile", extensions] if names else []
-        openssl("x509", "-req", "-in", request, *signer, *with_extensions, "-days", days, "-out", pair.cert)
-        return pair
+
+        def create(pair):
+            signer = ["-CA", issuer.cert, "-CAkey", issuer.key, "-CAcreateserial"]
+            request, extensions = self.folder / "request", self.folder / "extensions"
+            openssl("req", "-newkey", *key, "-nodes", "-keyout", pair.key, "-subj", f"/CN={name}", "-out", request)
+            authority = "basicConstraints=critical,CA:TRUE\nkeyUsage=critical,keyCertSign\n"
+            extensions.write_text(authority if is_authority else f"subjectAltName={names}\n")
+            with_extensions = ["-extfile", extensions] if names else []
+            openssl("x509", "-req", "-in", request, *signer, *with_extensions, "-days", days, "-out", pair.cert)
+
+        return self._pair(name, create)
 
     def context(self, client=None):
         """Returns a client's TLS context that trusts this authority. `client` is an optional client certificate."""
