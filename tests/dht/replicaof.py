@@ -4,7 +4,7 @@ from support.resp import Error, Wire
 from support.waiting import until
 
 from dht.cluster.replicas import ask
-from dht.test_redis_files import READ, ask_all, comparable, read_hashes
+from dht.contents import READ, ask_all, comparable, read_hashes
 
 Address = tuple[str, int]
 

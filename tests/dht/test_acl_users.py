@@ -15,8 +15,8 @@ from support.resp import Closed, Wire, decoded
 from support.waiting import until
 
 from dht.cluster.replicas import Cluster, ask
+from dht.framed import Client as FramedClient
 from dht.server import Server
-from dht.test_framed import Client as FramedClient
 
 LIBRARY = "#!lua name=library\nredis.register_function('read', function(_, a) return redis.call('get', a[1]) end)"
 

@@ -14,6 +14,7 @@ import tempfile
 import time
 
 from support.resp import Error, Wire, decoded
+from dht.disks import command, loop_disk, memory_disk
 from dht.server import Server
 from support.namespaces import unshared
 from support.programs import DHT
@@ -21,52 +22,6 @@ from support.programs import DHT
 VALUE = b"v" * 20_000
 # How long a change may take to be noticed; nothing is measured by it.
 PATIENCE_SECONDS = 30
-
-
-def needs_programs():
-    for program, package in [("mount", "mount"), ("mkfs.ext4", "e2fsprogs"), ("losetup", "mount")]:
-        assert shutil.which(program), f"Missing here: {program}. Install the Debian package {package}."
-
-
-def command(*words):
-    done = subprocess.run(words, capture_output=True, text=True)
-    assert done.returncode == 0, f"{' '.join(words)}: {done.stderr.strip()}"
-    return done.stdout.strip()
-
-
-@contextlib.contextmanager
-def memory_disk(size):
-    """A file system of so many bytes."""
-    needs_programs()
-    place = pathlib.Path(tempfile.mkdtemp(prefix="ringwise-full-"))
-    command("mount", "-t", "tmpfs", "-o", f"size={size}", "ringwise-test", str(place))
-    try:
-        yield place
-    finally:
-        command("umount", str(place))
-        place.rmdir()
-
-
-@contextlib.contextmanager
-def loop_disk(megabytes):
-    """An ext4 on a loop device; gives where it is mounted, and the device."""
-    needs_programs()
-    place = pathlib.Path(tempfile.mkdtemp(prefix="ringwise-loop-"))
-    image = place.with_suffix(".image")
-    image.write_bytes(b"")
-    os.truncate(image, megabytes << 20)
-    command("mkfs.ext4", "-q", "-F", str(image))
-    device = command("losetup", "--find", "--show", str(image))
-    try:
-        command("mount", "-o", "errors=remount-ro", device, str(place))
-        try:
-            yield place, device
-        finally:
-            command("umount", "--lazy", str(place))
-    finally:
-        command("losetup", "--detach", device)
-        image.unlink()
-        place.rmdir()
 
 
 class Client:

@@ -5,27 +5,9 @@ import socket
 import struct
 
 from dht.server import Server
+from dht.framed import Client
 
 VALUE_MAX = 16 * 1024 * 1024
-
-
-class Client:
-    """One connection; `ask` sends a request and waits for its reply."""
-
-    def __init__(self, address):
-        self.socket = socket.create_connection(address, timeout=30)
-        self.incoming = self.socket.makefile("rb")
-
-    def send(self, *requests):
-        self.socket.sendall(b"".join(struct.pack(">I", len(each)) + each for each in requests))
-
-    def reply(self):
-        (length,) = struct.unpack(">I", self.incoming.read(4))
-        return self.incoming.read(length)
-
-    def ask(self, request):
-        self.send(request)
-        return self.reply()
 
 
 def test_put_get_rem():

@@ -23,6 +23,7 @@ from support.programs import DHT
 from support.redis_server import Redis, installed
 from support.resp import Error, Wire, decoded, encoded
 
+from dht.contents import READ, ask_all, ask_each, comparable, read_hashes
 from dht.server import Server
 
 SERVERS = sys.argv[2:] or [installed()]
@@ -35,14 +36,6 @@ COMMANDS_PER_GROUP = 15
 # contents are compared.
 BRIEF_MS = 300
 UNSUPPORTED = (b"array", b"vectorset")
-# The command that reads a whole value, by type.
-READ = {
-    b"string": ["GET"],
-    b"list": ["LRANGE", 0, -1],
-    b"set": ["SMEMBERS"],
-    b"zset": ["ZRANGE", 0, -1, "WITHSCORES"],
-    b"stream": ["XRANGE", "-", "+"],
-}
 
 # In these templates, `Workload.argument` replaces lower-case words such as `key` and `text` with random values. Some
 # commands exist only in newer servers. The other servers reject them, which does no harm.
@@ -145,48 +138,10 @@ class Workload:
                 yield ["EXEC"]
 
 
-def ask_all(wire, commands):
-    """Pipelines commands and returns their replies."""
-    words = [[word if isinstance(word, bytes) else str(word).encode() for word in command] for command in commands]
-    wire.send(b"".join(map(encoded, words)))
-    return [decoded(wire.reply()) for _ in words]
-
-
 def connect(server):
     wire = Wire(server.resp)
     wire.socket.settimeout(SECONDS_MAX)
     return wire
-
-
-def ask_each(wire, command, keys, *arguments):
-    return ask_all(wire, [[command, key, *arguments] for key in keys])
-
-
-def read_hashes(wire, keys):
-    """Yields each hash with the value and the expiry of its fields.
-
-    Empty hashes are skipped, because a server can still list a hash whose fields have all expired.
-    """
-    hashes = {key: words for key, words in zip(keys, ask_each(wire, "HGETALL", keys)) if words}
-    questions = [["HPEXPIRETIME", key, "FIELDS", len(words) // 2, *words[::2]] for key, words in hashes.items()]
-    for (key, words), expiries in zip(hashes.items(), ask_all(wire, questions)):
-        expiries = [-1] * len(words) if isinstance(expiries, Error) else expiries
-        yield key, dict(zip(words[::2], zip(words[1::2], expiries)))
-
-
-def read_groups(wire, key):
-    """Returns the name, last ID, pending entries and consumers of each group of a stream."""
-    for _, name, _, _, _, _, _, last_id, *_ in ask_all(wire, [["XINFO", "GROUPS", key]])[0]:
-        pending, consumers = ask_all(wire, [["XPENDING", key, name, "-", "+", 999], ["XINFO", "CONSUMERS", key, name]])
-        yield name, last_id, [(entry, owner, count) for entry, owner, _, count in pending], [c[1] for c in consumers]
-
-
-def comparable(wire, kind, key, value):
-    if kind == b"zset":
-        return list(zip(value[::2], map(float, value[1::2])))
-    if kind == b"stream":
-        return value, list(read_groups(wire, key))
-    return set(value) if kind == b"set" else value
 
 
 def contents(server):

@@ -16,9 +16,9 @@ from support.waiting import until
 
 from dht.cluster.replicas import Cluster, Processes, ask
 from dht.cluster.shards import stream
+from dht.contents import ask_all
 from dht.replicaof import Address, await_error, catch_up, check_equal, follow, info
 from dht.server import Server
-from dht.test_redis_files import ask_all
 
 LIBRARY = "#!lua name=lib\nredis.register_function{function_name='one', callback=function() return 1 end}"
 SENTINEL = "sentinel-0123abcd-cmd"

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from dht.server import Server
 from support.ports import free_ports
-from dht.test_framed import Client
+from dht.framed import Client
 from support.programs import DHT
 
 SECONDS_MAX = 60

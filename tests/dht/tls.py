@@ -3,41 +3,25 @@
 import contextlib
 import socket
 import ssl
-import subprocess
-import tempfile
-import time
 import urllib.request
-from pathlib import Path
 
 from support.ports import address
-from support.processes import ready, stop
-from support.programs import DHT
+from support.timeouts import WAIT_SECONDS_MAX
 
-WAIT_SECONDS_MAX = 60
+from dht.server import Server
+
 PING, PONG = b"PING\r\n", b"+PONG\r\n"
 
 
-class TlsServer:
+class TlsServer(Server):
     """`dht serve` with a plain port, `resp`, and a TLS port, `tls`."""
 
     def __init__(self, *options):
-        self.command = [DHT, "serve", "--port", "0", "--tls-port", "0", *map(str, options)]
+        super().__init__("--tls-port", "0", *options)
 
-    def __enter__(self):
-        self.errors = tempfile.NamedTemporaryFile()
-        self.process = subprocess.Popen(self.command, stdout=subprocess.PIPE, stderr=self.errors, text=True)
-        self.keys = ready(self.process, "dht")
-        self.resp, self.tls = address(self.keys["resp"]), address(self.keys["tls"])
-        return self
-
-    def __exit__(self, kind, value, trace):
-        with self.errors:
-            if kind:
-                print(self.log())
-            stop(self.process)
-
-    def log(self):
-        return Path(self.errors.name).read_text()
+    @property
+    def tls(self):
+        return address(self.keys["tls"])
 
     def metric(self, name):
         """Returns the sum of the metric's series."""
@@ -46,13 +30,6 @@ class TlsServer:
         values = [float(line.split()[-1]) for line in lines if line.startswith((name + "{", name + " "))]
         assert values, f"there is no metric {name}"
         return sum(values)
-
-
-def wait_until(condition):
-    deadline = time.monotonic() + WAIT_SECONDS_MAX
-    while not condition():
-        assert time.monotonic() < deadline, "the condition never became true"
-        time.sleep(0.02)
 
 
 def connect(at, source=None):

@@ -17,7 +17,7 @@ from support.ports import address
 from support.waiting import until
 
 from dht.cluster.members import Machine, run_all
-from dht.test_durable_disk import loop_disk
+from dht.disks import loop_disk
 
 
 def is_written(machine, name, key):

@@ -19,8 +19,8 @@ from pathlib import Path
 from support.processes import stop
 from support.resp import Closed, Error, Wire, decoded, encoded
 
+from dht.framed import Client as FramedClient
 from dht.server import Server
-from dht.test_framed import Client as FramedClient
 
 PASSWORD = "correct-horse"
 WAIT_SECONDS_MAX = 30

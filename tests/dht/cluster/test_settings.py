@@ -16,7 +16,7 @@ from support.resp import Closed, Wire, decoded
 from support.waiting import until
 
 from dht.cluster.replicas import Cluster, ask
-from dht.test_redis_files import ask_all
+from dht.contents import ask_all
 
 # A spurious election would close the connections of a test.
 STABLE = ("--election-timeout", "1s")
