@@ -1,12 +1,6 @@
-"""Tests the balancer's admin page and error pages in Chromium.
+"""Tests the balancer's admin page and error pages in Chromium."""
 
-If a directory is given as the second argument, screenshots at the widths of a laptop and a phone are saved there.
-"""
-
-import json
-import sys
-
-from support.browser import Browser
+from support.browser import Browser, check_layout, click, shows
 from support.certificates import Authority
 from support.programs import BALANCER
 from support.waiting import until
@@ -26,23 +20,6 @@ redirect = "https://shop.example"
 host = "127.0.0.1"
 maintenance = true
 """
-
-
-def shows(browser, selector, text):
-    browser.until(f"document.querySelector('{selector}')?.innerText.includes({json.dumps(text)})", text)
-
-
-def click(browser, selector):
-    element = f"document.querySelector('{selector}:not(:disabled)')"
-    browser.until(f"{element}?.checkVisibility() && ({element}.click(), true)", f"{selector} can be clicked")
-
-
-def check_layout(browser, name, program="balancer"):
-    for width in [375, 1280]:
-        browser.ask("Emulation.setDeviceMetricsOverride", width=width, height=700, deviceScaleFactor=1, mobile=False)
-        assert browser.value("document.documentElement.scrollWidth") <= width, f"{name} is wider than {width} pixels"
-        if len(sys.argv) > 2:
-            browser.picture(f"{program}-{name}-{width}.png")
 
 
 def test_the_page_shows_and_operates_applications():

@@ -10,8 +10,7 @@ import sys
 import tempfile
 import time
 
-from balancer.test_page import check_layout, click, shows
-from support.browser import Browser
+from support.browser import Browser, check_layout, click, shows
 
 from faas.page import is_red
 from faas.server import Faas

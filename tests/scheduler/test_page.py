@@ -7,9 +7,8 @@ import json
 import pathlib
 import tempfile
 
-from balancer.test_page import check_layout, click, shows
 from faas.page import is_red
-from support.browser import Browser
+from support.browser import Browser, check_layout, click, shows
 
 from scheduler.server import Scheduler
 from scheduler.test_apply import LEAP_DAY, command

@@ -1,23 +1,23 @@
 """Runs a headless Chromium and controls it through the DevTools protocol.
 
 `with Browser() as browser:` opens one page. The page's exceptions and log entries are collected in
-`browser.wrong`.
+`browser.wrong`. If RINGWISE_SCREENSHOTS names a directory, the tests save their screenshots there.
 """
 
 import base64
 import itertools
 import json
+import os
 import pathlib
-import subprocess
-import sys
+import re
 import tempfile
-import threading
-import time
 import urllib.request
 
 from websockets.sync.client import connect
 
-WAIT_SECONDS_MAX = 60
+from support.processes import Process
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
 
 class Browser:
@@ -45,15 +45,10 @@ class Browser:
             "about:blank",
         ]
         try:
-            self.process = subprocess.Popen(command, stderr=subprocess.PIPE, text=True)
+            self.process = Process(command)
         except FileNotFoundError:
             raise AssertionError("chromium is missing here; apt-get install chromium") from None
-        line = next(line for line in self.process.stderr if line.startswith("DevTools listening on "))
-        threading.Thread(target=self.process.stderr.read, daemon=True).start()
-        port = line.split(":")[2].split("/")[0]
-        with urllib.request.urlopen(f"http://127.0.0.1:{port}/json/list", timeout=WAIT_SECONDS_MAX) as found:
-            page = next(each for each in json.load(found) if each["type"] == "page")
-        address = page["webSocketDebuggerUrl"]
+        address = until(self.page_address, "Chromium to open its page")
         self.wire = connect(address, max_size=None, open_timeout=WAIT_SECONDS_MAX).__enter__()
         self.numbers = itertools.count(1)
         self.wrong = []
@@ -62,9 +57,17 @@ class Browser:
         return self
 
     def __exit__(self, kind, value, trace):
+        self.wire.close()
         self.process.terminate()
         self.process.wait(timeout=WAIT_SECONDS_MAX)
         self.folder.cleanup()
+
+    def page_address(self):
+        """Returns the WebSocket address of the page, or None while Chromium is starting."""
+        if not (listening := re.search(r"DevTools listening on ws://(.+?)/", self.process.logged())):
+            return None
+        with urllib.request.urlopen(f"http://{listening[1]}/json/list", timeout=WAIT_SECONDS_MAX) as found:
+            return next((each["webSocketDebuggerUrl"] for each in json.load(found) if each["type"] == "page"), None)
 
     def ask(self, method, **parameters):
         number = next(self.numbers)
@@ -82,16 +85,29 @@ class Browser:
         return found["result"].get("value")
 
     def until(self, script, what):
-        end = time.monotonic() + WAIT_SECONDS_MAX
-        while not self.value(script):
-            assert time.monotonic() < end, f"{what}: {self.value('document.body.innerText')}"
-            time.sleep(0.1)
+        until(lambda: self.value(script), lambda: f"{what}: {self.value('document.body.innerText')}", ignoring=())
 
     def key(self, key):
         for kind in ["keyDown", "keyUp"]:
             self.ask("Input.dispatchKeyEvent", type=kind, key=key, text=key if kind == "keyDown" else "")
 
     def picture(self, name):
-        data = self.ask("Page.captureScreenshot", format="png", captureBeyondViewport=True)["data"]
-        if len(sys.argv) > 2:
-            pathlib.Path(sys.argv[2], name).write_bytes(base64.b64decode(data))
+        if folder := os.environ.get("RINGWISE_SCREENSHOTS"):
+            data = self.ask("Page.captureScreenshot", format="png", captureBeyondViewport=True)["data"]
+            pathlib.Path(folder, name).write_bytes(base64.b64decode(data))
+
+
+def shows(browser, selector, text):
+    browser.until(f"document.querySelector('{selector}')?.innerText.includes({json.dumps(text)})", text)
+
+
+def click(browser, selector):
+    element = f"document.querySelector('{selector}:not(:disabled)')"
+    browser.until(f"{element}?.checkVisibility() && ({element}.click(), true)", f"{selector} can be clicked")
+
+
+def check_layout(browser, name, program="balancer"):
+    for width in [375, 1280]:
+        browser.ask("Emulation.setDeviceMetricsOverride", width=width, height=700, deviceScaleFactor=1, mobile=False)
+        assert browser.value("document.documentElement.scrollWidth") <= width, f"{name} is wider than {width} pixels"
+        browser.picture(f"{program}-{name}-{width}.png")
