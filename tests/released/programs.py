@@ -4,48 +4,53 @@ import contextlib
 import http.client
 import json
 import os
+import pathlib
 import socket
 import subprocess
-import time
+import sys
+
+from support.ports import claim
+from support.processes import Process, first_line
+from support.programs import DHT, EXAMPLES, PROGRAMS, ROOT
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
 # The recorded data of a release holds results of jobs and tasks. This TTL prevents them from expiring as they age.
-ENVIRONMENT = {**os.environ, "RINGWISE_RESULT_TTL": "9999999m"}
+ENVIRONMENT = {"RINGWISE_RESULT_TTL": "9999999m"}
 # The members of a dht cluster store each other's addresses, so the recorded nodes need fixed ones.
 NODE_HOST, NODE_PORT = "127.77.0.{}", 4379
-WAIT_SECONDS_MAX = 60
+HERE = pathlib.Path(__file__).resolve().parent
+
+
+def recorded(pattern):
+    """Returns the matching files of all releases."""
+    files = sorted(HERE.glob(f"*/{pattern}"))
+    assert files, f"no release has {pattern}"
+    return files
+
+
+def title(file):
+    return f"{file.parent.name}-{file.name.split('.')[0]}"
 
 
 @contextlib.contextmanager
 def serving(*args, cwd=None, kill=False):
-    """Runs a server, and yields the fields of its READY line. Raises RuntimeError if the server does not start.
-
-    At the end, the server gets SIGKILL if `kill` is true, and otherwise SIGTERM.
-    """
-    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
-    child = subprocess.Popen(args, **pipes, env=ENVIRONMENT, cwd=cwd)
-    line = child.stdout.readline()
-    if not line.startswith("READY"):
-        child.kill()
-        raise RuntimeError(f"the server did not start: {child.stderr.read()[-300:]}")
-    subprocess.Popen(["cat"], stdin=child.stderr, stdout=subprocess.DEVNULL)
-    try:
+    """Runs a server, and yields the fields of its READY line. It ends with SIGKILL if `kill`, or else with SIGTERM."""
+    with Process(args, stdout=subprocess.PIPE, text=True, env=os.environ | ENVIRONMENT, cwd=cwd) as child:
+        line = first_line(child)
+        assert line.startswith("READY"), f"the server did not start: {child.logged()}"
         yield dict(word.split("=", 1) for word in line.split() if "=" in word)
-    finally:
         child.kill() if kill else child.terminate()
-        child.wait()
+        child.wait(WAIT_SECONDS_MAX)
 
 
 @contextlib.contextmanager
 def running(commands, cwd):
     """Runs programs without waiting for them to be ready, and kills them at the end."""
-    quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-    children = [subprocess.Popen(words, cwd=cwd, **quiet) for words in commands]
-    try:
+    with contextlib.ExitStack() as stack:
+        for words in commands:
+            stack.enter_context(Process(words, cwd=cwd))
         yield
-    finally:
-        for child in children:
-            child.kill()
-            child.wait()
 
 
 def run(*args, cwd=None, stdin=""):
@@ -55,17 +60,6 @@ def run(*args, cwd=None, stdin=""):
     if done.returncode != 0:
         raise RuntimeError(f"{args[1:]} failed: {done.stderr[-300:]}")
     return done.stdout
-
-
-def until(condition, what):
-    """Waits until `condition` is true, or raises RuntimeError. A condition that raises OSError counts as false."""
-    deadline = time.monotonic() + WAIT_SECONDS_MAX
-    while time.monotonic() < deadline:
-        with contextlib.suppress(OSError):
-            if condition():
-                return
-        time.sleep(0.05)
-    raise RuntimeError(f"timed out waiting for {what}")
 
 
 def request(address, method, path, body=None, headers=()):
@@ -87,17 +81,12 @@ def ask(address, path, body=None, headers=()):
     return json.loads(response.text)
 
 
-def unused_address(host="127.0.0.1", port=0):
-    """Returns HOST:PORT, or raises OSError if a program listens there. With port 0, the kernel chooses the port."""
-    with socket.create_server((host, port)) as probe:
-        return f"{host}:{probe.getsockname()[1]}"
-
-
-def dht_nodes(programs, nodes, folder):
+def dht_nodes(nodes, folder):
     """Runs a node of dht for each list of options in `nodes`."""
     for index in range(len(nodes)):
-        unused_address(NODE_HOST.format(index + 1), NODE_PORT)
-    return running([[f"{programs}/dht", "serve", *options] for options in nodes], folder)
+        # This fails if another program listens there.
+        socket.create_server((NODE_HOST.format(index + 1), NODE_PORT)).close()
+    return running([[DHT, "serve", *options] for options in nodes], folder)
 
 
 def ask_first_node(*words):
@@ -107,37 +96,37 @@ def ask_first_node(*words):
 
 
 @contextlib.contextmanager
-def dht_member(binaries, folder):
+def dht_member(folder):
     """Runs a cluster of one node as the leader. Yields a function that returns the lines of a request's reply."""
     options = ["--port", "0", "--data", "data", "--key-file", "key"]
-    with serving(f"{binaries}/dht", "serve", *options, cwd=folder, kill=True) as ready:
+    with serving(DHT, "serve", *options, cwd=folder, kill=True) as ready:
         cli = lambda line: run("redis-cli", "-p", ready["resp"].rsplit(":", 1)[1], *line.split()).splitlines()
         until(lambda: cli("set probe 1") == ["OK"], "a write")
         yield cli
 
 
 @contextlib.contextmanager
-def faas_store(programs, folder, is_shared):
+def faas_store(folder, is_shared):
     """Yields the value of `--store` for the data in `folder`. For a shared store, a dht serves that data."""
     if not is_shared:
         yield f"log:{folder}"
         return
-    with serving(f"{programs}/dht", "serve", "--port", "0", "--data", folder) as ready:
+    with serving(DHT, "serve", "--port", "0", "--data", folder) as ready:
         yield f"redis://{ready['resp']}"
 
 
 @contextlib.contextmanager
-def shortener(programs, folder):
+def shortener(folder):
     """Runs the library's example `shortener`, which keeps its links in a table. Yields its address."""
-    address = unused_address()
-    with running([[f"{programs}/examples/shortener", folder, address]], folder):
+    address = f"127.0.0.1:{claim()}"
+    with running([[EXAMPLES / "shortener", folder, address]], folder):
         until(lambda: request(address, "GET", "/unknown").status == 404, "the shortener to start")
         yield address
 
 
-def balancer(programs, folder):
+def balancer(folder):
     """Runs the balancer of `folder/balancer.toml`. The command of its replicas finds `balancer` through PATH."""
-    path = f"PATH={programs}:{os.environ['PATH']}"
+    path = f"PATH={PROGRAMS}:{os.environ['PATH']}"
     return serving("env", path, "balancer", "serve", "--config", "balancer.toml", cwd=folder)
 
 
@@ -146,3 +135,8 @@ def deployment(admin):
     report = ask(admin, "/apps/shop")
     versions = [[each[key] for key in ("version", "runs", "created_at")] for each in report["versions"]]
     return {"versions": versions} | {key: report[key] for key in ("version", "previous", "canary", "scale")}
+
+
+def python_interface():
+    """Returns the output of python_api.py for the client in this tree."""
+    return run("env", f"PYTHONPATH={ROOT}/systems/faas/client/src", sys.executable, "-B", HERE / "python_api.py")

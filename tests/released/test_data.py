@@ -1,27 +1,20 @@
-#!/usr/bin/env python3
-"""Checks that the programs still load all the data of a release, and still accept the release's options.
-
-    open.py BIN_DIR [RELEASE ...]     BIN_DIR holds the programs to check; the default is every release in this folder
-
-Prints one line per check. If a check fails, its line shows what is missing, and the exit status is 1.
-"""
+"""The programs still load all the data of each release, and still accept its options."""
 
 import functools
 import hashlib
 import json
-import os
 import re
 import subprocess
-import sys
 import tempfile
-import time
 
-import programs
+import pytest
 import redis
-from checks import HERE, check, finish, releases
-from programs import ask, ask_first_node, request, run, serving, until
+from support.programs import BALANCER, DHT, FAAS, PROGRAMS, SCHEDULER
+from support.waiting import until
 
-BIN = os.path.abspath(sys.argv[1])
+from released import programs
+from released.programs import ask, ask_first_node, recorded, request, run, serving, title
+
 # The command that reads a key of dht, by the type of its recorded value.
 READS = {str: lambda key: ["GET", key], dict: lambda key: ["HGETALL", key], list: lambda key: ["LRANGE", key, 0, -1]}
 
@@ -43,10 +36,8 @@ def differences(ready, facts):
         if client.execute_command("HEXPIRETIME", key, "FIELDS", len(fields), *fields) != list(fields.values()):
             wrong.append(key)
     # DBSIZE counts an expired key until the server has removed it, so wait for the count to settle.
-    deadline = time.monotonic() + 20
-    while (count := client.dbsize()) != len(facts["keys"]) and time.monotonic() < deadline:
-        time.sleep(0.1)
-    return wrong if count == len(facts["keys"]) else [*wrong, f"DBSIZE {count}"]
+    until(lambda: wrong or client.dbsize() == len(facts["keys"]), lambda: f"the recorded size, not {client.dbsize()}")
+    return wrong
 
 
 def change(client, keys, number):
@@ -68,7 +59,7 @@ def dht(where, facts, cores):
     The last start follows a snapshot.
     """
     stages = [("as recorded", cores), ("after writes", cores), ("on all cores", []), ("after a snapshot", cores)]
-    command = [f"{BIN}/dht", "serve", "--port", "0", "--data", where, "--durability", "sync"]
+    command = [DHT, "serve", "--port", "0", "--data", where, "--durability", "sync"]
     for index, (stage, options) in enumerate(stages):
         with serving(*command, *options, kill=True) as ready:
             if wrong := differences(ready, facts):
@@ -81,7 +72,7 @@ def dht(where, facts, cores):
 
 
 def dht_cluster(where, facts):
-    with programs.dht_nodes(BIN, facts["nodes"], where):
+    with programs.dht_nodes(facts["nodes"], where):
         # The keys `a` and `b` are in opposite halves of the slots, so both shards of a cluster must accept a write.
         for key in "ab":
             until(lambda key=key: ask_first_node("set", key, "new") == "OK\n", "a write")
@@ -89,14 +80,14 @@ def dht_cluster(where, facts):
 
 
 def dht_settings(where, facts):
-    with programs.dht_member(BIN, where) as cli:
+    with programs.dht_member(where) as cli:
         return [name for name, value in facts["settings"].items() if cli(f"config get {name}") != [name, value]]
 
 
 def faas(where, facts, is_shared):
     with (
-        programs.faas_store(BIN, where, is_shared) as store,
-        serving(f"{BIN}/faas", "serve", "--port", "0", "--store", store, "--workers", "1") as ready,
+        programs.faas_store(where, is_shared) as store,
+        serving(FAAS, "serve", "--port", "0", "--store", store, "--workers", "1") as ready,
     ):
         at = ready["http"]
         result = lambda task: ask(at, f"/result/{task}")["result"]
@@ -108,20 +99,20 @@ def faas(where, facts, is_shared):
 
 
 def scheduler(where, facts):
-    with serving(f"{BIN}/scheduler", "up", "--port", "0", "--data", where) as ready:
+    with serving(SCHEDULER, "up", "--port", "0", "--data", where) as ready:
         at = ready["client"]
         until(lambda: ask(at, "/api/v1/jobs"), "a leader")
         wrong = [job for job, out in facts["jobs"].items() if ask(at, f"/api/v1/jobs/{job}")["result"]["stdout"] != out]
         wrong += [path for path, text in facts.get("files", {}).items() if request(at, "GET", path).text != text]
         if "defined" in facts:
             # This run succeeds only if its jobs get the recorded input file, secret and environment.
-            run(f"{BIN}/scheduler", "run", "--wait", facts["defined"], "--server", at)
+            run(SCHEDULER, "run", "--wait", facts["defined"], "--server", at)
         return wrong
 
 
 def balancer(where, facts):
-    with programs.balancer(BIN, where) as ready:
-        command = lambda *words: run(f"{BIN}/balancer", *words, "--admin", ready["admin"])
+    with programs.balancer(where) as ready:
+        command = lambda *words: run(BALANCER, *words, "--admin", ready["admin"])
         found = programs.deployment(ready["admin"])
         wrong = [key for key, value in facts["shop"].items() if found[key] != value]
         if command("logs", "shop").splitlines()[: len(facts["output"])] != facts["output"]:
@@ -135,7 +126,7 @@ def balancer(where, facts):
 
 
 def tables(where, facts):
-    with programs.shortener(BIN, where) as at:
+    with programs.shortener(where) as at:
         target = lambda code: request(at, "GET", f"/{code}").getheader("Location")
         return [code for code, url in facts["links"].items() if target(code) != url]
 
@@ -155,42 +146,31 @@ READERS = {
 }
 
 
-def check_archive(archive):
+# These include the archives of formats that have changed between releases.
+@pytest.mark.parametrize("archive", recorded("*.tar.xz"), ids=title)
+def test_recorded_data_opens_whole(archive):
     name = archive.name.removesuffix(".tar.xz")
-    title = f"{archive.parent.name} {name}"
     with tempfile.TemporaryDirectory() as where:
-        subprocess.run(["tar", "--no-same-owner", "-C", where, "-xJf", archive], check=True)
-        try:
-            wrong = READERS[name](where, json.loads(archive.with_name(f"{name}.json").read_text()))
-            check(title, not wrong, f"{len(wrong)} items differ, such as {wrong[:3]}")
-        except (OSError, RuntimeError) as error:
-            check(title, False, str(error))
+        run("tar", "--no-same-owner", "-C", where, "-xJf", archive)
+        assert READERS[name](where, json.loads(archive.with_name(f"{name}.json").read_text())) == []
 
 
 @functools.cache
 def is_refused(program, subcommand, flag):
     """Returns whether a program refuses an option. Most options are in several releases, so the result is cached."""
     # The unknown option is passed twice, because `flag` might consume the first copy as its value.
-    words = [f"{BIN}/{program}", *subcommand.split(), flag, "--surely-no-option", "--surely-no-option"]
+    words = [PROGRAMS / program, *subcommand.split(), flag, "--surely-no-option", "--surely-no-option"]
     errors = subprocess.run(words, check=False, capture_output=True, text=True, stdin=subprocess.DEVNULL).stderr
     return bool(re.search(rf"unexpected argument '{flag}'|unrecognized subcommand", errors))
 
 
-def options(release):
-    for program, subcommands in json.loads((release / "options.json").read_text()).items():
-        gone = [
-            f"{subcommand} {flag}"
-            for subcommand, flags in subcommands.items()
-            for flag in flags
-            if is_refused(program, subcommand, flag)
-        ]
-        check(f"{release.name} options of {program}", not gone, ", ".join(gone[:5]))
-
-
-# A stored format that changes between releases is recorded in a folder that has only archives.
-for folder in releases(sys.argv[2:]) + ([] if sys.argv[2:] else sorted(HERE.glob("*-format-*"))):
-    for archive in sorted(folder.glob("*.tar.xz")):
-        check_archive(archive)
-    if (folder / "options.json").exists():
-        options(folder)
-finish()
+@pytest.mark.parametrize("file", recorded("options.json"), ids=title)
+def test_recorded_options_are_accepted(file):
+    refused = [
+        f"{program} {subcommand} {flag}"
+        for program, subcommands in json.loads(file.read_text()).items()
+        for subcommand, flags in subcommands.items()
+        for flag in flags
+        if is_refused(program, subcommand, flag)
+    ]
+    assert refused == []
