@@ -3,9 +3,8 @@
 //! A failure does not stop the run. Each part reports its duration, and the last line counts the parts that passed and
 //! failed. Every program that a part starts has a time limit, so a hang is reported as a failure.
 
-mod clients;
 mod deny;
-mod frameworks;
+mod end_to_end;
 mod fuzz;
 mod lanes;
 mod minutes;
@@ -19,9 +18,10 @@ mod tool;
 
 use Which::{All, Ci, Fast, Simulations};
 use clap::ValueEnum;
-use lanes::{Lane, Part};
+use lanes::Lane::{Background, Foreground};
+use lanes::Part;
 use std::path::Path;
-use test_run::{Output, TestRun, run_captured};
+use test_run::run_captured;
 use xtask::command::{self, cargo, combined, program};
 
 /// Which parts to run.
@@ -45,34 +45,38 @@ const WITHOUT_MEASURE: &[&str] = &["--workspace", "--exclude", "measure"];
 /// Enables the optional modules of the library. Passing the same features lets Cargo commands reuse each other's build artifacts.
 const LIBRARY_FEATURES: &str = "--features=ringwise/raft,ringwise/tls";
 
+/// The last part of the background that compiles. Parts with real servers wait for it, because compilers take so much
+/// CPU time and memory bandwidth that they cause timeouts.
+const COMPILED: &str = "released api";
+
 /// All parts, each with the selections that include it. The parts of one lane run in this order.
 const PARTS: &[(&[Which], Part)] = &[
-    (&[Fast, Ci, All], Part::new("format", Lane::Foreground, format)),
-    (&[Fast, Ci, All], Part::new("python", Lane::Foreground, python::check)),
-    (&[Ci, All], Part::new("lint", Lane::Foreground, lint)),
-    (&[Fast], Part::new("quick tests", Lane::Foreground, quick::tests)),
-    (&[Fast], Part::new("quick clients", Lane::Foreground, quick::clients)),
-    (&[Ci, All], Part::new("build", Lane::Foreground, clients::build)),
-    (&[Ci, All], Part::new("clients", Lane::Foreground, clients::run_some)),
-    (&[Ci, All], Part::new("more clients", Lane::Foreground, clients::run_more)),
-    (&[Ci, All], Part::new("frameworks", Lane::Foreground, frameworks::check)),
-    (&[Ci, All], Part::new("tests", Lane::Foreground, programs::tests)),
-    (&[Ci, All], Part::new("released programs", Lane::Foreground, released::programs)),
-    (&[All], Part::new("packages", Lane::Foreground, clients::run_packages)),
-    (&[All], Part::new("demo", Lane::Foreground, demo)),
-    (&[Simulations], Part::new("all simulations", Lane::Foreground, |root| programs::simulate(root, "10x"))),
-    (&[Ci, All], Part::new("simulations", Lane::Workspace, programs::simulations).after("build")),
-    (&[Ci, All], Part::new("doctests", Lane::Workspace, doctests)),
-    (&[Ci, All], Part::new("clippy", Lane::Workspace, clippy)),
-    (&[Ci, All], Part::new("documents", Lane::Workspace, released::documents)),
-    (&[Ci, All], Part::new("released names", Lane::Workspace, released::names)),
-    (&[All], Part::new("new system", Lane::Workspace, new_system::check)),
-    (&[All], Part::new("fuzz build", Lane::OwnTarget, |root| fuzz::build(root).map(drop))),
-    (&[Ci, All], Part::new("deny", Lane::OwnTarget, deny::check)),
-    (&[Ci, All], Part::new("released library", Lane::OwnTarget, released::library)),
-    (&[Ci, All], Part::new("released baseline", Lane::OwnTarget, |root| released::baseline(root).map(drop))),
-    (&[Ci, All], Part::new("released api", Lane::OwnTarget, released::api).after("documents")),
-    (&[All], Part::new("fuzz", Lane::Foreground, fuzz::run_all).after("fuzz build")),
+    (&[Ci, All], Part::new("build", Background, end_to_end::build)),
+    (&[Ci, All], Part::new("build tests", Background, |root| programs::all(root).map(drop))),
+    (&[Ci, All], Part::new("doctests", Background, doctests)),
+    (&[Ci, All], Part::new("clippy", Background, clippy)),
+    (&[All], Part::new("new system", Background, new_system::check)),
+    (&[Ci, All], Part::new("documents", Background, released::documents)),
+    (&[Fast, Ci, All], Part::new("format", Foreground, format)),
+    (&[Fast, Ci, All], Part::new("python", Foreground, python::check)),
+    (&[Ci, All], Part::new("lint", Foreground, lint)),
+    (&[Ci, All], Part::new("install", Foreground, end_to_end::install)),
+    (&[Ci, All], Part::new("deny", Foreground, deny::check)),
+    (&[Ci, All], Part::new("released library", Foreground, released::library)),
+    (&[All], Part::new("fuzz", Foreground, fuzz::run_all)),
+    (&[Ci, All], Part::new("semver tool", Foreground, |root| released::tool(root).map(drop))),
+    (&[Ci, All], Part::new(COMPILED, Background, released::api).after("semver tool")),
+    (&[Ci, All], Part::new("simulations", Background, programs::simulations)),
+    (&[Fast], Part::new("quick tests", Foreground, quick::tests)),
+    (&[Fast], Part::new("quick end-to-end", Foreground, |root| end_to_end::pytest(root, "quick"))),
+    (&[Ci, All], Part::new("rust tests", Foreground, programs::tests).after(COMPILED)),
+    (
+        &[Ci, All],
+        Part::new("end-to-end", Foreground, |root| end_to_end::pytest(root, "not extended and not by_hand")),
+    ),
+    (&[All], Part::new("extended", Foreground, |root| end_to_end::pytest(root, "extended"))),
+    (&[All], Part::new("demo", Foreground, demo)),
+    (&[Simulations], Part::new("all simulations", Foreground, |root| programs::simulate(root, "10x"))),
 ];
 
 /// Runs the parts that `which` selects, then prints their durations and the number that passed.
@@ -87,7 +91,8 @@ pub(crate) fn run(root: &Path, which: Which, only: Option<&str>) -> Result<(), S
     }
     let outcomes = lanes::run(root, &chosen);
     let rows: Vec<_> = outcomes.iter().map(|outcome| (outcome.name, outcome.minutes.clone())).collect();
-    println!("\n{}", minutes::table(&rows, minutes::children_cpu_minutes()));
+    println!("\n{}", test_run::slowest());
+    println!("{}", minutes::table(&rows, minutes::children_cpu_minutes()));
     let mut failed = 0;
     for outcome in &outcomes {
         if let Err(why) = &outcome.result {
@@ -112,7 +117,7 @@ fn lint(root: &Path) -> Result<(), String> {
 
 fn doctests(root: &Path) -> Result<(), String> {
     let words = [&["test"], ALL_PACKAGES, &["--locked", "--doc", "--quiet"]].concat();
-    TestRun::new(Output::Tests, cargo(root, &words)).run()
+    run_captured(cargo(root, &words))
 }
 
 fn clippy(root: &Path) -> Result<(), String> {
@@ -122,7 +127,7 @@ fn clippy(root: &Path) -> Result<(), String> {
 
 /// Runs the demo with the debug binaries, because a release build takes minutes.
 fn demo(root: &Path) -> Result<(), String> {
-    clients::build(root)?;
+    end_to_end::build(root)?;
     let mut command = program(root.join("scripts/demo").to_str().unwrap_or("scripts/demo"));
     command
         .args(["--yes", "--connections", "1000", "--seconds", "5", "--programs", "target/debug"])

@@ -3,7 +3,7 @@
 //! This is a smoke test: it shows that each target builds and survives a few seconds, not that a parser is correct. It
 //! runs on the stable toolchain without a sanitizer, so it finds only panics and infinite loops.
 
-use super::test_run::{Output, TestRun, processors, run_parallel};
+use super::test_run::{TestRun, processors, run_parallel};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use xtask::command::{builder, cargo};
@@ -16,7 +16,7 @@ const SECONDS: u32 = 4;
 const INPUT_SECONDS_MAX: u32 = 60;
 
 /// Builds cargo-fuzz and all targets, and returns the path of cargo-fuzz.
-pub(super) fn build(root: &Path) -> Result<String, String> {
+fn build(root: &Path) -> Result<String, String> {
     let tool = super::tool::path(root, "cargo-fuzz", "cargo-fuzz@0.13.2")?;
     // cargo-fuzz would silently update a stale lock file, and the `deny` part would then not report it. Fetch with
     // `--locked` first.
@@ -49,7 +49,7 @@ fn short_run(root: &Path, tool: &str, target: &str) -> Result<TestRun, String> {
     let mut command = fuzz(root, tool, "run");
     command.arg(target).arg(&found).args(corpora(root, target));
     command.args(["--", &format!("-max_total_time={SECONDS}"), &format!("-timeout={INPUT_SECONDS_MAX}")]);
-    Ok(TestRun::new(Output::Script, command))
+    Ok(TestRun::new(command))
 }
 
 /// The parsers that a target exercises in addition to the one that it is named after.

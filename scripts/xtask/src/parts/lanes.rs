@@ -1,9 +1,9 @@
-//! Runs the parts of the test suite in three lanes at once. Within a lane, the parts run in sequence.
+//! Runs the parts of the test suite in two lanes at once. Within a lane, the parts run in sequence.
 //!
-//! Tests with real processes are sensitive to delays, and leave about half of the CPU time unused. These tests run in the
-//! foreground. Parts that only compile or compute run in the background under SCHED_IDLE, and get the spare CPU time.
-//! With autogroup scheduling, SCHED_IDLE gives way only to processes of the same session. A test process that has called
-//! `setsid` shares the CPUs equally with the background.
+//! A single sequence would leave CPUs idle during downloads, large crates and tests that wait. The background lane runs
+//! under SCHED_IDLE, and gets the CPU time that the foreground leaves. With autogroup scheduling, SCHED_IDLE gives way
+//! only to processes of the same session. A test process that has called `setsid` shares the CPUs equally with the
+//! background.
 
 use super::minutes::Minutes;
 use std::path::Path;
@@ -16,10 +16,8 @@ use xtask::process::output;
 pub(super) enum Lane {
     /// Parts that run at normal priority.
     Foreground,
-    /// Background parts that build in target/debug. Only one cargo process can use that directory at a time.
-    Workspace,
-    /// Background parts that build in other directories.
-    OwnTarget,
+    /// Parts that only compile or compute. All builds in target/debug are here, because cargo locks that directory.
+    Background,
 }
 
 /// One part of the test suite.
@@ -61,14 +59,14 @@ pub(super) fn run(root: &Path, parts: &[&Part]) -> Vec<Outcome> {
         }
     };
     std::thread::scope(|scope| {
-        for lane in [Lane::Workspace, Lane::OwnTarget].into_iter().filter(|lane| has_parts(*lane)) {
+        if has_parts(Lane::Background) {
             scope.spawn(move || {
                 if has_parts(Lane::Foreground)
                     && let Err(why) = become_idle()
                 {
                     println!("Background parts run at normal priority and may disturb other tests: {why}");
                 }
-                run_lane(lane);
+                run_lane(Lane::Background);
             });
         }
         run_lane(Lane::Foreground);
@@ -117,7 +115,7 @@ mod tests {
         };
         let parts = [
             Part::new("read", Lane::Foreground, read).after("write"),
-            Part::new("write", Lane::OwnTarget, write),
+            Part::new("write", Lane::Background, write),
         ];
         assert_eq!(results(&parts), [Ok(()), Ok(())]);
     }
@@ -125,8 +123,8 @@ mod tests {
     #[test]
     fn failed_or_omitted_part_does_not_block_later_parts() {
         let parts = [
-            Part::new("panics", Lane::Workspace, |_| panic!("on purpose")),
-            Part::new("fails", Lane::Workspace, |_| Err("no".to_owned())).after("omitted"),
+            Part::new("panics", Lane::Background, |_| panic!("on purpose")),
+            Part::new("fails", Lane::Background, |_| Err("no".to_owned())).after("omitted"),
             Part::new("passes", Lane::Foreground, |_| Ok(())).after("panics"),
         ];
         let expected = [Err("the part panicked".to_owned()), Err("no".to_owned()), Ok(())];
@@ -137,7 +135,7 @@ mod tests {
     fn programs_of_a_background_part_get_only_spare_cpu_time() {
         let policy = |_: &Path| Err(output(Command::new("sh").args(["-c", "chrt --pid $$"]))?);
         let parts =
-            [Part::new("back", Lane::OwnTarget, policy), Part::new("front", Lane::Foreground, |_| Ok(()))];
+            [Part::new("back", Lane::Background, policy), Part::new("front", Lane::Foreground, |_| Ok(()))];
         let results = results(&parts);
         assert!(results[0].as_ref().is_err_and(|policy| policy.contains("SCHED_IDLE")), "{results:?}");
     }

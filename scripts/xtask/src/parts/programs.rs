@@ -1,6 +1,6 @@
 //! Builds all test programs of the workspace in one cargo call and runs them as cargo would.
 
-use super::test_run::{Output, TestRun, processors, run_parallel};
+use super::test_run::{TestRun, processors, run_parallel};
 use super::{ALL_PACKAGES, WITHOUT_MEASURE};
 use cargo_metadata::camino::{Utf8Path, Utf8PathBuf};
 use cargo_metadata::{Artifact, Message, MetadataCommand};
@@ -62,7 +62,7 @@ impl Program {
             .current_dir(&self.folder)
             .env("CARGO_MANIFEST_DIR", &self.folder)
             .env("CARGO_PKG_NAME", &self.package);
-        let mut run = TestRun::new(Output::Tests, command);
+        let mut run = TestRun::new(command);
         run.rerun = format!("cargo test -p {} {}", self.package, self.target);
         run
     }

@@ -1,13 +1,13 @@
-//! Lints and type-checks the Python files, and provides the Python environment for the test scripts.
+//! Lints and type-checks the Python files, and provides the Python environment for the end-to-end tests.
 //!
-//! Libraries and tools are installed under target/ at the versions in `scripts/clients/requirements.txt`.
+//! Libraries and tools are installed under target/ at the versions in `tests/requirements.txt`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use xtask::command::{program, run, with};
 
 /// The packages of the environment, one per line.
-const REQUIREMENTS: &str = "scripts/clients/requirements.txt";
+const REQUIREMENTS: &str = "tests/requirements.txt";
 
 /// Directories of tests and benchmarks. Files in these directories are only linted. All other Python files are also
 /// type-checked.
@@ -43,7 +43,7 @@ fn is_source(file: &Path) -> bool {
     name.ends_with(".py") && !name.starts_with("test_") && !tests
 }
 
-/// Returns the interpreter for the test scripts, creating its environment if needed.
+/// Returns the interpreter for the end-to-end tests, creating its environment if needed.
 ///
 /// # Errors
 /// Fails if the environment cannot be created.
@@ -62,6 +62,6 @@ mod tests {
         check("systems/faas/src/python/worker.py", true);
         check("systems/faas/tests/worker.py", false);
         check("systems/faas/src/python/test_worker.py", false);
-        check("scripts/clients/nodes.py", false);
+        check("tests/dht/server.py", false);
     }
 }

@@ -1,4 +1,4 @@
-//! Runs a cargo test program or a client script, and extracts its failures from the output.
+//! Runs a test program or a tool, and extracts its failures from the output.
 //!
 //! Programs run in parallel, so the output of each is printed in one piece when it exits. A full run prints thousands
 //! of lines and people often read only the end. The error message therefore repeats the names and the output of the
@@ -14,8 +14,7 @@ use xtask::command::{check_status, combined, command_line};
 /// The maximum number of lines of failure output that are repeated in the error message.
 const LINES_MAX: usize = 120;
 
-/// The number of trailing lines shown when a program fails without naming a test. A traceback through a client's
-/// threads takes about thirty lines.
+/// The number of trailing lines shown when a program fails without naming a test.
 const LAST_MAX: usize = 60;
 
 /// The maximum length, in characters, of each output line in the error message.
@@ -24,26 +23,21 @@ const CHARACTERS_MAX: usize = 1000;
 /// How long to wait for another line of output after the program has exited.
 const LATE_MAX: Duration = Duration::from_secs(2);
 
-/// How a program reports its tests.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Output {
-    /// The format of Rust's test harness.
-    Tests,
-    /// The format of the scripts in scripts/clients. If the output does not follow that format, only its last lines are
-    /// kept.
-    Script,
-}
+/// How many of the slowest programs are listed after a run.
+const SLOWEST_MAX: usize = 10;
+
+/// The duration and the command line of each program that has run.
+static DURATIONS: Mutex<Vec<(Duration, String)>> = Mutex::new(Vec::new());
 
 /// A test program, and the command line that reruns it.
 pub(super) struct TestRun {
     pub(super) rerun: String,
     pub(super) command: Command,
-    output: Output,
 }
 
 impl TestRun {
-    pub(super) fn new(output: Output, command: Command) -> Self {
-        Self { rerun: command_line(&command), command, output }
+    pub(super) fn new(command: Command) -> Self {
+        Self { rerun: command_line(&command), command }
     }
 
     /// Runs the program to completion and prints its output.
@@ -56,11 +50,13 @@ impl TestRun {
         let mut lines = Vec::new();
         let result = check_status(&self.rerun, capture(self.command, &mut lines));
         let word = if result.is_ok() { "passed" } else { "FAILED" };
-        let seconds = began.elapsed().as_secs_f64();
+        let elapsed = began.elapsed();
+        DURATIONS.lock().expect("the lock is not poisoned").push((elapsed, self.rerun.clone()));
+        let seconds = elapsed.as_secs_f64();
         // Print in one call, because other threads print too.
         let text = lines.join("\n");
         let _ = writeln!(std::io::stdout().lock(), "-- {}: {word}, {seconds:.1} s\n{text}", self.rerun);
-        result.map_err(|why| Failures::read(&lines, self.output).explain(&why))
+        result.map_err(|why| Failures::read(&lines).explain(&why))
     }
 }
 
@@ -69,7 +65,7 @@ impl TestRun {
 /// # Errors
 /// Returns a message with the last lines of the output.
 pub(super) fn run_captured(command: Command) -> Result<(), String> {
-    TestRun::new(Output::Script, command).run()
+    TestRun::new(command).run()
 }
 
 /// Starts the runs in order, with at most `at_a_time` running at once, and continues after failures.
@@ -84,6 +80,15 @@ pub(super) fn run_parallel(runs: Vec<TestRun>, at_a_time: usize) -> Result<(), S
         let workers: Vec<_> = (0..at_a_time).map(|_| scope.spawn(worker)).collect();
         combined(workers.into_iter().map(|worker| worker.join().expect("a worker thread panicked")))
     })
+}
+
+/// Lists the programs that have taken longest so far.
+pub(super) fn slowest() -> String {
+    let mut durations = DURATIONS.lock().expect("the lock is not poisoned");
+    durations.sort();
+    let rows = durations.iter().rev().take(SLOWEST_MAX);
+    let rows: String = rows.map(|(elapsed, line)| format!("{:>7}  {line}\n", elapsed.as_secs())).collect();
+    format!("seconds  slowest programs\n{rows}")
 }
 
 /// Returns the number of available CPUs.
@@ -125,34 +130,24 @@ struct Failures {
     lines: Vec<String>,
     /// The most recent lines of any kind.
     last: VecDeque<String>,
-    /// Whether the current line is failure output. For cargo tests, that is from `failures:` to `test result:`. For a
-    /// script, it is from a failed test's result line to the next result line.
+    /// Whether the current line is failure output. That is from `failures:` to `test result:`.
     in_failures: bool,
 }
 
 impl Failures {
-    fn read(lines: &[impl AsRef<str>], output: Output) -> Self {
+    fn read(lines: &[impl AsRef<str>]) -> Self {
         let mut failures = Self::default();
-        lines.iter().for_each(|line| failures.line(line.as_ref(), output));
+        lines.iter().for_each(|line| failures.line(line.as_ref()));
         failures
     }
 
-    fn line(&mut self, line: &str, output: Output) {
+    fn line(&mut self, line: &str) {
         self.last.push_back(shortened(line));
         self.last.drain(..self.last.len().saturating_sub(LAST_MAX));
-        let (opens, closes, failed) = match output {
-            Output::Tests => {
-                let failed = line.strip_prefix("test ").and_then(|rest| rest.strip_suffix("FAILED"));
-                let name = failed.map(|name| name.trim_end_matches([' ', '.']).to_owned());
-                (line == "failures:", line.starts_with("test result:"), name)
-            }
-            Output::Script => {
-                let failed = line.strip_prefix("  test_").and_then(|rest| rest.strip_suffix(": FAILED"));
-                (failed.is_some(), is_script_line(line), failed.map(|name| format!("test_{name}")))
-            }
-        };
-        self.names.extend(failed);
-        if opens || closes {
+        let failed = line.strip_prefix("test ").and_then(|rest| rest.strip_suffix("FAILED"));
+        self.names.extend(failed.map(|name| name.trim_end_matches([' ', '.']).to_owned()));
+        let opens = line == "failures:";
+        if opens || line.starts_with("test result:") {
             self.in_failures = opens;
         } else if self.in_failures && self.lines.len() < LINES_MAX {
             self.lines.push(shortened(line));
@@ -176,46 +171,29 @@ fn shortened(line: &str) -> String {
     }
 }
 
-/// Returns whether `line` is a client script's result line for one test, or its final summary.
-fn is_script_line(line: &str) -> bool {
-    let is_of_a_test =
-        line.starts_with("  test_") && (line.ends_with(": held") || line.ends_with(": FAILED"));
-    is_of_a_test || line.starts_with("  ") && line.contains(" held, ") && line.ends_with(" failed")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn explain(output: Output, text: &str) -> String {
-        Failures::read(&text.lines().collect::<Vec<_>>(), output).explain("`it` ended with 101")
+    fn explain(text: &str) -> String {
+        Failures::read(&text.lines().collect::<Vec<_>>()).explain("`it` ended with 101")
     }
 
     #[test]
     fn names_and_output_of_failed_tests_are_kept() {
         let text = "running 2 tests\ntest one ... ok\ntest two ... FAILED\n\nfailures:\n\n---- two stdout ----\nleft: 1\n\n\
                     failures:\n    two\n\ntest result: FAILED. 1 passed\nafterwards";
-        let explained = explain(Output::Tests, text);
+        let explained = explain(text);
         assert!(explained.starts_with("`it` ended with 101: two\n"), "{explained}");
         assert!(explained.contains("left: 1") && !explained.contains("afterwards"), "{explained}");
     }
 
     #[test]
-    fn names_and_output_of_scripts_that_failed_are_kept() {
-        let text = "  test_one: held\n  test_two: FAILED\nTraceback:\nAssertionError: left\n  test_three: held\n\
-                    afterwards\n  2 held, 1 failed";
-        let explained = explain(Output::Script, text);
-        assert_eq!(explained, "`it` ended with 101: test_two\nTraceback:\nAssertionError: left");
-    }
-
-    #[test]
     fn last_lines_are_kept_if_no_test_is_named() {
         let lines: String = (0..LAST_MAX).map(|round| format!("{round}: held\n")).collect();
-        for output in [Output::Tests, Output::Script] {
-            let explained = explain(output, &format!("{lines}Segmentation fault"));
-            assert!(explained.starts_with("`it` ended with 101\n1: held\n"), "{explained}");
-            assert!(explained.ends_with("\nSegmentation fault"), "{explained}");
-        }
+        let explained = explain(&format!("{lines}Segmentation fault"));
+        assert!(explained.starts_with("`it` ended with 101\n1: held\n"), "{explained}");
+        assert!(explained.ends_with("\nSegmentation fault"), "{explained}");
     }
 
     #[test]

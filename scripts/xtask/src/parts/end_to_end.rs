@@ -1,0 +1,39 @@
+//! Builds the programs, and runs the end-to-end tests in tests/ with pytest.
+
+use super::python;
+use super::test_run::{processors, run_captured};
+use std::path::Path;
+use std::sync::OnceLock;
+use xtask::command::{builder, cargo, run, with};
+
+/// More workers would make elections and health checks unreliable, and the longest module limits the gain anyway.
+const WORKERS_MAX: usize = 8;
+
+/// Builds the programs that the tests use. Only the first call runs cargo, so that later calls need not wait while
+/// another part has locked target/debug.
+pub(super) fn build(root: &Path) -> Result<(), String> {
+    // Binaries are listed by name so that xtask is not rebuilt. `--workspace` selects the same features as the Rust
+    // tests. All targets are built in one call, because cargo enables the features of dev-dependencies only if the call
+    // includes an example.
+    const WORDS: &str = "build --locked --workspace --bin balancer --bin dht --bin faas --bin loadgen --bin scheduler \
+                         --bin waves --example stand --example known_times --example shortener";
+    static BUILT: OnceLock<Result<(), String>> = OnceLock::new();
+    BUILT.get_or_init(|| run(cargo(root, &WORDS.split_whitespace().collect::<Vec<_>>()))).clone()
+}
+
+/// Installs the third-party clients and servers that the tests use.
+pub(super) fn install(root: &Path) -> Result<(), String> {
+    let python = python::environment(root)?;
+    run_captured(with(builder(&python), |command| command.args(["-B", "tests/prepare.py"]).current_dir(root)))
+}
+
+/// Runs the tests that the pytest expression `markers` selects.
+pub(super) fn pytest(root: &Path, markers: &str) -> Result<(), String> {
+    build(root)?;
+    let mut command = builder(&python::environment(root)?);
+    // The tests spend about a third of their time waiting, so there are more workers than CPUs.
+    let workers = (processors() * 3 / 2).min(WORKERS_MAX);
+    command.args(["-m", "pytest", "--quiet", "--strict-skips", "--durations=15", "-m", markers]);
+    command.arg(format!("--numprocesses={workers}")).env("PYTHONDONTWRITEBYTECODE", "1").current_dir(root);
+    run(command)
+}
