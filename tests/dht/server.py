@@ -1,7 +1,7 @@
 """Runs a single dht on free ports.
 
-A test says `with Server() as server:` and connects to `server.resp` or `server.frame`. At the end of the block, the
-process gets SIGTERM, and must exit with status 0.
+A test uses the fixture `server`, or says `with Server() as server:`, and connects to `server.resp` or `server.frame`. At
+the end, the process gets SIGTERM, and must exit with status 0.
 """
 
 import subprocess
@@ -9,24 +9,42 @@ import subprocess
 from support.ports import address, addresses
 from support.processes import Process, ready, stop
 from support.programs import DHT
+from support.timeouts import WAIT_SECONDS_MAX
 
 
 class Server:
-    """One `dht serve` with additional options. `under` is a command that starts it, such as strace."""
+    """One `dht serve` with additional options. `keys` has the fields of its READY line.
 
-    def __init__(self, *options, under=()):
+    `under` is a command that starts it, such as strace. With `port=None`, the options must choose the port.
+    """
+
+    resp = property(lambda self: address(self.keys["resp"]))
+    frame = property(lambda self: address(self.keys["frame"]))
+    cores = property(lambda self: addresses(self.keys["cores"]) if "cores" in self.keys else [])
+
+    def __init__(self, *options, under=(), port=0, cwd=None):
         self.options = options
-        self.under = under
+        self.program = [*under, DHT, "serve", *([] if port is None else ["--port", port])]
+        self.cwd = cwd
         self.process = None
 
     def __enter__(self):
-        command = [*self.under, DHT, "serve", "--port", "0", *self.options]
-        self.process = Process(command, stdout=subprocess.PIPE, text=True)
-        self.keys = ready(self.process, "dht")
-        self.resp = address(self.keys["resp"])
-        self.frame = address(self.keys["frame"])
-        self.cores = addresses(self.keys["cores"]) if "cores" in self.keys else []
-        return self
+        return self.start()
 
     def __exit__(self, kind, value, trace):
-        stop(self.process)
+        with self.process.stdout:
+            stop(self.process)
+
+    def start(self):
+        self.process = Process([*self.program, *self.options], stdout=subprocess.PIPE, text=True, cwd=self.cwd)
+        self.keys = ready(self.process, "dht")
+        return self
+
+    def kill(self):
+        assert self.process.poll() is None, "the server exited before it was killed"
+        with self.process.stdout:
+            self.process.kill()
+            self.process.wait(WAIT_SECONDS_MAX)
+
+    def log(self):
+        return self.process.logged()

@@ -5,13 +5,12 @@ The tests cover the ACL file, restarts, the ports other than the main one, faile
 
 import json
 import signal
-import tempfile
 import urllib.request
-from pathlib import Path
 
 import redis
 from support.programs import DHT
 from support.resp import Closed, Wire, decoded
+from support.timeouts import QUICK_ELECTIONS, WAIT_SECONDS_MAX
 from support.waiting import until
 
 from dht.cluster.replicas import Cluster, ask
@@ -35,33 +34,32 @@ class Client(Wire):
 
 
 def page(server: Server, path: str) -> str:
-    with urllib.request.urlopen(f"http://{server.keys['metrics']}{path}", timeout=30) as response:
+    with urllib.request.urlopen(f"http://{server.keys['metrics']}{path}", timeout=WAIT_SECONDS_MAX) as response:
         return response.read().decode()
 
 
-def test_only_saved_users_survive_the_restart_of_a_single_node():
-    with tempfile.TemporaryDirectory() as folder:
-        file = Path(folder, "users.acl")
-        file.write_text("# Operators\r\nuser default off\r\nuser admin on >sesame ~* &* +@all -migrate\r\n", "utf-16")
-        file.chmod(0o640)
-        options = ("--aclfile", file, "--data", Path(folder, "data"), "--log-segment", "1mb")
-        with Server(*options) as server:
-            admin = redis.Redis(*server.resp, username="admin", password="sesame", decode_responses=True)
-            password = admin.acl_genpass()
-            admin.acl_setuser("app", True, passwords=[f"+{password}"], commands=["+get", "+fcall"], keys=["app:*"])
-            assert admin.acl_save() and admin.acl_setuser("unsaved") and admin.function_load(LIBRARY)
-            assert len(password) == 64 and password not in file.read_text() and file.stat().st_mode & 0o777 == 0o640
-        with Server(*options) as server, Client(server.resp, f"app {password}") as app:
-            admin = redis.Redis(*server.resp, username="admin", password="sesame", decode_responses=True, protocol=3)
-            assert admin.acl_users() == ["admin", "app", "default"] and admin.acl_genpass() != password
-            assert app("FCALL read 0 app:1") is None and b"ACL failure" in app("FCALL read 0 other")
-            [entry] = admin.acl_log()
-            assert (entry["context"], entry["object"], entry["username"]) == ("lua", "other", "app")
-            file.write_text("user admin on >sesame +@all\nuser app +nosuch\n")
-            assert b"line 2" in Client(server.resp, "admin sesame")("ACL LOAD") and app("GET app:1") is None
-            file.write_text("user admin on >sesame +@all\n")
-            assert admin.acl_load() and app.until_closed() == b""
-            assert ask(server.resp, "PING").startswith(b"NOAUTH")
+def test_only_saved_users_survive_the_restart_of_a_single_node(tmp_path):
+    file = tmp_path / "users.acl"
+    file.write_text("# Operators\r\nuser default off\r\nuser admin on >sesame ~* &* +@all -migrate\r\n", "utf-16")
+    file.chmod(0o640)
+    options = ("--aclfile", file, "--data", tmp_path / "data", "--log-segment", "1mb")
+    with Server(*options) as server:
+        admin = redis.Redis(*server.resp, username="admin", password="sesame", decode_responses=True)
+        password = admin.acl_genpass()
+        admin.acl_setuser("app", True, passwords=[f"+{password}"], commands=["+get", "+fcall"], keys=["app:*"])
+        assert admin.acl_save() and admin.acl_setuser("unsaved") and admin.function_load(LIBRARY)
+        assert len(password) == 64 and password not in file.read_text() and file.stat().st_mode & 0o777 == 0o640
+    with Server(*options) as server, Client(server.resp, f"app {password}") as app:
+        admin = redis.Redis(*server.resp, username="admin", password="sesame", decode_responses=True, protocol=3)
+        assert admin.acl_users() == ["admin", "app", "default"] and admin.acl_genpass() != password
+        assert app("FCALL read 0 app:1") is None and b"ACL failure" in app("FCALL read 0 other")
+        [entry] = admin.acl_log()
+        assert (entry["context"], entry["object"], entry["username"]) == ("lua", "other", "app")
+        file.write_text("user admin on >sesame +@all\nuser app +nosuch\n")
+        assert b"line 2" in Client(server.resp, "admin sesame")("ACL LOAD") and app("GET app:1") is None
+        file.write_text("user admin on >sesame +@all\n")
+        assert admin.acl_load() and app.until_closed() == b""
+        assert ask(server.resp, "PING").startswith(b"NOAUTH")
 
 
 def test_the_other_ports_obey_the_rules():
@@ -145,7 +143,7 @@ class ClusterWithUsers(Cluster):
 
 
 def test_users_are_replicated_and_survive_failovers_and_restarts():
-    with ClusterWithUsers(DHT, "--log-segment", "1mb") as cluster:
+    with ClusterWithUsers(DHT, *QUICK_ELECTIONS, "--log-segment", "1mb") as cluster:
         conf = cluster.folder / "redis.conf"
         conf.write_text("user admin on >sesame ~* &* +@all\nuser old on >olives ~* &* +@all\n")
         cluster.options += ("--config", conf)

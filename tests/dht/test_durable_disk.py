@@ -4,24 +4,23 @@ heals when there is room, and that what was acknowledged is there afterwards.
 Mounts a tmpfs and an ext4 on a loop device, and so needs root, without which it is skipped, and mount.
 """
 
-import contextlib
-import os
-import pathlib
 import shutil
 import subprocess
-import sys
-import tempfile
-import time
 
-from support.resp import Error, Wire, decoded
+import pytest
+
 from dht.disks import command, loop_disk, memory_disk
 from dht.server import Server
-from support.namespaces import unshared
 from support.programs import DHT
+from support.resp import Error, Wire, decoded
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
+
+# A mount namespace that a parallel test creates would inherit our mounts. The aborted ext4 would then outlive its
+# unmount, and would still be read-only when it is mounted again.
+pytestmark = pytest.mark.usefixtures("own_network")
 
 VALUE = b"v" * 20_000
-# How long a change may take to be noticed; nothing is measured by it.
-PATIENCE_SECONDS = 30
 
 
 class Client:
@@ -50,48 +49,36 @@ def fill(client, name):
     raise AssertionError("it never fills")
 
 
-def until(what, client, *words):
-    """Asks until the answer is what is wanted."""
-    last = None
-    end = time.monotonic() + PATIENCE_SECONDS
-    while time.monotonic() < end:
-        last = client.ask(*words)
-        if what(last):
-            return last
-        time.sleep(0.05)
-    raise AssertionError(f"{words[:2]} is answered {last!r}")
-
-
 def kept(client, name, count):
     for number in range(count):
         assert client.ask("GET", f"{name}{number}") == VALUE, f"{name}{number} was acknowledged and is gone"
 
 
-def test_a_full_disk_refuses_writes_answers_reads_and_heals():
-    for durability in ["sync", "batch"]:
-        with memory_disk("24m") as place:
-            options = ["--data", str(place / "data"), "--durability", durability]
-            options += ["--log-segment", "1mb", "--snapshot-after", "0"]
-            ballast = place / "ballast"
-            with Server(*options) as server:
-                client = Client(server.resp)
-                client.ask("SET", "first", "1")
-                ballast.write_bytes(b"x" * (8 << 20))
-                count, refusal = fill(client, "key")
-                assert refusal.startswith("MISCONF the disk is full: writes are refused until there is room"), refusal
-                assert client.ask("GET", "first") == b"1", "reads go on"
-                assert client.ask("GET", "key0") == VALUE, "reads go on"
-                told = client.ask("INFO", "persistence").decode()
-                assert "aof_last_write_status:err" in told, told
-                assert said(client, "SAVE").startswith("MISCONF"), "there is no room for a snapshot either"
-                ballast.unlink()
-                until(lambda answer: answer == b"OK", client, "SET", "after", "1")
-                until(lambda told: b"aof_last_write_status:ok" in told, client, "INFO", "persistence")
-            with Server(*options) as server:
-                client = Client(server.resp)
-                assert client.ask("GET", "after") == b"1"
-                # Under batch too: what was answered before the disk was full waited for room.
-                kept(client, "key", count)
+@pytest.mark.parametrize("durability", ["sync", "batch"])
+def test_a_full_disk_refuses_writes_answers_reads_and_heals(durability):
+    with memory_disk("24m") as place:
+        options = ["--data", str(place / "data"), "--durability", durability]
+        options += ["--log-segment", "1mb", "--snapshot-after", "0"]
+        ballast = place / "ballast"
+        with Server(*options) as server:
+            client = Client(server.resp)
+            client.ask("SET", "first", "1")
+            ballast.write_bytes(b"x" * (8 << 20))
+            count, refusal = fill(client, "key")
+            assert refusal.startswith("MISCONF the disk is full: writes are refused until there is room"), refusal
+            assert client.ask("GET", "first") == b"1", "reads go on"
+            assert client.ask("GET", "key0") == VALUE, "reads go on"
+            told = client.ask("INFO", "persistence").decode()
+            assert "aof_last_write_status:err" in told, told
+            assert said(client, "SAVE").startswith("MISCONF"), "there is no room for a snapshot either"
+            ballast.unlink()
+            until(lambda: client.ask("SET", "after", "1") == b"OK", "a write")
+            until(lambda: b"aof_last_write_status:ok" in client.ask("INFO", "persistence"), "the status")
+        with Server(*options) as server:
+            client = Client(server.resp)
+            assert client.ask("GET", "after") == b"1"
+            # Under batch too: what was answered before the disk was full waited for room.
+            kept(client, "key", count)
 
 
 def test_a_snapshot_without_room_is_given_up_and_the_log_goes_on():
@@ -127,7 +114,7 @@ def test_a_disk_that_turns_read_only_refuses_writes_for_good_and_reads_go_on():
                 client.ask("SET", f"key{number}", VALUE)
             # What the kernel does when the disk fails under its journal.
             command("mount", "-o", "remount,abort", str(place))
-            refusal = until(lambda answer: isinstance(answer, Error), client, "SET", "late", VALUE)
+            refusal = until(lambda: isinstance(answer := client.ask("SET", "late", VALUE), Error) and answer, "a refusal")
             assert refusal.startswith(b"MISCONF the disk failed: writes are refused until a restart"), refusal
             assert client.ask("GET", "key7") == VALUE, "reads go on"
             assert isinstance(client.ask("SET", "late", "1"), Error), "it stays so"
@@ -146,18 +133,9 @@ def test_a_start_on_a_read_only_disk_says_so():
             Client(server.resp).ask("SET", "key", "1")
         command("mount", "-o", "remount,ro", str(place))
         for words in [["serve", "--port", "0", "--durability", "sync", "--data"], ["check"], ["export"]]:
-            ended = subprocess.run([DHT, *words, str(place / "data")], capture_output=True, text=True, timeout=60)
+            ended = subprocess.run([DHT, *words, str(place / "data")], capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
             if words[0] == "serve":
                 assert ended.returncode == 5, ended
                 assert "Read-only file system" in ended.stderr, ended.stderr
             else:
                 assert ended.returncode == 0, f"{words}: {ended.stderr}"
-
-
-if __name__ == "__main__":
-    root_or_skip("mounts file systems")
-    # A mount namespace that a parallel test creates would inherit our mounts. The aborted ext4 would then outlive its
-    # unmount, and would still be read-only when it is mounted again.
-    unshared("--mount")
-    command("ip", "link", "set", "lo", "up")
-    run(sys.modules[__name__])

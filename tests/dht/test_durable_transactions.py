@@ -4,26 +4,25 @@ After each restart, the data must be the result of a prefix of the history of re
 partly applied. It also means that if a request survives, so do all requests that were acknowledged before it was sent.
 With `--durability sync`, every acknowledged request must survive.
 
-`RINGWISE_KILLS` is the number of kills for each durability mode. The default is 8, and the full test uses 200.
+`RINGWISE_KILLS` is the number of kills for each durability mode. The default is 8, or 200 with --full.
 """
 
 import concurrent.futures
 import contextlib
+import operator
 import os
 import random
-import subprocess
-import tempfile
 import threading
 import time
 
 import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
-from support.ports import address
-from support.processes import ready
-from support.programs import DHT
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
-KILLS = int(os.environ.get("RINGWISE_KILLS", "8"))
+from dht.server import Server
+
 WRITERS = 6
 # Each writer's hash and list grow to this many items, which is too many for the packed encodings.
 ITEMS = 200
@@ -104,7 +103,7 @@ def recovered_steps(client, writer):
 
 
 def connect(server):
-    return redis.Redis(*server, decode_responses=True, socket_timeout=60, retry=Retry(NoBackoff(), 0))
+    return redis.Redis(*server, decode_responses=True, socket_timeout=WAIT_SECONDS_MAX, retry=Retry(NoBackoff(), 0))
 
 
 class History:
@@ -129,6 +128,13 @@ class History:
             if not self.is_killed.is_set():
                 raise
 
+    def await_progress(self, writers):
+        """Waits until every writer has had a request acknowledged, or a writer has failed."""
+        until(
+            lambda: all(map(operator.gt, self.acknowledged, self.initial)) or any(each.done() for each in writers),
+            "writes",
+        )
+
     def check(self, recovered, durability):
         for writer, steps in enumerate(recovered):
             assert steps >= self.initial[writer], f"{recovered} lack data of the previous start: {self.initial}"
@@ -142,13 +148,11 @@ def killed_server(folder, durability):
     """Starts a server on all CPUs, yields its address, and kills the server with SIGKILL at the end of the block."""
     options = ["--data", folder, "--durability", durability, "--log-level", "error"]
     options += ["--snapshot-after", "256kb", "--log-segment", "256kb"]
-    command = [DHT, "serve", "--port", "0", *options]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
-        try:
-            yield address(ready(process, "dht")["resp"])
-            assert process.poll() is None, "the server exited before it was killed"
-        finally:
-            process.kill()
+    server = Server(*options).start()
+    try:
+        yield server.resp
+    finally:
+        server.kill()
 
 
 def recover(server, history, durability):
@@ -161,19 +165,17 @@ def recover(server, history, durability):
     return recovered
 
 
-def kill_repeatedly(durability):
+def kill_repeatedly(folder, durability, full):
+    kills = int(os.environ.get("RINGWISE_KILLS", "200" if full else "8"))
     rng = random.Random(durability)
     history = History([0] * WRITERS)
-    lost = 0
-    with tempfile.TemporaryDirectory() as folder, concurrent.futures.ThreadPoolExecutor(WRITERS) as pool:
-        for _ in range(KILLS):
+    with concurrent.futures.ThreadPoolExecutor(WRITERS) as pool:
+        for _ in range(kills):
             with killed_server(folder, durability) as server:
                 recovered = recover(server, history, durability)
-                lost += sum(max(0, sent - kept) for sent, kept in zip(history.acknowledged, recovered))
                 history = History(recovered)
                 writers = [pool.submit(history.write_until_killed, server, writer) for writer in range(WRITERS)]
-                while history.acknowledged == recovered and not any(writer.done() for writer in writers):
-                    time.sleep(0.01)
+                history.await_progress(writers)
                 time.sleep(rng.uniform(0.02, 0.3))
                 history.is_killed.set()
             for writer in writers:
@@ -181,12 +183,11 @@ def kill_repeatedly(durability):
         with killed_server(folder, durability) as server:
             recovered = recover(server, history, durability)
     assert min(recovered) > 0, f"a writer made no progress: {recovered}"
-    print(f"    {KILLS} kills: {sum(recovered)} requests kept, about {lost} acknowledged ones lost")
 
 
-def test_sync_keeps_every_acknowledged_transaction():
-    kill_repeatedly("sync")
+def test_sync_keeps_every_acknowledged_transaction(tmp_path, full):
+    kill_repeatedly(tmp_path, "sync", full)
 
 
-def test_batch_keeps_a_prefix_of_whole_transactions():
-    kill_repeatedly("batch")
+def test_batch_keeps_a_prefix_of_whole_transactions(tmp_path, full):
+    kill_repeatedly(tmp_path, "batch", full)

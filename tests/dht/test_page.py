@@ -1,39 +1,34 @@
 """Chromium: the table's page in light and dark and on a phone. Values move while somebody asks the table, nothing is
 wrong on the console, keys do what they say, and nobody is counted any more when the page is gone.
-
-Given a second word, screenshots are left in that folder.
 """
 
 import itertools
 import socket
-import threading
 import time
 import urllib.request
 
-from support.browser import WAIT_SECONDS_MAX, Browser
-from dht.server import Server
+from dht.background import repeating
+from support.browser import Browser
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
 
-def busy(server, stop):
-    """Asks the table until told to stop."""
-    with socket.create_connection(server.resp) as client:
-        for number in itertools.count():
-            if stop.is_set():
-                return
-            keys = [f"key:{(number * 16 + index) % 5000}" for index in range(16)]
-            client.sendall("".join(f"SET {key} {'v' * 40}\r\nGET {key}\r\n" for key in keys).encode())
-            wanted = 16 * len(b"+OK\r\n$40\r\n" + b"v" * 40 + b"\r\n")
-            while wanted > 0:
-                wanted -= len(client.recv(65536))
-            time.sleep(0.002)
+def busy(client, number):
+    """Asks the table."""
+    keys = [f"key:{(number * 16 + index) % 5000}" for index in range(16)]
+    client.sendall("".join(f"SET {key} {'v' * 40}\r\nGET {key}\r\n" for key in keys).encode())
+    wanted = 16 * len(b"+OK\r\n$40\r\n" + b"v" * 40 + b"\r\n")
+    while wanted > 0:
+        received = client.recv(65536)
+        assert received
+        wanted -= len(received)
+    time.sleep(0.002)
 
 
-def test_the_page_lives():
-    with Server() as server, Browser() as browser:
-        stop = threading.Event()
-        asking = threading.Thread(target=busy, args=(server, stop))
-        asking.start()
-        try:
+def test_the_page_lives(server):
+    with Browser() as browser, socket.create_connection(server.resp, WAIT_SECONDS_MAX) as client:
+        numbers = itertools.count()
+        with repeating(lambda: busy(client, next(numbers))):
             page = f"http://{server.keys['metrics']}/"
             size = {"width": 1280, "height": 1100, "deviceScaleFactor": 1, "mobile": False}
             browser.ask("Emulation.setDeviceMetricsOverride", **size)
@@ -42,14 +37,10 @@ def test_the_page_lives():
             browser.ask("Page.navigate", url=page)
             browser.until("document.querySelectorAll('#commands tbody tr').length >= 2", "commands are shown")
             seen = set()
-            end = time.monotonic() + WAIT_SECONDS_MAX
-            while len(seen) < 4:
-                seen.add(browser.value("document.getElementById('rate-more').textContent"))
-                assert time.monotonic() < end, f"values move: {seen}"
-                time.sleep(0.3)
+            rate = "document.getElementById('rate-more').textContent"
+            until(lambda: seen.add(browser.value(rate)) or len(seen) >= 4, lambda: f"values to move: {seen}")
             owned = "[...document.querySelectorAll('#slots .figure')].map(e => e.textContent.replace(',', ''))"
             assert sum(map(int, browser.value(owned))) == 16384
-            time.sleep(5)
             browser.picture("light.png")
             dark = [{"name": "prefers-color-scheme", "value": "dark"}]
             browser.ask("Emulation.setEmulatedMedia", features=dark)
@@ -68,15 +59,9 @@ def test_the_page_lives():
             assert browser.value("document.documentElement.scrollWidth") <= 390, "the page does not scroll sideways"
             browser.picture("phone.png")
             assert browser.wrong == [], browser.wrong
-        finally:
-            stop.set()
-            asking.join()
-        assert listeners(page) == 1
+        until(lambda: listeners(page) == 1, "the page to be the only listener")
         browser.ask("Page.navigate", url="about:blank")
-        end = time.monotonic() + WAIT_SECONDS_MAX
-        while listeners(page) > 0:
-            assert time.monotonic() < end, "nobody listens when the page is gone"
-            time.sleep(0.1)
+        until(lambda: listeners(page) == 0, "the listener to go with its page")
 
 
 def listeners(page):

@@ -1,15 +1,11 @@
-"""Tests the key statistics on dht's status page, both in Chromium and as JSON.
-
-If a directory is given as the second argument, a screenshot is saved there.
-"""
+"""Tests the key statistics on dht's status page, both in Chromium and as JSON."""
 
 import json
-import pathlib
-import tempfile
 import urllib.request
 
 from support.browser import Browser
 from support.resp import Wire
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
 from dht.server import Server
@@ -29,8 +25,8 @@ def rows(table):
     return f"[...document.querySelectorAll('#{table} tbody tr')].map(row => [...row.cells].map(c => c.textContent))"
 
 
-def test_the_page_lists_types_and_the_largest_and_most_used_keys():
-    with Server() as server, Wire(server.resp) as wire, Browser() as browser:
+def test_the_page_lists_types_and_the_largest_and_most_used_keys(server):
+    with Wire(server.resp) as wire, Browser() as browser:
         fill(wire)
         browser.ask("Emulation.setDeviceMetricsOverride", width=1280, height=900, deviceScaleFactor=1, mobile=False)
         browser.ask("Page.navigate", url=f"http://{server.keys['metrics']}/")
@@ -49,21 +45,20 @@ def test_the_page_lists_types_and_the_largest_and_most_used_keys():
         browser.picture("keys.png")
 
 
-def test_a_server_with_a_password_hides_the_names():
-    with tempfile.TemporaryDirectory() as directory:
-        users = pathlib.Path(directory, "users")
-        users.touch(0o600)
-        users.write_text("friend:correct-horse\n")
-        with Server("--auth-file", str(users)) as server, Wire(server.resp) as wire:
-            wire.ask("AUTH", "friend", "correct-horse")
-            fill(wire)
+def test_a_server_with_a_password_hides_the_names(tmp_path):
+    users = tmp_path / "users"
+    users.touch(0o600)
+    users.write_text("friend:correct-horse\n")
+    with Server("--auth-file", str(users)) as server, Wire(server.resp) as wire:
+        wire.ask("AUTH", "friend", "correct-horse")
+        fill(wire)
 
-            def report():
-                wire.ask("GET", "key:7")
-                with urllib.request.urlopen(f"http://{server.keys['metrics']}/keys", timeout=30) as response:
-                    return json.load(response)
+        def report():
+            wire.ask("GET", "key:7")
+            with urllib.request.urlopen(f"http://{server.keys['metrics']}/keys", timeout=WAIT_SECONDS_MAX) as response:
+                return json.load(response)
 
-            until(report, "the first survey ends")
-            found = report()
-            assert [key["name"] for key in found["largest"]] == [None] * 10, found
-            assert all(key["name"] is None for key in found["hottest"]), found
+        until(report, "the first survey ends")
+        found = report()
+        assert [key["name"] for key in found["largest"]] == [None] * 10, found
+        assert all(key["name"] is None for key in found["hottest"]), found

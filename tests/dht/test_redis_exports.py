@@ -1,23 +1,21 @@
-"""Tests that Redis and Valkey load dht's DUMP payloads, its exports, and the files that `redis-cli --rdb` downloads.
+"""Tests that Redis and Valkey load dht's DUMP payloads, its exports, and the files that `redis-cli --rdb` downloads."""
 
-redis_exports.py DHT
-"""
-
+import contextlib
 import os
 import pathlib
 import subprocess
 import tempfile
-import time
 
+import pytest
 from support.programs import DHT
-from support.redis_server import Redis
-from support.reference_servers import references
-from support.resp import Error, Wire, decoded, encoded
+from support.redis_server import Redis, installed
+from support.resp import Error, Wire, decoded
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
+from dht.contents import ask_all as ask_all_unchecked
 from dht.server import Server
 
-SERVERS, _ = references()
-SECONDS_MAX = 120
 FUTURE_MS = 33_333_333_333_333
 DATABASES = [0, 3]
 LARGE = 3000
@@ -75,14 +73,9 @@ def stream_requests(key, values):
         yield ["XDEL", key, "5-1"]
 
 
-def as_bytes(words):
-    return [word if isinstance(word, bytes) else str(word).encode() for word in words]
-
-
 def ask_all(wire, commands):
     commands = list(commands)
-    wire.send(b"".join(encoded(as_bytes(words)) for words in commands))
-    replies = [decoded(wire.reply()) for _ in commands]
+    replies = ask_all_unchecked(wire, commands)
     errors = [(words[:2], reply) for words, reply in zip(commands, replies) if isinstance(reply, Error)]
     assert not errors, errors[:3]
     return replies
@@ -155,7 +148,7 @@ def check_equal(server, expected, source):
 
 
 def output_of(*command, data=b""):
-    done = subprocess.run([*map(str, command)], check=False, input=data, capture_output=True, timeout=SECONDS_MAX)
+    done = subprocess.run([*map(str, command)], check=False, input=data, capture_output=True, timeout=WAIT_SECONDS_MAX)
     assert done.returncode == 0, (command, done.stderr, done.stdout[-300:])
     return done.stdout
 
@@ -168,11 +161,11 @@ def place(server):
     return "{}:{}".format(*server.resp)
 
 
-def check_file(file, reference, expected):
+def check_file(file, program, expected):
     with tempfile.TemporaryDirectory() as directory:
         pathlib.Path(directory, "dump.rdb").write_bytes(file)
-        with Redis(reference.program, dir=directory, sanitize_dump_payload="yes") as server:
-            check_equal(server, expected, reference)
+        with Redis(program, dir=directory, sanitize_dump_payload="yes") as server:
+            check_equal(server, expected, program)
 
 
 def check_commands(commands, server, expected):
@@ -181,64 +174,80 @@ def check_commands(commands, server, expected):
         check_equal(server, expected, getattr(server, "program", "dht"))
 
 
-def reads_field_expiries(reference):
-    return reference.version >= (7, 4) and "valkey" not in str(reference)
+@contextlib.contextmanager
+def filled(has_field_expiries):
+    with Server() as server:
+        yield server, fill(server, has_field_expiries)
 
 
-def test_every_server_restores_the_payloads_of_dump():
-    for has_field_expiries in (False, True):
-        with Server() as source, Wire(source.resp) as wire:
-            expected = fill(source, has_field_expiries)
-            restores = []
+@pytest.fixture(scope="module")
+def plain():
+    """A dht that the tests only read, and its contents."""
+    with filled(has_field_expiries=False) as source:
+        yield source
+
+
+@pytest.fixture(scope="module")
+def with_field_expiries():
+    """Like `plain`, but some fields of hashes have an expiry."""
+    with filled(has_field_expiries=True) as source:
+        yield source
+
+
+def test_every_server_restores_the_payloads_of_dump(reference, plain, with_field_expiries):
+    reads_field_expiries = reference.version >= (7, 4) and "valkey" not in str(reference)
+    for source, expected in [plain, with_field_expiries] if reads_field_expiries else [plain]:
+        restores = []
+        with Wire(source.resp) as wire:
             for (database, key), (_, expiry, _) in expected.items():
                 _, payload = ask_all(wire, [["SELECT", database], ["DUMP", key]])
                 restores += [["SELECT", database], ["RESTORE", key, max(expiry, 0), payload, "ABSTTL"]]
-        for reference in filter(reads_field_expiries, SERVERS) if has_field_expiries else SERVERS:
-            with Redis(reference.program, sanitize_dump_payload="yes") as target, Wire(target.resp) as wire:
-                ask_all(wire, restores)
-                check_equal(target, expected, reference)
+        with Redis(reference.program, sanitize_dump_payload="yes") as target, Wire(target.resp) as wire:
+            ask_all(wire, restores)
+            check_equal(target, expected, reference)
 
 
-def test_every_server_loads_the_rdb_file_that_its_cli_downloads_from_dht():
-    with Server() as source, tempfile.TemporaryDirectory() as directory:
-        expected = fill(source)
-        for reference in SERVERS:
-            program = pathlib.Path(reference.program)
-            client = [program.with_name(program.name.replace("server", "cli")), "-p", source.resp[1]]
-            path = pathlib.Path(directory, "dump.rdb")
-            output_of(*client, "--rdb", path)
-            check_file(path.read_bytes(), reference, expected)
-        check_file(output_of(*client, "--rdb", "-"), reference, expected)
-        check_file(output_of(*client, "--functions-rdb", "-"), reference, {})
+def test_every_server_loads_the_rdb_file_that_its_cli_downloads_from_dht(reference, plain, tmp_path):
+    source, expected = plain
+    program = pathlib.Path(reference.program)
+    client = [program.with_name(program.name.replace("server", "cli")), "-p", source.resp[1]]
+    output_of(*client, "--rdb", tmp_path / "dump.rdb")
+    check_file((tmp_path / "dump.rdb").read_bytes(), reference.program, expected)
 
 
-def test_exports_of_a_server_and_of_its_directory_have_all_keys():
-    for has_field_expiries in (False, True):
-        targets = [each for each in SERVERS if reads_field_expiries(each)] if has_field_expiries else SERVERS[-1:]
-        with tempfile.TemporaryDirectory() as data:
-            with Server("--data", data) as source:
-                expected = fill(source, has_field_expiries)
-                exports = [(export(source), export(source, "--rdb"))]
-            exports.append((export(data), export(data, "--rdb")))
-        for commands, file in exports:
-            for data in (commands, file):
-                with Server() as target:
-                    output_of(DHT, "import", "-", "--to", place(target), data=data)
-                    check_equal(target, expected, "dht import")
-            for reference in targets[:1]:
-                check_commands(commands, Redis(reference.program), expected)
-                check_file(file, reference, expected)
+def test_redis_cli_writes_the_keys_or_only_the_functions_to_its_output(plain):
+    source, expected = plain
+    client = ["redis-cli", "-p", source.resp[1]]
+    check_file(output_of(*client, "--rdb", "-"), installed(), expected)
+    check_file(output_of(*client, "--functions-rdb", "-"), installed(), {})
 
 
-def test_redis_and_valkey_are_exported():
-    for index, reference in enumerate(SERVERS):
-        # Alternate between the two forms of the transfer. Without diskless sync, the server saves the RDB file first
-        # and announces its length. With diskless sync, the server ends the file with a marker instead.
-        options = {"repl_diskless_sync": "yes" if index % 2 else "no", "repl_diskless_sync_delay": 0}
-        with Redis(reference.program, **options) as source:
-            expected = fill(source, reference.version >= (7, 4))
-            check_commands(export(source), Server(), expected)
-            check_file(export(source, "--rdb"), reference, expected)
+@pytest.mark.parametrize("has_field_expiries", [False, True])
+def test_exports_of_a_server_and_of_its_directory_have_all_keys(has_field_expiries, tmp_path, request):
+    program = request.getfixturevalue("redis_7_4") if has_field_expiries else installed()
+    with Server("--data", tmp_path) as source:
+        expected = fill(source, has_field_expiries)
+        exports = [(export(source), export(source, "--rdb"))]
+    exports.append((export(str(tmp_path)), export(str(tmp_path), "--rdb")))
+    for commands, file in exports:
+        for data in (commands, file):
+            with Server() as target:
+                output_of(DHT, "import", "-", "--to", place(target), data=data)
+                check_equal(target, expected, "dht import")
+        check_commands(commands, Redis(program), expected)
+        check_file(file, program, expected)
+
+
+def test_redis_and_valkey_are_exported(reference):
+    # The servers use both forms of the transfer. Without diskless sync, the server saves the RDB file first and
+    # announces its length. With diskless sync, the server ends the file with a marker instead.
+    is_diskless = reference.version[0] == 8 or reference.version < (7, 4)
+    with Redis(
+        reference.program, repl_diskless_sync="yes" if is_diskless else "no", repl_diskless_sync_delay=0
+    ) as source:
+        expected = fill(source, reference.version >= (7, 4))
+        check_commands(export(source), Server(), expected)
+        check_file(export(source, "--rdb"), reference.program, expected)
 
 
 def begin_sync(server):
@@ -251,7 +260,12 @@ def begin_sync(server):
     return wire, line.removeprefix(b"$EOF:")
 
 
-def test_a_slow_reader_gets_the_data_of_one_moment_while_writes_and_snapshots_go_on():
+def begin_sync_if_accepted(server):
+    wire, line = begin_sync(server)
+    return wire.socket.close() if line.startswith(b"-") else (wire, line)
+
+
+def test_a_slow_reader_gets_the_data_of_one_moment_while_writes_and_snapshots_go_on(redis_7_4):
     with tempfile.TemporaryDirectory() as data, Server("--data", data) as source, Wire(source.resp) as wire:
         # These values exceed the buffers of the connection, so the export has to wait for the reader.
         ask_all(wire, (["SET", f"filler {number}", b"x" * 30_000] for number in range(600)))
@@ -263,7 +277,7 @@ def test_a_slow_reader_gets_the_data_of_one_moment_while_writes_and_snapshots_go
         with reader:
             file = reader.until_closed()
         assert file.endswith(mark)
-        check_file(file.removesuffix(mark), SERVERS[0], expected)
+        check_file(file.removesuffix(mark), redis_7_4, expected)
 
 
 def test_closed_exports_free_their_slots_and_open_exports_do_not_delay_shutdown():
@@ -272,11 +286,9 @@ def test_closed_exports_free_their_slots_and_open_exports_do_not_delay_shutdown(
         readers = [begin_sync(source) for _ in range(5)]
         assert [line.startswith(b"-ERR too many") for _, line in readers] == [False] * 4 + [True]
         readers[0][0].socket.close()
-        deadline = time.monotonic() + SECONDS_MAX
-        while (last := begin_sync(source))[1].startswith(b"-"):
-            last[0].socket.close()
-            assert time.monotonic() < deadline, "the export of a closed connection must end"
-            time.sleep(0.1)
+        readers.append(until(lambda: begin_sync_if_accepted(source), "the export of a closed connection to end"))
+    for reader, _ in readers:
+        reader.socket.close()
 
 
 def test_a_reader_that_falls_too_far_behind_the_writes_is_closed():

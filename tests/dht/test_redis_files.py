@@ -2,7 +2,7 @@
 
 The import must also report the keys that it skips because dht does not support their types.
 
-    redis_files.py DHT [SERVER...]     the servers default to the installed redis-server; also try Redis 8 and Valkey 9
+The server is the installed redis-server. With --full, every version of Redis and Valkey is used.
 
 To create the files, the test sends random commands for every data type. The commands work on a small group of keys at a
 time, so they often replace, rename and expire each other's keys.
@@ -14,21 +14,22 @@ import pathlib
 import random
 import re
 import subprocess
-import sys
 import tempfile
 import time
 
+import pytest
 from support.ports import free_ports
 from support.programs import DHT
 from support.redis_server import Redis, installed
+from support.reference_servers import references
 from support.resp import Error, Wire, decoded, encoded
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
 from dht.contents import READ, ask_all, ask_each, comparable, read_hashes
 from dht.server import Server
 
-SERVERS = sys.argv[2:] or [installed()]
 SEED = int(os.environ.get("SEED", "1"))
-SECONDS_MAX = 120
 DATABASES = range(3)
 GROUPS = 600
 COMMANDS_PER_GROUP = 15
@@ -138,16 +139,10 @@ class Workload:
                 yield ["EXEC"]
 
 
-def connect(server):
-    wire = Wire(server.resp)
-    wire.socket.settimeout(SECONDS_MAX)
-    return wire
-
-
 def contents(server):
     """Returns a map from each key to its type, value and expiry, and the number of keys of types that dht lacks."""
     values, unsupported = {}, 0
-    with connect(server) as wire:
+    with Wire(server.resp) as wire:
         for database in DATABASES:
             _, keys = ask_all(wire, [["SELECT", database], ["KEYS", "*"]])
             expiries = dict(zip(keys, ask_each(wire, "PEXPIRETIME", keys)))
@@ -165,23 +160,21 @@ def contents(server):
 
 def fill(server, seed):
     """Writes to every group of keys before a rewrite of the append-only file, and again after it."""
-    with connect(server) as wire:
+    with Wire(server.resp) as wire:
         ask_all(wire, [["MSET", "a", "xy" * 99, "b", 5], ["RPUSH", "c", 1, "a"], ["SADD", "d", 1]])
         ask_all(wire, [["HSET", "e", "a", 1, "b", "xy" * 99], ["HPEXPIRE", "e", 10**9, "FIELDS", 1, "a"]])
         workload = Workload(seed, ask_all(wire, [["DUMP", key] for key in "abcde"]))
         ask_all(wire, [["FLUSHALL"], *workload.commands(range(GROUPS))])
         assert not isinstance(decoded(wire.ask("BGREWRITEAOF")), Error)
         ask_all(wire, workload.commands(range(GROUPS)))
-        deadline = time.monotonic() + SECONDS_MAX
-        while re.search(rb"aof_rewrite_(in_progress|scheduled):1", wire.ask("INFO", "persistence")):
-            assert time.monotonic() < deadline
-            time.sleep(0.01)
+        rewriting = re.compile(rb"aof_rewrite_(in_progress|scheduled):1")
+        until(lambda: not rewriting.search(wire.ask("INFO", "persistence")), "the rewrite")
         assert wire.ask("SAVE") == b"+OK\r\n"
 
 
 def dht(*words, data=b"", under=()):
     command = [*under, DHT, *map(str, words)]
-    done = subprocess.run(command, check=False, input=data, capture_output=True, timeout=SECONDS_MAX)
+    done = subprocess.run(command, check=False, input=data, capture_output=True, timeout=WAIT_SECONDS_MAX)
     return done.returncode, done.stdout, done.stderr.decode()
 
 
@@ -209,58 +202,60 @@ def check_import(path, loaded, data=b""):
     assert not wrong, f"seed {SEED}: {len(wrong)} keys differ: {list(wrong.items())[:3]}"
 
 
-def test_files_import_as_the_server_loads_them():
-    for program in SERVERS:
-        for index, preamble in enumerate(("yes", "no")):
-            with tempfile.TemporaryDirectory() as directory:
-                options = {"aof_use_rdb_preamble": preamble, "aof_timestamp_enabled": "yes", "appendfsync": "no"}
-                with Redis(program, dir=directory, appendonly="yes", **options) as writer:
-                    fill(writer, 2 * SEED + index)
-                time.sleep(BRIEF_MS / 1000)
-                parts = pathlib.Path(directory, "appendonlydir")
-                with Redis(program, dir=directory, appendonly="yes") as loader:
-                    loaded = contents(loader)
-                check_import(parts, loaded)
-                if preamble == "yes":
-                    files = [*parts.glob("*.base.*"), *sorted(parts.glob("*.incr.aof"))]
-                    check_import("-", loaded, data=b"".join(file.read_bytes() for file in files))
-                    with Redis(program, dir=directory) as loader:
-                        check_import(pathlib.Path(directory, "dump.rdb"), contents(loader))
+@pytest.fixture
+def programs(full):
+    return [each.program for each in references()[0]] if full else [installed()]
 
 
-def test_a_snapshot_of_a_cluster_node_is_piped_from_redis_cli():
-    for program in SERVERS:
+@pytest.mark.parametrize("preamble", ["yes", "no"])
+def test_files_import_as_the_server_loads_them(preamble, programs):
+    for program in programs:
+        with tempfile.TemporaryDirectory() as directory:
+            options = {"aof_use_rdb_preamble": preamble, "aof_timestamp_enabled": "yes", "appendfsync": "no"}
+            with Redis(program, dir=directory, appendonly="yes", **options) as writer:
+                fill(writer, 2 * SEED + (preamble == "no"))
+            time.sleep(BRIEF_MS / 1000)
+            parts = pathlib.Path(directory, "appendonlydir")
+            with Redis(program, dir=directory, appendonly="yes") as loader:
+                loaded = contents(loader)
+            check_import(parts, loaded)
+            if preamble == "yes":
+                files = [*parts.glob("*.base.*"), *sorted(parts.glob("*.incr.aof"))]
+                check_import("-", loaded, data=b"".join(file.read_bytes() for file in files))
+                with Redis(program, dir=directory) as loader:
+                    check_import(pathlib.Path(directory, "dump.rdb"), contents(loader))
+
+
+def test_a_snapshot_of_a_cluster_node_is_piped_from_redis_cli(programs):
+    for program in programs:
         options = {"cluster_enabled": "yes", "cluster_port": free_ports(1)[0], "repl_diskless_sync_delay": 0}
-        with Redis(program, **options) as source, Server() as server, connect(source) as wire:
+        with Redis(program, **options) as source, Server() as server, Wire(source.resp) as wire:
             wire.ask("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
-            deadline = time.monotonic() + SECONDS_MAX
-            while wire.ask("SET", "apples", 5) != b"+OK\r\n":
-                assert time.monotonic() < deadline
-                time.sleep(0.05)
+            until(lambda wire=wire: wire.ask("SET", "apples", 5) == b"+OK\r\n", "the cluster to be up")
             command = ["redis-cli", "-p", str(source.resp[1]), "--rdb", "-"]
-            snapshot = subprocess.run(command, check=False, capture_output=True, timeout=SECONDS_MAX).stdout
+            snapshot = subprocess.run(command, check=False, capture_output=True, timeout=WAIT_SECONDS_MAX).stdout
             status, _, messages = dht("import", "-", "--to", place(server), data=snapshot)
             assert status == 0, messages
             assert contents(server)[0] == {(0, b"apples"): (b"string", b"5", -1)}
 
 
-def test_an_export_is_input_for_redis_cli():
+def test_an_export_is_input_for_redis_cli(programs):
     with Server() as source:
-        with connect(source) as wire:
+        with Wire(source.resp) as wire:
             ask_all(wire, [["SET", "a", b"\r\n\0"], ["SELECT", 2], ["SET", "b", "2", "PXAT", 33333333333333]])
             ask_all(wire, [["RPUSH", "c", *range(300)], ["HSET", "d", "f", 1], ["PEXPIREAT", "d", 33333333333333]])
         status, export, messages = dht("export", place(source))
         assert status == 0, messages
-        for target in [Server(), *map(Redis, SERVERS)]:
+        for target in [Server(), *map(Redis, programs)]:
             with target:
                 command = ["redis-cli", "-p", str(target.resp[1]), "--pipe"]
-                done = subprocess.run(command, check=True, input=export, capture_output=True, timeout=SECONDS_MAX)
+                done = subprocess.run(command, check=True, input=export, capture_output=True, timeout=WAIT_SECONDS_MAX)
                 assert b"errors: 0" in done.stdout and contents(target) == contents(source), done
 
 
 def test_an_export_fails_if_an_expiry_needs_the_clock_and_time_is_denied():
     # Without PEXPIRETIME, the server looks like Redis 6.
-    with Redis(**{"rename-command PEXPIRETIME": "hidden"}) as server, connect(server) as wire:
+    with Redis(**{"rename-command PEXPIRETIME": "hidden"}) as server, Wire(server.resp) as wire:
         ask_all(wire, [["SET", "lasting", 1], ["ACL", "SETUSER", "default", "-time"]])
         assert dht("export", place(server))[0] == 0
         ask_all(wire, [["SET", "expiring", 1, "EX", 1000]])
@@ -274,7 +269,7 @@ def test_an_export_fails_if_an_expiry_needs_the_clock_and_time_is_denied():
 def test_redis_is_reached_by_its_unix_socket_and_requires_its_password():
     with tempfile.TemporaryDirectory() as directory:
         socket = os.path.join(directory, "redis.sock")
-        with Redis(unixsocket=socket) as server, connect(server) as wire:
+        with Redis(unixsocket=socket) as server, Wire(server.resp) as wire:
             assert dht("import", "-", "--to", socket, data=encoded([b"SET", b"a", b"1"]))[0] == 0
             assert encoded([b"SET", b"a", b"1"]) in dht("export", socket)[1]
             wire.ask("CONFIG", "SET", "requirepass", "sesame")

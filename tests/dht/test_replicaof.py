@@ -5,16 +5,18 @@ import socket
 import time
 import urllib.request
 from collections.abc import Iterator
+from pathlib import Path
 
+import pytest
 from support.certificates import Authority
 from support.ports import claim
 from support.programs import DHT
 from support.redis_server import Redis
 from support.resp import Wire, decoded
-from support.timeouts import WAIT_SECONDS_MAX
+from support.timeouts import QUICK_ELECTIONS, STABLE_ELECTIONS, WAIT_SECONDS_MAX
 from support.waiting import until
 
-from dht.cluster.replicas import Cluster, Processes, ask
+from dht.cluster.replicas import FIRST_THREE, Cluster, ask
 from dht.cluster.shards import stream
 from dht.contents import ask_all
 from dht.replicaof import Address, await_error, catch_up, check_equal, follow, info
@@ -53,16 +55,23 @@ def scripted_primary(replica: Address) -> Iterator[socket.socket]:
             yield link
 
 
-class Durable(Processes):
-    """One dht with a data directory."""
+class Durable(Server):
+    """One dht with a data directory in `folder`."""
+
+    def __init__(self, folder: Path):
+        super().__init__()
+        self.folder = folder
 
     def restart(self, *options: object) -> Address:
-        if self.processes:
-            self.kill("dht")
-        self.log("dht").write_text("")
-        self.spawn("dht", [DHT, "serve", "--port", 0, "--data", self.data("dht"), *options])
-        ready = until(lambda: self.log("dht").read_text().partition(" resp=127.0.0.1:")[2], "READY")
-        return "127.0.0.1", int(ready.split()[0])
+        if self.process:
+            self.kill()
+        self.options = ("--data", self.folder / "data", *options)
+        return self.start().resp
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Durable:
+    return Durable(tmp_path)
 
 
 def test_replica_copies_everything_and_refuses_writes() -> None:
@@ -83,7 +92,7 @@ def test_replica_copies_everything_and_refuses_writes() -> None:
         assert ask(dht.resp, "EVAL", "return redis.call('get','a')", 0) == b"5"
         assert ask(dht.resp, "ROLE")[:4] == [b"slave", b"127.0.0.1", redis.resp[1], b"connected"]
         assert ask(dht.resp, "SLAVEOF", *redis.resp) == b"OK Already connected to specified master"
-        with urllib.request.urlopen(f"http://{dht.keys['metrics']}/metrics") as page:
+        with urllib.request.urlopen(f"http://{dht.keys['metrics']}/metrics", timeout=WAIT_SECONDS_MAX) as page:
             assert b"ringwise_dht_replicaof_full_syncs_total" in page.read()
         check_equal(dht.resp, redis.resp)
         assert source.ask("FAILOVER") == b"+OK\r\n"
@@ -186,16 +195,15 @@ def test_change_that_cannot_be_applied_stops_replication() -> None:
             await_error(dht.resp, "maxmemory")
 
 
-def test_half_loaded_copy_is_not_promoted_after_a_crash() -> None:
-    with Durable() as node:
+def test_half_loaded_copy_is_not_promoted_after_a_crash(node: Durable) -> None:
+    dht = node.restart()
+    with scripted_primary(dht):
+        assert b"REPLICATION PROMOTE" in promote(dht) and ask(dht, "SAVE") == b"OK"
         dht = node.restart()
-        with scripted_primary(dht):
-            assert b"REPLICATION PROMOTE" in promote(dht) and ask(dht, "SAVE") == b"OK"
-            dht = node.restart()
-        for request in ["GET a", "GET b", "DBSIZE", "SET a 1", "EVAL return(1) 0"]:
-            assert ask(dht, *request.split()).startswith(b"LOADING"), request
-        assert b"REPLICATION PROMOTE" in promote(dht) and info(dht, "persistence")["loading"] == "1"
-        assert ask(dht, "REPLICATION", "PROMOTE") == b"OK" and ask(dht, "GETSET", "k", 1) == b"v"
+    for request in ["GET a", "GET b", "DBSIZE", "SET a 1", "EVAL return(1) 0"]:
+        assert ask(dht, *request.split()).startswith(b"LOADING"), request
+    assert b"REPLICATION PROMOTE" in promote(dht) and info(dht, "persistence")["loading"] == "1"
+    assert ask(dht, "REPLICATION", "PROMOTE") == b"OK" and ask(dht, "GETSET", "k", 1) == b"v"
 
 
 def test_copy_that_awaits_a_new_snapshot_is_not_promoted() -> None:
@@ -213,8 +221,8 @@ def test_copy_that_awaits_a_new_snapshot_is_not_promoted() -> None:
         assert b"REPLICATION PROMOTE" in reply
 
 
-def test_restart_resumes_and_does_not_undo_the_promotion() -> None:
-    with primary() as redis, Durable() as node:
+def test_restart_resumes_and_does_not_undo_the_promotion(node: Durable) -> None:
+    with primary() as redis:
         for _ in range(2):
             ask(redis.resp, "INCR", "n")
             dht = node.restart("--replicaof", *redis.resp)
@@ -223,15 +231,15 @@ def test_restart_resumes_and_does_not_undo_the_promotion() -> None:
                 assert ask_all(source, [["INCR", "n"], ["WAIT", 1, WAIT_MS]])[1] == 1
         assert info(redis.resp, "stats")["sync_full"] == "1" and promote(dht) == b"OK"
         assert ask(node.restart("--replicaof", *redis.resp), "INCR", "n") == 5
-        until(lambda: "replicaof is ignored" in node.log("dht").read_text(), "the warning")
+        until(lambda: "replicaof is ignored" in node.log(), "the warning")
 
 
-def test_promotion_without_a_primary_overrides_a_later_setting() -> None:
-    with primary() as redis, Durable() as node:
+def test_promotion_without_a_primary_overrides_a_later_setting(node: Durable) -> None:
+    with primary() as redis:
         dht = node.restart()
         assert ask(dht, "SET", "k", "v") == promote(dht) == b"OK"
         dht = node.restart("--replicaof", *redis.resp)
-        until(lambda: "replicaof is ignored" in node.log("dht").read_text(), "the warning")
+        until(lambda: "replicaof is ignored" in node.log(), "the warning")
         assert ask(dht, "APPEND", "k", "w") == 2
 
 
@@ -255,7 +263,7 @@ def test_setting_applies_only_to_a_new_cluster() -> None:
 
 
 def test_stale_setting_does_not_replace_the_data_of_a_cluster() -> None:
-    with primary() as redis, Cluster(DHT) as cluster:
+    with primary() as redis, Cluster(DHT, *QUICK_ELECTIONS) as cluster:
         cluster.add(1, None)
         for node in (2, 3):
             cluster.add(node, 1, "--replicaof", *redis.resp)
@@ -298,7 +306,7 @@ def test_sentinel_cannot_undo_the_promotion() -> None:
             replies = ask_all(wire, [["CLIENT", "SETNAME", SENTINEL], ["REPLICAOF", *redis.resp], ["GET", "new"]])
         assert b"from a Sentinel" in replies[1] and replies[2] == b"1", replies
 
-    with primary() as old, primary() as redis, Cluster(DHT, "--election-timeout", "1s") as cluster:
+    with primary() as old, primary() as redis, Cluster(DHT, *STABLE_ELECTIONS) as cluster:
         cluster.form()
         leader = cluster.addresses[cluster.leader()]
         follow(leader, old.resp)
@@ -316,11 +324,11 @@ def test_sentinel_cannot_undo_the_promotion() -> None:
         follow(leader, redis.resp)
 
 
-def test_redis_conf_with_tls_and_password() -> None:
+def test_redis_conf_with_tls_and_password(node: Durable) -> None:
     authority, port = Authority(), claim()
     pair = authority.issue("redis")
     files = {"tls-cert-file": pair.cert, "tls-key-file": pair.key, "tls-ca-cert-file": authority.cert}
-    with primary(tls_port=port, **files) as redis, Durable() as node:
+    with primary(tls_port=port, **files) as redis:
         ask(redis.resp, "SET", "k", "v")
         ask(redis.resp, "CONFIG", "SET", "requirepass", "two words")
         settings = {"slaveof": f"localhost {port}", "masterauth": '"two words"', "tls-replication": "yes", **files}
@@ -332,9 +340,8 @@ def test_redis_conf_with_tls_and_password() -> None:
 
 
 def test_new_leader_carries_on() -> None:
-    with primary() as redis, Cluster(DHT) as cluster, Wire(redis.resp) as source:
+    with primary() as redis, Cluster(DHT, *QUICK_ELECTIONS) as cluster, Wire(redis.resp) as source:
         cluster.form()
-        source.socket.settimeout(WAIT_SECONDS_MAX)
 
         def through_any(*words: object) -> bytes:
             return ask(cluster.addresses[max(cluster.processes)], *words)
@@ -356,6 +363,9 @@ def test_new_leader_carries_on() -> None:
         [killed] = set(cluster.members) - set(cluster.processes)
         cluster.start(killed)
         cluster.add(4, cluster.leader(), "--shard", "second")
-        leader = cluster.addresses[cluster.leader(set(cluster.processes) - {4})]
-        until(lambda: b"second" in ask(leader, "SHARDING", "STATUS"), "the second shard")
-        until(lambda: b"several shards" in ask(leader, "REPLICAOF", *redis.resp), "the refusal")
+
+        def through_leader(*words: object) -> bytes:
+            return ask(cluster.addresses[cluster.leader(FIRST_THREE)], *words)
+
+        until(lambda: b"second" in through_leader("SHARDING", "STATUS"), "the second shard")
+        until(lambda: b"several shards" in through_leader("REPLICAOF", *redis.resp), "the refusal")

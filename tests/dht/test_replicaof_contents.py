@@ -1,17 +1,14 @@
 """Tests dht as a replica of each version of Redis and Valkey.
 
-The primary receives random requests from the generators of compare_redis.py. dht must then have the same contents.
-
-    replicaof_contents.py DHT [--full] [SERVER...]
-
---full runs more seeds, and adds Redis 6. The servers default to those of compare_redis.py.
+The primary receives random requests from the generators of compare/test_redis.py. dht must then have the same contents.
+--full runs more seeds, and adds Redis 6.
 """
 
 import random
-import sys
 
+from support.installs import conda_program
 from support.redis_server import Redis
-from support.reference_servers import install, references, version_of
+from support.reference_servers import Reference, version_of
 from support.resp import Wire, encoded
 
 from dht.cluster.replicas import ask
@@ -20,8 +17,7 @@ from dht.compare.allowed import is_comparable
 from dht.replicaof import Address, catch_up, check_equal, follow
 from dht.server import Server
 
-IS_FULL = "--full" in sys.argv
-ROUNDS = 34 if IS_FULL else 1
+FULL_ROUNDS = 34
 REQUESTS_PER_FAMILY = 60
 # These commands would take over the connection, or are not allowed inside a transaction.
 EXCLUDED = ("subscribe", "sync", "replconf", "monitor", "script|debug")
@@ -57,13 +53,13 @@ def write_randomly(primary: Address, seed: str, family: str, known: set[str], ve
     return sent
 
 
-def check_server(program: str, is_diskless: bool) -> None:
+def check_server(program: str, is_diskless: bool, rounds: int) -> None:
     version = version_of(program)
     options = {"repl_diskless_sync": "yes" if is_diskless else "no", "repl_diskless_sync_delay": 0, "hz": 100}
     with Redis(program, **options) as redis, Redis(program) as witness, Server("--max-value", "512mb") as dht:
         known = {row[0].decode() for row in ask(redis.resp, "COMMAND")}
         ask(witness.resp, "REPLICAOF", *redis.resp)
-        for number in range(ROUNDS):
+        for number in range(rounds):
             for index, family in enumerate(all_requests.FAMILIES):
                 seed = f"{family} {number}"
                 sent = write_randomly(redis.resp, seed, family, known, version)
@@ -81,11 +77,9 @@ def check_server(program: str, is_diskless: bool) -> None:
                 ask(redis.resp, "FLUSHALL")
 
 
-def test_contents_are_equal_after_random_requests() -> None:
-    programs = [word for word in sys.argv[2:] if word != "--full"]
-    if not programs:
-        servers, unavailable = references()
-        print(*unavailable, sep="\n", end="")
-        programs = [server.program for server in servers] + ([install("redis-server", "6.2.6")] if IS_FULL else [])
-    for number, program in enumerate(programs):
-        check_server(program, is_diskless=number % 2 == 1)
+def test_contents_are_equal_after_random_requests(reference: Reference, full: bool) -> None:
+    # Half of the servers send their snapshots in each of the two forms.
+    is_diskless = reference.version[0] == 8 or reference.version < (7, 4)
+    check_server(reference.program, is_diskless, FULL_ROUNDS if full else 1)
+    if full and reference.version == (7, 4):
+        check_server(str(conda_program("redis-server", "6.2.6")), is_diskless, FULL_ROUNDS)

@@ -1,6 +1,6 @@
 """Tests the handshake from which StackExchange.Redis learns the server type, slot owners and database count.
 
-The library needs .NET, so this script replays a transcript of its requests instead. The library pipelines all these
+The library needs .NET, so this module replays a transcript of its requests instead. The library pipelines all these
 requests, and lets a later reply override an earlier one. For example, the library treats a server that answers CLUSTER
 NODES as a cluster, whatever INFO has reported. If it takes the server for a cluster, the library refuses commands with
 keys in several slots.
@@ -96,22 +96,21 @@ def test_one_server_with_databases():
                 assert decoded(wire.ask("MGET", "a", "b", "c")) == [b"1", b"2", b"3"]
 
 
-def test_a_cluster():
-    with Server() as server:
-        for opening in OPENINGS:
-            with Wire(server.resp) as wire:
-                known = conclusions(talk(wire, opening))
-            assert known["type"] == "cluster" and sorted(known["nodes"]) == sorted(server.cores), known
-            assert sorted(slot for slots in known["nodes"].values() for slot in slots) == list(range(SLOTS))
-            for place, slots in known["nodes"].items():
-                with Wire(place) as wire:
-                    assert conclusions(talk(wire, opening))["nodes"] == known["nodes"]
-                    key = next(key for key in map(str, range(SLOTS)) if key_slot(key.encode()) in slots)
-                    assert wire.ask("SET", key, "v") == b"+OK\r\n"
+def test_a_cluster(server):
+    for opening in OPENINGS:
+        with Wire(server.resp) as wire:
+            known = conclusions(talk(wire, opening))
+        assert known["type"] == "cluster" and sorted(known["nodes"]) == sorted(server.cores), known
+        assert sorted(slot for slots in known["nodes"].values() for slot in slots) == list(range(SLOTS))
+        for place, slots in known["nodes"].items():
+            with Wire(place) as wire:
+                assert conclusions(talk(wire, opening))["nodes"] == known["nodes"]
+                key = next(key for key in map(str, range(SLOTS)) if key_slot(key.encode()) in slots)
+                assert wire.ask("SET", key, "v") == b"+OK\r\n"
 
 
-def test_the_subscription_connection_stays_open():
-    with Server() as server, Wire(server.resp) as wire:
+def test_the_subscription_connection_stays_open(server):
+    with Wire(server.resp) as wire:
         talk(wire, START)
         wire.ask("SUBSCRIBE", "__Booksleeve_MasterChanged")
         assert b"pong" in wire.ask("PING").lower()

@@ -5,19 +5,19 @@ import contextlib
 import hashlib
 import json
 import re
-import signal
 import socket
 import subprocess
 import tempfile
-import time
 from pathlib import Path
 
 from dht.server import Server
 from support.ports import free_ports
 from dht.framed import Client
+from support.processes import Process
 from support.programs import DHT
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
-SECONDS_MAX = 60
 VECTORS = {"100000": 3, "199999": 1, "200000": 3, "899999": 3, "123456": 6, "abc": 2}
 
 
@@ -29,20 +29,9 @@ class Node(Server):
     """One of the nodes, which may be killed and started again."""
 
     def kill(self):
-        self.process.send_signal(signal.SIGKILL)
-        self.process.wait()
-        self.process.stdout.close()
+        super().kill()
         # The kernel takes a ring's sockets down shortly after the process is gone.
-        until = time.monotonic() + SECONDS_MAX
-        while True:
-            try:
-                return socket.create_server(self.frame).close()
-            except OSError:
-                assert time.monotonic() < until, "its port is never free again"
-                time.sleep(0.01)
-
-    def start_again(self):
-        self.__enter__()
+        until(lambda: socket.create_server(self.frame), "the port to be free").close()
 
 
 @contextlib.contextmanager
@@ -59,7 +48,7 @@ def table(count, placement="md5-mod", **more):
 def pipe(text, *options):
     """What `dht client` says to these lines: status, answers, sentences."""
     done = subprocess.run(
-        [DHT, "client", *options], input=text, capture_output=True, text=True, timeout=SECONDS_MAX
+        [DHT, "client", *options], input=text, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX
     )
     return done.returncode, done.stdout, done.stderr
 
@@ -69,7 +58,7 @@ class Talk:
 
     def __init__(self, *options):
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-        self.process = subprocess.Popen([DHT, "client", *options], text=True, bufsize=1, **pipes)
+        self.process = Process([DHT, "client", *options], text=True, bufsize=1, **pipes)
 
     def ask(self, line):
         self.process.stdin.write(line + "\n")
@@ -81,7 +70,7 @@ class Talk:
 
     def end(self):
         self.process.stdin.close()
-        status = self.process.wait(timeout=SECONDS_MAX)
+        status = self.process.wait(timeout=WAIT_SECONDS_MAX)
         self.process.stdout.close()
         self.process.stderr.close()
         return status
@@ -110,7 +99,7 @@ def test_a_killed_node_is_a_sentence_and_one_that_is_back_works_again():
         unreached = talk.fail("get 100000")
         assert "node 3 at" in unreached and "cannot be reached: the connection was refused" in unreached, unreached
         assert talk.ask("get 123456") == "123456"
-        nodes[3].start_again()
+        nodes[3].start()
         assert talk.ask("get 100000") == "NONE"
         assert talk.ask("put 100000 again") == "SUCCESS"
         assert talk.ask("get 100000") == "again"
@@ -134,7 +123,7 @@ def test_on_the_ring_any_node_can_be_asked():
         lost = [reply for reply in replies if reply == b"FAILURE node 1 cannot be reached"]
         assert 0 < len(lost) < len(keys), replies
         assert all(reply in lost or reply == f"v{key}".encode() for key, reply in zip(keys, replies))
-        nodes[1].start_again()
+        nodes[1].start()
         assert all(clients[0].ask(f"put {key} w".encode()) == b"SUCCESS" for key in keys)
 
 
@@ -148,19 +137,18 @@ def test_a_large_value_is_passed_on():
                 assert client.ask(f"get {key}".encode()) == value
 
 
-def test_who_speaks_resp_is_told_where_to_go():
-    with tempfile.TemporaryDirectory() as folder:
-        file = Path(folder) / "config.json"
-        first, second, port = free_ports(3)
-        listed = {"0": {"ip": "127.0.0.1", "port": first}, "1": {"ip": "127.0.0.1", "port": second, "resp": port}}
-        file.write_text(json.dumps(listed))
-        with Node("--nodes", str(file), "--placement", "ring", "--id", "0") as node:
-            with socket.create_connection(node.resp, timeout=30) as resp:
-                replies = set()
-                for number in range(40):
-                    resp.sendall(b"SET %d v\r\n" % number)
-                    replies.add(re.sub(rb"MOVED \d+", b"MOVED", resp.recv(64)))
-            assert replies == {b"+OK\r\n", b"-MOVED 127.0.0.1:%d\r\n" % port}, replies
+def test_who_speaks_resp_is_told_where_to_go(tmp_path):
+    file = tmp_path / "config.json"
+    first, second, port = free_ports(3)
+    listed = {"0": {"ip": "127.0.0.1", "port": first}, "1": {"ip": "127.0.0.1", "port": second, "resp": port}}
+    file.write_text(json.dumps(listed))
+    with Node("--nodes", str(file), "--placement", "ring", "--id", "0") as node:
+        with socket.create_connection(node.resp, timeout=WAIT_SECONDS_MAX) as resp:
+            replies = set()
+            for number in range(40):
+                resp.sendall(b"SET %d v\r\n" % number)
+                replies.add(re.sub(rb"MOVED \d+", b"MOVED", resp.recv(64)))
+        assert replies == {b"+OK\r\n", b"-MOVED 127.0.0.1:%d\r\n" % port}, replies
 
 
 def test_the_prompt_of_a_server_serves_the_whole_table_and_ends_it():
@@ -169,12 +157,12 @@ def test_the_prompt_of_a_server_serves_the_whole_table_and_ends_it():
         words = ["serve", "--port", "0", "--nodes", file, "--id", "1", "--prompt", "--log-level", "error"]
         here, there = (next(str(key) for key in range(1000) if node_of(str(key), 2) == node) for node in (1, 0))
         lines = f"put {here} first\nput {there} second\nget {here}\nget {there}\nexit\n"
-        done = subprocess.run([DHT, *words], input=lines, capture_output=True, text=True, timeout=SECONDS_MAX)
+        done = subprocess.run([DHT, *words], input=lines, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
         assert done.returncode == 0, done.stderr
         ready, *answers = done.stdout.splitlines()
         assert ready.startswith("READY dht ")
         assert answers == ["SUCCESS", "SUCCESS", "first", "second"]
-        second.start_again()
+        second.start()
 
 
 def test_a_pipe_ends_with_the_status_of_what_went_wrong():
@@ -198,18 +186,17 @@ def test_a_pipe_ends_with_the_status_of_what_went_wrong():
     assert (status, answers) == (1, "") and "cannot be reached" in said, said
 
 
-def test_a_list_that_cannot_be_meant_is_refused_with_status_2():
-    with tempfile.TemporaryDirectory() as folder:
-        file = Path(folder) / "config.json"
-        node = {"ip": "127.0.0.1", "port": 5050}
-        wrong = {
-            "not a list": "EOF",
-            json.dumps({"1": node}): "ids 0 to 0",
-            json.dumps({"0": node, "1": node}): "both have 127.0.0.1:5050",
-            json.dumps({"0": {**node, "port": 5051}}): "--id N",
-        }
-        for text, words in wrong.items():
-            file.write_text("" if text == "not a list" else text)
-            command = [DHT, "serve", "--port", "0", "--nodes", str(file)]
-            done = subprocess.run(command, capture_output=True, text=True, timeout=SECONDS_MAX)
-            assert done.returncode == 2 and words in done.stderr, (text, done.returncode, done.stderr)
+def test_a_list_that_cannot_be_meant_is_refused_with_status_2(tmp_path):
+    file = tmp_path / "config.json"
+    node = {"ip": "127.0.0.1", "port": 5050}
+    wrong = {
+        "not a list": "EOF",
+        json.dumps({"1": node}): "ids 0 to 0",
+        json.dumps({"0": node, "1": node}): "both have 127.0.0.1:5050",
+        json.dumps({"0": {**node, "port": 5051}}): "--id N",
+    }
+    for text, words in wrong.items():
+        file.write_text("" if text == "not a list" else text)
+        command = [DHT, "serve", "--port", "0", "--nodes", str(file)]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
+        assert done.returncode == 2 and words in done.stderr, (text, done.returncode, done.stderr)

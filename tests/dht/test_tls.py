@@ -3,50 +3,55 @@
 import contextlib
 import json
 import os
-import pathlib
 import subprocess
 
+import pytest
 import redis
 from support.certificates import Authority
+from support.installs import TESTS, node_modules
 from support.ports import address, addresses, free_ports
-from support.processes import ready, stop
+from support.processes import stop
 from support.programs import DHT
+from support.timeouts import STABLE_ELECTIONS, WAIT_SECONDS_MAX
 from support.waiting import until
 
-HERE = pathlib.Path(__file__).resolve().parent
-NODE_MODULES = pathlib.Path(os.environ.get("NODE_PATH", HERE.parents[1] / "target/node/node_modules"))
+from dht.server import Server
+
 CA = Authority()
 SERVER = CA.issue("server")
 # This certificate lists no IP address. A client therefore rejects it if dht directs the client to an IP address instead
 # of a host name.
 NAMED = CA.issue("named", names="DNS:localhost")
 CLIENT = CA.issue("client")
-PLAIN = {"protocol": 2, "socket_timeout": 60, "decode_responses": True}
-TLS = {**PLAIN, "ssl": True, "ssl_ca_certs": CA.cert, "ssl_certfile": CLIENT.cert, "ssl_keyfile": CLIENT.key}
-DIAL = ["--tls-ca", CA.cert, *CLIENT.client_options()]
+PLAIN = {"protocol": 2, "socket_timeout": WAIT_SECONDS_MAX, "decode_responses": True}
+DIAL = [*CA.trust_options(), *CLIENT.client_options()]
 KEYS = "abcdefghijkl"
 
 
-class Node(contextlib.AbstractContextManager):
+def tls_settings():
+    return {**PLAIN, "ssl": True, "ssl_ca_certs": CA.cert, "ssl_certfile": CLIENT.cert, "ssl_keyfile": CLIENT.key}
+
+
+class Node(Server):
+    """A server with a plain client and a TLS client."""
+
     def __init__(self, *options):
-        self.options = options
-        command = [DHT, "serve", "--log-level", "error", *map(str, options)]
-        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
-        self.keys = ready(self.process, "dht")
+        super().__init__(*options, port=None)
+
+    def start(self):
+        super().start()
         self.port = address(self.keys["resp"])[1]
         self.tls_port = address(self.keys["tls"])[1] if "tls" in self.keys else 0
         self.url = f"rediss://localhost:{self.tls_port}"
         self.plain = redis.Redis("127.0.0.1", self.port, **PLAIN)
-        self.tls = redis.Redis("localhost", self.tls_port, **TLS)
-
-    def __exit__(self, *_):
-        stop(self.process)
+        self.tls = redis.Redis("localhost", self.tls_port, **tls_settings())
+        return self
 
 
 def execute(*command, stdin="", status=0):
     """Returns the standard output of a command, or its standard error if it is expected to fail."""
     words = list(map(str, command))
-    done = subprocess.run(words, input=stdin, capture_output=True, text=True, timeout=120, check=False)
+    done = subprocess.run(words, input=stdin, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX, check=False)
     assert done.returncode == status, done
     return (done.stderr if status else done.stdout).strip()
 
@@ -61,10 +66,8 @@ def cli(node, *words, client=CLIENT, **expectations):
 
 
 def ioredis(mode, node):
-    if (NODE_MODULES / "ioredis").exists():
-        execute("env", f"NODE_PATH={NODE_MODULES}", "node", HERE / "_dht_tls.js", mode, CA.cert, node.tls_port)
-    else:
-        print("  SKIPPED ioredis, which only the long run installs")
+    packages = node_modules(TESTS / "dht/node")
+    execute("env", f"NODE_PATH={packages}", "node", TESTS / "dht/tls.js", mode, CA.cert, node.tls_port)
 
 
 def slot_owners(client):
@@ -86,10 +89,10 @@ def test_clients_and_the_dashboard_use_tls():
         large = os.urandom(4 << 20).hex()
         assert node.tls.set("large", large)
         assert node.tls.mget("large", "apples") == [large, "5"]
-        with redis.RedisCluster("127.0.0.1", node.tls_port, **TLS) as cluster:
+        with redis.RedisCluster("127.0.0.1", node.tls_port, **tls_settings()) as cluster:
             assert [cluster.incr(key) for key in KEYS] == [1] * len(KEYS)
         cores = addresses(node.keys["cores"])
-        assert slot_owners(redis.Redis("127.0.0.1", node.tls_port, **TLS)) == set(cores)
+        assert slot_owners(redis.Redis("127.0.0.1", node.tls_port, **tls_settings())) == set(cores)
         assert slot_owners(node.tls) == {("localhost", port) for _, port in cores}
         ioredis("cluster", node)
         for path, text in [("", "<title>"), ("metrics", "tls_certificate_expiry_timestamp_seconds")]:
@@ -134,7 +137,7 @@ def test_tls_settings_in_redis_conf_mean_the_same_as_in_redis():
     assert "openssl pkey" in dht("serve", *redis_conf(*only_tls, "tls-key-file-pass secret"), status=2)
 
 
-def test_subcommands_and_the_prompt_use_tls():
+def test_subcommands_and_the_prompt_use_tls(tmp_path):
     options = ["--port", 0, *NAMED.server_options(), "--tls-client-ca", CA.cert]
     with Node(*options) as node:
         client = ["client", "--port", address(node.keys["frame"])[1], *DIAL]
@@ -142,9 +145,11 @@ def test_subcommands_and_the_prompt_use_tls():
         assert "TLS failed" in dht(*client, stdin="get apples\n", status=1)
         large = os.urandom(1 << 20).hex()
         node.tls.set("large", large)
-        backup = CA.folder / "backup"
+        backup = tmp_path / "backup"
         for form in [[], ["--rdb"]]:
-            backup.write_bytes(subprocess.check_output([DHT, "export", node.url, *form, *DIAL], timeout=120))
+            backup.write_bytes(
+                subprocess.check_output([DHT, "export", node.url, *form, *DIAL], timeout=WAIT_SECONDS_MAX)
+            )
             node.tls.flushall()
             dht("import", backup, "--to", f"localhost:{node.tls_port}", *DIAL)
             assert node.tls.mget("apples", "large") == ["5", large]
@@ -153,9 +158,10 @@ def test_subcommands_and_the_prompt_use_tls():
     assert dht("serve", *options, "--prompt", stdin="put a 1\nget a\n").endswith("SUCCESS\n1")
 
 
-def check_static_nodes(fields):
+@pytest.mark.parametrize("fields", [["port", "resp"], ["port", "resp", "tls"]], ids="-".join)
+def test_static_nodes_redirect_and_forward_over_tls(fields, tmp_path):
     entries = [dict(zip(fields, free_ports(len(fields)), strict=True)) for _ in range(2)]
-    file = CA.folder / "nodes.json"
+    file = tmp_path / "nodes.json"
     hosts = {"ip": "127.0.0.1", "hostname": "localhost"}
     file.write_text(json.dumps({number: entry | hosts for number, entry in enumerate(entries)}))
     ring = ["--nodes", file, "--placement", "ring"]
@@ -175,20 +181,15 @@ def check_static_nodes(fields):
         assert dht("client", *ring, *DIAL, stdin=gets).split() == list(KEYS)
 
 
-def test_static_nodes_redirect_and_forward_over_tls():
-    check_static_nodes(["port", "resp"])
-    check_static_nodes(["port", "resp", "tls"])
-
-
-def test_sentinel_clients_get_the_address_for_their_connection():
+def test_sentinel_clients_get_the_address_for_their_connection(tmp_path):
     options = ["--port", 0, "--tls-port", 0, *NAMED.server_options(), "--cluster-announce-hostname", "localhost"]
-    options += ["--key-file", CA.folder / "key", "--election-timeout", "1s"]
+    options += ["--key-file", tmp_path / "key", *STABLE_ELECTIONS]
     with contextlib.ExitStack() as stack:
-        leader = stack.enter_context(Node(*options, "--data", CA.folder / "1"))
+        leader = stack.enter_context(Node(*options, "--data", tmp_path / "1"))
         options += ["--join", leader.keys["resp"]]
-        second, third = (stack.enter_context(Node(*options, "--data", CA.folder / name)) for name in "23")
+        second, third = (stack.enter_context(Node(*options, "--data", tmp_path / name)) for name in "23")
         dht("cluster", "status", "--wait", "60s", "--server", third.url, *DIAL)
-        sentinel = redis.Sentinel([("localhost", third.tls_port)], sentinel_kwargs=TLS, **TLS)
+        sentinel = redis.Sentinel([("localhost", third.tls_port)], sentinel_kwargs=tls_settings(), **tls_settings())
         assert sentinel.discover_master("mymaster") == ("localhost", leader.tls_port)
         assert sentinel.master_for("mymaster").incr("counter") == 1
         assert third.tls.incr("counter") == 2
@@ -200,9 +201,9 @@ def test_sentinel_clients_get_the_address_for_their_connection():
         subscribers = [third.plain.pubsub(), third.tls.pubsub()]
         for subscriber in subscribers:
             subscriber.subscribe("+switch-master")
-            assert subscriber.get_message(timeout=60)["type"] == "subscribe"
+            assert subscriber.get_message(timeout=WAIT_SECONDS_MAX)["type"] == "subscribe"
         dht("cluster", "transfer", f"localhost:{second.tls_port}", "--server", third.url, *DIAL)
-        assert [subscriber.get_message(timeout=60)["data"] for subscriber in subscribers] == [
+        assert [subscriber.get_message(timeout=WAIT_SECONDS_MAX)["data"] for subscriber in subscribers] == [
             f"mymaster 127.0.0.1 {leader.port} 127.0.0.1 {second.port}",
             f"mymaster localhost {leader.tls_port} localhost {second.tls_port}",
         ]

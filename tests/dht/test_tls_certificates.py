@@ -1,25 +1,27 @@
 """Tests certificate files, client certificates, certificate selection by host name, reloads, and `doctor`."""
 
-import concurrent.futures
+import contextlib
+import functools
 import shutil
 import signal
 import ssl
 import subprocess
 import textwrap
-import threading
 import time
 from pathlib import Path
 
 from support.certificates import RSA, Authority, Pair, openssl
 from support.programs import DHT
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
-from dht.tls import WAIT_SECONDS_MAX, TlsServer, connect_tls, ping, wait_until
+from dht.background import repeating
+from dht.tls import TlsServer, connect_tls, ping
 
 AUTHORITY = Authority()
 EXPIRED = AUTHORITY.issue("expired", days=0)
-EXPIRED_AFTER = time.time() + 1.1
 SERVER = AUTHORITY.issue("server")
-CONTEXT = AUTHORITY.context()
+trusting_context = functools.cache(AUTHORITY.context)
 
 
 def write_pair(cert, key):
@@ -33,10 +35,19 @@ def contents(pair):
     return [Path(path).read_bytes() for path in pair]
 
 
+def await_expiry(pair):
+    """Waits until a certificate that was issued with `days=0` has expired."""
+    until(lambda: time.time() > Path(pair.cert).stat().st_mtime + 1.1, "the certificate to expire")
+
+
 def served_name(server, name="localhost"):
-    with connect_tls(server.tls, CONTEXT, name) as client:
+    with connect_tls(server.tls, trusting_context(), name) as client:
         ping(client)
         return client.getpeercert()["subject"][0][0][1]
+
+
+def await_log(server, text):
+    until(lambda: text in server.log(), f"{text!r} in the log")
 
 
 def dht(*words):
@@ -67,7 +78,10 @@ def test_files_are_read_as_tools_and_editors_write_them():
     }
     for name, case in cases.items():
         print(f"    {name}")
-        with TlsServer(*write_pair(*case).server_options()) as server, connect_tls(server.tls, CONTEXT) as client:
+        with (
+            TlsServer(*write_pair(*case).server_options()) as server,
+            connect_tls(server.tls, trusting_context()) as client,
+        ):
             ping(client)
 
 
@@ -114,12 +128,13 @@ def test_only_valid_client_certificates_are_accepted():
     bundle = AUTHORITY.folder / "bundle.crt"
     bundle.write_bytes(b"".join(Path(each.cert).read_bytes() for each in [AUTHORITY, listed, pinned, leaf, restricted]))
     valid = [AUTHORITY.issue("ann"), AUTHORITY.issue("version 1", names=None), listed, pinned, leaf]
-    invalid = [None, EXPIRED, AUTHORITY.issue("expired version 1", names=None, days=0), foreign.issue("ann")]
+    expired_version_1 = AUTHORITY.issue("expired version 1", names=None, days=0)
+    invalid = [None, EXPIRED, expired_version_1, foreign.issue("ann")]
     invalid += [impostor.issue("ann"), impostor.issue("version 1", names=None), foreign.self_signed("listed")]
     invalid.append(AUTHORITY.issue("signed by a client", names=None, issuer=valid[1]))
     invalid += [foreign.issue("admin", issuer=pinned), foreign.issue("admin 1", names=None, issuer=pinned)]
     invalid += [foreign.issue("admin 2", issuer=leaf), foreign.issue("admin 3", issuer=restricted)]
-    time.sleep(1.1)
+    await_expiry(expired_version_1)
     with TlsServer(*SERVER.server_options(), "--tls-client-ca", bundle) as server:
         for version in ssl.TLSVersion.TLSv1_3, ssl.TLSVersion.TLSv1_2:
             for pair in invalid + valid:
@@ -128,50 +143,42 @@ def test_only_valid_client_certificates_are_accepted():
                 try:
                     with connect_tls(server.tls, context) as client:
                         ping(client)
-                    assert pair in valid, pair
+                    assert pair in valid, pair and pair.cert
                 except ssl.SSLError as error:
-                    assert pair in invalid and "alert" in str(error), (pair, error)
+                    assert pair in invalid and "alert" in str(error), (pair and pair.cert, error)
         for reason in "presented no certificate", "has expired", "not issued by a trusted", "is self-signed":
-            assert reason in server.log(), reason
+            await_log(server, reason)
 
 
 def test_twenty_certificate_changes_under_load_fail_no_request():
     pairs = [AUTHORITY.issue(f"renewal {number}") for number in range(20)]
     live = write_pair(*contents(SERVER))
-    is_done = threading.Event()
 
-    def load():
-        rounds = 0
-        with connect_tls(server.tls, CONTEXT) as lasting:
-            while not is_done.is_set():
-                ping(lasting)
-                served_name(server)
-                rounds += 1
-        return rounds
+    def load(lasting):
+        ping(lasting)
+        served_name(server)
 
-    with TlsServer(*live.server_options()) as server, concurrent.futures.ThreadPoolExecutor() as pool:
-        loads = [pool.submit(load) for _ in range(3)]
-        try:
+    with TlsServer(*live.server_options()) as server, contextlib.ExitStack() as held:
+        connections = [held.enter_context(connect_tls(server.tls, trusting_context())) for _ in range(3)]
+        with repeating(*(functools.partial(load, each) for each in connections)):
             for number, pair in enumerate(pairs):
                 write_pair(*contents(pair))
                 # The server must notice some of the changes without a signal.
                 if number % 10:
                     server.process.send_signal(signal.SIGHUP)
-                wait_until(lambda number=number: served_name(server) == f"renewal {number}")
+                until(lambda number=number: served_name(server) == f"renewal {number}", "the renewal", ignoring=())
             shutil.copy(SERVER.key, live.key)
-            wait_until(lambda: "the previous certificates stay in use" in server.log())
+            await_log(server, "the previous certificates stay in use")
             assert served_name(server) == "renewal 19" and server.metric("tls_reloads_failed_total") > 0
             write_pair(*contents(SERVER))
-            wait_until(lambda: "usable again" in server.log())
-        finally:
-            is_done.set()
-        assert all(load.result() > 0 for load in loads)
+            await_log(server, "usable again")
+        await_expiry(EXPIRED)
         write_pair(*contents(EXPIRED))
-        wait_until(lambda: "expired on" in server.log())
+        await_log(server, "expired on")
 
 
 def test_metric_and_doctor_show_the_expiry():
-    with TlsServer(*SERVER.server_options()) as server, connect_tls(server.tls, CONTEXT) as client:
+    with TlsServer(*SERVER.server_options()) as server, connect_tls(server.tls, trusting_context()) as client:
         expiry = ssl.cert_time_to_seconds(client.getpeercert()["notAfter"])
         assert server.metric("tls_certificate_expiry_timestamp_seconds") == expiry
     config = AUTHORITY.folder / "dht.toml"
@@ -179,6 +186,6 @@ def test_metric_and_doctor_show_the_expiry():
     date = time.strftime("%Y-%m-%d", time.gmtime(expiry))
     for options in SERVER.server_options(), ["--config", config]:
         assert f"ok    certificate: {SERVER.cert} expires on {date}" in dht("doctor", *options).stdout
-    wait_until(lambda: time.time() > EXPIRED_AFTER)
+    await_expiry(EXPIRED)
     result = dht("doctor", *EXPIRED.server_options())
     assert result.returncode == 3 and f"{EXPIRED.cert} expired on" in result.stdout, result

@@ -9,8 +9,10 @@ import pathlib
 import re
 import socket
 import statistics
-import tempfile
 import time
+
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
 from dht.server import Server
 
@@ -37,21 +39,29 @@ def calls_by_request(lines):
     return groups[1:]
 
 
-def test_a_request_to_an_idle_server_makes_no_extra_system_calls():
-    with tempfile.TemporaryDirectory() as folder:
-        log = pathlib.Path(folder, "calls")
-        # With -D, strace runs as a grandchild, so that the server is our direct child.
-        strace = ["strace", "-D", "-f", "-e", "signal=none", "-o", str(log)]
-        # With --cores, each core stays pinned to its own CPU. If two cores shared a CPU, one core's reply could arrive
-        # before the other core had gone to sleep, which would change the number of system calls.
-        cores = ",".join(map(str, sorted(os.sched_getaffinity(0))[:2]))
-        with Server("--cores", cores, under=strace) as server, socket.create_connection(server.resp) as client:
-            client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            for number in range(REQUESTS):
-                time.sleep(SILENCE_SECONDS)
-                client.sendall(b"GET key%d\r\n" % number)
-                assert client.recv(64) == b"$-1\r\n"
-        groups = calls_by_request(log.read_text().splitlines())
+def test_a_request_to_an_idle_server_makes_no_extra_system_calls(tmp_path):
+    log = tmp_path / "calls"
+    # With -D, strace runs as a grandchild, so that the server is our direct child.
+    strace = ["strace", "-D", "-f", "-e", "signal=none", "-o", str(log)]
+    # With --cores, each core stays pinned to its own CPU. If two cores shared a CPU, one core's reply could arrive
+    # before the other core had gone to sleep, which would change the number of system calls.
+    cores = ",".join(map(str, sorted(os.sched_getaffinity(0))[:2]))
+    with (
+        Server("--cores", cores, under=strace) as server,
+        socket.create_connection(server.resp, WAIT_SECONDS_MAX) as client,
+    ):
+        client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        for number in range(REQUESTS):
+            time.sleep(SILENCE_SECONDS)
+            client.sendall(b"GET key%d\r\n" % number)
+            assert client.recv(64) == b"$-1\r\n"
+
+    def traced_groups():
+        return calls_by_request(log.read_text().splitlines())
+
+    # strace can still be writing when the server has exited.
+    until(lambda: len(traced_groups()) >= REQUESTS - 1, "the end of the trace")
+    groups = traced_groups()
     assert len(groups) == REQUESTS - 1, len(groups)
     # To detect stalls, the server reads the kernel's scheduling statistics every 100 ms and after a slow event. On a
     # busy machine, many requests therefore include a pread64. Require that at least a quarter of them do not, which
@@ -78,10 +88,9 @@ def sleeps(process):
     ]
 
 
-def test_an_idle_server_sleeps():
-    with Server() as server:
-        time.sleep(1)
-        before = sum(sleeps(server.process))
-        time.sleep(IDLE_SECONDS)
-        woken = sum(sleeps(server.process)) - before
-        assert woken <= WAKEUPS_PER_SECOND_MAX * IDLE_SECONDS * len(server.cores), woken
+def test_an_idle_server_sleeps(server):
+    time.sleep(1)
+    before = sum(sleeps(server.process))
+    time.sleep(IDLE_SECONDS)
+    woken = sum(sleeps(server.process)) - before
+    assert woken <= WAKEUPS_PER_SECOND_MAX * IDLE_SECONDS * len(server.cores), woken

@@ -1,4 +1,4 @@
-// Run by dht_tls.py with a mode, the authority's certificate and a TLS port. ioredis must be able to use the addresses that it discovers.
+// Run by test_tls.py with a mode, the authority's certificate and a TLS port. ioredis must be able to use the addresses that it discovers.
 "use strict";
 
 const assert = require("node:assert");

@@ -16,17 +16,16 @@ PING, PONG = b"PING\r\n", b"+PONG\r\n"
 class TlsServer(Server):
     """`dht serve` with a plain port, `resp`, and a TLS port, `tls`."""
 
+    tls = property(lambda self: address(self.keys["tls"]))
+
     def __init__(self, *options):
         super().__init__("--tls-port", "0", *options)
-
-    @property
-    def tls(self):
-        return address(self.keys["tls"])
 
     def metric(self, name):
         """Returns the sum of the metric's series."""
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        lines = opener.open(f"http://{self.keys['metrics']}/metrics").read().decode().splitlines()
+        with opener.open(f"http://{self.keys['metrics']}/metrics", timeout=WAIT_SECONDS_MAX) as response:
+            lines = response.read().decode().splitlines()
         values = [float(line.split()[-1]) for line in lines if line.startswith((name + "{", name + " "))]
         assert values, f"there is no metric {name}"
         return sum(values)

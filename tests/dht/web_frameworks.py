@@ -1,4 +1,4 @@
-"""Tests dht as the cache and session store of Django, Flask and aiocache.
+"""The tests of test_web_frameworks.py. Each runs in a process of its own, because Django's settings are global.
 
 The libraries are unmodified and configured as their documentation recommends, each with its own database. These
 features are not covered: Django's `set_many`, aiocache's `multi_set` with a TTL, and `incr` of django-redis. Those
@@ -6,6 +6,7 @@ three features use transactions or scripts.
 """
 
 import asyncio
+import os
 
 import aiocache
 import django.conf
@@ -18,12 +19,11 @@ from django.test import Client
 from django.urls import path
 from django.views.decorators.cache import cache_page
 from flask import Flask, session
+from support.ports import address
 
-from dht.server import Server
 
-
-def url(server, database):
-    return "redis://{}:{}/{}".format(*server.resp, database)
+def url(database):
+    return f"redis://{os.environ['RESP']}/{database}"
 
 
 def visits(request):
@@ -40,29 +40,28 @@ urlpatterns = [path("visits", visits)]
 
 
 def test_django():
-    with Server() as server:
-        django.conf.settings.configure(
-            ALLOWED_HOSTS=["testserver"],
-            CACHES={
-                "default": {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": url(server, 1)},
-                "package": {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": url(server, 2)},
-            },
-            MIDDLEWARE=["django.contrib.sessions.middleware.SessionMiddleware"],
-            ROOT_URLCONF=__name__,
-            SESSION_ENGINE="django.contrib.sessions.backends.cache",
-        )
-        django.setup()
-        # `cache_page` is applied here and not at the definition of `counted`, because it needs the configured settings.
-        urlpatterns.append(path("counted", cache_page(100)(counted)))
-        use_cache(caches["default"])
-        use_cache(caches["package"])
-        assert cache.set("n", 1) is None and cache.incr("n", 5) == 6 and cache.decr("n") == 5
-        use_additions(caches["package"])
-        browser, other = Client(), Client()
-        assert [client.get("/visits").content for client in (browser, browser, other)] == [b"1", b"2", b"1"]
-        assert [client.get("/counted").content for client in (browser, browser, other)] == [b"1", b"1", b"1"]
-        assert caches["package"].set("kept", 1) and cache.clear() and caches["package"].get("kept") == 1
-        assert browser.get("/visits").content == b"1"
+    django.conf.settings.configure(
+        ALLOWED_HOSTS=["testserver"],
+        CACHES={
+            "default": {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": url(1)},
+            "package": {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": url(2)},
+        },
+        MIDDLEWARE=["django.contrib.sessions.middleware.SessionMiddleware"],
+        ROOT_URLCONF=__name__,
+        SESSION_ENGINE="django.contrib.sessions.backends.cache",
+    )
+    django.setup()
+    # `cache_page` is applied here and not at the definition of `counted`, because it needs the configured settings.
+    urlpatterns.append(path("counted", cache_page(100)(counted)))
+    use_cache(caches["default"])
+    use_cache(caches["package"])
+    assert cache.set("n", 1) is None and cache.incr("n", 5) == 6 and cache.decr("n") == 5
+    use_additions(caches["package"])
+    browser, other = Client(), Client()
+    assert [client.get("/visits").content for client in (browser, browser, other)] == [b"1", b"2", b"1"]
+    assert [client.get("/counted").content for client in (browser, browser, other)] == [b"1", b"1", b"1"]
+    assert caches["package"].set("kept", 1) and cache.clear() and caches["package"].get("kept") == 1
+    assert browser.get("/visits").content == b"1"
 
 
 def use_cache(cache):
@@ -89,51 +88,50 @@ def use_additions(cache):
 
 
 def test_flask():
-    with Server() as server:
-        app = Flask(__name__)
-        app.config |= {
-            "SESSION_TYPE": "redis",
-            "SESSION_REDIS": redis.Redis.from_url(url(server, 3)),
-            "CACHE_TYPE": "RedisCache",
-            "CACHE_REDIS_URL": url(server, 4),
-        }
-        flask_session.Session(app)
-        cache = flask_caching.Cache(app)
-        calls = []
+    app = Flask(__name__)
+    app.config |= {
+        "SESSION_TYPE": "redis",
+        "SESSION_REDIS": redis.Redis.from_url(url(3)),
+        "CACHE_TYPE": "RedisCache",
+        "CACHE_REDIS_URL": url(4),
+    }
+    flask_session.Session(app)
+    cache = flask_caching.Cache(app)
+    calls = []
 
-        @app.get("/visits")
-        def visits():
-            session["visits"] = session.get("visits", 0) + 1
-            return str(session["visits"])
+    @app.get("/visits")
+    def visits():
+        session["visits"] = session.get("visits", 0) + 1
+        return str(session["visits"])
 
-        @app.get("/leave")
-        def leave():
-            session.clear()
-            return ""
+    @app.get("/leave")
+    def leave():
+        session.clear()
+        return ""
 
-        @app.get("/cached")
-        @cache.cached(timeout=100)
-        def cached():
-            calls.append("cached")
-            return str(len(calls))
+    @app.get("/cached")
+    @cache.cached(timeout=100)
+    def cached():
+        calls.append("cached")
+        return str(len(calls))
 
-        @cache.memoize(timeout=100)
-        def double(number):
-            calls.append("double")
-            return 2 * number
+    @cache.memoize(timeout=100)
+    def double(number):
+        calls.append("double")
+        return 2 * number
 
-        browser, other = app.test_client(), app.test_client()
-        assert [client.get("/visits").text for client in (browser, browser, other)] == ["1", "2", "1"]
-        assert browser.get("/leave").text == "" and browser.get("/visits").text == "1"
-        assert [client.get("/cached").text for client in (browser, other)] == ["1", "1"]
-        with app.app_context():
-            assert [double(2), double(2), double(3)] == [4, 4, 6] and calls.count("double") == 2
-            cache.delete_memoized(double)
-            assert double(2) == 4 and calls.count("double") == 3
-            assert cache.set_many({"a": 1, "b": [2]}, timeout=100) and cache.get_many("a", "b", "c") == [1, [2], None]
-            assert cache.add("c", 3) and not cache.add("c", 4) and cache.has("c") and cache.delete("c")
-            assert cache.clear() and cache.get("a") is None
-        assert other.get("/visits").text == "2", "sessions are stored in another database"
+    browser, other = app.test_client(), app.test_client()
+    assert [client.get("/visits").text for client in (browser, browser, other)] == ["1", "2", "1"]
+    assert browser.get("/leave").text == "" and browser.get("/visits").text == "1"
+    assert [client.get("/cached").text for client in (browser, other)] == ["1", "1"]
+    with app.app_context():
+        assert [double(2), double(2), double(3)] == [4, 4, 6] and calls.count("double") == 2
+        cache.delete_memoized(double)
+        assert double(2) == 4 and calls.count("double") == 3
+        assert cache.set_many({"a": 1, "b": [2]}, timeout=100) and cache.get_many("a", "b", "c") == [1, [2], None]
+        assert cache.add("c", 3) and not cache.add("c", 4) and cache.has("c") and cache.delete("c")
+        assert cache.clear() and cache.get("a") is None
+    assert other.get("/visits").text == "2", "sessions are stored in another database"
 
 
 def test_aiocache():
@@ -155,5 +153,4 @@ def test_aiocache():
 
         assert [await slow(1), await slow(1), await slow(2)] == [2, 2, 4] and calls == [1, 2]
 
-    with Server() as server:
-        asyncio.run(use(*server.resp))
+    asyncio.run(use(*address(os.environ["RESP"])))

@@ -1,12 +1,12 @@
 """Runs a private redis-server, as the reference for dht's replies and as a source of data to import."""
 
-import os
 import shutil
 import tempfile
 
 from support.ports import claim, release
 from support.processes import Process
 from support.resp import Wire
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
 
@@ -33,7 +33,6 @@ class Redis:
             "save": "",
             "dir": self.folder.name,
             "appendonly": "no",
-            "logfile": os.path.join(self.folder.name, "log"),
             **self.options,
         }
         words = [word for name, value in options.items() for word in (f"--{name.replace('_', '-')}", str(value))]
@@ -48,6 +47,6 @@ class Redis:
 
     def __exit__(self, *_):
         self.process.terminate()
-        self.process.wait()
+        self.process.wait(WAIT_SECONDS_MAX)
         self.folder.cleanup()
         release(self.resp[1])

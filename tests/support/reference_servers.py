@@ -13,6 +13,7 @@ import subprocess
 
 from support.installs import conda_program
 from support.redis_server import installed
+from support.timeouts import WAIT_SECONDS_MAX
 
 PACKAGES = [("redis-server", "7.4.7"), ("redis-server", "8.8.0"), ("valkey-server", "9.1.0")]
 
@@ -43,6 +44,8 @@ def references() -> tuple[list[Reference], list[str]]:
 
 
 def version_of(program: str) -> tuple[int, ...]:
-    found = re.search(r"v=(\d+)\.(\d+)", subprocess.check_output([program, "--version"], text=True))
+    found = re.search(
+        r"v=(\d+)\.(\d+)", subprocess.check_output([program, "--version"], text=True, timeout=WAIT_SECONDS_MAX)
+    )
     assert found, f"{program} --version prints no version"
     return tuple(map(int, found.groups()))

@@ -6,7 +6,8 @@ written. So a reply is its bytes; `decoded` reads them for the few places where 
 
 import socket
 
-PATIENCE_SECONDS = 10
+from support.timeouts import WAIT_SECONDS_MAX
+
 LINE_KINDS = b"+-:_#,("
 BULK_KINDS = b"$=!"
 AGGREGATE_KINDS = b"*~>%"
@@ -42,7 +43,7 @@ class Wire:
     """One connection: bytes go out, whole replies come in."""
 
     def __init__(self, address):
-        self.socket = socket.create_connection(address, timeout=PATIENCE_SECONDS)
+        self.socket = socket.create_connection(address, timeout=WAIT_SECONDS_MAX)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.received = bytearray()
         self.start = 0
@@ -112,7 +113,7 @@ class Wire:
         try:
             chunk = self.socket.recv(1 << 18)
         except TimeoutError:
-            raise Closed(f"silent for {PATIENCE_SECONDS} s") from None
+            raise Closed(f"silent for {self.socket.gettimeout()} s") from None
         except ConnectionResetError:
             chunk = b""
         if not chunk:

@@ -1,4 +1,4 @@
-//! Tests `dht import` and `dht export` with real processes. A separate test, `scripts/clients/redis_files.py`, imports random
+//! Tests `dht import` and `dht export` with real processes. A separate test, `tests/dht/test_redis_files.py`, imports random
 //! commands and compares the result with the data of a real Redis.
 
 mod kept;

@@ -2,7 +2,7 @@
 
 The hard thing is to stay comparable: two servers that get the same bytes a moment apart must owe the same answer.
 So a key's time to live is either long past or far away, two times that are compared with each other are never
-equal, and whatever depends on the server alone is asked for in a way that the table in compare_redis.py judges.
+equal, and whatever depends on the server alone is asked for in a way that the table in test_redis.py judges.
 """
 
 from dht.compare import bitmap_requests

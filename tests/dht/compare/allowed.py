@@ -2,7 +2,7 @@
 
 Whatever is not in this table must be equal byte for byte. A judge sees both replies decoded and is asked only
 when they differ; it says yes or no. `Asked` is what was asked, and a way to ask redis-server once more. It also has the
-reference's version, and its reply to the previous request, which `PRECEDED_BY` of _requests.py chooses.
+reference's version, and its reply to the previous request, which `PRECEDED_BY` of all_requests.py chooses.
 """
 
 import re

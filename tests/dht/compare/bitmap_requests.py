@@ -1,4 +1,4 @@
-"""Generates requests for the bitmap commands, for compare_redis.py."""
+"""Generates requests for the bitmap commands, for test_redis.py."""
 
 from dht.compare.request_family import Family
 

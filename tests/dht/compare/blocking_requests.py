@@ -1,7 +1,7 @@
-"""Generates requests for the blocking commands, for compare_redis.py.
+"""Generates requests for the blocking commands, for test_redis.py.
 
 These requests either return at once or time out quickly. The case in which another client wakes a blocked client is
-covered by compare_blocking.py.
+covered by test_blocking.py.
 """
 
 from dht.compare import sorted_set_requests

@@ -1,6 +1,6 @@
 """Generates the arguments of hash commands, list commands, and the string commands that compare values.
 
-Each generator takes a `Maker` of _requests.py and returns the arguments after the command's name. An argument of type
+Each generator takes a `Maker` of all_requests.py and returns the arguments after the command's name. An argument of type
 `str` is a keyword, and is sent with varying case. If a generator's name contains a space, as in "set if", the first
 word is the command, and the generator uses options that only newer servers support.
 """

@@ -1,4 +1,4 @@
-"""Generates the DUMP and replication requests that compare_redis.py sends."""
+"""Generates the DUMP and replication requests that test_redis.py sends."""
 
 from support.resp import Wire, decoded
 
@@ -46,7 +46,7 @@ FAMILY = Family(
         "dump": lambda maker: [maker.key()],
         "replconf": replconf,
         # Only invalid requests are generated, because a valid one would begin a transfer of all data. Transfers are
-        # tested in redis_exports.py.
+        # tested in test_redis_exports.py.
         "sync": lambda maker: [maker.key()],
         "psync": lambda maker: maker.one([], ["?"]),
     },

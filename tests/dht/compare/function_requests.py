@@ -1,4 +1,4 @@
-"""Requests of FCALL and FUNCTION for compare_redis.py.
+"""Requests of FCALL and FUNCTION for test_redis.py.
 
 Redis lists libraries and functions in no particular order, so the requests load at most one library, which has one
 function.

@@ -1,4 +1,4 @@
-"""Requests of the geo commands for compare_redis.py."""
+"""Requests of the geo commands for test_redis.py."""
 
 from dht.compare.request_family import Family
 

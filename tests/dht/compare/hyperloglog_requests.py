@@ -1,4 +1,4 @@
-"""Requests on HyperLogLogs for compare_redis.py.
+"""Requests on HyperLogLogs for test_redis.py.
 
 A HyperLogLog is stored as a string. Its bytes are therefore compared along with all other strings after each episode
 (a sequence of generated requests).

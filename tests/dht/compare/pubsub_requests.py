@@ -1,6 +1,6 @@
-"""Requests of publish/subscribe for compare_redis.py.
+"""Requests of publish/subscribe for test_redis.py.
 
-Only requests that get exactly one reply and create no subscription are generated here. compare_pubsub.py covers the
+Only requests that get exactly one reply and create no subscription are generated here. test_pubsub.py covers the
 other requests.
 """
 

@@ -1,4 +1,4 @@
-"""Describes a family of commands for compare_redis.py: how to generate its requests, and which replies may differ."""
+"""Describes a family of commands for test_redis.py: how to generate its requests, and which replies may differ."""
 
 import dataclasses
 from collections.abc import Callable
@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 @dataclasses.dataclass
 class Family:
-    # For each command, a function that takes a `Maker` of _requests.py and returns the arguments after the name.
+    # For each command, a function that takes a `Maker` of all_requests.py and returns the arguments after the name.
     commands: dict[str, Callable]
     # Takes a `Maker` and a key that does not exist. Returns the requests, as lists of words, that create a typical value.
     create: Callable | None = None
@@ -15,7 +15,7 @@ class Family:
     # name and its arguments.
     type_name: bytes | None = None
     read: Callable | None = None
-    # The next four fields are added to the tables of the same names in _requests.py:
+    # The next four fields are added to the tables of the same names in all_requests.py:
     # - `preceded_by` maps a command to a request that is sent before it.
     # - `forms` restricts the comparison of a command to reference servers that have the command given as the value.
     # - `alone` lists commands that are never sent in a pipeline or a transaction.
@@ -24,7 +24,7 @@ class Family:
     forms: dict[str, str] = dataclasses.field(default_factory=dict)
     alone: list[str] = dataclasses.field(default_factory=list)
     never_spoilt: list[str] = dataclasses.field(default_factory=list)
-    # These entries are added to `TABLE` in _allowed.py. Each has three parts: the names of the commands, a function
+    # These entries are added to `TABLE` in allowed.py. Each has three parts: the names of the commands, a function
     # that decides whether a difference between two replies is acceptable, and the reason for the difference.
     allowed: list[tuple[list[str], Callable, str]] = dataclasses.field(default_factory=list)
     # Takes a request and the version of the reference server. Returns false if dht's reply to the request must not be

@@ -1,4 +1,4 @@
-"""Generates RESTORE requests for compare_redis.py, with payloads in the encodings that every reference server accepts.
+"""Generates RESTORE requests for test_redis.py, with payloads in the encodings that every reference server accepts.
 
 By default, Redis does not validate the contents of a packed encoding such as a ziplist, and invalid contents can crash
 Redis later. Invalid contents are therefore generated only for plain encodings, which store each element separately.

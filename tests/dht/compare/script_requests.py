@@ -1,4 +1,4 @@
-"""Requests of EVAL, EVALSHA and SCRIPT for compare_redis.py. The scripts call generated data commands."""
+"""Requests of EVAL, EVALSHA and SCRIPT for test_redis.py. The scripts call generated data commands."""
 
 import hashlib
 

@@ -1,4 +1,4 @@
-"""Generators of arguments for administrative commands, in the form that _data_requests.py describes."""
+"""Generators of arguments for administrative commands, in the form that data_requests.py describes."""
 
 WITHOUT_ARGUMENTS = """
     acl|cat acl|load acl|save acl|users acl|whoami
@@ -15,7 +15,7 @@ EXACT = ["acl|setuser", "acl|log", "acl|list", "acl|genpass", "client|pause", "c
 
 ADMINISTRATION = {
     **{name: lambda m: [] for name in [*WITHOUT_ARGUMENTS, *CONTAINERS, *(f"{name}|help" for name in WITH_HELP)]},
-    # These ACL requests change no user. compare_acl.py covers the requests that do.
+    # These ACL requests change no user. test_acl.py covers the requests that do.
     "acl|deluser": lambda m: [m.one(b"nobody", b"default")],
     "acl|dryrun": lambda m: [m.one(b"nobody", b"default"), m.one("GET", "NOSUCH"), m.key()],
     "acl|genpass": lambda m: [m.one("0", "4097", "abc")],

@@ -1,4 +1,4 @@
-"""Generates requests on sets for compare_redis.py."""
+"""Generates requests on sets for test_redis.py."""
 
 from support.resp import decoded
 

@@ -1,4 +1,4 @@
-"""Requests of SORT and SORT_RO for compare_redis.py."""
+"""Requests of SORT and SORT_RO for test_redis.py."""
 
 import itertools
 

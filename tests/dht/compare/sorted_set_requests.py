@@ -1,4 +1,4 @@
-"""Generates requests on sorted sets for compare_redis.py."""
+"""Generates requests on sorted sets for test_redis.py."""
 
 import itertools
 import math

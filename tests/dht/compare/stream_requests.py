@@ -1,4 +1,4 @@
-"""Generates requests on streams for compare_redis.py.
+"""Generates requests on streams for test_redis.py.
 
 Two servers never agree on the time, so the requests must not depend on it. Entry IDs are usually given explicitly. An
 automatic ID is requested only if the stream's last ID is in the future, because the next ID then follows from the last

@@ -1,7 +1,7 @@
 """Gives dht and Redis 7.4 the same generated ACL rules, and compares how each server lists and enforces them.
 
 Each episode changes the rules of one user several times. After each change, the test takes requests from the generators
-of compare_redis.py, and checks with `ACL DRYRUN` whether the user may run them. It also logs in as the user and runs
+of test_redis.py, and checks with `ACL DRYRUN` whether the user may run them. It also logs in as the user and runs
 some requests: directly, from a script and in a transaction.
 
     RINGWISE_SEEDS=n  runs the episodes 0 to n-1 (default 30); m..n runs the episodes m to n-1
@@ -9,17 +9,14 @@ some requests: directly, from a script and in a transaction.
 
 import collections
 import hashlib
-import os
-import sys
 from random import Random
 
 from support.redis_server import Redis
-from support.reference_servers import PACKAGES, install
 from support.resp import Error, Wire, decoded, encoded
 
 from dht.compare.all_requests import COMMANDS, KEYS, request
 from dht.compare.command_table import listed
-from dht.compare.test_redis import QUIET, bounds
+from dht.compare.seeds import selected_seeds
 from dht.server import Server
 
 CHANGES = 4
@@ -157,35 +154,25 @@ def compare(admin: Pair, user: Pair) -> None:
         assert theirs == ours, (category, theirs ^ ours)
     admin.compare([b"ACL", b"SETUSER", b"ann", *(b"-" + name.encode() for name in sorted(their_names))])
     outcomes = collections.Counter()
-    for seed in range(*bounds(os.environ.get("RINGWISE_SEEDS", "30"))):
+    for seed in selected_seeds(30):
         try:
             episode(Generator(seed, sorted(common & set(COMMANDS)), categories), admin, user, outcomes)
         except AssertionError as difference:
-            sys.exit(f"  RINGWISE_SEEDS={seed}..{seed + 1}: {difference}")
+            raise AssertionError(f"RINGWISE_SEEDS={seed}..{seed + 1}") from difference
     theirs, ours = (
         [line for line in info.split() if line.startswith(b"acl_access_denied")] for info in admin.replies("INFO")
     )
     assert theirs == ours, (theirs, ours)
-    print(f"  the servers agree: {dict(outcomes)}")
     assert all(outcomes[kind] for kind in ("+OK", "command", "key", "channel")), "a kind of decision never occurred"
 
 
-def main() -> None:
-    try:
-        program = install(*PACKAGES[0])
-    except FileNotFoundError as error:
-        print(f"  SKIPPED: Redis 7.4 could not be installed: {error}")
-        return
+def test_acl_rules_are_listed_and_enforced_as_in_redis(redis_7_4: str) -> None:
     with (
-        Redis(program) as redis,
-        Server("--max-failed-logins", "0", *QUIET) as dht,
+        Redis(redis_7_4) as redis,
+        Server("--max-failed-logins", "0") as dht,
         Wire(redis.resp) as their_admin,
         Wire(dht.resp) as our_admin,
         Wire(redis.resp) as their_user,
         Wire(dht.resp) as our_user,
     ):
         compare(Pair(their_admin, our_admin), Pair(their_user, our_user))
-
-
-if __name__ == "__main__":
-    main()

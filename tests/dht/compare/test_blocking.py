@@ -15,11 +15,10 @@ import contextlib
 import re
 import shlex
 import string
-import time
 
-from support.resp import PATIENCE_SECONDS, Wire, decoded, encoded
-
-from dht.compare.scenarios import compare
+import pytest
+from support.resp import Wire, decoded, encoded
+from support.waiting import until
 
 ROUNDS = 8
 CLIENTS = "abcd"
@@ -78,13 +77,6 @@ def blocked_clients(wire):
     return int(re.search(rb"blocked_clients:(\d+)", wire.ask("INFO", "clients"))[1])
 
 
-def await_blocked_clients(wire, count):
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while (found := blocked_clients(wire)) != count:
-        assert time.monotonic() < deadline, f"{found} clients are blocked instead of {count}"
-        time.sleep(0.001)
-
-
 def run(address, scenario, round_number):
     """Yields each step with its result, and then the contents of the keys."""
     keys = {name: f"{name}:{round_number}" for name in "xyz"}
@@ -114,12 +106,10 @@ def execute(action, wire, words, observer):
         wire.send(encoded([word.encode() for word in words]))
     else:
         wire.socket.close()
-    return await_blocked_clients(observer, before + (1 if action == "&" else -1))
+    count = before + (1 if action == "&" else -1)
+    return until(lambda: blocked_clients(observer) == count, f"{count} blocked clients", ignoring=())
 
 
-def main():
-    compare([(run, scenario) for scenario in SCENARIOS], ROUNDS)
-
-
-if __name__ == "__main__":
-    main()
+@pytest.mark.parametrize("scenario", SCENARIOS, ids=range(len(SCENARIOS)))
+def test_blocked_clients_receive_the_same_replies(scenario, compare):
+    compare(run, scenario, ROUNDS)

@@ -4,9 +4,8 @@ import contextlib
 import shlex
 import string
 
+import pytest
 from support.resp import Wire, decoded, encoded
-
-from dht.compare.scenarios import compare
 
 ROUNDS = 6
 # The keys $x, $y and $z get new names in each round, so that the cores that own them vary.
@@ -105,10 +104,11 @@ def invalidations(address, scenario, number):
                 yield step, [reply, pending_messages(wires["a"]), pending_messages(wires["r"])]
 
 
-def main():
-    scenarios = [(notifications, each) for each in WRITES] + [(invalidations, each) for each in TRACKING]
-    compare(scenarios, ROUNDS)
+@pytest.mark.parametrize("scenario", WRITES, ids=range(len(WRITES)))
+def test_writes_cause_the_same_notifications(scenario, compare):
+    compare(notifications, scenario, ROUNDS)
 
 
-if __name__ == "__main__":
-    main()
+@pytest.mark.parametrize("scenario", TRACKING, ids=range(len(TRACKING)))
+def test_tracking_clients_receive_the_same_invalidations(scenario, compare):
+    compare(invalidations, scenario, ROUNDS)

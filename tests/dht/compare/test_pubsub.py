@@ -3,13 +3,8 @@
 import contextlib
 import random
 import re
-import sys
 
-from support.redis_server import Redis
-from support.reference_servers import references
 from support.resp import Wire, encoded
-
-from dht.server import Server
 
 EPISODES = 40
 STEPS = 40
@@ -17,17 +12,6 @@ CHANNELS = ["a", "ab", "b", ""]
 # No channel matches two of these patterns, because the order of the resulting messages is unspecified.
 PATTERNS = ["a*", "[b]", "c?"]
 END = b"end of step"
-
-
-@contextlib.contextmanager
-def servers():
-    """Yields the addresses of Redis and of dht."""
-    reference = references()[0][0]
-    if reference.version[:2] != (7, 4):
-        print("  SKIPPED: Redis 7.4 is unavailable")
-        sys.exit(0)
-    with Redis(reference.program) as redis, Server() as dht:
-        yield redis.resp, dht.resp
 
 
 def exchange(wire, *requests):
@@ -79,11 +63,10 @@ def episode(address, seed):
     return steps
 
 
-def test_subscribers_receive_the_same_bytes():
-    with servers() as addresses:
-        for seed in range(EPISODES):
-            for theirs, ours in zip(*(episode(address, seed) for address in addresses), strict=True):
-                assert theirs == ours, f"seed {seed}:\n{theirs!r:.1500}\n{ours!r:.1500}"
+def test_subscribers_receive_the_same_bytes(addresses):
+    for seed in range(EPISODES):
+        for theirs, ours in zip(*(episode(address, seed) for address in addresses), strict=True):
+            assert theirs == ours, f"seed {seed}:\n{theirs!r:.1500}\n{ours!r:.1500}"
 
 
 def monitored(address):
@@ -111,7 +94,6 @@ def monitored(address):
         return [*lines, monitor.ask("GET", "key"), monitor.ask("RESET")]
 
 
-def test_monitors_receive_the_same_lines():
-    with servers() as addresses:
-        theirs, ours = map(monitored, addresses)
-        assert theirs == ours, f"\n{theirs}\n{ours}"
+def test_monitors_receive_the_same_lines(addresses):
+    theirs, ours = map(monitored, addresses)
+    assert theirs == ours, f"\n{theirs}\n{ours}"

@@ -2,15 +2,15 @@
 
 Requests come from a seed, in episodes of a few: each begins with an empty table and a connection of its own, in
 RESP2 or RESP3, one request at a time or all of them at once in pieces. Where an answer differs the episode ends,
-for what follows may differ only because of it. _allowed.py lists what may differ and why; all else is a failure.
+for what follows may differ only because of it. allowed.py lists what may differ and why; all else is a failure.
 
 Episodes alternate between a standalone dht on one core and a default dht on all cores. Some of their requests are in
 transactions. The run fails if `COMMAND LIST` has a command for which no request is generated, or if `COMMAND INFO`
-differs. _reference_servers.py describes which server is the reference for which command.
+differs. reference_servers.py describes which server is the reference for which command.
 
-    RINGWISE_SEEDS=n     seeds 0 to n-1 (3 unless told); m..n: from m on
+    RINGWISE_SEEDS=n     seeds 0 to n-1 (3 unless told, 50 with --full); m..n: from m on
     RINGWISE_SEED=s      that seed alone
-    RINGWISE_FAMILY=f    only the commands of this key of `FAMILIES` in _requests.py
+    RINGWISE_FAMILY=f    only the commands of this key of `FAMILIES` in all_requests.py
     RINGWISE_REQUESTS=n  requests a seed for the main reference (3000 unless told), besides those that look at the tables in between
 """
 
@@ -18,10 +18,12 @@ import collections
 import contextlib
 import os
 import random
-import sys
+
+import pytest
 
 from dht.compare import command_table
 from dht.compare.allowed import TABLE, Asked, allowed, is_comparable
+from dht.compare.seeds import selected_seeds
 from support.redis_server import Redis
 from support.reference_servers import references
 from dht.compare.all_requests import COMMANDS, DATA, DATABASES, FAMILIES, FORMS, MORE_FAMILIES, VALUE_BYTES_MAX
@@ -29,7 +31,7 @@ from dht.compare.all_requests import exactly, initial_keys, request, strange, wi
 from support.resp import Closed, Error, Wire, decoded, elements, encoded
 from dht.server import Server
 
-SEEDS = 3
+SEEDS, FULL_SEEDS = 3, 50
 ROUNDS_MAX = 10
 REQUESTS = 3000
 EPISODE_MAX = 30
@@ -353,17 +355,8 @@ def compare(reference, dhts, seeds, report, covered):
             return list(command_table.differences(theirs, ours, names, reference.version))
 
 
-def bounds(text):
-    first, _, end = text.rpartition("..")
-    return int(first or 0), int(end)
-
-
-def main():
-    seeds = (
-        [int(os.environ["RINGWISE_SEED"])]
-        if "RINGWISE_SEED" in os.environ
-        else range(*bounds(os.environ.get("RINGWISE_SEEDS", str(SEEDS))))
-    )
+def test_random_requests_get_the_same_replies(full):
+    seeds = selected_seeds(FULL_SEEDS if full else SEEDS)
     servers, unavailable = references()
     report, covered, problems = Report(), set(), []
     one_core = Server("--cores", str(min(os.sched_getaffinity(0))), "--cluster-enabled", "no", *QUIET)
@@ -376,14 +369,7 @@ def main():
             problems += compare(reference, {False: default, True: standalone}, seeds, report, covered)
     skipped = sorted(set(COMMANDS) - covered) if unavailable else []
     is_equal = report.print(skipped)
-    for line in problems:
-        print(f"  {line}")
-    for line in unavailable:
-        print(f"  SKIPPED: {line}")
-    if skipped:
-        print("  SKIPPED, because no available server has them: " + ", ".join(skipped))
-    sys.exit(0 if is_equal and not problems else 1)
-
-
-if __name__ == "__main__":
-    main()
+    assert not problems, "\n".join(problems)
+    assert is_equal, "replies differ, or a command was never compared; see the captured output"
+    if unavailable:
+        pytest.skip(f"{'; '.join(unavailable)}; not compared: {', '.join(skipped)}")

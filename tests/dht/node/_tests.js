@@ -1,4 +1,4 @@
-// What the clients in Node share: the server that _beside.py has started, and a runner for plain functions.
+// What the clients in Node share: the server that external.py has started, and a runner for plain functions.
 "use strict";
 
 const addresses = (text) =>

@@ -1,4 +1,4 @@
-// The Node library ioredis, plain and in its cluster form, unmodified. RESP and CORES come from _beside.py.
+// The Node library ioredis, plain and in its cluster form, unmodified. RESP and CORES come from external.py.
 "use strict";
 
 const assert = require("node:assert/strict");

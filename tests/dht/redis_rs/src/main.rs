@@ -1,5 +1,5 @@
-//! Tests dht with the unmodified `redis` crate, in standalone and cluster mode. `_beside.py` starts dht and passes its address in
-//! the environment variable `RESP`.
+//! Tests dht with the unmodified `redis` crate, in standalone and cluster mode. `test_other_languages.py` starts dht and
+//! passes its address in the environment variable `RESP`.
 //!
 //! The cluster client is given only the port that all cores share, and must discover each core's own port by itself.
 

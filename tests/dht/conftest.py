@@ -1,0 +1,40 @@
+"""The fixtures of the tests of dht."""
+
+import subprocess
+
+import pytest
+
+pytest.register_assert_rewrite("dht.disks", "dht.external", "dht.replicaof", "dht.tls")
+
+from support.installs import conda_program
+from support.redis_server import installed
+from support.reference_servers import PACKAGES, Reference, version_of
+
+from dht.server import Server
+
+
+@pytest.fixture
+def server():
+    """A dht with the default options."""
+    with Server() as server:
+        yield server
+
+
+def reference_for(package):
+    try:
+        program = str(conda_program(*package)) if package else installed()
+    except (OSError, subprocess.SubprocessError) as error:
+        pytest.skip(f"{' '.join(package)} could not be installed: {error}")
+    return Reference(program, version_of(program))
+
+
+@pytest.fixture(params=[*PACKAGES, None], ids=lambda package: "-".join(package or ["system"]))
+def reference(request):
+    """Each version of Redis and Valkey that dht is compared with."""
+    return reference_for(request.param)
+
+
+@pytest.fixture(scope="session")
+def redis_7_4():
+    """The program of the Redis version that dht identifies itself as."""
+    return reference_for(PACKAGES[0]).program
