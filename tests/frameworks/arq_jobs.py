@@ -5,9 +5,10 @@ import sys
 
 import arq
 from arq.connections import RedisSettings
+from support.timeouts import WAIT_SECONDS_MAX
 
 from frameworks import harness
-from frameworks.harness import NUMBERS, SQUARES, URL, WAIT_SECONDS_MAX, wait_for_hang, worker
+from frameworks.harness import NUMBERS, SQUARES, URL, wait_for_hang, worker
 
 WORKER = [sys.executable, "-m", "arq", "arq_jobs.Settings"]
 

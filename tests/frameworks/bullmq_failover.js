@@ -1,4 +1,4 @@
-// The BullMQ producer (with the argument `produce`) and worker (with `work`) of failover.py.
+// The BullMQ producer (with the argument `produce`) and worker (with `work`) of test_failover.py.
 "use strict";
 
 const { appendFileSync } = require("node:fs");

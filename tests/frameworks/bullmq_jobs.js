@@ -4,8 +4,8 @@
 
 const assert = require("node:assert/strict");
 const { FlowProducer, Queue, QueueEvents, Worker } = require("bullmq");
-const { numbers, shared: connection } = require("../node/_tests.js");
-const { WAIT_MS_MAX, nextEvent, runAndExit, startChild, waitUntil } = require("./_harness.js");
+const { numbers, shared: connection } = require("../dht/node/_tests.js");
+const { WAIT_MS_MAX, nextEvent, runAndExit, startChild, waitUntil } = require("./harness.js");
 
 // By default, the job of a dead worker is recovered after 30 to 60 seconds.
 const QUICK_RECOVERY = { connection, lockDuration: 3000, stalledInterval: 1000, maxStalledCount: 100 };

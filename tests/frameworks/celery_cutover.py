@@ -1,15 +1,12 @@
 """Moves a busy Celery application from Redis 8 to dht, following the procedure in docs/dht-replicaof.md.
 
-    celery_cutover.py [--full]
-
-The environment variable RESP holds the address of dht. The clients connect through a relay, which simulates a host name
-that first points to Redis and then to dht. Both servers must have the same contents at the cut-over, and in the end dht
-must have the result of every job. --full submits 3,000 jobs in each phase instead of 100.
+The clients connect through a relay at the address $BROKER, which simulates a host name that first points to the Redis
+program $REDIS and then to dht. Both servers must have the same contents at the cut-over, and in the end dht must have
+the result of every job. If $FULL is set, each phase has 3,000 jobs instead of 100.
 """
 
 import functools
 import os
-import shutil
 import socket
 import sys
 import threading
@@ -19,20 +16,20 @@ from concurrent.futures import ThreadPoolExecutor
 from celery import Celery
 from dht.cluster.replicas import ask
 from dht.replicaof import Address, catch_up, check_equal, follow
-from support.ports import address, claim
+from support.ports import address
+from support.processes import scope
 from support.redis_server import Redis
-from support.reference_servers import install
 from support.relay import Relay
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
-from frameworks.harness import client, wait_until, worker
+from frameworks.harness import worker
 
-JOBS_PER_PHASE = 3000 if "--full" in sys.argv else 100
+JOBS_PER_PHASE = 3000 if "FULL" in os.environ else 100
 # The producer never stops, but it slows down to one job per interval while this many jobs are unfinished.
 BACKLOG = 50
 SLOW_INTERVAL_SECONDS = 0.02
 WORKER = [sys.executable, "-m", "celery", "--app", "celery_cutover", "worker", "-c", "2", "--without-mingle"]
-if __name__ == "__main__":
-    os.environ["BROKER"] = f"127.0.0.1:{claim()}"
 URL = f"redis://{os.environ['BROKER']}"
 
 app = Celery("celery_cutover", broker=URL, backend=f"{URL}/1")
@@ -62,12 +59,9 @@ def produce(jobs: list, stop: threading.Event) -> None:
 
 
 def promote(dht: Address, primary: Address) -> None:
-    paused_at = time.monotonic()
     assert ask(primary, "CLIENT", "PAUSE", 600_000, "WRITE") == b"OK"
     catch_up(dht, primary)
-    print(f"  dht caught up {(time.monotonic() - paused_at) * 1000:.0f} ms after the pause")
     check_equal(dht, primary)
-    print(f"  equal contents with {client.llen('celery')} queued jobs")
     assert ask(dht, "REPLICAOF", "NO", "ONE") == b"OK"
 
 
@@ -82,10 +76,9 @@ def test_no_job_is_lost_in_the_cut_over() -> None:
 
     def run_phase() -> None:
         goal = len(jobs) + JOBS_PER_PHASE
-        wait_until(lambda: (len(jobs) > goal and has_result(goal)) or (producer.done() and producer.result()))
+        until(lambda: (len(jobs) > goal and has_result(goal)) or (producer.done() and producer.result()))
 
-    program = install("redis-server", "8.8.0") if shutil.which("micromamba") else None
-    with Redis(program, repl_diskless_sync_delay=0) as redis, ThreadPoolExecutor() as pool:
+    with scope(), Redis(os.environ["REDIS"], repl_diskless_sync_delay=0) as redis, ThreadPoolExecutor() as pool:
         name.target = redis.resp
         name.forward(address(os.environ["BROKER"]), redis.resp)
         producer = pool.submit(produce, jobs, stop)
@@ -95,17 +88,16 @@ def test_no_job_is_lost_in_the_cut_over() -> None:
                 follow(dht, redis.resp)
                 run_phase()
                 process.terminate()
-                wait_until(lambda: process.poll() is not None)
+                process.wait(WAIT_SECONDS_MAX)
             promote(dht, redis.resp)
             name.target = dht
             redis.process.terminate()
-            redis.process.wait()
+            redis.process.wait(WAIT_SECONDS_MAX)
             with worker(*WORKER):
                 run_phase()
                 stop.set()
                 producer.result()
                 for number in range(len(jobs)):
-                    wait_until(functools.partial(has_result, number))
+                    until(functools.partial(has_result, number))
         finally:
             stop.set()
-    print(f"  all {len(jobs)} jobs of {redis.program} have their results in dht")

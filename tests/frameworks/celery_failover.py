@@ -1,4 +1,4 @@
-"""The Celery application of failover.py. When run as a script, this file is the producer that submits the jobs."""
+"""The Celery application of test_failover.py. When run as a script, this file is the producer that submits the jobs."""
 
 import os
 import sys
@@ -13,7 +13,7 @@ JOB_SECONDS = 0.005
 # connection, which can crash the worker. Disable that step. The jobs are still requeued after the visibility timeout.
 redis.QoS.restore_at_shutdown = False
 
-app = Celery("_celery_failover", broker=[f"sentinel://{each}" for each in os.environ["SENTINELS"].split(",")])
+app = Celery("celery_failover", broker=[f"sentinel://{each}" for each in os.environ["SENTINELS"].split(",")])
 # With the default options, a job that was fetched before a failover can wait an hour to be delivered again, and the
 # worker looks for such jobs only every 100 seconds.
 app.conf.broker_transport_options = {

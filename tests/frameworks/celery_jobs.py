@@ -4,9 +4,11 @@ import sys
 import time
 
 from celery import Celery, chord
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
 from frameworks import harness
-from frameworks.harness import NUMBERS, SQUARES, URL, WAIT_SECONDS_MAX, wait_for_hang, wait_until, worker
+from frameworks.harness import NUMBERS, SQUARES, URL, wait_for_hang, worker
 
 WORKER = [sys.executable, "-m", "celery", "--app", "celery_jobs", "worker", "--concurrency", "2"]
 VISIBILITY_SECONDS = 3
@@ -41,7 +43,7 @@ def test_chords_retries_and_remote_control():
         assert chord(square.s(number) for number in NUMBERS)(total.s()).get(WAIT_SECONDS_MAX) == sum(SQUARES)
         assert (square.s(2) | square.s()).apply_async(countdown=1, priority=5).get(WAIT_SECONDS_MAX) == 16
         assert fail_once.delay().get(WAIT_SECONDS_MAX) == "retried"
-        wait_until(lambda: app.control.ping(limit=1))
+        until(lambda: app.control.ping(limit=1))
 
 
 def test_job_of_killed_worker_is_redelivered():

@@ -1,4 +1,4 @@
-"""Django Channels, with both layers of channels_redis. With the argument `worker`, this file runs `runworker`."""
+"""Django Channels, with both layers of channels_redis. As a program, this file runs `runworker`."""
 
 import asyncio
 import sys
@@ -11,20 +11,20 @@ from channels.layers import get_channel_layer
 from channels.routing import ChannelNameRouter
 from django.conf import settings
 from django.core.management import call_command
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
 from frameworks.harness import (
     NUMBERS,
     SQUARES,
     URL,
-    WAIT_SECONDS_MAX,
     client,
     hang_once,
     wait_for_hang,
-    wait_until,
     worker,
 )
 
-WORKER = [sys.executable, __file__, "worker"]
+WORKER = [sys.executable, __file__]
 # The channel layer blocks for 5 seconds at a time, which is also the default socket timeout of redis-py 8. The timeout
 # is disabled, so that it cannot interrupt those calls.
 CONFIG = {"hosts": [{"address": URL, "socket_timeout": None}]}
@@ -72,7 +72,7 @@ async def check_chat(consumer):
         assert (await member.receive_output(WAIT_SECONDS_MAX))["type"] == "websocket.accept"
     if consumer is PubSubChat:
         # The channel layer does not wait for the confirmation of SUBSCRIBE, so wait here until the subscription exists.
-        await asyncio.to_thread(wait_until, lambda: client.pubsub_channels("*room"))
+        await asyncio.to_thread(until, lambda: client.pubsub_channels("*room"))
     for number in NUMBERS:
         await members[0].send_input({"type": "websocket.receive", "text": str(number)})
         for member in members:
@@ -108,7 +108,4 @@ def test_new_worker_takes_over_from_killed_worker():
 
 
 if __name__ == "__main__":
-    if sys.argv[1:] == ["worker"]:
-        call_command("runworker", "jobs")
-    else:
-        run(sys.modules[__name__])
+    call_command("runworker", "jobs")

@@ -8,8 +8,9 @@ from django.core.cache import cache
 from django.http import JsonResponse
 from django.test import Client
 from django.urls import path
+from support.timeouts import WAIT_SECONDS_MAX
 
-from frameworks.harness import URL, WAIT_SECONDS_MAX
+from frameworks.harness import URL
 
 VISITORS = 4
 VISITS = 10

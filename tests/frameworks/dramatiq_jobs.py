@@ -10,9 +10,10 @@ from dramatiq import rate_limits, results
 from dramatiq.brokers.redis import RedisBroker
 from dramatiq.rate_limits.backends import RedisBackend as LimitBackend
 from dramatiq.results.backends import RedisBackend as ResultBackend
+from support.timeouts import WAIT_SECONDS_MAX
 
 from frameworks import harness
-from frameworks.harness import NUMBERS, SQUARES, URL, WAIT_SECONDS_MAX, wait_for_hang, worker
+from frameworks.harness import NUMBERS, SQUARES, URL, wait_for_hang, worker
 
 WORKER = [sys.executable, "-m", "dramatiq", "dramatiq_jobs", "--processes", "1", "--threads", "4"]
 

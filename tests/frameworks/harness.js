@@ -5,7 +5,6 @@ const assert = require("node:assert/strict");
 const { fork } = require("node:child_process");
 const { once } = require("node:events");
 const { setTimeout: sleep } = require("node:timers/promises");
-const { run } = require("../node/_tests.js");
 
 // The deadline for any single outcome. Only a failing test waits this long.
 const WAIT_MS_MAX = 90_000;
@@ -31,5 +30,5 @@ exports.startChild = (...words) => {
   return child;
 };
 
-// Runs the tests and exits, even if a failed test has left connections open.
-exports.runAndExit = (tests) => run(tests).then(() => process.exit());
+// Runs the test that $TEST names and exits, even if the test has left connections open. Node exits with status 1 if it fails.
+exports.runAndExit = (tests) => tests[process.env.TEST]().then(() => process.exit());

@@ -3,9 +3,11 @@
 import sys
 
 from huey import PriorityRedisHuey
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
 from frameworks import harness
-from frameworks.harness import NUMBERS, SQUARES, URL, WAIT_SECONDS_MAX, wait_for_hang, wait_until, worker
+from frameworks.harness import NUMBERS, SQUARES, URL, wait_for_hang, worker
 
 WORKER = [sys.executable, "-m", "huey.bin.huey_consumer", "huey_jobs.huey"]
 
@@ -37,7 +39,7 @@ def test_pipelines_schedules_and_retries():
         assert result(huey.enqueue(square.s(2).then(square))) == [4, 16]
         assert result(square.schedule((3,), delay=1)) == 9
         fail_once()
-        wait_until(lambda: harness.client.get("outcome") == b"retried")
+        until(lambda: harness.client.get("outcome") == b"retried")
 
 
 def test_queued_jobs_survive_killed_worker():
@@ -49,8 +51,3 @@ def test_queued_jobs_survive_killed_worker():
     assert huey.pending_count() == len(NUMBERS)
     with worker(*WORKER):
         assert [result(handle) for handle in handles] == SQUARES
-
-
-if __name__ == "__main__":
-    # Huey names a task after its module, so import this file under the module name that the worker uses.
-    run(__import__("huey_jobs"))

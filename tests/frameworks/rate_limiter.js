@@ -5,8 +5,8 @@ const assert = require("node:assert/strict");
 const { createServer } = require("node:http");
 const Redis = require("ioredis");
 const { RateLimiterRedis, RateLimiterRes } = require("rate-limiter-flexible");
-const { numbers, shared } = require("../node/_tests.js");
-const { nextEvent, runAndExit, waitUntil } = require("./_harness.js");
+const { numbers, shared } = require("../dht/node/_tests.js");
+const { nextEvent, runAndExit, waitUntil } = require("./harness.js");
 
 const POINTS = 25;
 

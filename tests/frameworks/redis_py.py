@@ -5,11 +5,13 @@ import sys
 
 import redis
 from redis.cache import CacheConfig
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
-from frameworks.harness import NUMBERS, URL, WAIT_SECONDS_MAX, client, wait_for_hang, wait_until, worker
+from frameworks.harness import NUMBERS, URL, client, wait_for_hang, worker
 
 THREADS = 4
-LOCK_HOLDER = "from _harness import *; client.lock('orphan', timeout=2).acquire(); hang_once()"
+LOCK_HOLDER = "from frameworks.harness import *; client.lock('orphan', timeout=2).acquire(); hang_once()"
 
 
 def repeat_concurrently(function):
@@ -73,4 +75,4 @@ def test_client_side_cache_is_invalidated():
     assert {cached.get(key) for key in keys} == {b"old"}
     assert client.info("stats")["keyspace_hits"] == hits, "the second reads must come from the client's cache"
     client.mset(dict.fromkeys(keys, "new"))
-    wait_until(lambda: {cached.get(key) for key in keys} == {b"new"})
+    until(lambda: {cached.get(key) for key in keys} == {b"new"})

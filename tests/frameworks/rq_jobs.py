@@ -7,17 +7,17 @@ import time
 
 from rq import Queue, Retry
 from rq.command import send_stop_job_command
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
 from frameworks.harness import (
     NUMBERS,
     SQUARES,
     URL,
-    WAIT_SECONDS_MAX,
     client,
     fail_once,
     hang_once,
     wait_for_hang,
-    wait_until,
     worker,
 )
 
@@ -27,7 +27,7 @@ queue = Queue(connection=client)
 
 
 def result(job):
-    wait_until(lambda: job.is_finished)
+    until(lambda: job.is_finished)
     return job.return_value(refresh=True)
 
 
@@ -40,9 +40,9 @@ def test_dependencies_schedules_retries_and_commands():
         assert result(queue.enqueue_in(datetime.timedelta(seconds=1), operator.neg, 1)) == -1
         assert result(queue.enqueue(fail_once, retry=Retry(max=1))) == "retried"
         endless = queue.enqueue(time.sleep, 3600)
-        wait_until(lambda: endless.is_started)
+        until(lambda: endless.is_started)
         send_stop_job_command(client, endless.id)
-        wait_until(lambda: endless.is_stopped)
+        until(lambda: endless.is_stopped)
 
 
 def test_job_of_killed_worker_is_retried():

@@ -1,4 +1,4 @@
-# The Sidekiq job of failover.py. As a script, this file is the producer.
+# The Sidekiq job of test_failover.py. As a script, this file is the producer.
 require "sidekiq"
 
 JOB_SECONDS = 0.005

@@ -4,7 +4,10 @@ import os
 import pathlib
 import subprocess
 
-from frameworks.harness import NUMBERS, SQUARES, URL, WAIT_SECONDS_MAX, client, wait_for_hang, wait_until, worker
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
+
+from frameworks.harness import NUMBERS, SQUARES, URL, client, wait_for_hang, worker
 
 JOBS = str(pathlib.Path(__file__).resolve().with_suffix(".rb"))
 WORKER = ["sidekiq", "--require", JOBS, "--concurrency"]
@@ -17,7 +20,7 @@ def ruby(code):
 
 
 def wait_for_squares():
-    wait_until(lambda: client.llen("squares") >= len(SQUARES))
+    until(lambda: client.llen("squares") >= len(SQUARES))
     assert sorted(map(int, client.lpop("squares", 2 * len(SQUARES)))) == SQUARES
 
 
@@ -25,8 +28,8 @@ def test_schedules_retries_and_statistics():
     with worker(*WORKER, "4"):
         ruby(f"FailOnce.perform_async; {list(NUMBERS)}.each {{ |number| Square.perform_in(number % 2, number) }}")
         wait_for_squares()
-        wait_until(lambda: client.get("fail_once:attempts") == b"2")
-        wait_until(lambda: client.get("stat:failed") == b"1")
+        until(lambda: client.get("fail_once:attempts") == b"2")
+        until(lambda: client.get("stat:failed") == b"1")
         assert ruby("print Sidekiq::Stats.new.failed, ' ', Sidekiq::ProcessSet.new.count") == "1 1"
 
 

@@ -8,8 +8,8 @@ const { createAdapter, createShardedAdapter } = require("@socket.io/redis-adapte
 const Redis = require("ioredis");
 const { Server } = require("socket.io");
 const { io: connect } = require("socket.io-client");
-const { numbers, shared } = require("../node/_tests.js");
-const { WAIT_MS_MAX, nextEvent, runAndExit, startChild, waitUntil } = require("./_harness.js");
+const { numbers, shared } = require("../dht/node/_tests.js");
+const { WAIT_MS_MAX, nextEvent, runAndExit, startChild, waitUntil } = require("./harness.js");
 
 const ADAPTERS = { classic: createAdapter, sharded: createShardedAdapter };
 
