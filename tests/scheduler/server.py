@@ -1,6 +1,6 @@
 """A whole cluster of one's own on free ports, and small ways of asking it.
 
-A script says `with Scheduler() as scheduler:` and talks to `scheduler.client`, `scheduler.log` and `scheduler.nodes`. At
+A test says `with Scheduler() as scheduler:` and talks to `scheduler.client`, `scheduler.log` and `scheduler.nodes`. At
 the end SIGTERM must end it with status 0, and none of the processes that it started may be left.
 """
 
@@ -8,102 +8,58 @@ import contextlib
 import http.client
 import json
 import os
-import shutil
 import signal
-import subprocess
-import sys
-import tempfile
-import threading
 import time
 
+from scheduler.cluster import PAGE, Cluster
 from support.process_tree import alive, descendants
 from support.waiting import until
-from support.ports import own_host
-from support.ports import address
-from support.processes import ready, stop
-from support.programs import SCHEDULER
+from support.ports import address, own_host
+from support.processes import stop
+from support.timeouts import WAIT_SECONDS_MAX
 
-PATIENCE_SECONDS = 60
 ENDS = ("finished", "failed", "dead", "cancelled", "lost")
 
 
-# A program that sleeps wakes within milliseconds of its time; the lease of a worker bears ten times that.
-GAP_SECONDS = 0.3
-
-
-class Gaps:
-    """How long the machine did not run who was ready to run: a lease ends of that as it does of a crash."""
-
-    def __init__(self):
-        self.longest = 0
-        threading.Thread(target=self.watch, daemon=True).start()
-
-    def watch(self):
-        before = time.monotonic()
-        while True:
-            time.sleep(0.02)
-            now = time.monotonic()
-            self.longest = max(self.longest, now - before - 0.02)
-            before = now
-
-
-GAPS = Gaps()
-
-
 def attempt_is(job, number):
-    """Its last attempt is that one; a later one only where the machine stood still in this script's time."""
-    later = job["attempt"] > number and GAPS.longest > GAP_SECONDS
-    assert job["attempt"] == number or later, (GAPS.longest, job)
-    if later:
-        print(f"  attempt {job['attempt']} in place of {number}: the machine stood still for {GAPS.longest:.2f} s")
+    assert job["attempt"] == number, job
     expired = [event for event in job["history"] if event["what"] == "expired"]
     assert all(event["why"] for event in expired), job
 
 
-class Scheduler:
+class Scheduler(Cluster):
     """One running `scheduler up`, given more options if need be."""
 
-    def __init__(self, *options, workers=3, data=None):
-        self.options = options
+    def __init__(self, *options, workers=3, is_unprivileged=False):
+        super().__init__(*options, is_unprivileged=is_unprivileged)
         self.workers = workers
-        self.data = data
-        self.own = None
+        self.data = self.home / "data"
         # On its own address, no other test takes the ports of a node that is down.
         self.listen = [] if "--listen" in options else ["--listen", own_host()]
 
     def __enter__(self):
-        if self.data is None:
-            self.own = self.data = tempfile.mkdtemp(prefix="scheduler-test-")
         self.start()
         return self
 
     def start(self):
-        command = [SCHEDULER, "up", "--workers", str(self.workers), "--port", "0", "--data", self.data, *self.options]
-        command += self.listen
-        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
-        self.lines = []
-        self.reader = threading.Thread(target=self.read_lines, args=(self.process.stderr,), daemon=True)
-        self.reader.start()
-        try:
-            keys = ready(self.process, "scheduler")
-        except AssertionError as unready:
-            raise AssertionError(f"{unready}; {self.lines}") from None
+        command = ["up", "--workers", self.workers, "--port", "0", "--data", self.data, *self.options]
+        keys = super().start(PAGE, *command, *self.listen)
+        self.process = self.processes[PAGE]
         self.client = address(keys["client"])
         self.log = address(keys["log"])
         host, ports = keys["nodes"].rsplit(":", 1)
         self.nodes = [(host, int(port)) for port in expanded(ports)]
         assert len(self.nodes) == self.workers + 1, keys
 
-    def read_lines(self, stream):
-        for line in stream:
-            self.lines.append(line.rstrip("\n"))
+    @property
+    def lines(self):
+        return self.process.logged().splitlines()
 
     def power_cut(self):
         """Every process at once, by SIGKILL."""
-        for pid in [self.process.pid, *descendants(self.process.pid)]:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
-        self.process.wait()
+        children = descendants(self.process.pid)
+        self.process.kill_tree()
+        until(lambda: not alive(children), "all processes to be gone")
 
     def __exit__(self, kind, value, trace):
         children = descendants(self.process.pid)
@@ -115,12 +71,9 @@ class Scheduler:
                 stop(self.process)
             until(lambda: not alive(children), f"processes are left: {alive(children)}")
         finally:
-            if kind is not None:
-                print("\n".join(self.lines[-80:]), file=sys.stderr)
-            if self.own:
-                shutil.rmtree(self.own, ignore_errors=True)
+            super().__exit__(kind, value, trace)
 
-    def ask(self, method, path, body=None, headers=None, at=None, timeout=PATIENCE_SECONDS):
+    def ask(self, method, path, body=None, headers=None, at=None, timeout=WAIT_SECONDS_MAX):
         """One request on a connection of its own: status, body."""
         connection = http.client.HTTPConnection(*(at or self.client), timeout=timeout)
         try:
@@ -156,10 +109,10 @@ class Scheduler:
         found = {}
 
         def holds():
-            found.update(self.job(job, at))
-            return found["state"] in (states or ENDS)
+            found.update(self.json("GET", f"/api/v1/jobs/{job}", at=at)[1])
+            return found.get("state") in (states or ENDS)
 
-        until(holds, f"job {job} to be {states or ENDS}, not {found.get('state')}")
+        until(holds, lambda: f"job {job} to be {states or ENDS}: {found}")
         return found
 
     def all_nodes(self, at=None):

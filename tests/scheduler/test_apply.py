@@ -1,17 +1,14 @@
 """Tests `scheduler apply`, `import-crontab`, and the commands for schedules and runs."""
 
 import json
-import os
-import pathlib
-import subprocess
-import tempfile
 
-from support.programs import SCHEDULER
+import pytest
+from support.timeouts import STABLE_LEASES
 
-from scheduler.server import PATIENCE_SECONDS, Scheduler
+from scheduler.cluster import LEAP_DAY
+from scheduler.server import Scheduler
 
-# This cron expression matches only a 29th of February that is a Sunday, so the schedule never fires during a test.
-LEAP_DAY = "0 12 29 feb */7"
+pytestmark = pytest.mark.quick
 
 PIPELINE = f"""
 [job.extract]
@@ -41,28 +38,19 @@ CRON_TZ=Europe/Berlin
 @reboot (sleep 1.5; expr 6 \* 7) &"""
 
 
-def command(scheduler, *words, text="", status=0):
-    """Runs a command. Returns its standard output, followed by its standard error if it is expected to fail."""
-    env = {**os.environ, "RINGWISE_SERVER": "{}:{}".format(*scheduler.client), "TZ": "Asia/Tokyo"}
-    done = subprocess.run(
-        [SCHEDULER, *words],
-        input=text,
-        env=env,
-        capture_output=True,
-        text=True,
-        timeout=PATIENCE_SECONDS,
-        check=False,
-    )
-    assert done.returncode == status, done
-    return done.stdout + (done.stderr if status else "")
+@pytest.fixture
+def scheduler():
+    with Scheduler(*STABLE_LEASES, workers=1) as scheduler:
+        scheduler.env["TZ"] = "Asia/Tokyo"
+        yield scheduler
 
 
 def reply(scheduler, *words):
-    return json.loads(command(scheduler, *words, "--json"))
+    return json.loads(scheduler.output(*words, "--json"))
 
 
 def outputs(scheduler, ended):
-    return {job["name"]: command(scheduler, "result", job["id"]) for job in ended["jobs"]}
+    return {job["name"]: scheduler.output("result", job["id"]) for job in ended["jobs"]}
 
 
 def check_apply(scheduler, directory):
@@ -71,37 +59,38 @@ def check_apply(scheduler, directory):
     (directory / "extract.py").write_text("open('orders.csv', 'w').write('1,2')")
     (directory / "lib").mkdir()
     (directory / "lib/header").write_text("old\n")
-    assert "4 to add" in command(scheduler, "apply", "--dry-run", file)
-    assert "4 added" in command(scheduler, "apply", file)
+    assert "4 to add" in scheduler.output("apply", "--dry-run", file)
+    assert "4 added" in scheduler.output("apply", file)
     for options in [[], ["--dry-run"]]:
-        assert command(scheduler, "apply", file, *options) == "nightly: no changes\n"
+        assert scheduler.output("apply", file, *options) == "nightly: no changes\n"
     (directory / "lib/header").write_text("a,b\n")
-    assert command(scheduler, "apply", file).startswith("change job load (inputs)\n")
+    assert scheduler.output("apply", file).startswith("change job load (inputs)\n")
     for text, expected in [
         ("", "has no table"),
         ("[job.a]\ncommand = 'true'\nafter = 'a'", "(line 3): job.a.after: the dependencies form a cycle"),
         ("[job.a]\ncommand = 'true'\ninputs = 'absent'", "(line 3): job.a.inputs: "),
         ("job.a.command = 'true'\n[schedule.s]\ncron = '@daily'\nmissed-after = 0", "(line 2): schedule.s: "),
     ]:
-        error = command(scheduler, "apply", "--name", "nightly", "-", text=text, status=2)
+        error = scheduler.output("apply", "--name", "nightly", "-", text=text, status=2)
         assert expected in error, error
 
 
 def check_runs(scheduler, directory):
-    failure = command(scheduler, "run", "--wait", "extract", status=1)
-    assert "load failed" in failure and "skipped" in failure, failure
+    done = scheduler.attempt("run", "--wait", "extract")
+    failure = done.stdout + done.stderr
+    assert done.returncode == 1 and "load failed" in failure and "skipped" in failure, done
     [failed] = reply(scheduler, "runs", "--state", "failed")["runs"]
-    assert failed["id"] in command(scheduler, "schedules", "history", "extract")
-    assert "1 failed, 1 finished, 1 skipped" in command(scheduler, "runs")
+    assert failed["id"] in scheduler.output("schedules", "history", "extract")
+    assert "1 failed, 1 finished, 1 skipped" in scheduler.output("runs")
     (directory / "fixed").touch()
     assert outputs(scheduler, reply(scheduler, "runs", "retry", "--wait", failed["id"]))["load"] == "a,b\n1,2"
 
-    command(scheduler, "apply", "-", text="name = 'slow'\njob.nap.command = 'sleep 600'\njob.nap.outputs = ['out']")
-    started = command(scheduler, "run", "--key", "once", "nap")
-    assert command(scheduler, "run", "--key", "once", "nap") == started
+    scheduler.output("apply", "-", text="name = 'slow'\njob.nap.command = 'sleep 600'\njob.nap.outputs = ['out']")
+    started = scheduler.output("run", "--key", "once", "nap")
+    assert scheduler.output("run", "--key", "once", "nap") == started
     [nap] = reply(scheduler, "runs", "show", started.strip())["jobs"]
-    assert "fetch --wait" in command(scheduler, "fetch", nap["id"], status=1)
-    assert "cancelled" in command(scheduler, "runs", "cancel", "--wait", started.strip())
+    assert "fetch --wait" in scheduler.output("fetch", nap["id"], status=1)
+    assert "cancelled" in scheduler.output("runs", "cancel", "--wait", started.strip())
 
 
 def check_unknown_names(scheduler):
@@ -113,45 +102,43 @@ def check_unknown_names(scheduler):
         ("definitions delete nightly.toml", "definitions"),
         ("schedules pause nightly", "schedules"),
     ]:
-        assert f"`scheduler {listing}`" in command(scheduler, *mistake.split(), status=1), mistake
+        assert f"`scheduler {listing}`" in scheduler.output(*mistake.split(), status=1), mistake
 
 
 def check_schedules(scheduler):
-    command(scheduler, "schedules", "pause", "extract")
-    assert "paused" in command(scheduler, "schedules")
-    command(scheduler, "schedules", "resume", "nightly:extract")
-    assert "-02-29T12:00:00" in command(scheduler, "schedules")
-    command(scheduler, "schedules", "pause", status=2)
-    assert "4 to remove" in command(scheduler, "definitions", "delete", "nightly", "--dry-run")
-    assert "4 removed" in command(scheduler, "definitions", "delete", "nightly")
-    assert "nightly" not in command(scheduler, "definitions")
+    scheduler.output("schedules", "pause", "extract")
+    assert "paused" in scheduler.output("schedules")
+    scheduler.output("schedules", "resume", "nightly:extract")
+    assert "-02-29T12:00:00" in scheduler.output("schedules")
+    scheduler.output("schedules", "pause", status=2)
+    assert "4 to remove" in scheduler.output("definitions", "delete", "nightly", "--dry-run")
+    assert "4 removed" in scheduler.output("definitions", "delete", "nightly")
+    assert "nightly" not in scheduler.output("definitions")
 
 
-def check_crontab(scheduler, directory):
+def test_files_are_applied_and_run(scheduler, tmp_path):
+    check_apply(scheduler, tmp_path)
+    check_runs(scheduler, tmp_path)
+    check_unknown_names(scheduler)
+    check_schedules(scheduler)
+
+
+def test_an_imported_crontab_runs_as_under_cron(scheduler, tmp_path):
+    directory = tmp_path.resolve()
     crontab = CRONTAB.replace("DIRECTORY", str(directory))
-    imported = command(scheduler, "import-crontab", "-", text=crontab)
+    imported = scheduler.output("import-crontab", "-", text=crontab)
     from_windows = "\ufeff" + crontab.replace("\n", "\r\n").replace(" feb ", "\tfeb\t")
-    assert command(scheduler, "import-crontab", "-", text=from_windows) == imported
+    assert scheduler.output("import-crontab", "-", text=from_windows) == imported
     assert "# Nightly work" in imported and "@reboot is not supported" in imported, imported
-    command(scheduler, "apply", "--name", "imported", "-", text=imported)
+    scheduler.output("apply", "--name", "imported", "-", text=imported)
     zones = {each["name"]: each["timezone"] for each in reply(scheduler, "schedules")["schedules"]}
     assert zones == {"echo": "Asia/Tokyo", "printf": "Europe/Berlin"}, zones
     printed = outputs(scheduler, reply(scheduler, "run", "--wait", "imported"))
     assert printed == {
-        "echo": f"[ two  words ][] /bin/sh 100% {pathlib.Path.home().resolve()}\n",
+        "echo": f"[ two  words ][] /bin/sh 100% {scheduler.home}\n",
         "printf": f"1 2 {directory} {directory} /bin:/nowhere $HOME first\nsecond\n",
         "expr": "42\n",
     }, printed
     for line, expected in [("@daily root sync", "sync"), ("@daily mail root", "mail root")]:
-        assert f'command = "{expected}"' in command(scheduler, "import-crontab", "-", text=line)
-    assert command(scheduler, "import-crontab", "-", text="\n0 25 * * * a", status=2).count("(line 2)") == 1
-
-
-def test_files_are_applied_and_run():
-    with Scheduler(workers=1) as scheduler, tempfile.TemporaryDirectory() as name:
-        directory = pathlib.Path(name).resolve()
-        check_apply(scheduler, directory)
-        check_runs(scheduler, directory)
-        check_unknown_names(scheduler)
-        check_schedules(scheduler)
-        check_crontab(scheduler, directory)
+        assert f'command = "{expected}"' in scheduler.output("import-crontab", "-", text=line)
+    assert scheduler.output("import-crontab", "-", text="\n0 25 * * * a", status=2).count("(line 2)") == 1

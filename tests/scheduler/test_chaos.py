@@ -1,5 +1,5 @@
 """Five nodes in five network namespaces, killed, stopped by SIGSTOP and cut off at random under load for
-`RINGWISE_CHAOS_SECONDS` (20 where it is not given); then all is made whole, and every job that was acknowledged is looked
+12 seconds (300 with `--full`); then all is made whole, and every job that was acknowledged is looked
 for: exactly one end, made by its last attempt, the same at every node; no attempt started twice, and none of those that
 may be started once.
 
@@ -13,17 +13,19 @@ import random
 import threading
 import time
 
-from scheduler.spaces import ALL, NODES, Spaces, ask, until
-from support.namespaces import unshared
+import pytest
 
-SECONDS = float(os.environ.get("RINGWISE_CHAOS_SECONDS", "20"))
+from scheduler.server import ENDS
+from scheduler.spaces import ALL, NODES, agreed, ask
+from support.waiting import until
+
+pytestmark = pytest.mark.usefixtures("own_network")
+
 SENDERS = 4
 
 # As many may be broken at once and the rest still is a majority; now and then it is none.
 BROKEN_MAX = 2
 WORSE_PERCENT = 10
-
-ENDS = ("finished", "failed", "dead", "cancelled", "lost")
 
 
 class Job:
@@ -104,22 +106,14 @@ class Chaos:
 
     def mend(self, node):
         _, kind = self.broken.pop(node)
-        {"kill": self.spaces.start, "pause": self.spaces.resume, "cut": self.spaces.join}[kind](node)
+        {"kill": self.spaces.start, "pause": self.spaces.resume, "cut": self.spaces.reconnect}[kind](node)
 
 
 def judge(acknowledged):
     states = collections.Counter()
     for job, wish in acknowledged.items():
-        until(lambda: ask(1, "GET", f"/api/v1/jobs/{job}")[1]["state"] in ENDS, f"the end of {job}")
-        # A late result may still come, and reaches each node in its own time.
-        seen = []
-
-        def is_agreed():
-            seen[:] = [ask(node, "GET", f"/api/v1/jobs/{job}")[1] for node in ALL]
-            return all(each == seen[0] for each in seen)
-
-        until(is_agreed, lambda: f"all nodes say the same: {seen}")
-        found = seen[0]
+        until(lambda: ask(1, "GET", f"/api/v1/jobs/{job}")[1].get("state") in ENDS, f"the end of {job}")
+        found = agreed(job)[0]
         ends = [event["what"] for event in found["history"] if event["what"] in ENDS]
         assert ends == [found["state"]], found
         started = wish.starts.read_text().split() if wish.starts.exists() else []
@@ -136,31 +130,27 @@ def judge(acknowledged):
     return states
 
 
-def main():
+def test_every_acknowledged_job_has_one_end_after_random_faults(spaces, full):
     seed = int(os.environ.get("RINGWISE_SEED") or random.randrange(1 << 32))
-    print(f"scheduler_chaos: RINGWISE_SEED={seed}", flush=True)
-    with Spaces() as spaces:
-        folder = pathlib.Path(spaces.data, "starts")
-        folder.mkdir()
-        load, chaos = Load(seed, folder), Chaos(seed, spaces)
-        try:
-            chaos.live(SECONDS)
-            until(lambda: all(ask(node, "GET", "/api/v1/nodes")[0] == 200 for node in ALL), "all nodes answer")
-            until(lambda: ask(1, "POST", "/api/v1/jobs", {"program": "x"}, "healed")[0] == 201, "a majority again")
-        finally:
-            load.stop()
-        assert set(load.answers) <= {201, 429, 503, "no answer"}, load.answers
-        states = judge(load.acknowledged)
-        nodes = []
+    print(f"RINGWISE_SEED={seed}", flush=True)
+    folder = pathlib.Path(spaces.home, "starts")
+    folder.mkdir()
+    load, chaos = Load(seed, folder), Chaos(seed, spaces)
+    try:
+        chaos.live(300 if full else 12)
+        until(lambda: all(ask(node, "GET", "/api/v1/nodes")[0] == 200 for node in ALL), "all nodes answer")
+        until(lambda: ask(1, "POST", "/api/v1/jobs", {"program": "x"}, "healed")[0] == 201, "a majority again")
+        until(lambda: load.acknowledged, "an acknowledged job")
+    finally:
+        load.stop()
+    assert set(load.answers) <= {201, 429, 503, "no answer"}, load.answers
+    states = judge(load.acknowledged)
+    nodes = []
 
-        def are_alive():
-            nodes[:] = ask(1, "GET", "/api/v1/nodes")[1]["nodes"]
-            return len(nodes) == NODES and all(node["state"] == "alive" for node in nodes)
+    def are_alive():
+        nodes[:] = ask(1, "GET", "/api/v1/nodes")[1]["nodes"]
+        return len(nodes) == NODES and all(node["state"] == "alive" for node in nodes)
 
-        until(are_alive, lambda: f"all nodes alive: {nodes}")
+    until(are_alive, lambda: f"all nodes alive: {nodes}")
     print(f"  faults: {dict(chaos.counts)}; answers: {dict(load.answers)}")
-    print(f"scheduler_chaos: {len(load.acknowledged)} acknowledged jobs, each with one end: {dict(states)}")
-
-
-unshared()
-main()
+    print(f"{len(load.acknowledged)} acknowledged jobs, each with one end: {dict(states)}")

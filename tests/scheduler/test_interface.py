@@ -1,19 +1,31 @@
 """The scheduler's interfaces, as the contract has them: JSON, pages, logs, /stop, the command line."""
 
+import contextlib
+import http.client
 import json
 import re
 import subprocess
-import sys
 import tempfile
-import threading
 import urllib.parse
+
+import pytest
 
 from support.waiting import until
 from scheduler.server import Scheduler, address, attempt_is, outcome
+from support.ports import claim
+from support.processes import Process
 from support.programs import SCHEDULER
+from support.timeouts import QUICK_LEASES, STABLE_LEASES, WAIT_SECONDS_MAX
 
 
-def jobs(scheduler):
+@pytest.fixture(scope="module")
+def scheduler():
+    with Scheduler(*STABLE_LEASES) as scheduler:
+        scheduler.settled()
+        yield scheduler
+
+
+def test_a_job_has_a_history_and_its_key_works_at_every_node(scheduler):
     status, answer = scheduler.json("POST", "/api/v1/jobs", {"program": "print(6 * 7)"}, key="forty-two")
     assert status == 201 and answer["state"] == "accepted", (status, answer)
     job = scheduler.wait(answer["id"])
@@ -36,8 +48,10 @@ def jobs(scheduler):
     status, refused = scheduler.json("POST", "/api/v1/jobs", {"program": "print(7)"}, key="k" * 257)
     assert (status, refused["error"]) == (400, "an Idempotency-Key must have 1 to 256 bytes"), (status, refused)
 
+
+def test_programs_get_their_input_and_interpreter(scheduler):
     # Each maps 8 MiB for its stack, of which it uses some pages.
-    sixteen_threads = "import threading, time\nfor _ in range(16): threading.Thread(target=time.sleep, args=(0.5,)).start()\nprint(threading.active_count() - 1)"
+    sixteen_threads = "import threading, time\nfor _ in range(16): threading.Thread(target=time.sleep, args=(60,), daemon=True).start()\nprint(threading.active_count() - 1)"
     check = [
         ("import sys; print(sys.stdin.read().upper(), sys.argv[1:])", {"stdin": "abc", "args": ["x", "y z"]}, "ABC ['x', 'y z']\n"),
         ("import os; print(os.environ['COLOUR'], len(os.environ['JOB_ID']), os.environ['ATTEMPT'])", {"env": {"COLOUR": "red"}}, "red 16 1\n"),
@@ -55,6 +69,8 @@ def jobs(scheduler):
         job = scheduler.wait(scheduler.send(program, **more))
         assert outcome(job) == ("finished", expected), job
 
+
+def test_failures_and_limits_are_reported(scheduler):
     job = scheduler.wait(scheduler.send("import sys; print('out'); print('err', file=sys.stderr); sys.exit(3)"))
     assert job["state"] == "failed" and job["result"]["exit"] == 3, job
     assert (job["result"]["stdout"], job["result"]["stderr"]) == ("out\n", "err\n")
@@ -70,7 +86,7 @@ def jobs(scheduler):
     assert result["stdout_left_out"] == 200_001 - 2 * 65536, result["stdout_left_out"]
 
 
-def outputs(scheduler):
+def test_a_result_has_all_output(scheduler):
     """A result has all that its program printed, however soon it ended after that."""
     printed = "".join(chr(97 + at % 26) for at in range(120_000))
     program = "import string; print((string.ascii_lowercase * 5000)[:120_000], end='')"
@@ -85,7 +101,7 @@ def outputs(scheduler):
     assert outcome(job) == ("finished", "all of it\n") and job["result"]["note"] is None, job
 
 
-def refusals(scheduler):
+def test_bad_requests_are_refused_with_a_reason(scheduler):
     check = [
         (400, "POST", "/api/v1/jobs", "no json"),
         (400, "POST", "/api/v1/jobs", "{}"),
@@ -111,7 +127,8 @@ def refusals(scheduler):
             assert json.loads(text)["error"], text
 
 
-def changes(scheduler):
+def test_jobs_are_cancelled_and_retried(scheduler):
+    earlier = [each["id"] for each in scheduler.query("jobs?state=cancelled")["jobs"]]
     job = scheduler.send("import time; time.sleep(60)")
     scheduler.wait(job, "running")
     status, answer = scheduler.json("POST", f"/api/v1/jobs/{job}/cancel")
@@ -126,7 +143,7 @@ def changes(scheduler):
     assert status == 202 and answer["state"] == "running", (status, answer)
     scheduler.json("POST", f"/api/v1/jobs/{job}/cancel")
     status, answer = scheduler.json("GET", "/api/v1/jobs?state=cancelled")
-    assert status == 200 and [each["id"] for each in answer["jobs"]] == [job], answer
+    assert status == 200 and sorted(each["id"] for each in answer["jobs"]) == sorted([job, *earlier]), answer
     done = scheduler.send("print(1)")
     scheduler.wait(done)
     status, _ = scheduler.json("POST", f"/api/v1/jobs/{done}/retry")
@@ -137,7 +154,7 @@ def changes(scheduler):
     assert (status, result["stdout"]) == (200, "1\n"), (status, result)
 
 
-def nodes(scheduler):
+def test_every_process_lists_all_nodes(scheduler):
     for at in scheduler.nodes + [scheduler.log, scheduler.client]:
         found = []
 
@@ -220,28 +237,19 @@ def logs(scheduler, created):
     assert f"Created payload: {created}" in text, text
 
 
-def live(scheduler):
+def test_the_pages_send_a_payload_and_show_its_log(scheduler):
+    logs(scheduler, pages(scheduler))
+
+
+def test_the_log_is_streamed(scheduler):
     """A line comes to who listens, when it is said."""
-    import http.client
-
-    heard = []
-
-    def listen(at, accept):
-        connection = http.client.HTTPConnection(*at, timeout=30)
-        connection.request("GET", "/logging", headers={"Accept": accept})
+    with contextlib.closing(http.client.HTTPConnection(*scheduler.log, timeout=WAIT_SECONDS_MAX)) as connection:
+        connection.request("GET", "/logging", headers={"Accept": "text/event-stream"})
         answer = connection.getresponse()
         assert answer.status == 200 and answer.getheader("Content-Type") == "text/event-stream", answer.status
-        for line in answer:
-            heard.append(line.decode())
-            if job and any("Received result: " + job in each for each in heard):
-                return
-
-    job = None
-    listener = threading.Thread(target=listen, args=(scheduler.log, "text/event-stream"), daemon=True)
-    listener.start()
-    until(lambda: heard, "the log begins")
-    job = scheduler.send("print(2)")
-    until(lambda: any("Received result: " + job in line for line in heard), lambda: heard[-5:])
+        assert answer.readline(), "the log begins"
+        job = scheduler.send("print(2)")
+        assert any("Received result: " + job in line.decode() for line in answer)
 
 
 def stop(scheduler):
@@ -249,7 +257,7 @@ def stop(scheduler):
     at = address(leader["address"])
     assert scheduler.ask("HEAD", "/stop", at=at) == (405, "")
     assert scheduler.ask("GET", "/healthz", at=at) == (200, "ok\n"), "HEAD stops nobody"
-    job = scheduler.send("import time; time.sleep(3); print('once')")
+    job = scheduler.send("import time; time.sleep(7); print('once')")  # longer than the lease
     scheduler.wait(job, "running")
     assert scheduler.ask("GET", "/stop", at=at) == (200, "True")
     for path in ["/", "/logging", "/api/v1/nodes", "/api/v1/jobs", "/metrics", "/healthz", "/nothing"]:
@@ -263,31 +271,37 @@ def stop(scheduler):
     assert any(line.endswith(",Leader has crashed") for line in scheduler.lines)
     scheduler.settled()
 
-    job = scheduler.send("import time; time.sleep(2); print('moved')")
+    job = scheduler.send("import os, time; time.sleep(50 * (os.environ['ATTEMPT'] == '1')); print('moved')", grace_s=0)
     first = scheduler.wait(job, "running")["worker"]
     at = address(scheduler.node(first)["address"])
     assert scheduler.ask("GET", "/stop", at=at) == (200, "True")
     moved = scheduler.wait(job)
     assert outcome(moved) == ("finished", "moved\n"), moved
     attempt_is(moved, 2)
-    assert moved["worker"] != first or moved["attempt"] > 2, moved
-    assert any(",Worker has crashed" in line for line in scheduler.lines)
+    assert moved["worker"] != first, moved
+    until(lambda: any(",Worker has crashed" in line for line in scheduler.lines), "Worker has crashed")
     assert scheduler.ask("GET", "/stop", at=at) == (200, "False")
     scheduler.settled()
 
     assert scheduler.ask("GET", "/stop", at=scheduler.log) == (200, "True")
     server = ":".join(map(str, scheduler.client))
-    done = subprocess.run([SCHEDULER, "logs", "--server", server], capture_output=True, text=True, timeout=60)
+    done = subprocess.run([SCHEDULER, "logs", "--server", server], capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
     assert done.returncode == 1 and "418: I am simulating a crash" in done.stderr, done
     assert scheduler.ask("GET", "/stop", at=scheduler.log) == (200, "False")
     scheduler.settled()
 
 
-def command_line(scheduler):
+def test_stop_simulates_the_crash_of_any_node():
+    with Scheduler(*QUICK_LEASES) as scheduler:
+        scheduler.settled()
+        stop(scheduler)
+
+
+def test_commands_submit_show_cancel_and_retry_jobs(scheduler):
     server = ["--server", ":".join(map(str, scheduler.client))]
 
     def run(*words, stdin=None, status=0):
-        done = subprocess.run([SCHEDULER, *words], input=stdin, capture_output=True, text=True, timeout=60)
+        done = subprocess.run([SCHEDULER, *words], input=stdin, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
         assert done.returncode == status, (words, done.returncode, done.stdout, done.stderr)
         return done.stdout
 
@@ -317,47 +331,39 @@ def command_line(scheduler):
         assert run("cancel", *server, "--wait", waits) == f"{waits} cancelled\n"
     assert run("retry", *server, "--wait", waits) == "at last\n"
     run("frobnicate", status=2)
-    run("list", "--server", "127.0.0.1:1", status=3)
+    run("list", "--server", f"127.0.0.1:{claim()}", status=3)
     assert "submit" in run("--help")
-    follow = subprocess.Popen([SCHEDULER, "logs", "--follow", *server], stdout=subprocess.PIPE, text=True)
-    try:
-        follow.stdout.readline()
-        job = scheduler.send("print(3)")
-        for line in follow.stdout:
-            if f"Received result: {job}" in line:
-                break
-        else:
-            raise AssertionError("the log ended")
-    finally:
-        follow.kill()
-        follow.wait()
+    follow = Process([SCHEDULER, "logs", "--follow", *server])
+    until(follow.logged, "the log begins")
+    job = scheduler.send("print(3)")
+    until(lambda: f"Received result: {job}" in follow.logged(), "the job in the followed log")
 
 
-def follow_output(scheduler):
+def test_output_can_be_followed(scheduler):
     """What a program prints is there before it ends, at the page, at any node and for who follows it."""
     with tempfile.NamedTemporaryFile() as stays:
         program = f"import os, time; print('early')\nwhile os.path.exists({stays.name!r}): time.sleep(0.05)\nprint('late')"
         job = scheduler.send(program, name="followed")
         server = ":".join(map(str, scheduler.nodes[0]))
         words = [SCHEDULER, "result", "--follow", "--server", server, job]
-        follower = subprocess.Popen(words, stdout=subprocess.PIPE, text=True)
+        follower = Process(words, stdout=subprocess.PIPE, text=True)
         assert follower.stdout.readline() == "early\n"
         status, output = scheduler.json("GET", f"/api/v1/jobs/{job}/output")
         assert (status, output["stdout"], output["stdout_next"]) == (200, "early\n", 6), (status, output)
         status, output = scheduler.json("GET", f"/api/v1/jobs/{job}/output?stdout=6")
         assert (status, output["stdout"]) == (200, ""), (status, output)
-    assert follower.communicate(timeout=60)[0] == "late\n" and follower.returncode == 0, follower.returncode
-    listed = subprocess.run([SCHEDULER, "list", "--server", server], capture_output=True, text=True, timeout=60, check=True)
+    assert follower.communicate(timeout=WAIT_SECONDS_MAX)[0] == "late\n" and follower.returncode == 0, follower.returncode
+    listed = subprocess.run([SCHEDULER, "list", "--server", server], capture_output=True, text=True, timeout=WAIT_SECONDS_MAX, check=True)
     lines = listed.stdout.splitlines()
     assert any("followed" in line for line in lines) and max(map(len, lines)) <= 80, listed.stdout
 
 
-def earlier_output(scheduler):
+def test_earlier_attempts_keep_their_output(scheduler):
     """Attempts that failed or were cancelled keep what they printed, byte for byte."""
     server = ["--server", ":".join(map(str, scheduler.client))]
 
     def printed(*words):
-        return subprocess.run([SCHEDULER, *words, *server], capture_output=True, timeout=60, check=False).stdout
+        return subprocess.run([SCHEDULER, *words, *server], capture_output=True, timeout=WAIT_SECONDS_MAX, check=False).stdout
 
     job = scheduler.send("printf '\\351%s' $ATTEMPT; exit 3", interpreter="sh", retries=2, retry_delay_s=0.5)
     followed = printed("result", "--follow", job)
@@ -374,34 +380,16 @@ def earlier_output(scheduler):
 
     # Who reads has had enough.
     job = scheduler.send("while echo more; do sleep 0.1; done", interpreter="sh", timeout_s=600)
-    follower = subprocess.Popen([SCHEDULER, "result", "--follow", job, *server], stdout=subprocess.PIPE)
+    follower = Process([SCHEDULER, "result", "--follow", job, *server], stdout=subprocess.PIPE)
     follower.stdout.close()
-    assert follower.wait(timeout=60) == 0
+    assert follower.wait(timeout=WAIT_SECONDS_MAX) == 0
     scheduler.json("POST", f"/api/v1/jobs/{job}/cancel")
 
 
-def twice(scheduler):
+def test_a_data_directory_in_use_is_refused(scheduler):
     """Data that another keeps is no reason to try for ever."""
     words = [SCHEDULER, "up", "--workers", str(scheduler.workers), "--port", "0", "--data", scheduler.data]
-    done = subprocess.run(words, capture_output=True, text=True, timeout=60)
+    done = subprocess.run(words, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
     assert done.returncode == 5, (done.returncode, done.stdout, done.stderr)
     assert "another process is using this data directory" in done.stderr, done.stderr
     assert "cannot be started" in done.stderr and "READY" not in done.stdout, (done.stdout, done.stderr)
-
-
-with Scheduler() as scheduler:
-    scheduler.settled()
-    twice(scheduler)
-    jobs(scheduler)
-    outputs(scheduler)
-    refusals(scheduler)
-    changes(scheduler)
-    nodes(scheduler)
-    created = pages(scheduler)
-    logs(scheduler, created)
-    live(scheduler)
-    command_line(scheduler)
-    follow_output(scheduler)
-    earlier_output(scheduler)
-    stop(scheduler)
-print("scheduler_interface: all held")

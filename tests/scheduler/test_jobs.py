@@ -1,8 +1,6 @@
-"""Tests the scheduler's grace periods, frozen workers, directories, labels, secrets and webhooks, with real processes.
+"""Tests the scheduler's grace periods, frozen workers, directories, labels, secrets and webhooks, with real processes."""
 
-With --full, it also suspends the supervisor of a job's process for longer than the job's lease lasts.
-"""
-
+import contextlib
 import http.server
 import json
 import os
@@ -10,18 +8,16 @@ import queue
 import signal
 import socket
 import ssl
-import subprocess
-import sys
-import tempfile
 import threading
 import time
-from pathlib import Path
 
+import pytest
 from support.certificates import Authority
-from support.programs import SCHEDULER
+from support.process_tree import status_fields
+from support.timeouts import QUICK_LEASES, STABLE_LEASES, WAIT_SECONDS_MAX
 from support.waiting import until
 
-from scheduler.server import PATIENCE_SECONDS, Scheduler, kill, outcome
+from scheduler.server import Scheduler, kill, outcome
 
 VALUE = "correct-horse-battery"
 TOKEN = "token-in-the-url"
@@ -37,8 +33,9 @@ class Receiver(http.server.BaseHTTPRequestHandler):
         pass
 
 
-def start_receiver(pair=None):
-    """Returns the URL of a new webhook, and the queue of the bodies that it receives."""
+@contextlib.contextmanager
+def receiver(pair=None):
+    """Yields the URL of a new webhook, and the queue of the bodies that it receives."""
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Receiver)
     server.bodies = queue.Queue()
     if pair:
@@ -46,21 +43,29 @@ def start_receiver(pair=None):
         context.load_cert_chain(*pair)
         server.socket = context.wrap_socket(server.socket, server_side=True)
     threading.Thread(target=server.serve_forever, daemon=True).start()
-    return f"{'https' if pair else 'http'}://127.0.0.1:{server.server_port}/{TOKEN}", server.bodies
+    try:
+        yield f"{'https' if pair else 'http'}://127.0.0.1:{server.server_port}/{TOKEN}", server.bodies
+    finally:
+        server.shutdown()
+        server.server_close()
 
 
-def run(cluster, *words, stdin="", status=0):
-    command = [SCHEDULER, *words, "--server", "{}:{}".format(*cluster.client)]
-    done = subprocess.run(command, check=False, input=stdin, capture_output=True, text=True, timeout=PATIENCE_SECONDS)
-    assert done.returncode == status, done
-    return done.stderr if status else done.stdout
+@pytest.fixture(scope="module")
+def cluster():
+    with Scheduler("--label=zone=east", "--restart-after=100ms", *QUICK_LEASES, workers=2) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def folder(tmp_path):
+    return tmp_path.resolve()
 
 
 def shell(cluster, program, *options, status=0):
-    return run(cluster, "submit", "--interpreter", "sh", *options, "-", stdin=program, status=status).strip()
+    return cluster.run("submit", "--interpreter", "sh", *options, "-", text=program, status=status)
 
 
-def cron_job_has_its_directory_and_no_limits(cluster, folder):
+def test_cron_job_has_its_directory_and_no_limits(cluster, folder):
     options = ["--wait", "--soft-limits", "--timeout", "2w", "--label", f"host={socket.gethostname()},zone=east"]
     options += ["--env", f"HOME={folder}", "--directory", "~"]
     assert shell(cluster, "pwd; ls -A; ulimit -t; touch kept", *options).split() == [str(folder), "unlimited"]
@@ -68,44 +73,41 @@ def cron_job_has_its_directory_and_no_limits(cluster, folder):
     assert "there is no directory" in shell(cluster, "", "--wait", "--directory", f"{folder}/none", status=127)
 
 
-def grace_covers_a_process_that_outlives_its_shell(cluster, folder):
+def test_grace_covers_a_process_that_outlives_its_shell(cluster, folder):
     # When a job has finished, its descendants normally get one second to exit. This child's SIGTERM handler takes
     # longer, so it completes only if the job's `--grace` period also applies to the child.
     child = 'trap "sleep 1.2; touch cleaned; exit" TERM; touch ready; while :; do sleep 0.1; done'
     job = shell(cluster, f"setsid sh -c '{child}' & wait", "--grace", "1m", "--directory", folder)
     until((folder / "ready").exists, "the job's start")
-    run(cluster, "cancel", job)
+    cluster.run("cancel", job)
     until((folder / "cleaned").exists, "the job's cleanup")
 
 
-def lost_worker_has_stopped_its_job(cluster, folder):
-    for how in (signal.SIGSTOP, signal.SIGKILL):
-        program = f"""exec 9> lock; flock -n 9 || exit 1
-            test -e {how.name} && echo alone && exit
-            trap '' TERM; touch {how.name}; sleep 600"""
-        job = shell(cluster, program, "--timeout", "1h", "--directory", folder)
-        until((folder / how.name).exists, "the job's start")
-        worker = cluster.node(cluster.job(job)["worker"])
-        kill(worker, how)
-        assert outcome(cluster.wait(job, at=cluster.log)) == ("finished", "alone\n")
-        if how == signal.SIGSTOP:
-            kill(worker, signal.SIGCONT)
-        cluster.settled()
+@pytest.mark.parametrize("how", [signal.SIGSTOP, signal.SIGKILL], ids=["frozen", "killed"])
+def test_lost_worker_has_stopped_its_job(cluster, folder, how):
+    program = f"""exec 9> lock; flock -n 9 || exit 1
+        test -e {how.name} && echo alone && exit
+        trap '' TERM; touch {how.name}; sleep 600"""
+    job = shell(cluster, program, "--timeout", "1h", "--grace", "1s", "--directory", folder)
+    until((folder / how.name).exists, "the job's start")
+    worker = cluster.node(cluster.job(job)["worker"])
+    kill(worker, how)
+    assert outcome(cluster.wait(job, at=cluster.log)) == ("finished", "alone\n")
+    if how == signal.SIGSTOP:
+        kill(worker, signal.SIGCONT)
+    cluster.settled()
 
 
-def parent_of(pid):
-    return int(Path(f"/proc/{pid}/stat").read_text().rsplit(") ", 1)[1].split()[1])
-
-
-def job_survives_a_supervisor_that_is_behind(cluster, folder):
+@pytest.mark.extended
+def test_job_survives_a_supervisor_that_is_behind(cluster, folder):
     program = "echo $PPID > draft; mv draft watcher; until [ -e done ]; do sleep 0.1; done; echo $ATTEMPT"
     job = shell(cluster, program, "--timeout", "1h", "--directory", folder)
     until((folder / "watcher").exists, "the job's start")
-    supervisor = parent_of(int((folder / "watcher").read_text()))
+    supervisor = int(status_fields(int((folder / "watcher").read_text()))[1])
     # While the supervisor is stopped, lease renewals queue up in its socket. The oldest ones have expired by the time
     # that it reads them, but the newer ones must keep the job alive.
     os.kill(supervisor, signal.SIGSTOP)
-    time.sleep(6)
+    time.sleep(12)
     os.kill(supervisor, signal.SIGCONT)
     time.sleep(0.5)
     (folder / "done").touch()
@@ -114,28 +116,27 @@ def job_survives_a_supervisor_that_is_behind(cluster, folder):
 
 def secret_reaches_only_jobs_that_name_it(cluster, folder):
     assert "scheduler secrets set PASSWORD" in shell(cluster, "", "--secret", "PASSWORD", status=1)
-    assert VALUE not in run(cluster, "secrets", "set", "PASSWORD", VALUE, status=2)
-    run(cluster, "secrets", "set", "PASSWORD", stdin=VALUE + "\r\n")
+    assert VALUE not in cluster.run("secrets", "set", "PASSWORD", VALUE, status=2)
+    cluster.run("secrets", "set", "PASSWORD", text=VALUE + "\r\n")
     program = 'printf %s "$PASSWORD" > value; head -c 5 value; sleep 0.1; tail -c +6 value; cat value >&2'
     job = cluster.wait(shell(cluster, program, "--secret", "PASSWORD", "--directory", folder))
     assert (folder / "value").read_text() == VALUE
     assert job["result"]["stdout"] == job["result"]["stderr"] == "***", job
     assert shell(cluster, "echo ${PASSWORD-unset}", "--wait") == "unset"
-    assert run(cluster, "secrets", "list").split()[-1] == "PASSWORD"
+    assert cluster.run("secrets", "list").split()[-1] == "PASSWORD"
 
 
 def webhooks_receive_failures(cluster, authority):
-    default_url, default = start_receiver(authority.issue("receiver"))
-    own_url, own = start_receiver()
-    run(cluster, "webhook", "set", stdin=default_url + "\n")
-    for options, bodies in [([], default), (["--notify", own_url], own)]:
-        job = shell(cluster, "exit 3", "--name", "<db>", *options)
-        assert bodies.get(timeout=PATIENCE_SECONDS)["text"] == f"Job &lt;db&gt; ({job}) failed: exit status 3"
-        assert TOKEN not in json.dumps(cluster.job(job))
+    with receiver(authority.issue("receiver")) as (default_url, default), receiver() as (own_url, own):
+        cluster.run("webhook", "set", text=default_url + "\n")
+        for options, bodies in [([], default), (["--notify", own_url], own)]:
+            job = shell(cluster, "exit 3", "--name", "<db>", *options)
+            assert bodies.get(timeout=WAIT_SECONDS_MAX)["text"] == f"Job &lt;db&gt; ({job}) failed: exit status 3"
+            assert TOKEN not in json.dumps(cluster.job(job))
 
 
 def nothing_is_stored_or_logged_in_clear(cluster):
-    stored = b"".join(path.read_bytes() for path in Path(cluster.data).rglob("*") if path.is_file())
+    stored = b"".join(path.read_bytes() for path in cluster.data.rglob("*") if path.is_file())
     assert b"PASSWORD" in stored, "the search should find the names"
     for text in (VALUE, TOKEN):
         assert text.encode() not in stored and text not in "".join(cluster.lines), text
@@ -145,31 +146,18 @@ def secret_needs_its_key_after_a_restart(cluster):
     cluster.start()
     assert shell(cluster, "echo ${#PASSWORD}", "--wait", "--secret", "PASSWORD") == str(len(VALUE))
     cluster.power_cut()
-    Path(cluster.data, "cluster.key").unlink()
+    (cluster.data / "cluster.key").unlink()
     cluster.start()
     assert "another cluster key" in shell(cluster, "", "--wait", "--secret", "PASSWORD", status=127)
-    run(cluster, "secrets", "remove", "PASSWORD")
-    assert "PASSWORD" not in run(cluster, "secrets", "list")
+    cluster.run("secrets", "remove", "PASSWORD")
+    assert "PASSWORD" not in cluster.run("secrets", "list")
 
 
-def main():
+def test_secrets_and_webhooks_work_and_are_never_stored_in_clear(folder):
     authority = Authority()
-    options = ["--label=zone=east", "--worker-timeout=2s", "--restart-after=100ms", "--webhook-ca", authority.cert]
-    with Scheduler(*options, workers=2) as cluster:
-        for test in (
-            cron_job_has_its_directory_and_no_limits,
-            grace_covers_a_process_that_outlives_its_shell,
-            *([job_survives_a_supervisor_that_is_behind] if "--full" in sys.argv else []),
-            lost_worker_has_stopped_its_job,
-            secret_reaches_only_jobs_that_name_it,
-        ):
-            with tempfile.TemporaryDirectory() as folder:
-                test(cluster, Path(folder).resolve())
+    with Scheduler(*STABLE_LEASES, "--webhook-ca", authority.cert, workers=1) as cluster:
+        secret_reaches_only_jobs_that_name_it(cluster, folder)
         webhooks_receive_failures(cluster, authority)
         cluster.power_cut()
         nothing_is_stored_or_logged_in_clear(cluster)
         secret_needs_its_key_after_a_restart(cluster)
-    print("scheduler_jobs: passed")
-
-
-main()

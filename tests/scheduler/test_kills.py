@@ -1,8 +1,8 @@
 """The crash table of the scheduler's contract, with real processes that are killed.
 
 Every row in order, `RINGWISE_ROUNDS` times (once where it is not given); then every crash point, where a node kills
-itself. At the end of each round every job that was acknowledged has one end, made by its last attempt. Names of rows and
-points behind the program are those that are asked for.
+itself. At the end of each round every job that was acknowledged has one end, made by its last attempt. `-k` selects rows and
+points by name, and `--full` lifts the time limit for many rounds.
 
 `RINGWISE_SAVE=FILE` keeps how often each held there, for the table on the client page; what was kept at the same commit
 is added to, so that a long run can be made in pieces. `RINGWISE_GIT_COMMIT` says which commit the program is of, where it
@@ -10,15 +10,18 @@ is not that of the tree.
 """
 
 import contextlib
+import itertools
 import json
 import os
 import pathlib
 import signal
 import subprocess
-import sys
 import threading
 import time
 
+import pytest
+
+from support.timeouts import QUICK_LEASES, WAIT_SECONDS_MAX
 from support.waiting import until
 from scheduler.server import ENDS, Scheduler, address, attempt_is, kill, outcome
 
@@ -41,6 +44,11 @@ POINTS = [
 # Prints its attempt, so that the result shows which one it is of.
 PROGRAM = "import os, time; time.sleep({0}); print(os.environ['JOB_ID'], os.environ['ATTEMPT'])"
 
+# The first attempt runs until a fault ends it, however slow the test is.
+UNTIL_FAULT = PROGRAM.format(0) + "; time.sleep(50 * (os.environ['ATTEMPT'] == '1'))"
+
+OPTIONS = ("--restart-after", "1s", *QUICK_LEASES)
+
 
 def judge(scheduler, jobs):
     """Every acknowledged job: one end, by its last attempt."""
@@ -55,14 +63,13 @@ def judge(scheduler, jobs):
 
 def post(scheduler, program, key, at):
     """As a client does that is not answered: the same key at the next node, until one acknowledges."""
-    for attempt in range(100):
-        with contextlib.suppress(OSError, ValueError):
-            status, answer = scheduler.json("POST", "/api/v1/jobs", {"program": program}, at=at, key=key)
-            if status == 201:
-                return answer["id"]
-        at = scheduler.nodes[attempt % len(scheduler.nodes)]
-        time.sleep(0.1)
-    raise AssertionError(f"nobody acknowledged {key}")
+    nodes = itertools.chain([at], itertools.cycle(scheduler.nodes))
+
+    def acknowledged():
+        status, answer = scheduler.json("POST", "/api/v1/jobs", {"program": program}, at=next(nodes), key=key)
+        return status == 201 and answer["id"]
+
+    return until(acknowledged, f"a node to acknowledge {key}", ignoring=(OSError, ValueError))
 
 
 def leader_before_acknowledging(scheduler, name):
@@ -77,6 +84,7 @@ def leader_before_acknowledging(scheduler, name):
     time.sleep(0.2)
     kill(leader)
     asking.join()
+    assert box
     return box
 
 
@@ -88,26 +96,18 @@ def leader_after_acknowledging(scheduler, name):
 
 
 def worker_with_a_job(scheduler, name):
-    job = post(scheduler, PROGRAM.format(3), name, scheduler.nodes[0])
+    job = post(scheduler, UNTIL_FAULT, name, scheduler.nodes[0])
     worker = scheduler.wait(job, "running")["worker"]
-    began = kill(scheduler.node(worker))
-    elsewhere = {}
-
-    def runs_elsewhere():
-        elsewhere.update(scheduler.job(job))
-        return elsewhere["state"] == "running" and elsewhere["attempt"] >= 2
-
-    until(runs_elsewhere, "elsewhere")
-    print(f"  worker killed, running elsewhere after {time.monotonic() - began:.2f} s")
+    kill(scheduler.node(worker))
     found = scheduler.wait(job)
-    assert elsewhere["worker"] != worker, elsewhere
+    assert found["state"] == "finished" and found["worker"] != worker, found
     attempt_is(found, 2)
     return [job]
 
 
 def worker_that_was_slow(scheduler, name):
     # The program prints first, because it is killed when the frozen worker's lease expires.
-    job = post(scheduler, PROGRAM.format(0) + "; time.sleep(1.5)", name, scheduler.nodes[0])
+    job = post(scheduler, UNTIL_FAULT, name, scheduler.nodes[0])
     worker = scheduler.wait(job, "running")["worker"]
     node = scheduler.node(worker)
     output = f"/api/v1/jobs/{job}/output?stream=stdout"
@@ -136,7 +136,7 @@ def leader_after_the_result(scheduler, name):
 
 
 def leader_and_worker_at_once(scheduler, name):
-    job = post(scheduler, PROGRAM.format(2), name, scheduler.nodes[0])
+    job = post(scheduler, UNTIL_FAULT, name, scheduler.nodes[0])
     worker = scheduler.wait(job, "running")["worker"]
     leader = scheduler.leader()
     nodes = {node["id"]: node for node in (leader, scheduler.node(worker))}
@@ -241,7 +241,7 @@ ROWS = [
 
 
 def said(*words):
-    done = subprocess.run(words, capture_output=True, text=True, cwd=pathlib.Path(__file__).parent)
+    done = subprocess.run(words, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX, cwd=pathlib.Path(__file__).parent)
     return done.stdout.strip()
 
 
@@ -277,41 +277,37 @@ class Record:
         pathlib.Path(self.path).write_text(json.dumps(found, indent=1) + "\n")
 
 
-def is_wanted(name):
-    return not sys.argv[2:] or name in sys.argv[2:]
+@pytest.fixture(scope="module")
+def record():
+    return Record()
 
 
-def rows(record):
-    wanted = [row for row in ROWS if is_wanted(row[0].__name__)]
-    if not wanted:
-        return
-    with Scheduler("--restart-after", "1s") as scheduler:
-        for row, who, what in wanted:
-            for number in range(ROUNDS):
+@pytest.fixture(scope="module")
+def shared():
+    with Scheduler(*OPTIONS) as scheduler:
+        yield scheduler
+
+
+@pytest.mark.parametrize("row, who, what", ROWS, ids=[row.__name__ for row, *_ in ROWS])
+def test_acknowledged_jobs_survive(shared, record, row, who, what):
+    # A process ends with the test that started it, so the row that restarts the cluster cannot use the shared one.
+    with Scheduler(*OPTIONS) if row is power else contextlib.nullcontext(shared) as scheduler:
+        for number in range(ROUNDS):
+            scheduler.settled()
+            with record.round(row.__name__, who, what):
+                jobs = row(scheduler, f"{row.__name__}-{number}")
                 scheduler.settled()
-                began = time.monotonic()
-                with record.round(row.__name__, who, what):
-                    jobs = row(scheduler, f"{row.__name__}-{number}")
-                    scheduler.settled()
-                    judge(scheduler, jobs)
-                print(f"{row.__name__} {number}: held, {time.monotonic() - began:.1f} s", flush=True)
+                judge(scheduler, jobs)
 
 
-def points(record):
-    for point, who, what in POINTS:
-        for number in range(ROUNDS if is_wanted(point) else 0):
-            with record.round(point, who, what), Scheduler("--crash", point, "--restart-after", "1s") as scheduler:
-                scheduler.settled()
-                leader = address(scheduler.leader()["address"])
-                job = post(scheduler, PROGRAM.format(0.3), f"{point}-{number}", leader)
-                until(lambda: any(point in line and "kills itself" in line for line in scheduler.lines), f"a death at {point}")
-                scheduler.settled()
-                [found] = judge(scheduler, [job])
-                assert found["state"] == "finished", found
-                print(f"{point} {number}: held, attempt {found['attempt']}", flush=True)
-
-
-record = Record()
-rows(record)
-points(record)
-print("scheduler_kills: all held")
+@pytest.mark.parametrize("point, who, what", POINTS, ids=[point for point, *_ in POINTS])
+def test_a_job_finishes_after_a_crash(record, point, who, what):
+    for number in range(ROUNDS):
+        with record.round(point, who, what), Scheduler("--crash", point, *OPTIONS, workers=2) as scheduler:
+            scheduler.settled()
+            leader = address(scheduler.leader()["address"])
+            job = post(scheduler, PROGRAM.format(0.3), f"{point}-{number}", leader)
+            until(lambda: any(point in line and "kills itself" in line for line in scheduler.lines), f"a death at {point}")
+            scheduler.settled()
+            [found] = judge(scheduler, [job])
+            assert found["state"] == "finished", found

@@ -1,138 +1,80 @@
 """Tests how scheduler nodes handle a changed member list, the data of another cluster, and a replaced disk.
 
 It also checks that the commands report when a job's output is truncated.
-
-Usage: scheduler_members.py PATH-OF-SCHEDULER
 """
 
-import json
-import pathlib
 import shutil
-import subprocess
-import tempfile
 
-from support.ports import free_ports
-from support.processes import ready
-from support.programs import SCHEDULER
+from support.timeouts import STABLE_LEASES
 from support.waiting import until
 
-from scheduler.server import PATIENCE_SECONDS, Scheduler
+from scheduler.cluster import FOUNDERS, Cluster
+from scheduler.server import Scheduler
 
 # A program exits with this status if it cannot use its data directory.
 UNREADABLE = 5
-THREE = (1, 2, 3)
 
 
-def command(*words, program=None):
-    return subprocess.run(
-        [SCHEDULER, *words], input=program, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False
-    )
+def store(cluster, node, key):
+    words = ["submit", "--key", key, "--interpreter", "sh", "-"]
+    until(lambda: cluster.attempt(*words, text="true", at=node).returncode == 0, "a job to be acknowledged")
+    return key
 
 
-class Nodes:
-    """Nodes that are started one by one, as on several machines."""
+def assert_has(cluster, node, keys):
+    until(lambda: {job["key"] for job in cluster.query("jobs", node)["jobs"]} == set(keys), f"{keys} at node {node}")
 
-    def __enter__(self):
-        self.data = pathlib.Path(tempfile.mkdtemp(prefix="scheduler-members-"))
-        self.ports = free_ports(10)
-        self.processes = {}
-        return self
 
-    def __exit__(self, *_):
-        self.kill(*self.processes)
-        shutil.rmtree(self.data)
-
-    def words(self, node, members, data=None):
-        cluster = ",".join(f"{n}=127.0.0.1:{self.ports[n - 1]}/{self.ports[n + 4]}" for n in members)
-        return ["node", "--id", str(node), "--cluster", cluster, "--data", str(data or self.data / str(node))]
-
-    def start(self, *nodes, members=THREE):
-        for node in nodes:
-            words = [SCHEDULER, *self.words(node, members)]
-            self.processes[node] = subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
-            ready(self.processes[node], "scheduler")
-
-    def kill(self, *nodes):
-        for node in nodes:
-            process = self.processes.pop(node)
-            process.kill()
-            process.communicate()
-
-    def ask(self, node, verb, *words, program=None):
-        return command(verb, "--server", f"127.0.0.1:{self.ports[node - 1]}", *words, program=program)
-
-    def wait_until_alive(self, node):
-        def all_alive():
-            table = self.ask(node, "nodes").stdout
-            return table.count("alive") == len(THREE) and "leader" in table
-
-        until(all_alive, "all nodes to be alive")
-
-    def submit(self, node, key):
-        def attempt():
-            return self.ask(node, "submit", "--key", key, "--interpreter", "sh", "-", program="true")
-
-        until(lambda: attempt().returncode == 0, "a job to be acknowledged")
-        return key
-
-    def assert_has(self, node, keys):
-        def stored():
-            listed = self.ask(node, "list", "--json")
-            return listed.returncode == 0 and {job["key"] for job in json.loads(listed.stdout)["jobs"]} == set(keys)
-
-        until(stored, f"node {node} to have {keys}")
-
-    def assert_refused(self, node, members, message, data=None):
-        done = command(*self.words(node, members, data))
-        assert done.returncode == UNREADABLE and message in done.stderr, done
+def assert_refused(cluster, node, members, message, data=None):
+    assert message in cluster.run(*cluster.founder_words(node, members, data), status=UNREADABLE)
 
 
 def test_every_disk_can_be_replaced_in_turn():
-    with Nodes() as nodes:
-        nodes.start(*THREE)
+    with Cluster() as nodes:
+        nodes.found()
         jobs = []
         # Node 1 is the initial leader, so the first disk to be replaced is the leader's.
-        for node in THREE:
-            jobs.append(nodes.submit(node, f"before-{node}"))
+        for node in FOUNDERS:
+            jobs.append(store(nodes, node, f"before-{node}"))
             nodes.kill(node)
-            shutil.rmtree(nodes.data / str(node))
+            shutil.rmtree(nodes.data_of(node))
             nodes.start(node)
-            nodes.wait_until_alive(node)
-            nodes.assert_has(node, jobs)
+            nodes.wait_for_members(*FOUNDERS, at=node)
+            assert_has(nodes, node, jobs)
 
 
 def test_changed_members_are_refused_but_changed_addresses_are_accepted():
-    with Nodes() as nodes:
-        nodes.start(*THREE)
-        nodes.wait_until_alive(1)
-        jobs = [nodes.submit(node, f"at-{node}") for node in THREE]
-        nodes.kill(*THREE)
+    with Cluster() as nodes:
+        nodes.found()
+        nodes.wait_for_members(*FOUNDERS, at=1)
+        jobs = [store(nodes, node, f"at-{node}") for node in FOUNDERS]
+        nodes.kill(*FOUNDERS)
         for members in [(1, 2, 3, 4, 5), (1, 2), (1, 4, 5)]:
-            nodes.assert_refused(1, members, "a cluster of nodes 1, 2, 3, but --cluster names")
-        nodes.assert_refused(1, THREE, "belongs to node 2", data=nodes.data / "2")
-        nodes.ports = free_ports(10)
-        nodes.start(*THREE, members=(3, 1, 2))
-        nodes.assert_has(3, jobs)
+            assert_refused(nodes, 1, members, "a cluster of nodes 1, 2, 3, but --cluster names")
+        assert_refused(nodes, 1, FOUNDERS, "belongs to node 2", data=nodes.data_of(2))
+        nodes.ports.clear()
+        nodes.found((3, 1, 2))
+        assert_has(nodes, 3, jobs)
 
 
 def test_data_of_another_cluster_is_refused():
-    with Nodes() as ours, Nodes() as theirs:
-        theirs.start(*THREE)
-        theirs.submit(3, "theirs")
-        theirs.kill(*THREE)
-        ours.start(*THREE)
-        jobs = [ours.submit(node, f"at-{node}") for node in THREE]
+    with Cluster() as ours, Cluster() as theirs:
+        theirs.found()
+        store(theirs, 3, "theirs")
+        theirs.kill(*FOUNDERS)
+        ours.found()
+        jobs = [store(ours, node, f"at-{node}") for node in FOUNDERS]
         ours.kill(3)
-        ours.assert_refused(3, THREE, "a different cluster from that of nodes 1, 2", data=theirs.data / "3")
-        ours.assert_has(1, [*jobs, ours.submit(1, "after")])
+        assert_refused(ours, 3, FOUNDERS, "a different cluster from that of nodes 1, 2", data=theirs.data_of(3))
+        assert_has(ours, 1, [*jobs, store(ours, 1, "after")])
 
 
 def test_every_command_reports_truncated_output():
-    with Scheduler(workers=1) as scheduler:
+    with Scheduler(*STABLE_LEASES, workers=1) as scheduler:
         scheduler.settled()
 
-        def errors(verb, *words, program=None):
-            return command(verb, "--server", ":".join(map(str, scheduler.client)), *words, program=program).stderr
+        def errors(*words, program=""):
+            return scheduler.attempt(*words, text=program).stderr
 
         submit = ("submit", "--interpreter", "sh", "--wait", "-")
         assert "truncated" not in errors(*submit, program="seq 10")

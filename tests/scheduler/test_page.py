@@ -1,17 +1,13 @@
-"""Tests the scheduler's web interface in Chromium.
-
-If a directory is given as the second argument, screenshots at the widths of a laptop and a phone are saved there.
-"""
+"""Tests the scheduler's web interface in Chromium."""
 
 import json
-import pathlib
-import tempfile
 
 from faas.page import is_red
 from support.browser import Browser, check_layout, click, shows
+from support.timeouts import STABLE_LEASES
 
+from scheduler.cluster import LEAP_DAY
 from scheduler.server import Scheduler
-from scheduler.test_apply import LEAP_DAY, command
 
 PIPELINE = """
 timezone = "Europe/Berlin"
@@ -85,12 +81,12 @@ def check_paging(browser, scheduler):
 
 
 def test_the_page_shows_and_operates_schedules_runs_and_jobs():
-    with Scheduler(workers=1) as scheduler, Browser() as browser, tempfile.TemporaryDirectory() as directory:
-        fixed = pathlib.Path(directory, "fixed")
+    with Scheduler(*STABLE_LEASES, workers=1) as scheduler, Browser() as browser:
+        fixed = scheduler.home / "fixed"
         pipeline = PIPELINE.replace("FIXED", str(fixed)).replace("CRON", LEAP_DAY)
-        command(scheduler, "apply", "--name", "nightly", "-", text=pipeline)
+        scheduler.run("apply", "--name", "nightly", "-", text=pipeline)
         many = "".join(f"job.backup-{n} = {{ command = 'true', schedule = '{LEAP_DAY}' }}\n" for n in range(20))
-        command(scheduler, "apply", "--name", "shops", "-", text=many)
+        scheduler.run("apply", "--name", "shops", "-", text=many)
 
         browser.ask("Page.navigate", url="http://{}:{}/".format(*scheduler.client))
         check_schedules(browser)

@@ -1,8 +1,6 @@
 """Runs a pipeline of five jobs as an ordinary user. The jobs pass files to each other. During the run, the leader and a
 worker are killed, and the cluster grows from three nodes to five and then loses two of its original nodes.
 
-Usage: scheduler_scenario.py PATH-OF-SCHEDULER [--full]
-
 The input has 6 MB, or 500 MB with --full. After its work, each job waits at a gate: it does not exit until the test
 creates a certain file. Every fault therefore hits a running pipeline, however fast the machine is.
 """
@@ -10,12 +8,11 @@ creates a certain file. Every fault therefore hits a running pipeline, however f
 import hashlib
 import random
 import shutil
-import sys
-import time
 
-from scheduler.files import FOUNDERS, Cluster, wait_until
+from support.timeouts import QUICK_LEASES
+from support.waiting import until
 
-MEGABYTES = 500 if "--full" in sys.argv else 6
+from scheduler.cluster import FOUNDERS, Cluster, number
 
 # The command, the prerequisites and the outputs of each job.
 JOBS = {
@@ -27,7 +24,7 @@ JOBS = {
 }
 
 
-def write_pipeline(cluster):
+def write_pipeline(cluster, megabytes):
     """Writes the job definitions and the pipeline's input file, and returns the input's SHA-256."""
     with (cluster.home / "pipeline.toml").open("w") as file:
         for name, (command, after, outputs) in JOBS.items():
@@ -37,30 +34,17 @@ def write_pipeline(cluster):
             file.write(f"outputs = {outputs}\n")
     digest = hashlib.sha256()
     with (cluster.home / "source.bin").open("wb") as file:
-        for seed in range(MEGABYTES):
+        for seed in range(megabytes):
             block = random.Random(seed).randbytes(1_000_000)
             digest.update(block)
             file.write(block)
     return digest.hexdigest()
 
 
-def number(name):
-    return int(name.removeprefix("node-"))
-
-
 class Pipeline(Cluster):
     def job(self, name):
-        found = []
-        wait_until(lambda: found.extend(self.query(f"jobs?name={name}")["jobs"]) or found, name)
+        found = until(lambda: self.query(f"jobs?name={name}")["jobs"], name)
         return self.query(f"jobs/{found[0]['id']}")
-
-    def leader(self):
-        def leaders():
-            return [node for node in self.query("nodes")["nodes"] if node["role"] == "leader"]
-
-        found = []
-        wait_until(lambda: found.extend(leaders()) or found, "a leader")
-        return number(found[0]["id"])
 
     def reach_gate(self, name):
         def is_there():
@@ -68,17 +52,17 @@ class Pipeline(Cluster):
             assert job["state"] in ("accepted", "assigned", "running"), job
             return job["state"] == "running" and (self.home / f"{name}.done").exists()
 
-        wait_until(is_there, f"the work of {name}")
+        until(is_there, f"the work of {name}", self.seconds_max)
 
     def open_gate(self, name):
         (self.home / f"{name}.open").touch()
 
     def kill_leader_during_upload(self):
         self.reach_gate("split")
-        leader = self.leader()
+        leader = self.wait_for_members(*FOUNDERS)
         before = self.chunks(leader)
         self.open_gate("split")
-        wait_until(lambda: self.chunks(leader) - before, "the first chunk of the outputs")
+        until(lambda: self.chunks(leader) - before, "the first chunk of the outputs", self.seconds_max)
         self.kill(leader)
         self.reach_gate("compress")
         self.start(leader)
@@ -92,8 +76,8 @@ class Pipeline(Cluster):
         self.start(worker)
 
     def grow(self):
-        self.start(4)
-        self.start(5)
+        self.join(4, "--id=4")
+        self.join(5, "--id=5")
         self.wait_for_members(*FOUNDERS, 4, 5)
 
     def shrink(self):
@@ -104,7 +88,7 @@ class Pipeline(Cluster):
         self.wait_for_members(3, 4, 5)
         for node in (1, 2):
             self.kill(node)
-            shutil.rmtree(self.home / f"node-{node}")
+            shutil.rmtree(self.data_of(node))
 
     def finish_without_original_nodes(self):
         self.kill(3)
@@ -112,17 +96,20 @@ class Pipeline(Cluster):
         self.run("fetch", "--wait", self.job("report")["id"])
 
 
-def test_pipeline_survives_kills_and_membership_changes():
-    with Pipeline() as cluster:
-        expected = write_pipeline(cluster)
-        began = time.monotonic()
+def test_pipeline_survives_kills_and_membership_changes(full):
+    megabytes = 500 if full else 6
+    with Pipeline(*QUICK_LEASES, is_unprivileged=True) as cluster:
+        cluster.seconds_max *= 10 if full else 1
+        cluster.form()
+        expected = write_pipeline(cluster, megabytes)
         cluster.run("apply", "pipeline.toml")
         (cluster.home / "source.bin").unlink()
         cluster.run("run", "pipeline")
-        faults = [cluster.kill_leader_during_upload, cluster.kill_worker, cluster.grow, cluster.shrink]
-        for step in [*faults, cluster.finish_without_original_nodes]:
-            step()
-            print(f"  {time.monotonic() - began:6.1f} s  {step.__name__}", flush=True)
+        cluster.kill_leader_during_upload()
+        cluster.kill_worker()
+        cluster.grow()
+        cluster.shrink()
+        cluster.finish_without_original_nodes()
 
         jobs = {name: cluster.job(name) for name in JOBS}
         assert all(job["state"] == "finished" for job in jobs.values()), jobs
@@ -133,8 +120,3 @@ def test_pipeline_survives_kills_and_membership_changes():
         # Only nodes 4 and 5 remain, and these files were stored before either of them joined.
         cluster.run("fetch", jobs["split"]["id"], "parts")
         assert b"".join(part.read_bytes() for part in sorted(cluster.home.glob("parts/*"))) == restored
-        for node, process in cluster.processes.items():
-            with open(f"/proc/{process.pid}/status") as status:
-                peak = next(int(line.split()[1]) for line in status if line.startswith("VmHWM"))
-            print(f"  peak memory of {f'node {node}' if node else 'the client page'}: {peak >> 10} MiB")
-        print(f"  {MEGABYTES} MB verified; attempts:", {name: job["attempt"] for name, job in jobs.items()})

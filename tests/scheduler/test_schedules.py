@@ -1,14 +1,10 @@
-"""Tests schedules on real processes, across the death of the leader and a power cut.
-
-Usage: scheduler_schedules.py PATH-OF-SCHEDULER
-"""
+"""Tests schedules on real processes, across the death of the leader and a power cut."""
 
 import datetime
-import pathlib
 import re
-import tempfile
 import time
 
+from support.timeouts import QUICK_LEASES
 from support.waiting import until
 
 from scheduler.server import Scheduler, kill
@@ -29,8 +25,8 @@ def call(scheduler, method, path, value=None):
 
 
 def test_each_second_starts_one_run_across_failures():
-    with tempfile.TemporaryDirectory() as directory, Scheduler() as scheduler:
-        log = pathlib.Path(directory, "log")
+    with Scheduler(*QUICK_LEASES) as scheduler:
+        log = scheduler.home / "ticks"
         log.touch()
 
         def seconds():

@@ -1,12 +1,10 @@
-"""Tests TLS for the scheduler's nodes, web interface and commands, and checks that jobs cannot read private keys.
-
-Usage: scheduler_tls.py PATH-OF-SCHEDULER
-"""
+"""Tests TLS for the scheduler's nodes, web interface and commands, and checks that jobs cannot read private keys."""
 
 import contextlib
 
 from support.ports import free_ports
 from support.programs import SCHEDULER
+from support.timeouts import STABLE_LEASES
 from support.tls_programs import (
     AUTHORITY,
     CLIENT,
@@ -22,7 +20,7 @@ from support.tls_programs import (
 )
 from support.waiting import until
 
-UP = ["scheduler", "up", "--workers", "1", "--drain-timeout", "1s"]
+UP = ["scheduler", "up", "--workers", "1", "--drain-timeout", "1s", *STABLE_LEASES]
 
 
 def output(*words, program=None):
@@ -82,7 +80,7 @@ def test_a_separate_client_page_dials_named_nodes():
         def start(*words):
             return stack.enter_context(Program("scheduler", *words, "--drain-timeout", "1s"))
 
-        shared = ["--cluster", cluster, *MUTUAL]
+        shared = ["--cluster", cluster, *MUTUAL, *STABLE_LEASES]
         node = start("node", "--id", 1, "--data", secrets.folder / "1", "--tls-port", 0, *shared)
         log = start("log", "--id", 2, "--data", secrets.folder / "2", *shared)
         until(lambda: get(node.url("tls") + "/healthz").ok, "a leader")

@@ -14,3 +14,9 @@ QUICK_ELECTIONS = ("--election-timeout", "1s")
 
 # For a balancer whose test needs its replicas to stay healthy.
 STABLE_HEALTH = ("--health-timeout", "30s")
+
+# For a scheduler whose jobs must not lose their leases. The leader still notices at once if a worker is killed.
+STABLE_LEASES = ("--worker-timeout", "1m")
+
+# For a scheduler whose test waits for the lease of a frozen worker to expire.
+QUICK_LEASES = ("--worker-timeout", "5s")
