@@ -1,41 +1,37 @@
-"""Detects regressions in the hot paths by counting the instructions, allocations and system calls of one request.
+"""Counts the instructions, allocations and system calls of one request.
 
-    request_costs.py target/debug/dht [--write]
-
-The servers run on one core under Callgrind, and one client waits for each reply. The counts therefore hardly depend on the
-speed or the load of the machine. The script compares the counts with those in request_costs.json, and `--write`
-replaces that file. The counts come from the development build. They show whether the cost of a request has changed, but
-not what a request costs in a release build.
+The servers run on one core under Callgrind, and one client waits for each reply. The counts therefore hardly depend on
+the speed or the load of the machine. They come from the development build, so they show whether the cost of a request
+has changed, but not what a request costs in a release build.
 """
 
 import collections
 import contextlib
 import http.client
-import json
 import os
 import pathlib
 import platform
 import re
 import socket
 import subprocess
-import sys
 import tempfile
 
 import redis
 from support.ports import address, free_ports
-from support.processes import ready
-from support.programs import DHT
+from support.processes import Process, ready
+from support.programs import PROGRAMS
+from support.timeouts import WAIT_SECONDS_MAX
 
 RECORD = pathlib.Path(__file__).with_suffix(".json")
 # With --dump-before, Callgrind writes and resets its counters whenever the server calls getpeername. The servers call
-# that function for each new connection, so this script triggers a dump by connecting.
+# that function for each new connection, so this module triggers a dump by connecting.
 CALLGRIND = ["valgrind", "-q", "--tool=callgrind", "--dump-before=getpeername", "--callgrind-out-file=dump"]
 CALLGRIND += ["--collect-systime=yes", "--compress-strings=no", "--vgdb=no", "--child-silent-after-fork=yes"]
 # Valgrind runs one thread at a time. Without fair scheduling, a core that waits in io_uring would starve the main
 # thread.
 CALLGRIND += ["--fair-sched=yes"]
 ROUNDS = 100
-# Timers and thread scheduling can only add work, so the script takes this many samples and uses the smallest.
+# Timers and thread scheduling can only add work, so this module takes this many samples and uses the smallest.
 SAMPLES = 4
 DEPTH = 16
 # A count may exceed its recorded value by the sum of two margins: a fraction of that value, and an absolute number.
@@ -64,14 +60,8 @@ def parse_counts(dump):
     return counts
 
 
-@contextlib.contextmanager
 def running(program, *arguments, under=(), folder=None):
-    command = [*under, pathlib.Path(DHT).absolute().with_name(program), *arguments]
-    with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, text=True) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
+    return Process([*under, PROGRAMS / program, *arguments], cwd=folder, stdout=subprocess.PIPE, text=True)
 
 
 @contextlib.contextmanager
@@ -87,7 +77,7 @@ def profiled(program, protocol, *options):
 
         def take_counts():
             """Returns the counts since the previous call."""
-            with socket.create_connection(server, timeout=120) as trigger:
+            with socket.create_connection(server, timeout=WAIT_SECONDS_MAX) as trigger:
                 trigger.shutdown(socket.SHUT_WR)
                 trigger.recv(1)
             counts = collections.Counter()
@@ -110,7 +100,7 @@ def profiled(program, protocol, *options):
 
 
 def dht_costs():
-    with profiled("dht", "resp") as (server, cost), redis.Redis(*server, socket_timeout=120) as client:
+    with profiled("dht", "resp") as (server, cost), redis.Redis(*server, socket_timeout=WAIT_SECONDS_MAX) as client:
 
         def pipelined(*commands, transaction=False):
             def send():
@@ -136,8 +126,8 @@ def balancer_costs():
     with (
         running("balancer", "replica", "--id", "1", "--port", str(port)),
         profiled("balancer", "http", *options) as (server, cost),
+        contextlib.closing(http.client.HTTPConnection(*server, timeout=WAIT_SECONDS_MAX)) as connection,
     ):
-        connection = http.client.HTTPConnection(*server, timeout=120)
 
         def send():
             connection.request("GET", "/home")
@@ -147,25 +137,13 @@ def balancer_costs():
         yield "balancer GET", cost(send)
 
 
-def main():
-    compiler = f"{subprocess.check_output(['rustc', '--version'], text=True).split()[1]} {platform.machine()}"
+def compiler():
+    version = subprocess.check_output(["rustc", "--version"], text=True, timeout=WAIT_SECONDS_MAX).split()[1]
+    return f"{version} {platform.machine()}"
+
+
+def measure():
+    """Prints and returns the counts of each request."""
     costs = dict([*dht_costs(), *balancer_costs()])
-    if "--write" in sys.argv:
-        RECORD.write_text(json.dumps({"compiler": compiler, "costs": costs}, indent=2) + "\n")
-    record = json.loads(RECORD.read_text())
-    tolerances = dict(TOLERANCES)
-    if compiler != record["compiler"]:
-        print(f"  SKIPPED instructions: the record is for Rust {record['compiler']}, and this is {compiler}")
-        del tolerances["instructions"]
-    changes = []
-    for request, recorded in record["costs"].items():
-        print(f"  {request}: {costs[request]}")
-        for name, (share, slack) in tolerances.items():
-            if costs[request][name] > recorded[name] * (1 + share) + slack:
-                changes.append(f"{request} needs {costs[request][name]} {name} instead of {recorded[name]}.")
-    if changes:
-        sys.exit("\n".join([*changes, "If the increase is intended, run this script with --write."]))
-
-
-if __name__ == "__main__":
-    main()
+    print(*(f"\n  {request}: {counts}" for request, counts in costs.items()), sep="")
+    return costs

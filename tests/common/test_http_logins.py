@@ -1,4 +1,4 @@
-"""Tests `--read-token-file` and `--max-failed-logins` in every program. The programs must share a directory."""
+"""Tests `--read-token-file` and `--max-failed-logins` in every program."""
 
 import base64
 import http.client
@@ -13,12 +13,15 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 import dill
+import pytest
 from support.ports import address, addresses
-from support.processes import ready, stop
-from support.programs import DHT
+from support.processes import Process, stop
+from support.programs import FAAS, WAVES
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-PROGRAMS = Path(DHT).resolve().parent
+from common.serving import serving
+
 FULL, READER = "full-token", "read-token"
 FAILURES_MAX = 5
 
@@ -38,16 +41,12 @@ def running(command):
     program, *words = command.split()
     words += ["--port", "0", "--cores", str(min(os.sched_getaffinity(0))), "--log-level", "error"]
     words += ["--auth-file", "full", "--read-token-file", "readers", "--max-failed-logins", str(FAILURES_MAX)]
-    with token_files() as folder:
-        process = subprocess.Popen([PROGRAMS / program, *words], stdout=subprocess.PIPE, text=True, cwd=folder)
-        try:
-            yield ready(process, program)
-        finally:
-            stop(process)
+    with token_files() as folder, serving(program, *words, folder=folder) as keys:
+        yield keys
 
 
 def ask(at, request, token=None, source="127.0.0.1", body=None):
-    with closing(http.client.HTTPConnection(*at, timeout=60, source_address=(source, 0))) as connection:
+    with closing(http.client.HTTPConnection(*at, timeout=WAIT_SECONDS_MAX, source_address=(source, 0))) as connection:
         headers = {"Authorization": f"Bearer {token}"} if token else {}
         headers |= {"Content-Type": "application/json"} if body else {}
         connection.request(*request.split(), body and json.dumps(body), headers)
@@ -100,7 +99,7 @@ def test_dht():
     with running("dht serve") as keys:
         check(address(keys["metrics"]), ["/keys", "/replication", "/live"], [])
         assert ask(address(keys["metrics"]), "GET /healthz/leader").status == 200
-        with socket.create_connection(address(keys["resp"]), timeout=60) as client:
+        with socket.create_connection(address(keys["resp"]), timeout=WAIT_SECONDS_MAX) as client:
             client.sendall(f"AUTH {READER}\r\n".encode())
             assert client.makefile().readline().startswith("-WRONGPASS")
 
@@ -113,7 +112,8 @@ def test_faas():
 
 
 def test_faas_hides_environment_output_and_error_messages():
-    pickled = lambda value: base64.b64encode(dill.dumps(value)).decode()
+    # Without `recurse`, the function would refer to this module, which the worker cannot import.
+    pickled = lambda value: base64.b64encode(dill.dumps(value, recurse=True)).decode()
     function = pickled(lambda text: print(text) or int(text))
     with running(f"faas serve --store memory --workers 1 --python {sys.executable} --allow-unrestricted") as keys:
         at = address(keys["http"])
@@ -129,15 +129,10 @@ def test_faas_hides_environment_output_and_error_messages():
 def test_faas_workers():
     with running("faas serve --store memory --mode pull") as keys, token_files() as folder:
         for file in ["readers", *["stale"] * FAILURES_MAX, "full"]:
-            command = [PROGRAMS / "faas", "worker", "--auth-file", file, "1", f"tcp://{keys['dispatch']}"]
-            log = Path(folder, "log")
-            with log.open("w") as output:
-                worker = subprocess.Popen(command, stdout=output, stderr=output, cwd=folder)
-            try:
-                until(lambda log=log: "refuses this worker" in log.read_text(), "a refusal")
-            finally:
-                stop(worker)
-        assert "too many wrong tokens" in log.read_text()
+            worker = Process([FAAS, "worker", "--auth-file", file, "1", f"tcp://{keys['dispatch']}"], cwd=folder)
+            until(lambda worker=worker: "refuses this worker" in worker.logged(), "a refusal")
+            stop(worker)
+        assert "too many wrong tokens" in worker.logged()
 
 
 def test_scheduler():
@@ -169,13 +164,19 @@ def test_scheduler_hides_environment_and_standard_input():
             check_hidden(at, ["/", "/metrics", *(f"/api/v1/{path}" for path in paths)])
 
 
-def test_unsafe_combinations_are_refused():
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        ("readers", "needs --auth-file"),
+        ("full --auth-file full", "also in --auth-file"),
+        ("absent --auth-file full", "--read-token-file absent"),
+    ],
+    ids=["alone", "shared-token", "absent-file"],
+)
+def test_unsafe_combinations_are_refused(options, text):
     with token_files() as folder:
-        for options, text in [
-            ("readers", "needs --auth-file"),
-            ("full --auth-file full", "also in --auth-file"),
-            ("absent --auth-file full", "--read-token-file absent"),
-        ]:
-            command = [PROGRAMS / "waves", "up", "--port", "0", "--read-token-file", *options.split()]
-            done = subprocess.run(command, check=False, capture_output=True, text=True, cwd=folder, timeout=60)
-            assert done.returncode == 2 and text in done.stderr, done
+        command = [WAVES, "up", "--port", "0", "--read-token-file", *options.split()]
+        done = subprocess.run(
+            command, check=False, capture_output=True, text=True, cwd=folder, timeout=WAIT_SECONDS_MAX
+        )
+        assert done.returncode == 2 and text in done.stderr, done

@@ -1,6 +1,6 @@
 """Tests in Chromium that cross-site requests and DNS rebinding cannot change the state of any program.
 
-The test opens a page of another site, evil.test, whose name resolves to this machine. That page tries every
+Each test opens a page of another site, evil.test, whose name resolves to this machine. That page tries every
 state-changing route of every program that has web pages. It sends each request both to evil.test and to the program's
 IP address. Nothing may change. The programs' own pages must load without console errors, and their requests must
 succeed.
@@ -9,23 +9,20 @@ The routes are read from the tables in the programs' sources, so new routes are 
 """
 
 import base64
-import contextlib
 import json
-import pathlib
 import pickle
 import re
-import subprocess
-import time
 import urllib.error
 import urllib.request
 
-from support.browser import WAIT_SECONDS_MAX, Browser
+import pytest
+from support.browser import Browser
 from support.ports import addresses
-from support.processes import ready, stop
-from support.programs import DHT
+from support.programs import ROOT
+from support.timeouts import STABLE_HEALTH, STABLE_LEASES, WAIT_SECONDS_MAX
+from support.waiting import until
 
-ROOT = pathlib.Path(__file__).parents[2]
-PROGRAMS = pathlib.Path(DHT).parent
+from common.serving import serving
 
 ROUTE = re.compile(r'Route::(?:new\()?(?:Method::)?(\w+)[(,]\s*"([^"]+)"[^)]*\)(\.read_only\(\))?')
 
@@ -60,13 +57,10 @@ def changing(source):
     return found
 
 
-@contextlib.contextmanager
-def program(name, *words):
-    process = subprocess.Popen([PROGRAMS / name, *words], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
-    try:
-        yield ready(process, name)
-    finally:
-        stop(process)
+@pytest.fixture(scope="module")
+def browser():
+    with Browser("--host-resolver-rules=MAP evil.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1") as browser:
+        yield browser
 
 
 def ask(at, path, method="GET", value=None):
@@ -108,14 +102,14 @@ def withstands(browser, at, routes, state, own, body="{}"):
     # Send the same-origin request only once, because some routes toggle their state.
     options = {"method": own[0]} if own[0] == "GET" else {"method": own[0], "body": body}
     browser.value(f"fetch({json.dumps(own[1])}, {json.dumps(options)}).then((answer) => answer.status)")
-    end = time.monotonic() + WAIT_SECONDS_MAX
-    while state() == before:
-        assert time.monotonic() < end, f"the same-origin request {own} had no effect"
-        time.sleep(0.05)
+    until(lambda: state() != before, f"the same-origin request {own} to have an effect")
 
 
 def shows(browser, page):
     """Checks that one of our pages loads without errors."""
+    # The previous page may still report errors, for example if its server has stopped.
+    browser.ask("Page.navigate", url="about:blank")
+    browser.until("location.href === 'about:blank'", "an empty page")
     browser.wrong.clear()
     browser.ask("Page.navigate", url=page)
     browser.until(f"location.href === '{page}' && document.readyState === 'complete'", page)
@@ -125,29 +119,19 @@ def shows(browser, page):
     assert wrong == [], (page, wrong)
 
 
-def test_no_other_site_changes_anything():
-    rules = "MAP evil.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
-    with Browser(f"--host-resolver-rules={rules}") as browser:
-        scheduler(browser)
-        faas(browser)
-        waves(browser)
-        balancer(browser)
-        # The other site's host name is accepted if the program is started with --host-name.
-        with program("dht", "serve", "--port", "0", "--host-name", "evil.test") as keys:
-            shows(browser, f"http://{keys['metrics']}/")
-            shows(browser, f"http://evil.test:{keys['metrics'].rsplit(':', 1)[1]}/")
+def test_dht_accepts_another_site_that_is_named_with_host_name(browser):
+    with serving("dht", "serve", "--port", "0", "--host-name", "evil.test") as keys:
+        shows(browser, f"http://{keys['metrics']}/")
+        shows(browser, f"http://evil.test:{keys['metrics'].rsplit(':', 1)[1]}/")
 
 
-def scheduler(browser):
-    with program("scheduler", "up", "--port", "0", "--workers", "1") as keys:
+def test_no_other_site_changes_anything_in_scheduler(browser):
+    with serving("scheduler", "up", "--port", "0", "--workers", "1", "--drain-timeout", "1s", *STABLE_LEASES) as keys:
         client, node = keys["client"], "{}:{}".format(*addresses(keys["nodes"])[0])
         job = ask(client, "/api/v1/jobs", "POST", {"program": "import time; time.sleep(600)", "timeout_s": 600})["id"]
 
         def wait_for_leader():
-            deadline = time.monotonic() + WAIT_SECONDS_MAX
-            while ask(node, "/healthz") == 503:
-                assert time.monotonic() < deadline, "the node has no leader"
-                time.sleep(0.05)
+            until(lambda: ask(node, "/healthz") != 503, "a leader")
 
         def state():
             jobs = ask(client, "/api/v1/jobs")["jobs"]
@@ -174,8 +158,8 @@ def scheduler(browser):
             shows(browser, page)
 
 
-def faas(browser):
-    with program("faas", "serve", "--port", "0", "--mode", "push", "--store", "memory") as keys:
+def test_no_other_site_changes_anything_in_faas(browser):
+    with serving("faas", "serve", "--port", "0", "--mode", "push", "--store", "memory") as keys:
         at = keys["http"]
         function = {"name": "length", "payload": pickled(len)}
         made = ask(at, "/register_function", "POST", function)["function_id"]
@@ -186,8 +170,8 @@ def faas(browser):
         shows(browser, f"http://{at}/ui")
 
 
-def waves(browser):
-    with program("waves", "up", "--port", "0", "--balancer", "none") as keys:
+def test_no_other_site_changes_anything_in_waves(browser):
+    with serving("waves", "up", "--port", "0", "--balancer", "none") as keys:
         at = keys["http"]
         one, other = (port for _, port in addresses(keys["units"])[:2])
         words = f"?unit={one}&a={one}&b={other}&target={other}&algorithm=echo&purpose=tasks"
@@ -204,8 +188,8 @@ def waves(browser):
         withstands(browser, unit, routes, state, ("GET", "/add_task"))
 
 
-def balancer(browser):
-    with program("balancer", "serve", "--port", "0", "--admin-port", "0", "--replicas", "2") as keys:
+def test_no_other_site_changes_anything_in_balancer(browser):
+    with serving("balancer", "serve", "--port", "0", "--admin-port", "0", "--replicas", "2", *STABLE_HEALTH) as keys:
         admin = keys["admin"]
 
         def state():

@@ -1,29 +1,34 @@
 """Two thousand who send a head a byte at a time (slowloris), and as many who never read: others are served meanwhile,
 the slow are told 408, and the server's memory stays what it was."""
 
+import contextlib
 import resource
 import selectors
 import socket
 import threading
 
+import pytest
+
 from dht.server import Server
 from support.processes import resident
+from support.timeouts import WAIT_SECONDS_MAX
 
 SLOW = 2000
 # Bytes that each of those who never read asks for: pages of some twenty kilobytes.
 ASKED = b"GET /kit.js HTTP/1.1\r\nHost: x\r\n\r\n"
-DEADLINE_SECONDS = 60
 
 
-def descriptors():
+@pytest.fixture
+def connect():
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    assert hard >= 2 * SLOW, f"this test needs {2 * SLOW} descriptors; ulimit -n says {hard}"
+    assert soft >= 2 * SLOW, f"this test needs {2 * SLOW} descriptors; ulimit -n says {hard}"
+    with contextlib.ExitStack() as stack:
+        yield lambda address: stack.enter_context(socket.create_connection(address, timeout=WAIT_SECONDS_MAX))
 
 
 def healthy(address):
     """Whether a client that behaves is answered at once on a connection of its own."""
-    with socket.create_connection(address, timeout=5) as client:
+    with socket.create_connection(address, timeout=WAIT_SECONDS_MAX) as client:
         client.sendall(b"GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
         said = b""
         while part := client.recv(4096):
@@ -31,12 +36,11 @@ def healthy(address):
         return said.endswith(b"\r\n\r\nok\n")
 
 
-def test_the_slow_are_told_and_others_do_not_wait():
-    descriptors()
+def test_the_slow_are_told_and_others_do_not_wait(connect):
     with Server() as server:
         address = server_address(server)
         before = resident(server.process)
-        slow = [socket.create_connection(address, timeout=DEADLINE_SECONDS) for _ in range(SLOW)]
+        slow = [connect(address) for _ in range(SLOW)]
         for each in slow:
             each.sendall(b"GET / HTTP/1.1\r\nHost: x\r\nX-Slow: ")
         stop = threading.Event()
@@ -56,10 +60,11 @@ def test_the_slow_are_told_and_others_do_not_wait():
         for each in slow:
             selector.register(each, selectors.EVENT_READ)
         try:
+            assert healthy(address) and len(selector.select(0)) < SLOW, "served before the slow have timed out"
             while len(answers) < SLOW:
                 assert healthy(address), "who behaves is served"
                 served += 1
-                for key, _ in selector.select(timeout=DEADLINE_SECONDS):
+                for key, _ in selector.select(timeout=WAIT_SECONDS_MAX):
                     part = key.fileobj.recv(4096)
                     answers[key.fileobj] = answers.get(key.fileobj, b"") + part
                     selector.unregister(key.fileobj)
@@ -70,6 +75,7 @@ def test_the_slow_are_told_and_others_do_not_wait():
         finally:
             stop.set()
             dripper.join()
+            selector.close()
         told = sum(said.startswith(b"HTTP/1.1 408 Request Timeout\r\n") for said in answers.values())
         assert told == SLOW, f"{told} of {SLOW} were told 408"
         assert served > 1 and healthy(address)
@@ -77,14 +83,13 @@ def test_the_slow_are_told_and_others_do_not_wait():
             each.close()
 
 
-def test_who_never_reads_costs_a_bounded_amount():
-    descriptors()
+def test_who_never_reads_costs_a_bounded_amount(connect):
     with Server() as server:
         address = server_address(server)
         before = resident(server.process)
         deaf = []
         for _ in range(200):
-            client = socket.create_connection(address, timeout=DEADLINE_SECONDS)
+            client = connect(address)
             client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
             client.setblocking(False)
             deaf.append(client)

@@ -2,16 +2,15 @@
 
 import contextlib
 import re
-import subprocess
 import urllib.request
-from pathlib import Path
 
 from dht.server import Server
 from support.ports import address
-from support.processes import ready, stop
-from support.programs import DHT
 from support.stalled import connect
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
+
+from common.serving import serving
 
 PART = bytes(3 << 20)
 # Together, these clients exceed the limit of 64 MiB for one core.
@@ -19,7 +18,7 @@ CLIENTS = 40
 
 
 def metric(at, name):
-    with urllib.request.urlopen(f"http://{at}/metrics", timeout=60) as response:
+    with urllib.request.urlopen(f"http://{at}/metrics", timeout=WAIT_SECONDS_MAX) as response:
         return sum(map(int, re.findall(rf"^{name}\S* (\d+)", response.read().decode(), re.MULTILINE)))
 
 
@@ -31,10 +30,7 @@ def stall(stack, at, start):
 def test_stalled_uploads_are_reset_until_they_fit_the_limit():
     with contextlib.ExitStack() as stack:
         dht = stack.enter_context(Server("--cores", "0"))
-        command = [Path(DHT).with_name("waves"), "up", "--port", "0", "--cores", "0", "--log-level", "error"]
-        process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
-        stack.callback(stop, process)
-        waves = ready(process, "waves")["http"]
+        waves = stack.enter_context(serving("waves", "up", "--port", "0", "--cores", "0"))["http"]
         stall(stack, dht.keys["resp"], b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$4000000\r\n")
         stall(stack, waves, b"POST /topology HTTP/1.1\r\nHost: localhost\r\nContent-Length: 4000000\r\n\r\n")
         for at in dht.keys["metrics"], waves:

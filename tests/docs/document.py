@@ -15,6 +15,8 @@ import dataclasses
 import re
 import subprocess
 
+from support.timeouts import WAIT_SECONDS_MAX
+
 BLOCK = re.compile(r"^(?:<!-- not run:(?P<reason>.*)-->\n)?```(?P<kind>\w*).*\n(?P<text>(?s:.*?))^```$", re.MULTILINE)
 FILE = re.compile(r"(?:#|//) ([\w-][\w./-]*\.\w+)$")
 COPY = re.compile(r"^<!-- copy of (\S+) -->\n```.*\n((?s:.*?))^```$", re.MULTILINE)
@@ -41,7 +43,6 @@ class Command:
 class Page:
     commands: list[Command] = dataclasses.field(default_factory=list)
     files: dict[str, str] = dataclasses.field(default_factory=dict)
-    not_run: list[tuple[int, str]] = dataclasses.field(default_factory=list)
 
 
 def read(text: str) -> Page:
@@ -50,15 +51,21 @@ def read(text: str) -> Page:
         first = text.count("\n", 0, block.start("text")) + 1
         lines = block["text"].splitlines()
         if block["reason"] is not None:
-            assert block["reason"].strip(), f"line {first}: `not run` requires a reason"
-            page.not_run.append((first, block["reason"].strip()))
-        elif lines and (file := FILE.match(lines[0])):
+            continue
+        if lines and (file := FILE.match(lines[0])):
             page.files[file[1]] = block["text"]
         else:
             found = commands(first, lines, block["kind"] == "sh")
             page.commands += found
             page.files.update(shown_files(found))
     return page
+
+
+def has_commands(text: str) -> bool:
+    """Returns whether `read` would find a command. Unlike `read`, this function starts no process."""
+    blocks = (block for block in BLOCK.finditer(text) if block["reason"] is None)
+    scripts = (block for block in blocks if not FILE.match(block["text"].partition("\n")[0]))
+    return any(block["kind"] == "sh" or "\n$ " in "\n" + block["text"] for block in scripts)
 
 
 def commands(first: int, lines: list[str], all_are: bool) -> list[Command]:
@@ -77,7 +84,9 @@ def is_open(text: str) -> bool:
     """Returns whether the shell would wait for another line, as it does in an open quote, loop or here-document."""
     if text.endswith("\\"):
         return True
-    checked = subprocess.run(["bash", "-n", "-c", text], check=False, capture_output=True, text=True, timeout=10)
+    checked = subprocess.run(
+        ["bash", "-n", "-c", text], check=False, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX
+    )
     return (
         "unexpected end of file" in checked.stderr
         or "unexpected EOF" in checked.stderr

@@ -1,38 +1,32 @@
 """Generates docs/options.md, docs/metrics.md and docs/dht-commands.md.
 
 The options come from each program's `manual` subcommand, the metrics from `/metrics`, and the commands from `COMMAND`.
-
-    reference.py PROGRAM             checks that the pages are up to date
-    reference.py PROGRAM --write     regenerates the pages
-
-PROGRAM is any one of the built programs, which must share a directory. Two parts of the pages are written by hand and
-are preserved: the text above the MADE marker, and the last column of the metrics tables.
+Two parts of the pages are written by hand and are preserved: the text above the MADE marker, and the last column of the
+metrics tables.
 """
 
 from __future__ import annotations
 
 import dataclasses
-import difflib
 import os
 import pathlib
 import re
 import subprocess
-import sys
 import tempfile
-import time
 import urllib.request
 
+from common.serving import serving
 from dht.server import Server
 from support.certificates import Authority
-from support.processes import ready, stop
-from support.programs import DHT
+from support.programs import PROGRAMS, ROOT
 from support.resp import Wire, decoded
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
-DOCS = pathlib.Path(__file__).resolve().parents[2] / "docs"
-FOLDER = pathlib.Path(DHT).resolve().parent
-MADE = "<!-- made by tests/docs/test_reference.py -->\n"
-AGAIN = "target/python/bin/python3 tests/docs/test_reference.py target/debug/dht --write"
-PROGRAMS = ["dht", "balancer", "faas", "scheduler", "waves", "loadgen"]
+DOCS = ROOT / "docs"
+AGAIN = "target/python/bin/python3 tests/docs/write_reference.py"
+MADE = f"<!-- made by {AGAIN} -->\n"
+NAMES = ["dht", "balancer", "faas", "scheduler", "waves", "loadgen"]
 # The options that these commands have in common are listed once, for all servers.
 SERVING = ["dht serve", "balancer serve", "faas serve", "scheduler up", "waves up"]
 OPTIONS = "| option | default | meaning |\n|---|---|---|\n"
@@ -60,7 +54,7 @@ GROUPS = {
 ACCESS = {b"readonly": "read", b"write": "write", b"admin": "admin"}
 # The balancer exports some metrics only if its configuration file has an [app.NAME] section.
 APPS = 'state-directory = "state"\n[app.demo]\nreplica-command = "python3 -m http.server {port} --bind {host}"\n'
-SECONDS_MAX = 30
+CERTIFICATE = Authority().issue("server")
 
 
 @dataclasses.dataclass
@@ -95,7 +89,10 @@ REPLICATED = Serving("dht", "serve --port 0 --data data --key-file key", ["metri
 
 
 def options() -> str:
-    manuals = [subprocess.check_output([FOLDER / program, "manual"], text=True) for program in PROGRAMS]
+    manuals = [
+        subprocess.check_output([PROGRAMS / program, "manual"], text=True, timeout=WAIT_SECONDS_MAX)
+        for program in NAMES
+    ]
     sections = re.split(r"^(?=##)", "\n".join(manuals), flags=re.MULTILINE)[1:]
     tables = [rows(section) for section in sections if title(section) in SERVING]
     shared = [row for row in tables[0] if all(row in table for table in tables)]
@@ -120,9 +117,9 @@ def metrics() -> str:
     """Returns one table for each set of programs that share metrics."""
     worries = dict(re.findall(r"^\| (`.*?`) \|.*\| (.*?) ?\|$", page("metrics").read_text(), re.MULTILINE))
     owners: dict[str, list[str]] = {}
-    for serving in STARTED:
-        for row in described(exported(serving)):
-            owners.setdefault(row, []).append(serving.program)
+    for started in STARTED:
+        for row in described(exported(started)):
+            owners.setdefault(row, []).append(started.program)
     tables: dict[tuple[str, ...], str] = {}
     for row, programs in owners.items():
         worry = worries.get(row.split(" |")[0], "")
@@ -138,35 +135,29 @@ def heading(programs: tuple[str, ...]) -> str:
     return "All programs" if len(programs) == len(STARTED) else ", ".join(programs)
 
 
-def exported(serving: Serving) -> str:
+def exported(started: Serving) -> str:
     """Starts the program and returns its `/metrics` page, once all metrics have appeared."""
-    command = [FOLDER / serving.program, *serving.words.split(), "--log-level", "error"]
     # Enable TLS, because the metric for the certificate's expiry exists only if there is a certificate.
-    authority = Authority()
-    command += ["--tls-port", "0", *authority.issue("server").server_options()]
+    words = [*started.words.split(), "--tls-port", "0", *CERTIFICATE.server_options()]
     with tempfile.TemporaryDirectory() as folder:
         pathlib.Path(folder, "apps.toml").write_text(APPS)
-        process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=folder)
-        try:
-            keys = ready(process, serving.program)
-            deadline, text = time.monotonic() + SECONDS_MAX, ""
-            while f"\n{serving.last}{{" not in text:
-                assert time.monotonic() < deadline, f"{serving.program} has no {serving.last}"
-                time.sleep(0.1)
-                if serving.program == "balancer":
+        with serving(started.program, *words, folder=folder) as keys:
+
+            def complete_page() -> str:
+                if started.program == "balancer":
                     # Some metrics of an application appear only after its first request.
-                    urllib.request.urlopen(f"http://{keys['http']}/", timeout=SECONDS_MAX).close()
-                text = "".join(answer(keys[port]) for port in serving.ports)
-            return text
-        finally:
-            stop(process)
+                    urllib.request.urlopen(f"http://{keys['http']}/", timeout=WAIT_SECONDS_MAX).close()
+                text = "".join(answer(keys[port]) for port in started.ports)
+                return text if f"\n{started.last}{{" in text else ""
+
+            return until(complete_page, f"{started.program} to export {started.last}")
 
 
 def answer(address: str) -> str:
     """Fetches `/metrics`. If `address` has several ports, the first one is used."""
     first = re.match(r".*:\d+", address)
     assert first, address
-    with urllib.request.urlopen(f"http://{first[0]}/metrics", timeout=SECONDS_MAX) as response:
+    with urllib.request.urlopen(f"http://{first[0]}/metrics", timeout=WAIT_SECONDS_MAX) as response:
         return response.read().decode()
 
 
@@ -203,45 +194,11 @@ def page(name: str) -> pathlib.Path:
     return DOCS / f"{name}.md"
 
 
-def remade(name: str, made: str) -> str:
+GENERATORS = {"options": options, "metrics": metrics, "dht-commands": commands}
+
+
+def remade(name: str) -> str:
+    """Returns the text that a page should have."""
     by_hand, mark, _ = page(name).read_text().partition(MADE)
     assert mark, f"{page(name)} has no line {MADE}"
-    return by_hand + MADE + "\n" + made
-
-
-def check(name: str, made: str) -> None:
-    found, expected = page(name).read_text().splitlines(), remade(name, made).splitlines()
-    changed = list(difflib.unified_diff(found, expected, "the page", "the programs", lineterm="", n=0))
-    assert not changed, "\n".join([f"docs/{name}.md is out of date; regenerate it with {AGAIN}", *changed])
-
-
-def test_the_options_page_matches_the_programs() -> None:
-    check("options", options())
-
-
-def test_the_metrics_page_matches_the_programs() -> None:
-    check("metrics", metrics())
-
-
-def test_the_commands_page_matches_the_server() -> None:
-    check("dht-commands", commands())
-
-
-def test_programs_write_man_pages_and_completions() -> None:
-    with tempfile.TemporaryDirectory() as folder:
-        share = pathlib.Path(folder)
-        for program in PROGRAMS:
-            subprocess.run([FOLDER / program, "manual", share], check=True)
-            assert f"{program} \\-" in (share / f"man/man1/{program}.1").read_text()
-            assert (share / f"zsh/vendor-completions/_{program}").read_text().startswith(f"#compdef {program}\n")
-            assert f"-c {program} " in (share / f"fish/vendor_completions.d/{program}.fish").read_text()
-            subprocess.run(["bash", "-n", share / "bash-completion/completions" / program], check=True)
-
-
-if __name__ == "__main__":
-    if "--write" in sys.argv:
-        page("options").write_text(remade("options", options()))
-        page("metrics").write_text(remade("metrics", metrics()))
-        page("dht-commands").write_text(remade("dht-commands", commands()))
-    else:
-        run(sys.modules[__name__])
+    return by_hand + MADE + "\n" + GENERATORS[name]()

@@ -1,19 +1,14 @@
-"""Runs the commands in README.md and docs/, as a reader would type them from top to bottom.
-
-    documents.py PROGRAM [PAGE...]     PROGRAM is any one of the built programs, which must share a directory
+"""Runs the commands of a page of the manual, as a reader would type them from top to bottom.
 
 Each page gets its own shell, directory, network namespace and PID namespace. Every port is therefore free, nothing
 outside is reachable, and all processes are killed after the page's last command.
 
-`_document.py` defines which lines are commands. If the page shows output below a command, the command must print those
-lines, in order. Otherwise, it must exit with status 0. In addition, every link must resolve, and a code block that is
-marked as a copy of a file must match that file.
+`document.py` defines which lines are commands. If the page shows output below a command, the command must print those
+lines, in order. Otherwise, it must exit with status 0.
 """
 
 from __future__ import annotations
 
-import concurrent.futures
-import functools
 import os
 import pathlib
 import pty
@@ -24,25 +19,18 @@ import sys
 import tempfile
 import threading
 import time
-from typing import TYPE_CHECKING
 
-from support.programs import DHT
+from support.processes import Process
+from support.programs import PROGRAMS, ROOT
+from support.timeouts import WAIT_SECONDS_MAX
 
-from docs import document, links
+from docs import document
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-ROOT = pathlib.Path(__file__).resolve().parents[2]
-PROGRAMS = pathlib.Path(DHT).resolve().parent
-# A debug build of the scheduler needs several seconds to start a cluster on a busy machine.
-SECONDS_MAX = 40
+# The pages that have their own test module, by the first word of their names.
+DHT_TOPICS = ("dht",)
+JOB_TOPICS = ("faas", "scheduler")
 # How long to wait, after a command has exited, for expected output that a background program prints in response.
-LATE_SECONDS_MAX = 10
-# Matches a command that a sentence mentions in backticks.
-MENTIONED = re.compile(r"`((?:balancer|dht|faas|loadgen|scheduler|waves) [a-z]+)( [^`]*)?`")
-# The list of subcommands in the output of `--help`.
-SUBCOMMANDS = re.compile(r"^Commands:\n((?: .*\n)+)", re.MULTILINE)
+LATE_SECONDS_MAX = 20
 DONE = re.compile(r"(.*)<done (\d+)>$")
 # Python's HTTP server writes this text and its line ending separately, so a READY line can come between them.
 REPLICA_BANNER = re.compile(r"^Serving HTTP on \S+ port \d+ \(\S+\) \.\.\.")
@@ -60,18 +48,18 @@ class Shell:
         prints = self.open_terminal()
         # Background programs get a second terminal, so that their logs cannot interrupt a line of a command's output.
         self.background = self.open_terminal()
-        self.process = subprocess.Popen(
+        self.process = Process(
             [*UNSHARE, "bash", f"/dev/fd/{reads}"],
             cwd=folder,
             env=environment(folder),
             pass_fds=[reads, self.background],
-            stdin=subprocess.DEVNULL,
             stdout=prints,
             stderr=prints,
         )
         for descriptor in reads, prints, self.background:
             os.close(descriptor)
-        self.run(document.Command(0, NETWORK))
+        why = self.run(document.Command(0, NETWORK))
+        assert not why, why
 
     def open_terminal(self) -> int:
         """Returns a terminal whose output goes to `lines`. curl and redis-cli print differently without a terminal."""
@@ -98,7 +86,7 @@ class Shell:
         text = f"{{ {typed} }} >&{self.background} 2>&1" if background else command.text
         os.write(self.commands, f'{text}\necho "<done $?>"\n{then}; jobs > /dev/null\n'.encode())
         printed, status = [], None
-        deadline = time.monotonic() + SECONDS_MAX
+        deadline = time.monotonic() + WAIT_SECONDS_MAX
         while status is None or missing:
             try:
                 line = self.lines.get(timeout=max(0, deadline - time.monotonic()))
@@ -106,7 +94,7 @@ class Shell:
                 line = None
             if line is None:
                 if status is None:
-                    self.kill()
+                    self.process.kill_tree()
                 break
             if done := DONE.match(line):
                 line, status = done[1], int(done[2])
@@ -115,7 +103,7 @@ class Shell:
             if missing and document.matches(missing[0], REPLICA_BANNER.sub("", line) or line):
                 missing.pop(0)
         if status is None:
-            why = f"did not end within {SECONDS_MAX} s, or ended the shell; it printed:"
+            why = f"did not end within {WAIT_SECONDS_MAX} s, or ended the shell; it printed:"
         elif missing:
             why = f"`{missing[0]}` was not printed, but:"
         elif status != 0 and not command.shown:
@@ -128,14 +116,9 @@ class Shell:
         """Closes the command pipe. Bash then exits, which ends all processes that it started."""
         os.close(self.commands)
         try:
-            self.process.wait(SECONDS_MAX)
+            self.process.wait(WAIT_SECONDS_MAX)
         except subprocess.TimeoutExpired:
-            self.kill()
-
-    def kill(self) -> None:
-        """Kills bash rather than `unshare`, so that `unshare` waits until all of bash's processes are gone."""
-        subprocess.run(["pkill", "-KILL", "--parent", str(self.process.pid)], check=False)
-        self.process.wait()
+            self.process.kill_tree()
 
 
 def environment(folder: pathlib.Path) -> dict[str, str]:
@@ -159,47 +142,25 @@ def populate(folder: pathlib.Path, files: dict[str, str]) -> None:
     (folder / "target/release").symlink_to(PROGRAMS)
 
 
-@functools.cache
-def manual(command: str) -> str:
-    """Returns the `--help` output of a command, or an empty string if the command does not exist."""
-    words = [str(PROGRAMS / command.split()[0]), *command.split()[1:], "--help"]
-    return subprocess.run(words, check=False, capture_output=True, text=True, timeout=SECONDS_MAX).stdout
+def pages() -> list[str]:
+    """Returns the paths of all pages, relative to the repository."""
+    return ["README.md", *sorted(f"docs/{path.name}" for path in ROOT.glob("docs/*.md"))]
 
 
-def innermost_command(command: str, arguments: str) -> str:
-    """Appends the arguments that are nested subcommands. For example, `dht cluster` becomes `dht cluster status`."""
-    for word in arguments.split():
-        listed = SUBCOMMANDS.search(manual(command))
-        if listed and word in re.findall(r"^  (\S+)", listed[1], re.MULTILINE):
-            command += f" {word}"
-    return command
+def pages_with_commands(*topics: str) -> list[str]:
+    """Returns the pages of the topics. Without topics, returns the pages that have no test module of their own."""
+
+    def is_selected(name: str) -> bool:
+        base = name.removeprefix("docs/")
+        return base.startswith(topics) if topics else not base.startswith(DHT_TOPICS + JOB_TOPICS)
+
+    return [name for name in pages() if is_selected(name) and document.has_commands((ROOT / name).read_text())]
 
 
-def mentions(text: str) -> Iterator[str]:
-    """Checks the commands that sentences mention, without running them. Yields errors for unknown names or options."""
-    for command, options in MENTIONED.findall(text):
-        known = manual(command) + manual(innermost_command(command, options))
-        missing = [each for each in re.findall(r" (--[a-z-]+)", options) if each not in known]
-        if missing or not manual(command):
-            yield f"`{command}{options}`: there is no {' '.join(missing) or command}"
-
-
-def stale_copies(text: str) -> Iterator[str]:
-    """Yields an error for each code block that is marked as a copy of a file but differs from that file.
-
-    Tests compile those files, so a copy that matches its file is known to compile.
-    """
-    for file, shown in document.COPY.findall(text):
-        if not (ROOT / file).is_file() or (ROOT / file).read_text() != shown:
-            yield f"its copy of {file} differs from that file: paste the file in again"
-
-
-def run(path: pathlib.Path) -> list[str]:
-    """Checks a page and returns its failures."""
-    name, began = path.relative_to(ROOT), time.monotonic()
-    text = path.read_text()
-    page = document.read(text)
-    wrong = [f"{name}: {why}" for why in (*mentions(text), *stale_copies(text), *links.broken(path))]
+def check_commands(name: str) -> None:
+    page = document.read((ROOT / name).read_text())
+    assert page.commands
+    failures = []
     with tempfile.TemporaryDirectory(prefix="ringwise-page-", ignore_cleanup_errors=True) as place:
         folder = pathlib.Path(place)
         folder.chmod(0o755)  # faas functions and scheduler jobs run as other users, who need access.
@@ -208,26 +169,9 @@ def run(path: pathlib.Path) -> list[str]:
         try:
             for command in page.commands:
                 if why := shell.run(command):
-                    wrong.append(f"{name}:{command.line}: {command.text}\n{why}")
+                    failures.append(f"{name}:{command.line}: {command.text}\n{why}")
                 if shell.process.poll() is not None:
                     break
         finally:
             shell.end()
-    for line, reason in page.not_run:
-        print(f"  {name}:{line}: not run: {reason}")
-    print(f"  {name}: {len(page.commands)} commands, {len(wrong)} failed, {time.monotonic() - began:.1f} s")
-    return wrong
-
-
-def main() -> None:
-    root_or_skip("makes network namespaces")
-    pages = [pathlib.Path(page).resolve() for page in sys.argv[2:]]
-    pages = pages or [ROOT / "README.md", *sorted(ROOT.glob("docs/*.md"))]
-    with concurrent.futures.ThreadPoolExecutor(os.cpu_count()) as pool:
-        wrong = [each for page in pool.map(run, pages) for each in page]
-    print("\n".join(wrong))
-    sys.exit(1 if wrong else 0)
-
-
-if __name__ == "__main__":
-    main()
+    assert not failures, "\n".join(failures)

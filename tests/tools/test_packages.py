@@ -3,17 +3,16 @@
 systemd boots in a container on an overlay of this machine's root. All writes go to memory and are discarded at the end.
 """
 
-import os
-import pathlib
 import shutil
 import subprocess
-import sys
-import tempfile
 
-from support.namespaces import unshared
-from support.programs import DHT
+import pytest
+from support.programs import PROGRAMS, ROOT
 
-TREE = pathlib.Path(__file__).resolve().parents[2]
+pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("own_network")]
+
+# The container runs in a PID namespace, so that all its processes are killed with `unshare`, even if they hang.
+UNSHARE = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"]
 
 UNIT = """
 [Unit]
@@ -57,35 +56,30 @@ def command(*words: str) -> str:
     return done.stdout
 
 
-def test_a_package_is_installed_removed_and_purged() -> None:
-    folder = pathlib.Path(scratch)
+@pytest.fixture
+def scratch(tmp_path):
+    command("mount", "-t", "tmpfs", "none", str(tmp_path))
+    yield tmp_path
+    command("umount", "--recursive", "--lazy", str(tmp_path))
+
+
+def test_a_package_is_installed_removed_and_purged(scratch, monkeypatch):
+    # The package is discarded right away, so use the fastest compression.
+    monkeypatch.setenv("DPKG_DEB_COMPRESSOR_TYPE", "gzip")
+    monkeypatch.setenv("DPKG_DEB_COMPRESSOR_LEVEL", "1")
     for name in ("packages", "written", "work", "root"):
-        (folder / name).mkdir()
-    programs = str(pathlib.Path(DHT).parent)
-    words = ["dht", "--only", "deb", "--programs", programs, "--to", f"{scratch}/packages"]
-    command(str(TREE / "scripts/package"), *words)
-    [package] = (folder / "packages").glob("ringwise-dht_*.deb")
+        (scratch / name).mkdir()
+    words = ["dht", "--only", "deb", "--programs", str(PROGRAMS), "--to", f"{scratch}/packages"]
+    command(str(ROOT / "scripts/package"), *words)
+    [package] = (scratch / "packages").glob("ringwise-dht_*.deb")
 
     layers = f"lowerdir=/,upperdir={scratch}/written,workdir={scratch}/work"
     command("mount", "-t", "overlay", "none", "-o", layers, f"{scratch}/root")
-    root = folder / "root"
+    root = scratch / "root"
     shutil.copy(package, root / "package.deb")
     (root / "life").write_text(LIFE)
     (root / "etc/systemd/system/life.service").write_text(UNIT)
     container = ["--directory", str(root), "--private-network", "--register=no", "--keep-unit", "--boot"]
-    command("systemd-nspawn", "--quiet", *container, "--machine=ringwise", "systemd.unit=life.service")
+    command(*UNSHARE, "systemd-nspawn", "--quiet", *container, "--machine=ringwise", "systemd.unit=life.service")
     said = (root / "said").read_text()
     assert "\nheld\n" in said, said
-
-
-if __name__ == "__main__":
-    # Use a PID namespace, so that all processes of the test are killed when it exits, even a container that hangs.
-    unshared("--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
-    # The package is discarded right away, so use the fastest compression.
-    os.environ.update(DPKG_DEB_COMPRESSOR_TYPE="gzip", DPKG_DEB_COMPRESSOR_LEVEL="1")
-    with tempfile.TemporaryDirectory() as scratch:
-        command("mount", "-t", "tmpfs", "none", scratch)
-        try:
-            run(sys.modules[__name__])
-        finally:
-            command("umount", "--recursive", "--lazy", scratch)
