@@ -10,6 +10,8 @@ import os
 import subprocess
 from collections.abc import Iterable, Iterator
 
+from support.timeouts import WAIT_SECONDS_MAX
+
 CLONE_FS, CLONE_NEWNS, CLONE_NEWNET = 0x200, 0x20000, 0x40000000
 libc = ctypes.CDLL(None, use_errno=True)
 
@@ -29,7 +31,7 @@ def unshared() -> Iterator[None]:
         folder = os.getcwd()
         check_call(libc.unshare(CLONE_NEWNET | CLONE_NEWNS))
         try:
-            subprocess.run(["mount", "--make-rprivate", "/"], check=True)
+            subprocess.run(["mount", "--make-rprivate", "/"], check=True, timeout=WAIT_SECONDS_MAX)
             ip("link set lo up")
             yield
         finally:
@@ -41,7 +43,7 @@ def unshared() -> Iterator[None]:
 
 
 def ip(words: str) -> None:
-    subprocess.run(["ip", *words.split()], check=True)
+    subprocess.run(["ip", *words.split()], check=True, timeout=WAIT_SECONDS_MAX)
 
 
 def host(machine: int) -> str:
@@ -87,4 +89,5 @@ def set_plugged(machine: int, is_plugged: bool) -> None:
 def drop_packets(machine: int, senders: Iterable[int]) -> None:
     """Makes a machine silently drop all packets from `senders`. This replaces the machine's earlier rules."""
     rules = "".join(f"-A INPUT -s {host(sender)} -j DROP\n" for sender in senders)
-    subprocess.run([*inside(machine), "iptables-restore"], input=f"*filter\n{rules}COMMIT\n", text=True, check=True)
+    command = [*inside(machine), "iptables-restore"]
+    subprocess.run(command, input=f"*filter\n{rules}COMMIT\n", text=True, check=True, timeout=WAIT_SECONDS_MAX)
