@@ -9,6 +9,9 @@ WAIT_SECONDS_MAX = 60
 # For a cluster whose test needs the leader to stay the same. No stall is long enough to cause an election.
 STABLE_ELECTIONS = ("--election-timeout", "10s")
 
+# For a cluster whose test needs the leader to stay the same at first, and later waits for an election.
+SLOW_ELECTIONS = ("--election-timeout", "3s")
+
 # For a cluster whose test waits for elections. The test must allow for an unplanned election at any time.
 QUICK_ELECTIONS = ("--election-timeout", "1s")
 

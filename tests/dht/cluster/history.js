@@ -1,4 +1,4 @@
-// Run by _cluster_history.py. Sends the commands of each input line through the cluster client of ioredis, and prints their replies, or
+// Run by history.py. Sends the commands of each input line through the cluster client of ioredis, and prints their replies, or
 // null after an error. Several commands form a transaction.
 "use strict";
 

@@ -24,12 +24,14 @@ from redis.backoff import NoBackoff
 from redis.cluster import ClusterNode
 from redis.exceptions import RedisClusterException
 from redis.retry import Retry
+from support.installs import node_modules
+from support.processes import Process
+from support.programs import LOADGEN, ROOT
 from support.waiting import until
 
-HERE = Path(__file__).resolve().parent
-NODE_MODULES = os.environ.get("NODE_PATH", str(HERE.parents[1] / "target/node/node_modules"))
 TIMEOUT_SECONDS = 2
 PAUSE_SECONDS = 0.005
+CHECK_SECONDS_MAX = 3600
 # This many hash tags (the `{...}` part of a key, which selects its slot) are in use at a time. Each tag is shared by
 # two lists, and gets about TRANSACTIONS_PER_TAG transactions.
 TAGS = 32
@@ -48,6 +50,11 @@ return cjson.decode(redis.call('HGET', KEYS[1], ARGV[1]))
 Addresses = list[tuple[str, int]]
 # Executes commands atomically, and returns their replies, or None if the outcome is unknown.
 Execute = Callable[[list[list[str]]], list | None]
+
+
+def node_environment() -> dict[str, str]:
+    """Returns the environment in which Node finds ioredis and node-redis."""
+    return os.environ | {"NODE_PATH": str(node_modules(ROOT / "tests/dht/node"))}
 
 
 @contextlib.contextmanager
@@ -78,13 +85,15 @@ def redis_py(addresses: Addresses, resends: bool) -> Iterator[Execute]:
 def ioredis(addresses: Addresses, resends: bool) -> Iterator[Execute]:
     nodes = [{"host": host, "port": port} for host, port in addresses]
     options = json.dumps({"nodes": nodes, "resends": resends, "timeoutMs": TIMEOUT_SECONDS * 1000})
-    command = ["node", HERE / "_cluster_history.js", options]
-    environment = os.environ | {"NODE_PATH": NODE_MODULES}
-    with subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as node:
+    command = ["node", Path(__file__).with_name("history.js"), options]
+    node = Process(command, env=node_environment(), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+    with node, node.stdin, node.stdout:
 
         def execute(commands: list[list[str]]) -> list | None:
             print(json.dumps(commands), file=node.stdin, flush=True)
-            return json.loads(node.stdout.readline())
+            line = node.stdout.readline()
+            assert line, f"the ioredis client has exited: {node.logged()}"
+            return json.loads(line)
 
         yield execute
 
@@ -166,7 +175,7 @@ class History:
 
         until(have_progressed, "the progress of all clients")
 
-    def check(self, loadgen: str, file: Path) -> None:
+    def check(self, file: Path) -> None:
         """Reads every list once more, and checks the history. The recording must have ended."""
         with redis_py(self.addresses, resends=True) as execute:
             for key in self.keys:
@@ -174,4 +183,4 @@ class History:
                 replies = until(lambda key=key: execute([read(key)]), "a final read")
                 self.record(0, called, "final", [f"r{key}"], replies)
         file.write_text("\n".join(["# Each line is a list-append transaction.", *self.lines, ""]))
-        subprocess.run([loadgen, "check", file], check=True)
+        subprocess.run([LOADGEN, "check", file], check=True, timeout=CHECK_SECONDS_MAX)

@@ -1,131 +1,219 @@
 """Runs the nodes of a replicated dht as real processes, and runs `loadgen append` against them.
 
-Each node listens on its own loopback address, or runs in its own network namespace (see _namespaces.py). The test
-chooses the numbers by which this module identifies the nodes. These numbers are not the member numbers that the cluster
-assigns.
+Each node listens on its own loopback address, or runs in its own network namespace (see support/namespaces.py). The
+caller identifies the nodes by numbers or names of its choice. These are not the cluster's member numbers.
 """
 
+import collections
 import contextlib
+import http.client
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
 import tempfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
+from typing import Any, Self
 
 from support.namespaces import host, inside
-from support.ports import own_host
-from support.resp import Closed, Wire, decoded
+from support.ports import address, own_host
+from support.processes import Process
+from support.resp import Wire, decoded
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-LOG_LINES_MAX = 25
 # Each node has its own address, so all can use the same port.
 PORT = 4379
 FIRST_THREE = (1, 2, 3)
 
+Node = int | str
+Address = tuple[str, int]
 
-def ask(address: tuple[str, int], *words: object):
-    with Wire(address) as wire:
+
+def ask(at: Address, *words: object) -> Any:
+    with Wire(at) as wire:
         return decoded(wire.ask(*words))
 
 
 class Processes:
-    """Servers with a directory and a log each. They are killed on exit; their logs are kept if the test fails."""
+    """Servers with a directory and a log each. They are killed on exit; their logs are kept if the block fails."""
 
-    def __enter__(self):
-        # Without a handler, SIGTERM would end the script at once and leave the servers running.
-        signal.signal(signal.SIGTERM, signal.default_int_handler)
+    def __enter__(self) -> Self:
+        # Without a handler, SIGTERM would end the caller at once and leave the servers running.
+        self.earlier_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
         self.folder = Path(tempfile.mkdtemp(prefix="ringwise-replicas-"))
-        self.processes: dict[object, subprocess.Popen] = {}
+        self.processes: dict[Node, Process] = {}
+        self.log_offsets: dict[Node, int] = {}
         return self
 
-    def __exit__(self, failure, *_):
+    def __exit__(self, failure: type[BaseException] | None, *_: object) -> None:
+        signal.signal(signal.SIGTERM, self.earlier_handler)
         for name in list(self.processes):
             self.kill(name)
         if failure is None:
             shutil.rmtree(self.folder)
             return
-        for log in sorted(self.folder.glob("*.log")):
-            print(f"--- {log}\n" + "\n".join(log.read_text().splitlines()[-LOG_LINES_MAX:]))
+        print(f"The logs are in {self.folder}.")
         for directory in self.folder.glob("data-*"):
             shutil.rmtree(directory, ignore_errors=True)
 
-    def data(self, name: object) -> Path:
+    def data(self, name: Node) -> Path:
         return self.folder / f"data-{name}"
 
-    def log(self, name: object) -> Path:
+    def log(self, name: Node) -> Path:
+        """Returns the file with the output of all runs of a process."""
         return self.folder / f"{name}.log"
 
-    def spawn(self, name: object, command: list) -> None:
-        with self.log(name).open("a") as log:
-            self.processes[name] = subprocess.Popen([str(word) for word in command], stdout=log, stderr=log)
+    def secret(self, name: str, text: str) -> Path:
+        """Creates a file that only its owner can read."""
+        file = self.folder / name
+        file.touch(0o600)
+        file.write_text(text)
+        return file
 
-    def kill(self, name: object, number: int = signal.SIGKILL) -> int:
+    def spawn(self, name: Node, command: Iterable[object], **options: Any) -> None:
+        self.log(name).touch()
+        self.log_offsets[name] = self.log(name).stat().st_size
+        self.processes[name] = Process(command, self.log(name), **options)
+
+    def kill(self, name: Node, number: int = signal.SIGKILL) -> int:
         """Sends a signal to a process, and returns its exit status."""
         self.processes[name].send_signal(number)
+        return self.await_exit(name)
+
+    def stop(self, name: Node) -> None:
+        assert self.kill(name, signal.SIGTERM) == 0, f"node {name} did not exit with status 0 after SIGTERM"
+
+    def await_exit(self, name: Node) -> int:
         status = self.processes[name].wait(WAIT_SECONDS_MAX)
         del self.processes[name]
         return status
 
+    def logged(self, name: Node) -> str:
+        """Returns the output of the latest run of a process."""
+        return self.log(name).read_bytes()[self.log_offsets[name] :].decode(errors="replace")
+
+    def await_log(self, name: Node, text: str) -> None:
+        until(lambda: text in self.logged(name), f"node {name} to log {text!r}")
+
+    def await_ready(self, name: Node) -> dict[str, str]:
+        """Waits for the READY line of a process, and returns its fields."""
+
+        def lines() -> list[str]:
+            assert self.processes[name].poll() is None, f"node {name} has exited: {self.logged(name)}"
+            return re.findall(r"^READY \w+ (.*)\n", self.logged(name), re.MULTILINE)
+
+        return dict(word.split("=", 1) for word in until(lines, f"the start of node {name}")[-1].split())
+
 
 class Cluster(Processes):
-    """The nodes of one cluster. `options` are passed to every `dht serve`."""
+    """The nodes of one cluster. They run in `folder`, and `add` passes `options` to each of them.
 
-    def __init__(self, program: str, *options: str, has_namespaces: bool = False):
-        self.program = program
+    With `port=0`, the nodes choose their ports. With `password`, they require it, and the methods here send it.
+    """
+
+    def __init__(
+        self, program: str, *options: object, has_namespaces: bool = False, port: int = PORT, password: str = ""
+    ) -> None:
+        self.program = os.path.abspath(program)
         self.options = options
         self.has_namespaces = has_namespaces
-        self.addresses: dict[int, tuple[str, int]] = {}
-        self.commands: dict[int, list] = {}
+        self.port = 6379 if has_namespaces else port
+        self.password = password
+        self.hosts: dict[Node, str] = collections.defaultdict(own_host)
+        self.addresses: dict[Node, Address] = {}
+        self.commands: dict[Node, list] = {}
 
-    def __enter__(self):
+    def __enter__(self) -> Self:
         super().__enter__()
-        self.key = self.folder / "key"
-        self.key.touch(0o600)
-        self.key.write_text(os.urandom(32).hex())
+        self.key = self.secret("key", os.urandom(32).hex())
+        self.login = ["--auth-file", self.secret("password", self.password)] if self.password else []
         return self
 
     @property
-    def members(self) -> list[int]:
+    def members(self) -> list[Node]:
         return sorted(self.addresses)
 
-    def form(self) -> None:
-        """Starts three nodes, and waits until all of them vote."""
-        for node in FIRST_THREE:
-            self.add(node, through=None if node == 1 else 1)
-        self.settle()
+    def form(self, nodes: Sequence[Node] = FIRST_THREE) -> Node:
+        """Starts the nodes, waits until they have settled, and returns the leader."""
+        for node in nodes:
+            self.add(node, through=None if node == nodes[0] else nodes[0])
+        return self.settle()
 
-    def add(self, node: int, through: int | None, *options: object) -> None:
-        """Starts a new node, which joins the cluster of the node `through`."""
+    def add(self, node: Node, through: Node | None, *options: object) -> None:
+        """Starts a node, which joins the cluster of the node `through`, and waits until it answers."""
+        self.addresses[node] = (self.host(node), self.port)
+        joining = ["--join", self.endpoint(through)] if through else []
+        self.serve(node, "--key-file", self.key, *self.login, *self.options, *options, *joining)
+        self.addresses[node] = self.listener(node, "resp")
+        until(lambda: self.check_running() or ask(self.addresses[node], "PING"), f"a reply from node {node}")
+
+    def serve(self, node: Node, *options: object) -> None:
+        """Starts `dht serve` with only the node's address, its directory and these options, and does not wait."""
+        command = [self.program, "serve", "--listen", self.host(node), "--data", self.data(node)]
         if self.has_namespaces:
-            self.addresses[node] = (host(node), 6379)
-            command = [*inside(node), self.program, "serve", "--listen", host(node), "--insecure-open"]
-        else:
-            self.addresses[node] = (own_host(), PORT)
-            command = [self.program, "serve", "--listen", self.addresses[node][0], "--port", PORT]
-        command += ["--data", self.data(node), "--key-file", self.key, *self.options, *options]
-        self.commands[node] = command + (["--join", self.endpoint(through)] if through else [])
+            command = [*inside(node), *command, "--insecure-open"]
+        self.commands[node] = [*command, *([] if "--port" in options else ["--port", self.port]), *options]
         self.start(node)
-        until(lambda: self.check_running() or ask(self.addresses[node], "PING"), f"the start of node {node}")
 
-    def start(self, node: int) -> None:
-        self.spawn(node, self.commands[node])
+    def start(self, node: Node) -> None:
+        """Starts a node again with its command in `commands`, and does not wait."""
+        self.spawn(node, self.commands[node], cwd=self.folder)
 
-    def endpoint(self, node: int) -> str:
+    def host(self, node: Node) -> str:
+        return host(node) if self.has_namespaces else self.hosts[node]
+
+    def endpoint(self, node: Node) -> str:
         return "{}:{}".format(*self.addresses[node])
 
-    def administer(self, node: int, *words: object) -> subprocess.CompletedProcess:
-        """Runs `dht cluster` against a node."""
-        command = [self.program, "cluster", *map(str, words), "--server", self.endpoint(node)]
-        return subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX, check=False)
+    def listener(self, node: Node, name: str) -> Address:
+        """Returns an address from the node's READY line."""
+        return address(self.await_ready(node)[name])
 
-    def status(self, node: int) -> dict:
+    def connect(self, node: Node, port: int | None = None) -> Wire:
+        wire = Wire((self.addresses[node][0], port or self.addresses[node][1]))
+        if self.password:
+            wire.ask("AUTH", self.password)
+        return wire
+
+    def ask(self, node: Node, *words: object) -> Any:
+        with self.connect(node) as wire:
+            return decoded(wire.ask(*words))
+
+    def fetch(self, node: Node, path: str) -> tuple[int, str]:
+        """Returns the status and the body of a page on the node's metrics port."""
+        connection = http.client.HTTPConnection(*self.listener(node, "metrics"), timeout=WAIT_SECONDS_MAX)
+        with contextlib.closing(connection):
+            connection.request("GET", path)
+            response = connection.getresponse()
+            return response.status, response.read().decode()
+
+    def run(self, *words: object, status: int | None = 0, stdin: bytes | None = None) -> subprocess.CompletedProcess:
+        """Runs a subcommand of dht in `folder`, and checks its exit status unless `status` is None."""
+        command = [self.program, *map(str, words)]
+        ended = subprocess.run(
+            command, cwd=self.folder, input=stdin, capture_output=True, timeout=2 * WAIT_SECONDS_MAX, check=False
+        )
+        assert status in (None, ended.returncode), (words, ended.returncode, ended.stdout[-2000:], ended.stderr)
+        return ended
+
+    def administer(self, node: Node, line: str, status: int | None = 0) -> str:
+        """Runs `dht cluster` against a node. Returns the standard output, with the standard error after a failure."""
+        ended = self.run("cluster", *line.split(), "--server", self.endpoint(node), *self.login, status=status)
+        return (ended.stdout + ended.stderr if ended.returncode else ended.stdout).decode()
+
+    def transfer(self, node: Node) -> None:
+        """Makes a node the leader. The request is repeated, because a leader abandons a transfer after a second."""
+        words = ["cluster", "transfer", self.endpoint(node), "--server", self.endpoint(node), *self.login]
+        until(lambda: self.run(*words, status=None).returncode == 0, f"node {node} to lead")
+
+    def status(self, node: Node) -> dict:
         """Returns the cluster as a node sees it. A node that is still loading counts as unreachable."""
-        reply = ask(self.addresses[node], "REPLICATION", "STATUS")
-        if reply.startswith(b"LOADING"):
+        reply = self.ask(node, "REPLICATION", "STATUS")
+        if not reply.startswith(b"{"):
             raise ConnectionError(reply)
         return json.loads(reply)
 
@@ -133,14 +221,14 @@ class Cluster(Processes):
         for node, process in self.processes.items():
             assert process.poll() is None, f"node {node} has exited with status {process.returncode}"
 
-    def leader(self, among: Iterable[int] | None = None) -> int:
+    def leader(self, among: Iterable[Node] | None = None) -> Node:
         """Waits until one of the running nodes is the leader. If several claim to be, the newest term wins."""
 
-        def find() -> int | None:
+        def find() -> Node | None:
             self.check_running()
             terms = {}
             for node in among or self.processes:
-                with contextlib.suppress(OSError, Closed):
+                with contextlib.suppress(OSError):
                     status = self.status(node)
                     if status["leader"] == status["node"]:
                         terms[node] = status["term"]
@@ -148,7 +236,11 @@ class Cluster(Processes):
 
         return until(find, "a leader")
 
-    def settle(self) -> int:
+    def followers(self) -> list[Node]:
+        """Returns the running nodes other than the leader."""
+        return sorted(set(self.processes) - {self.leader()})
+
+    def settle(self) -> Node:
         """Waits until all members have caught up and are voters, and returns the leader.
 
         The number of voters is always odd, so with an even number of members, one member does not vote.
@@ -162,12 +254,15 @@ class Cluster(Processes):
             return is_complete and all(member["reachable"] and member["index"] >= committed for member in members)
 
         until(is_settled, "all members to catch up")
-        for node, address in self.addresses.items():
-            until(lambda at=address: ask(at, "SET", "probe", 1) == b"OK", f"a write through node {node}")
+        for node in self.addresses:
+            until(lambda node=node: self.ask(node, "SET", "probe", 1) == b"OK", f"a write through node {node}")
         return self.leader()
 
     def status_of_leader(self) -> dict:
         return until(lambda: self.status(self.leader()), "the status of the leader")
+
+    def await_blocked(self, node: Node, count: int) -> None:
+        until(lambda: b"blocked_clients:%d\r" % count in self.ask(node, "INFO", "clients"), f"{count} blocked clients")
 
 
 def default_loadgen(dht: str) -> str:
@@ -178,16 +273,13 @@ def default_loadgen(dht: str) -> str:
 def appending(loadgen: str, endpoints: Iterable[str], options: str) -> Iterator[dict]:
     """Runs `loadgen append` during the block, and then fills the yielded dictionary with its report."""
     command = [loadgen, "append", "redis://" + ",".join(endpoints), "--json", *options.split()]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
-        try:
-            line = process.stderr.readline()
-            assert "running" in line, line
-            report = {}
-            yield report
-            assert process.poll() is None, f"loadgen has ended early: {process.stderr.read()}"
-            process.terminate()
-            output, errors = process.communicate()
-            assert output, f"loadgen has printed no report: {errors}"
-            report.update(json.loads(output))
-        finally:
-            process.kill()
+    with Process(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+        line = process.stderr.readline()
+        assert "running" in line, line
+        report = {}
+        yield report
+        assert process.poll() is None, f"loadgen has ended early: {process.stderr.read()}"
+        process.terminate()
+        output, errors = process.communicate()
+        assert output, f"loadgen has printed no report: {errors}"
+        report.update(json.loads(output))

@@ -1,14 +1,14 @@
 """Restarts the nodes of a replicated dht one at a time, while `loadgen append` sends transactions through all nodes."""
 
 import contextlib
-import signal
 from collections.abc import Iterator
 
+from support.programs import LOADGEN
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-from dht.cluster.replicas import Cluster, appending, default_loadgen
-from dht.cluster.test_faults import check_nodes
+from dht.cluster.faults import check_nodes, check_report
+from dht.cluster.replicas import Cluster, appending
 
 LOAD = f"--connections 6 --rate 300 --final-timeout {WAIT_SECONDS_MAX}s"
 # The test waits for this many log entries, so that the load reaches every configuration of the cluster.
@@ -16,14 +16,12 @@ ENTRIES_MIN = 30
 
 
 @contextlib.contextmanager
-def under_load(cluster: Cluster, dht: str) -> Iterator[None]:
+def under_load(cluster: Cluster) -> Iterator[None]:
     """Applies load during the block. Then checks the history and the data of all nodes, and stops the nodes."""
-    with appending(default_loadgen(dht), map(cluster.endpoint, cluster.members), LOAD) as report:
+    with appending(LOADGEN, map(cluster.endpoint, cluster.members), LOAD) as report:
         await_load(cluster)
         yield
-    print(f"  {report['seconds']:.0f} s, transactions {report['transactions']}, appends {report['writes']}")
-    print(f"  errors {report['errors']}")
-    assert report["verdict"] == "strictly_serializable", "\n\n".join([report["verdict"], *report["examples"]])
+    check_report(report)
     check_nodes(cluster)
 
 
@@ -34,19 +32,14 @@ def await_load(cluster: Cluster) -> None:
     until(lambda: cluster.status_of_leader()["committed"] >= wanted, "writes of the load")
 
 
-def stop(cluster: Cluster, node: int) -> None:
-    assert cluster.kill(node, signal.SIGTERM) == 0, f"node {node} did not exit with status 0 after SIGTERM"
-
-
 def resume(cluster: Cluster, node: int) -> None:
     """Starts a stopped node, and waits as the manual prescribes."""
     cluster.start(node)
-    status = cluster.administer(node, "status", "--wait", f"{WAIT_SECONDS_MAX - 5}s")
-    assert status.returncode == 0, status
+    cluster.administer(node, f"status --wait {WAIT_SECONDS_MAX}s")
     await_load(cluster)
 
 
 def lead(cluster: Cluster, node: int) -> None:
     """Makes a node the leader, and lets it serve some of the load."""
-    until(lambda: cluster.administer(node, "transfer", cluster.endpoint(node)).returncode == 0, f"node {node} to lead")
+    cluster.transfer(node)
     await_load(cluster)

@@ -1,4 +1,4 @@
-// Run by shard_clients.py with a node's host and port. The cluster clients of ioredis and node-redis must reach every shard.
+// Run by test_shard_clients.py with a node's host and port. The cluster clients of ioredis and node-redis must reach every shard.
 "use strict";
 
 const assert = require("node:assert");

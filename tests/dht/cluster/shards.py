@@ -4,12 +4,13 @@ import json
 import random
 import shutil
 from collections.abc import Iterable
+from typing import Self
 
 from support.resp import Wire, decoded, encoded
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-from dht.cluster.replicas import PORT, Cluster, ask
+from dht.cluster.replicas import PORT, Cluster, Node, ask
 
 REMOVED_STATUS = 2
 CLUSTER_PORT = PORT + 1
@@ -25,16 +26,16 @@ def pipeline(wire: Wire, *lines: str) -> list:
 
 
 class ShardedCluster(Cluster):
-    def __enter__(self):
-        self.shards: dict[str, list[int]] = {}
+    def __enter__(self) -> Self:
+        self.shards: dict[str, list[Node]] = {}
         return super().__enter__()
 
-    def add_shard(self, name: str, nodes: Iterable[int]) -> None:
+    def add_shard(self, name: str, nodes: Iterable[Node]) -> None:
         self.shards[name] = list(nodes)
         for node in self.shards[name]:
             self.add(node, next(iter(self.addresses), None), "--shard", name)
 
-    def launch(self, node: int, shard: str, *options: object) -> None:
+    def launch(self, node: Node, shard: str, *options: object) -> None:
         """Starts a node, and waits until it serves keys and is known to all other nodes.
 
         The first node of the cluster is started with its own address in `--join`.
@@ -54,27 +55,17 @@ class ShardedCluster(Cluster):
 
         until(have_exited, f"the exit of shard {name}")
         for node in nodes:
-            assert self.processes.pop(node).returncode == REMOVED_STATUS, f"node {node} has failed"
+            assert self.await_exit(node) == REMOVED_STATUS, f"node {node} has failed"
             del self.addresses[node]
             shutil.rmtree(self.data(node))
 
     def any_address(self) -> tuple[str, int]:
         return self.addresses[random.choice([node for nodes in self.shards.values() for node in nodes])]
 
-    def at(self, node: int, port: int = CLUSTER_PORT) -> tuple[str, int]:
+    def at(self, node: Node, port: int = CLUSTER_PORT) -> tuple[str, int]:
         return self.addresses[node][0], port
 
-    def connect(self, node: int, port: int | None = None) -> Wire:
-        """Opens a connection whose timeout exceeds the time for which a node may delay a request."""
-        wire = Wire(self.at(node, port) if port else self.addresses[node])
-        wire.socket.settimeout(WAIT_SECONDS_MAX)
-        return wire
-
-    def ask(self, node: int, *words: object):
-        with self.connect(node) as wire:
-            return decoded(wire.ask(*words))
-
-    def sharding(self, *words: object, node: int | None = None) -> dict:
+    def sharding(self, *words: object, node: Node | None = None) -> dict:
         """Sends a SHARDING subcommand until it succeeds, and returns the reply. `node` defaults to a random node."""
 
         def attempt() -> dict | None:
@@ -117,11 +108,8 @@ class ShardedCluster(Cluster):
 
         until(agree, "all nodes to agree on the map")
 
-    def move(self, node: int, *words: object) -> None:
+    def move(self, node: Node, *words: object) -> None:
         """Requests a rebalance or a drain through a node, and waits until all nodes know that it has ended."""
         plan = self.sharding(*words, "CONFIRM", node=node)
         assert self.await_end(plan)["id"] == plan["id"], plan
         self.await_agreement()
-
-    def await_blocked(self, node: int, count: int) -> None:
-        until(lambda: b"blocked_clients:%d\r" % count in self.ask(node, "INFO", "clients"), f"{count} blocked clients")

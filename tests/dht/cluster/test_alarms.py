@@ -1,23 +1,34 @@
-"""Tests that a replicated cluster reports nodes whose data differ, and does not mistake a busy node for a dead one.
+"""Tests that a replicated cluster reports nodes whose data differ, and does not mistake a busy node for a dead one."""
 
-replication_alarms.py DHT
-"""
-
+import math
+import os
 import re
 import time
 from pathlib import Path
 
+import pytest
 import redis
 from support.programs import DHT
-from support.timeouts import WAIT_SECONDS_MAX
+from support.timeouts import QUICK_ELECTIONS, WAIT_SECONDS_MAX
 from support.waiting import until
 
 from dht.cluster.replicas import Cluster
 
 VALUE = b"a value that occurs nowhere else"
 CHUNK_BYTES = 1 << 24
+# The start of a checksum abandons the previous one, so the interval must far exceed the time that a checksum takes.
+CHECKSUM_INTERVAL = "3s"
 # The long command must block the leader for this long. That is twice the longest election timeout of a follower.
-STALL_SECONDS = 1
+STALL_SECONDS = 4
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    # Each node has a single core, so a long command blocks the core that sends heartbeats.
+    one_core = ("--cores", min(os.sched_getaffinity(0)))
+    with Cluster(DHT, "--checksum-interval", CHECKSUM_INTERVAL, *one_core, *QUICK_ELECTIONS) as three:
+        three.form()
+        yield three
 
 
 def client(cluster, node):
@@ -64,7 +75,7 @@ def test_a_changed_value_raises_an_alarm_for_its_node_alone(cluster):
     until(lambda: differing(cluster, leader), "the alarm")
     until(lambda: len(differing(cluster, faulty)) == 2, "the faulty node to differ from both others")
     assert differing(cluster, leader) == [cluster.endpoint(faulty)]
-    assert "differ from those of this node" in cluster.log(leader).read_text()
+    cluster.await_log(leader, "differ from those of this node")
     with client(cluster, leader) as writer:
         writer.set("small", "repaired")
     until(lambda: not differing(cluster, leader), "the end of the alarm")
@@ -75,24 +86,15 @@ def test_a_long_command_causes_no_election(cluster):
     term = cluster.status(leader)["term"]
     with client(cluster, leader) as busy:
         busy.rpush("numbers", *range(20_000))
-        # Double the number of SORTs in one transaction until the transaction takes at least STALL_SECONDS.
-        repeats, seconds = 4, 0
+        # Raise the number of SORTs in one transaction until the transaction takes at least STALL_SECONDS.
+        repeats, seconds = 8, 0
         while seconds < STALL_SECONDS:
-            repeats *= 2
             transaction = busy.pipeline()
             for _ in range(repeats):
                 transaction.sort("numbers", start=0, num=1, by="weight *")
             start = time.monotonic()
             assert len(transaction.execute()) == repeats
             seconds = time.monotonic() - start
-        assert busy.set("after", 1)
+            repeats = math.ceil(repeats * 1.3 * STALL_SECONDS / seconds)
+        assert busy.delete("numbers") == 1
     assert (cluster.leader(), cluster.status(leader)["term"]) == (leader, term)
-
-
-if __name__ == "__main__":
-    # `--cores 0` gives each node a single core, on CPU 0, so the long command blocks the core that sends heartbeats.
-    with Cluster(DHT, "--checksum-interval", "300ms", "--cores", "0") as three:
-        three.form()
-        for test in (test_a_long_command_causes_no_election, test_a_changed_value_raises_an_alarm_for_its_node_alone):
-            test(three)
-            print(f"  {test.__name__}: held")

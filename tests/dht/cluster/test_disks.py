@@ -1,112 +1,94 @@
 """Tests replicated nodes whose disks hang, or are restored from old copies.
 
-replicated_disks.py DHT
-
-The script freezes a file system of its own on a loop device, so it needs root.
+A disk that hangs is a frozen file system on a loop device, so these tests need root.
 """
 
 import contextlib
 import json
 import shutil
-import subprocess
 
-import redis
-from redis.backoff import NoBackoff
-from redis.retry import Retry
-from support.ports import address
+import pytest
 from support.waiting import until
 
-from dht.cluster.members import Machine, run_all
-from dht.disks import loop_disk
+from dht.disks import command, loop_disk
 
-
-def is_written(machine, name, key):
-    client = redis.Redis(*address(machine.addresses[name]), socket_timeout=2, retry=Retry(NoBackoff(), 0))
-    with contextlib.suppress(redis.RedisError):
-        return client.set(key, 1)
-    return False
+NO_TOLERANCE = "cannot survive a failure now"
 
 
 @contextlib.contextmanager
-def frozen_node_a(machine, leader):
+def frozen_node_a(nodes, leader):
     """Starts three nodes, and freezes the disk of node a."""
     with loop_disk(64) as (disk, _):
-        (machine.folder / "a").symlink_to(disk)
-        machine.start_three()
-        machine.expect_data(leader)
-        subprocess.run(["fsfreeze", "--freeze", disk], check=True)
+        nodes.data("a").symlink_to(disk)
+        nodes.form_with_data()
+        nodes.expect_data(leader)
+        command("fsfreeze", "--freeze", str(disk))
         try:
             yield
         finally:
-            subprocess.run(["fsfreeze", "--unfreeze", disk], check=True)
-        machine.expect_members("b", "a", "c")
-        machine.expect_data("a")
-        machine.kill("a")
+            command("fsfreeze", "--unfreeze", str(disk))
+        nodes.expect_members(*"bac")
+        nodes.expect_data("a")
+        nodes.kill("a")
 
 
-def a_leader_with_a_hung_disk_is_replaced(machine: Machine) -> None:
-    with frozen_node_a(machine, "a"):
-        until(lambda: is_written(machine, "b", "after"), "a write to succeed")
-        until(
-            lambda: "cannot survive a failure now" in machine.cluster("b", "status"), "the status to show the failure"
-        )
+def await_status(nodes, name, text):
+    until(lambda: text in nodes.administer(name, "status"), f"the status to show {text!r}")
 
 
-def a_leader_that_blocks_while_creating_a_file_is_replaced(machine: Machine) -> None:
-    with frozen_node_a(machine, "a"):
-        machine.client("a").connection_pool.get_connection().send_command("BGSAVE")
-        until(lambda: is_written(machine, "b", "after"), "a write to succeed")
+@pytest.mark.root
+def test_a_leader_with_a_hung_disk_is_replaced(nodes):
+    with frozen_node_a(nodes, "a"):
+        nodes.write("b", "after")
+        await_status(nodes, "b", NO_TOLERANCE)
 
 
-def an_idle_follower_reports_its_hung_disk(machine: Machine) -> None:
-    with frozen_node_a(machine, "b"):
-        until(lambda: "disk hangs" in machine.cluster("b", "status"), "the status to show the hung disk")
-        assert "cannot survive a failure now" in machine.cluster("b", "status")
+@pytest.mark.root
+def test_a_leader_that_blocks_while_creating_a_file_is_replaced(nodes):
+    with frozen_node_a(nodes, "a"), nodes.connect("a") as wire:
+        wire.send(b"BGSAVE\r\n")
+        nodes.write("b", "after")
 
 
-def a_restored_majority_is_reported_and_the_newer_data_can_be_kept(machine: Machine) -> None:
+@pytest.mark.root
+def test_an_idle_follower_reports_its_hung_disk(nodes):
+    with frozen_node_a(nodes, "b"):
+        await_status(nodes, "b", "disk hangs")
+        assert NO_TOLERANCE in nodes.administer("b", "status")
+
+
+def test_a_restored_majority_is_reported_and_the_newer_data_can_be_kept(nodes):
     def restart(names):
         for name in names:
-            machine.start(name)
+            nodes.add(name, None)
 
-    machine.start_three()
+    nodes.form_with_data()
     for name in "ab":
-        machine.kill(name)
-        shutil.copytree(machine.folder / name, machine.folder / f"old-{name}")
+        nodes.kill(name)
+        shutil.copytree(nodes.data(name), nodes.folder / f"old-{name}")
     restart("ab")
-    machine.expect_members("a", "b", "c")
-    machine.expect_data("c")
-    until(lambda: is_written(machine, "c", "day") and is_written(machine, "c", "later"), "two writes")
+    nodes.expect_members(*"abc")
+    nodes.expect_data("c")
+    for key in ("day", "later"):
+        nodes.write("c", key)
     for name in "abc":
-        machine.kill(name)
+        nodes.kill(name)
     for name in "ab":
-        shutil.rmtree(machine.folder / name)
-        (machine.folder / f"old-{name}").rename(machine.folder / name)
+        shutil.rmtree(nodes.data(name))
+        (nodes.folder / f"old-{name}").rename(nodes.data(name))
     restart("ab")
-    until(lambda: is_written(machine, "a", "restored"), "the restored nodes to serve")
+    nodes.write("a", "restored")
     # The nodes must still know their history after a snapshot has replaced their logs.
     for name in "ab":
-        machine.client(name).save()
+        assert nodes.request(name, "SAVE") == b"OK"
     for name in "ab":
-        machine.kill(name)
+        nodes.kill(name)
     restart("abc")
-    until(lambda: is_written(machine, "a", "restored"), "the restored nodes to serve again")
-    until(lambda: "DIVERGED" in machine.cluster("a", "status"), "the status to show the divergence")
-    assert not json.loads(machine.cluster("a", "status --json"))["healthy"]
+    nodes.write("a", "restored")
+    await_status(nodes, "a", "DIVERGED")
+    assert not json.loads(nodes.administer("a", "status --json"))["healthy"]
     for name in "ab":
-        machine.kill(name)
-    assert "restored" in machine.run("export a")
-    machine.cluster("c", "recover --accept-data-loss")
-    assert machine.client("c").mget("day", "restored") == [b"1", None]
-
-
-TESTS = [
-    a_leader_with_a_hung_disk_is_replaced,
-    a_leader_that_blocks_while_creating_a_file_is_replaced,
-    an_idle_follower_reports_its_hung_disk,
-    a_restored_majority_is_reported_and_the_newer_data_can_be_kept,
-]
-
-if __name__ == "__main__":
-    root_or_skip("mounts and freezes a file system")
-    run_all(TESTS)
+        nodes.kill(name)
+    assert b"restored" in nodes.run("export", nodes.data("a")).stdout
+    nodes.administer("c", "recover --accept-data-loss")
+    assert nodes.request("c", "MGET", "day", "restored") == [b"1", None]

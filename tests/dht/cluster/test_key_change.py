@@ -1,33 +1,22 @@
-"""Changes the key of a replicated cluster one node at a time, by the procedure in the manual.
-
-    replicated_key_change.py DHT [OLDER_DHT]
-
-If OLDER_DHT is given, the three nodes run that program until their first restart. `loadgen` must be in the directory of
-DHT.
-"""
+"""Changes the key of a replicated cluster one node at a time, by the procedure in the manual."""
 
 import os
-import subprocess
-import sys
 from pathlib import Path
 
 from support.programs import DHT
-from support.timeouts import WAIT_SECONDS_MAX
+from support.timeouts import QUICK_ELECTIONS, STABLE_ELECTIONS
 from support.waiting import until
 
 from dht.cluster.replicas import FIRST_THREE, Cluster, ask
-from dht.cluster.rolling import lead, resume, stop, under_load
+from dht.cluster.rolling import lead, resume, under_load
 from dht.cluster.shards import ShardedCluster
 
-OLDER_DHT = sys.argv[2] if sys.argv[2:] else DHT
 OTHER_KEY = "different cluster key"
 
 
 def rounds(cluster: Cluster) -> list[tuple[Path, Path | None]]:
     """Creates a new key, and returns the `--key-file` and the `--accept-key-file` of each round."""
-    new = cluster.folder / "new-key"
-    new.touch(0o600)
-    new.write_text(os.urandom(32).hex())
+    new = cluster.secret("new-key", os.urandom(32).hex())
     return [(cluster.key, new), (new, cluster.key), (new, None)]
 
 
@@ -43,13 +32,14 @@ def assert_no_link_was_refused(cluster: Cluster) -> None:
         assert OTHER_KEY not in log and "was refused" not in log, f"node {node} has refused a link"
 
 
-def test_three_nodes_serve_while_their_key_is_changed():
-    with Cluster(OLDER_DHT, "--tls-links", "required") as cluster:
+def test_three_nodes_serve_while_their_key_is_changed(earlier_dht):
+    with Cluster(earlier_dht, "--tls-links", "required", *QUICK_ELECTIONS) as cluster:
         cluster.form()
-        with under_load(cluster, DHT):
+        cluster.program = DHT
+        with under_load(cluster):
             for own, accepted in rounds(cluster):
                 for node in FIRST_THREE:
-                    stop(cluster, node)
+                    cluster.stop(node)
                     set_keys(cluster, node, own, accepted)
                     resume(cluster, node)
                     # Requests have been forwarded from this node to the others. Now test the opposite direction.
@@ -61,18 +51,18 @@ def test_three_nodes_serve_while_their_key_is_changed():
         set_keys(cluster, 2, cluster.key, own)
         cluster.start(1)
         cluster.start(2)
-        until(lambda: OTHER_KEY in cluster.log(1).read_text(), "the refusal of the old key")
+        cluster.await_log(1, OTHER_KEY)
 
 
 def test_shards_forward_requests_while_their_key_is_changed():
-    with ShardedCluster(DHT) as cluster:
+    with ShardedCluster(DHT, *STABLE_ELECTIONS) as cluster:
         cluster.launch(1, "a")
         cluster.launch(2, "b")
         cluster.move(1, "REBALANCE")
         count = 0
         for own, accepted in rounds(cluster):
             for node in cluster.members:
-                stop(cluster, node)
+                cluster.stop(node)
                 set_keys(cluster, node, own, accepted)
                 cluster.start(node)
                 cluster.await_agreement()
@@ -94,8 +84,5 @@ def test_unusable_key_files_are_refused():
             ("--key-file key --accept-key-file missing", "--accept-key-file missing: No such file"),
             ("--key-file missing --accept-key-file key", "--key-file missing: No such file"),
         ]:
-            command = [Path(DHT).resolve(), "serve", "--port", "0", "--data", "data", *options.split()]
-            done = subprocess.run(
-                command, cwd=cluster.folder, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX, check=False
-            )
-            assert done.returncode == 2 and reason in done.stderr, done
+            ended = cluster.run("serve", "--port", 0, "--data", "data", *options.split(), status=2)
+            assert reason in ended.stderr.decode()

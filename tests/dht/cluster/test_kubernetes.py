@@ -1,177 +1,145 @@
 """Runs scripts/container/kubernetes.yaml as Kubernetes would, but with processes: its command line, probes and order.
 
-replicated_kubernetes.py DHT
-
-The pods' names are in a private hosts file, so the script needs root.
+The pods' names are in a private hosts file, so the tests need root.
 """
 
 import contextlib
-import pathlib
 import re
 import shutil
 import socket
 import subprocess
-import sys
-import tempfile
 import urllib.request
 
-import redis
+import pytest
 import yaml
-from redis.backoff import NoBackoff
-from redis.retry import Retry
-from support.namespaces import unshared
-from support.processes import ready, stop
-from support.programs import DHT
+from support.programs import DHT, ROOT
+from support.resp import Wire, decoded
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-MANIFESTS = list(yaml.safe_load_all((pathlib.Path(__file__).parents[1] / "container/kubernetes.yaml").read_text()))
-[SET] = [manifest["spec"] for manifest in MANIFESTS if manifest["kind"] == "StatefulSet"]
-[NAMES] = [manifest["spec"] for manifest in MANIFESTS if manifest["metadata"]["name"] == SET["serviceName"]]
-[CONTAINER] = SET["template"]["spec"]["containers"]
-PORTS = {port["name"]: port["containerPort"] for port in CONTAINER["ports"]}
-PODS = range(SET["replicas"])
+from dht.cluster.replicas import Processes
+from dht.disks import command
+
+pytestmark = pytest.mark.usefixtures("own_network")
+
+PODS = range(3)
+PASSWORD = "correct-horse"
 
 
-class StatefulSet:
-    def __init__(self, folder):
-        self.folder = pathlib.Path(folder)
-        self.processes = {}
+class StatefulSet(Processes):
+    def __init__(self):
+        manifests = list(yaml.safe_load_all((ROOT / "scripts/container/kubernetes.yaml").read_text()))
+        [spec] = [manifest["spec"] for manifest in manifests if manifest["kind"] == "StatefulSet"]
+        self.service = spec["serviceName"]
+        [names] = [manifest["spec"] for manifest in manifests if manifest["metadata"]["name"] == self.service]
+        assert spec["podManagementPolicy"] == "Parallel" and names["publishNotReadyAddresses"], "no pod would start"
+        assert spec["replicas"] == len(PODS)
+        [self.container] = spec["template"]["spec"]["containers"]
+        self.ports = {port["name"]: port["containerPort"] for port in self.container["ports"]}
         self.hosts = {pod: f"127.0.1.{pod + 1}" for pod in PODS}
-        (self.folder / "secrets").mkdir()
-        (self.folder / "secrets/cluster.key").write_text("the key of this test cluster")
-        (self.folder / "secrets/users").write_text("correct-horse")
-        self.publish_names()
-        (self.folder / "nsswitch.conf").write_text("hosts: files\n")
-        for name in ("hosts", "nsswitch.conf"):
-            subprocess.run(["mount", "--bind", self.folder / name, f"/etc/{name}"], check=True)
-
-    def close(self):
-        for process in self.processes.values():
-            process.kill()
-            process.wait()
-        subprocess.run(["umount", "/etc/hosts", "/etc/nsswitch.conf"], check=True)
 
     def publish_names(self, wrong_host=None):
-        lines = [f"{wrong_host or host} dht-{pod}.{SET['serviceName']}.shop.svc\n" for pod, host in self.hosts.items()]
+        lines = [f"{wrong_host or host} dht-{pod}.{self.service}.shop.svc\n" for pod, host in self.hosts.items()]
         (self.folder / "hosts").write_text("".join(lines))
 
     def start(self, pod):
         fields = {"metadata.name": f"dht-{pod}", "metadata.namespace": "shop"}
-        values = {it["name"]: fields[it["valueFrom"]["fieldRef"]["fieldPath"]] for it in CONTAINER["env"]}
-        words = [re.sub(r"\$\((\w+)\)", lambda found: values[found[1]], word) for word in CONTAINER["args"]]
+        values = {it["name"]: fields[it["valueFrom"]["fieldRef"]["fieldPath"]] for it in self.container["env"]}
+        words = [re.sub(r"\$\((\w+)\)", lambda found: values[found[1]], word) for word in self.container["args"]]
         words = [word.replace("/secrets", str(self.folder / "secrets")) for word in words]
         # The image sets the first two variables, to the pod's own network and volume.
         image = {"RINGWISE_LISTEN": self.hosts[pod], "RINGWISE_DATA": f"data-{pod}", "RINGWISE_CLUSTER_ENABLED": "no"}
-        with (self.folder / f"{pod}.log").open("w") as log:
-            self.processes[pod] = subprocess.Popen(
-                [DHT, *words, "--log-segment=1mb"],
-                env=image,
-                cwd=self.folder,
-                stdout=subprocess.PIPE,
-                stderr=log,
-                text=True,
-            )
-        ready(self.processes[pod], "dht")
-        socket.create_connection((self.hosts[pod], PORTS[CONTAINER["livenessProbe"]["tcpSocket"]["port"]])).close()
+        self.spawn(pod, [DHT, *words, "--log-segment=1mb"], env=image, cwd=self.folder)
+        self.await_ready(pod)
+        port = self.ports[self.container["livenessProbe"]["tcpSocket"]["port"]]
+        socket.create_connection((self.hosts[pod], port)).close()
 
     def delete(self, pod, *, with_volume=False):
-        stop(self.processes.pop(pod))
+        self.stop(pod)
         if with_volume:
-            shutil.rmtree(self.folder / f"data-{pod}")
+            shutil.rmtree(self.data(pod))
 
     def is_ready(self, pod):
-        probe = CONTAINER["readinessProbe"]["httpGet"]
-        with contextlib.suppress(OSError):
-            urllib.request.urlopen(f"http://{self.hosts[pod]}:{PORTS[probe['port']]}{probe['path']}", timeout=5).close()
+        probe = self.container["readinessProbe"]["httpGet"]
+        url = f"http://{self.hosts[pod]}:{self.ports[probe['port']]}{probe['path']}"
+        with contextlib.suppress(OSError), urllib.request.urlopen(url, timeout=WAIT_SECONDS_MAX):
             return True
         return False
 
-    def logs(self):
-        return "".join(f"{log.name}:\n{log.read_text()}" for log in sorted(self.folder.glob("*.log")))
-
     def wait_until_ready(self, *pods):
-        until(lambda: all(map(self.is_ready, pods)), self.logs)
+        until(lambda: all(map(self.is_ready, pods)), f"the pods {pods} to be ready")
 
-    def wait_for_log(self, pod, text):
-        until(lambda: text in (self.folder / f"{pod}.log").read_text(), self.logs)
+    def ask(self, pod, *words):
+        with Wire((self.hosts[pod], self.ports["redis"])) as wire:
+            wire.ask("AUTH", PASSWORD)
+            return decoded(wire.ask(*words))
 
-    def ask(self, pod, *command):
-        client = redis.Redis(self.hosts[pod], PORTS["redis"], password="correct-horse", retry=Retry(NoBackoff(), 0))
-        try:
-            return client.execute_command(*command)
-        except redis.RedisError as error:
-            return error
+    def expect(self, pod, request, reply):
+        until(lambda: self.ask(pod, *request.split()) == reply, f"the reply {reply} to {request}")
 
-    def expect_apples(self, pod):
-        until(lambda: self.ask(pod, "GET", "apples") == b"5", self.logs)
+    def administer(self, words, pods):
+        servers = [f"--server={self.hosts[pod]}" for pod in pods]
+        line = [DHT, "cluster", *words.split(), "--auth-file=secrets/users", *servers]
+        return subprocess.run(
+            line, cwd=self.folder, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX, check=False
+        )
 
 
-@contextlib.contextmanager
-def stateful_set():
-    assert SET["podManagementPolicy"] == "Parallel" and NAMES["publishNotReadyAddresses"], "the pods would never start"
-    with tempfile.TemporaryDirectory() as folder, contextlib.closing(StatefulSet(folder)) as pods:
+@pytest.fixture
+def pods():
+    with StatefulSet() as pods, contextlib.ExitStack() as stack:
+        (pods.folder / "secrets").mkdir()
+        (pods.folder / "secrets/cluster.key").write_text("the key of this test cluster")
+        (pods.folder / "secrets/users").write_text(PASSWORD)
+        pods.publish_names()
+        (pods.folder / "nsswitch.conf").write_text("hosts: files\n")
+        for name in ("hosts", "nsswitch.conf"):
+            command("mount", "--bind", str(pods.folder / name), f"/etc/{name}")
+            stack.callback(command, "umount", "--lazy", f"/etc/{name}")
         for pod in reversed(PODS):
             pods.start(pod)
         pods.wait_until_ready(*PODS)
-        until(lambda: pods.ask(0, "SET", "apples", 5) is True, pods.logs)
+        pods.expect(0, "SET apples 5", b"OK")
         yield pods
 
 
-def test_an_update_that_replaces_every_volume_loses_nothing():
-    with stateful_set() as pods:
-        until(lambda: pods.ask(0, "SETRANGE", "padding", 1_000_000, "x") == 1_000_001, pods.logs)
-        for pod in reversed(PODS):
-            pods.delete(pod, with_volume=True)
-            pods.start(pod)
-            pods.wait_until_ready(pod)
-        pods.expect_apples(0)
+def test_an_update_that_replaces_every_volume_loses_nothing(pods):
+    pods.expect(0, "SETRANGE padding 1000000 x", 1_000_001)
+    for pod in reversed(PODS):
+        pods.delete(pod, with_volume=True)
+        pods.start(pod)
+        pods.wait_until_ready(pod)
+    pods.expect(0, "GET apples", b"5")
 
 
-def test_empty_pods_wait_for_the_last_copy():
-    with stateful_set() as pods:
-        until(lambda: pods.ask(0, "WAIT", 2, 1000) == 2, pods.logs)
-        for pod in PODS:
-            pods.delete(pod, with_volume=pod < 2)
-        pods.start(0)
-        pods.start(1)
-        pods.wait_for_log(0, "dht-2.dht-nodes.shop.svc:16379 does not answer")
-        assert "CLUSTERDOWN" in repr(pods.ask(0, "GET", "apples")).upper()
-        pods.start(2)
-        assert not any(map(pods.is_ready, PODS))
-        recover = ["cluster", "recover", "--accept-data-loss", "--auth-file=secrets/users", f"--server={pods.hosts[2]}"]
-        subprocess.run([DHT, *recover], cwd=pods.folder, check=True, stdout=subprocess.DEVNULL)
-        pods.wait_until_ready(*PODS)
-        pods.expect_apples(0)
+def test_empty_pods_wait_for_the_last_copy(pods):
+    pods.expect(0, "WAIT 2 1000", 2)
+    for pod in PODS:
+        pods.delete(pod, with_volume=pod < 2)
+    pods.start(0)
+    pods.start(1)
+    pods.await_log(0, "dht-2.dht-nodes.shop.svc:16379 does not answer")
+    assert pods.ask(0, "GET", "apples").startswith(b"CLUSTERDOWN")
+    pods.start(2)
+    assert not any(map(pods.is_ready, PODS))
+    pods.administer("recover --accept-data-loss", [2]).check_returncode()
+    pods.wait_until_ready(*PODS)
+    pods.expect(0, "GET apples", b"5")
 
 
-def test_pods_link_again_once_their_names_are_correct():
-    with stateful_set() as pods:
-        pods.delete(1)
-        pods.delete(2)
-        pods.hosts[1], pods.hosts[2] = pods.hosts[2], pods.hosts[1]
-        pods.publish_names(wrong_host=pods.hosts[0])
-        pods.start(1)
-        pods.start(2)
-        status = [
-            DHT,
-            "cluster",
-            "status",
-            "--auth-file=secrets/users",
-            *(f"--server={it}" for it in pods.hosts.values()),
-        ]
+def test_pods_link_again_once_their_names_are_correct(pods):
+    def shows(text):
+        return text in pods.administer("status", PODS).stdout
 
-        def shows(text):
-            return text in subprocess.run(status, cwd=pods.folder, check=False, capture_output=True, text=True).stdout
-
-        until(lambda: shows("have no link to each other"), pods.logs)
-        assert not shows("survives the failure")
-        pods.publish_names()
-        until(lambda: shows("survives the failure of any one node"), pods.logs)
-        pods.delete(0)
-        pods.expect_apples(1)
-
-
-if __name__ == "__main__":
-    unshared("--mount")
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    run(sys.modules[__name__])
+    pods.delete(1)
+    pods.delete(2)
+    pods.hosts[1], pods.hosts[2] = pods.hosts[2], pods.hosts[1]
+    pods.publish_names(wrong_host=pods.hosts[0])
+    pods.start(1)
+    pods.start(2)
+    until(lambda: shows("have no link to each other"), "the status to show the missing link")
+    assert not shows("survives the failure")
+    pods.publish_names()
+    until(lambda: shows("survives the failure of any one node"), "the status to show a healthy cluster")
+    pods.delete(0)
+    pods.expect(1, "GET apples", b"5")

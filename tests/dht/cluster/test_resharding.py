@@ -1,29 +1,29 @@
-#!/usr/bin/env python3
 """Grows a dht from one shard of three nodes to three shards and shrinks it to one, with faults while slots move.
 
-    replicated_resharding.py target/release/dht [--full] [--seed N] [--rounds N] [--faults N]
-
-Each node has its own network namespace, so the script needs root, iproute2 and iptables. The cluster clients of
-redis-py and ioredis send transactions throughout. The script fails if an acknowledged write is lost, the history is not
-strictly serializable, an operation does not end, a client does not recover, or the last nodes have different data.
+Each node has its own network namespace, so the test needs root, iproute2 and iptables. The cluster clients of redis-py
+and ioredis send transactions throughout. The test fails if an acknowledged write is lost, the history is not strictly
+serializable, an operation does not end, a client does not recover, or the last nodes have different data.
+RINGWISE_SEED selects the schedule of the faults.
 """
 
-import argparse
 import itertools
-import random
 import time
 
-from support.namespaces import drop_packets, host, network, unshared
+import pytest
+from support.namespaces import drop_packets, host, network
+from support.programs import DHT
 from support.waiting import until
 
-from dht.cluster.history import History
-from dht.cluster.replicas import FIRST_THREE, ask, default_loadgen
+from dht.cluster.faults import OPTIONS, Campaign, check_nodes, choose_seed
+from dht.cluster.history import History, node_environment
+from dht.cluster.replicas import FIRST_THREE, ask
 from dht.cluster.shards import ShardedCluster
-from dht.cluster.test_faults import OPTIONS, Campaign, check_nodes
+
+pytestmark = pytest.mark.usefixtures("node_packages", "own_network")
 
 MACHINES = range(1, 10)
 # These keys never change. They exist only so that the cluster has data to move. Each operation (a rebalance or a drain)
-# is limited to SLOW_RATE bytes per second until the script has injected all faults for that operation. At that rate,
+# is limited to SLOW_RATE bytes per second until the test has injected all faults for that operation. At that rate,
 # moving a third of these keys takes 17 s.
 BALLAST = {f"ballast:{number}": b"%01000d" % number for number in range(300)}
 SLOW_RATE = 6000
@@ -75,7 +75,9 @@ class Resharding(Campaign):
         def has_begun() -> dict | None:
             status = self.cluster.sharding("STATUS")
             latest = status["operation"] or status["last_operation"]
-            return status if latest and latest["id"] >= plan["id"] and latest["slots_done"] else None
+            is_between_moves = status["operation"] and not status["operation"]["move"]
+            is_under_way = latest and latest["id"] >= plan["id"] and latest["slots_done"]
+            return status if is_under_way and not is_between_moves else None
 
         if not plan["moves"]:
             return False
@@ -108,40 +110,30 @@ class Resharding(Campaign):
             cluster.remove_shard(name)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("dht")
-    parser.add_argument("--loadgen", help="the default is the loadgen in the directory of dht")
-    parser.add_argument("--full", action="store_true", help="use the second default of each option")
-    parser.add_argument("--seed", type=int, help="default: 2 or a random seed")
-    parser.add_argument("--rounds", type=int, help="how often the cluster grows and shrinks; default: 1 or 5")
-    parser.add_argument("--faults", type=int, help="the faults in each rebalance and drain; default: 1 or 6")
-    arguments = parser.parse_args()
-    rounds, faults = (5, 6) if arguments.full else (1, 1)
-    if arguments.seed is None:
-        # With seed 2, the first fault kills the leader of the shard from which slots are moving.
-        arguments.seed = random.randrange(1 << 32) if arguments.full else 2
-    unshared("--mount")
-    print(f"  --seed {arguments.seed}", flush=True)
-    with network(MACHINES), ShardedCluster(arguments.dht, *OPTIONS, has_namespaces=True) as cluster:
+@pytest.fixture(scope="module")
+def node_packages():
+    """Installs the packages while the network is still reachable."""
+    node_environment()
+
+
+def test_no_write_is_lost_while_the_cluster_grows_and_shrinks_under_faults(full):
+    # The number of times that the cluster grows and shrinks, and the number of faults in each rebalance and drain.
+    rounds, faults = (5, 6) if full else (1, 1)
+    # With seed 2, the first fault kills the leader of the shard from which slots are moving.
+    seed = choose_seed(None if full else 2)
+    with network(MACHINES), ShardedCluster(DHT, *OPTIONS, has_namespaces=True) as cluster:
         cluster.add_shard("s0", FIRST_THREE)
         cluster.await_shards()
         until(lambda: ask(cluster.any_address(), "MSET", *itertools.chain(*BALLAST.items())) == b"OK", "the ballast")
         history = History([(host(machine), 6379) for machine in MACHINES])
-        campaign = Resharding(cluster, history, arguments.seed, arguments.faults or faults)
+        campaign = Resharding(cluster, history, seed, faults)
         with history.recording():
             history.await_progress()
-            for _ in range(arguments.rounds or rounds):
+            for _ in range(rounds):
                 campaign.grow_and_shrink()
-        for fault, count in sorted(campaign.done.items()):
-            print(f"  {count:4} {fault}")
         for client, outcomes in history.outcomes.items():
-            print(f"  {client}: {dict(outcomes)}", flush=True)
-        assert campaign.done, "no fault has hit a move"
-        history.check(arguments.loadgen or default_loadgen(arguments.dht), cluster.folder / "history.txt")
+            print(f"{client}: {dict(outcomes)}")
+        assert campaign.faults_injected, "no fault has hit a move"
+        history.check(cluster.folder / "history.txt")
         until(lambda: ask(cluster.any_address(), "MGET", *BALLAST) == list(BALLAST.values()), "the unchanged ballast")
         check_nodes(cluster)
-
-
-if __name__ == "__main__":
-    main()

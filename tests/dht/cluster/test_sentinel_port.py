@@ -1,14 +1,13 @@
 """Tests `--sentinel-port`, on which a replicated node acts only as a Sentinel."""
 
 import contextlib
-import subprocess
 
 import redis
 from support.certificates import Authority
 from support.ports import own_host
 from support.programs import DHT
-from support.resp import Closed, Wire, decoded
-from support.timeouts import WAIT_SECONDS_MAX
+from support.resp import Wire, decoded
+from support.timeouts import SLOW_ELECTIONS, WAIT_SECONDS_MAX
 from support.waiting import until
 
 from dht.cluster.replicas import FIRST_THREE, PORT, Cluster, ask
@@ -18,8 +17,7 @@ TLS_PORT = PORT + 2
 PASSWORD = "correct-horse"
 ROLE = [b"sentinel", [b"mymaster"]]
 FIND_MASTER = ("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
-# The long timeout prevents elections that the test has not caused.
-OPTIONS = ["--sentinel-port", str(SENTINEL_PORT), "--election-timeout", "1s"]
+OPTIONS = ["--sentinel-port", SENTINEL_PORT, *SLOW_ELECTIONS]
 
 
 def sentinel(cluster, node):
@@ -56,9 +54,13 @@ def check_commands(cluster, node, leader):
         assert {(other[b"ip"].decode(), int(other[b"port"])) for other in others} == expected
 
 
+def sees_all_voters(status):
+    return sum(member["reachable"] and member["role"] != "learner" for member in status["members"]) == len(FIRST_THREE)
+
+
 def is_sentinel(at):
     """The port may be closed, but it must never give another answer."""
-    with contextlib.suppress(OSError, Closed):
+    with contextlib.suppress(OSError):
         assert ask(at, "ROLE") == ROLE
         return True
     return False
@@ -66,8 +68,8 @@ def is_sentinel(at):
 
 def test_the_port_is_a_sentinel_in_every_state_of_its_node():
     with Cluster(DHT, *OPTIONS) as cluster:
-        cluster.form()
-        old = cluster.leader()
+        old = cluster.form()
+        until(lambda: all(map(sees_all_voters, map(cluster.status, FIRST_THREE))), "all nodes to see each other")
         for node in FIRST_THREE:
             check_commands(cluster, node, old)
 
@@ -100,16 +102,14 @@ def test_the_port_is_a_sentinel_in_every_state_of_its_node():
 def test_discovery_needs_no_password_and_works_with_tls():
     authority = Authority()
     with Cluster(DHT, *OPTIONS) as cluster:
-        users = cluster.folder / "users"
-        users.touch(0o600)
-        users.write_text(PASSWORD)
+        users = cluster.secret("users", PASSWORD)
         tls = [*authority.issue("node").server_options(), "--tls-port", TLS_PORT]
         cluster.add(1, None, "--auth-file", users, *tls, "--cluster-announce-hostname", "localhost")
         at = sentinel(cluster, 1)
         assert until(lambda: ask(at, *FIND_MASTER), "a leader") == [at[0].encode(), b"%d" % PORT]
-        secure = redis.Redis(*at, ssl=True, ssl_ca_certs=authority.cert, ssl_check_hostname=False, protocol=2)
-        assert secure.execute_command("ROLE") == ROLE
-        assert secure.execute_command(*FIND_MASTER) == [b"localhost", b"%d" % TLS_PORT]
+        with redis.Redis(*at, ssl=True, ssl_ca_certs=authority.cert, ssl_check_hostname=False, protocol=2) as secure:
+            assert secure.execute_command("ROLE") == ROLE
+            assert secure.execute_command(*FIND_MASTER) == [b"localhost", b"%d" % TLS_PORT]
         with Wire(at) as wire:
             assert wire.ask("PING") == b"+PONG\r\n"
             assert b"redis_mode:sentinel" in wire.ask("INFO")
@@ -128,6 +128,4 @@ def test_the_port_needs_replication_and_a_number_of_its_own():
     with Cluster(DHT) as cluster:
         replicated = ["--data", cluster.data(1), "--key-file", cluster.key, "--listen", own_host(), "--port", PORT]
         for options, reason in [(["--port", 0], "needs --key-file"), (replicated, "has two uses")]:
-            command = [str(word) for word in [DHT, "serve", "--sentinel-port", PORT, *options]]
-            done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX, check=False)
-            assert done.returncode == 2 and reason in done.stderr, done
+            assert reason in cluster.run("serve", "--sentinel-port", PORT, *options, status=2).stderr.decode()

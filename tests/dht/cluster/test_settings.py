@@ -1,25 +1,20 @@
-"""Tests CONFIG SET in a replicated cluster: every node uses the setting, also after failovers, restarts and snapshots.
-
-replication_settings.py DHT [OLD_DHT]
-
-OLD_DHT is a release without stored settings. With it, the script also tests a rolling upgrade.
-"""
+"""Tests CONFIG SET in a replicated cluster: all nodes use the setting, also after failovers, restarts and snapshots."""
 
 import contextlib
 import shutil
 import signal
-import sys
 
+import pytest
+from support.processes import freeze
 from support.programs import DHT
 from support.redis_server import Redis
-from support.resp import Closed, Wire, decoded
+from support.resp import decoded
+from support.timeouts import QUICK_ELECTIONS, SLOW_ELECTIONS, STABLE_ELECTIONS
 from support.waiting import until
 
 from dht.cluster.replicas import Cluster, ask
 from dht.contents import ask_all
 
-# A spurious election would close the connections of a test.
-STABLE = ("--election-timeout", "1s")
 SETTINGS = {
     "maxmemory": "100000000",
     "maxmemory-policy": "allkeys-lfu",
@@ -31,12 +26,12 @@ SETTINGS = {
 
 def get(cluster: Cluster, node: int, name: str) -> str:
     """Returns the value of a setting, or the error of a node that is still loading."""
-    reply = ask(cluster.addresses[node], "CONFIG", "GET", name)
+    reply = cluster.ask(node, "CONFIG", "GET", name)
     return (reply[1] if isinstance(reply, list) else reply).decode()
 
 
 def configure(cluster: Cluster, node: int, *words: object) -> None:
-    until(lambda: ask(cluster.addresses[node], "CONFIG", "SET", *words) == b"OK", "CONFIG SET")
+    until(lambda: cluster.ask(node, "CONFIG", "SET", *words) == b"OK", "CONFIG SET")
 
 
 def await_settings(cluster: Cluster, settings: dict[str, str]) -> None:
@@ -44,19 +39,11 @@ def await_settings(cluster: Cluster, settings: dict[str, str]) -> None:
         until(lambda at=node: {name: get(cluster, at, name) for name in settings} == settings, f"node {node}")
 
 
-def await_log(cluster: Cluster, node: int, text: str) -> None:
-    until(lambda: text in cluster.log(node).read_text(), f"{text!r} in the log of node {node}")
-
-
-def followers(cluster: Cluster) -> list[int]:
-    return sorted(set(cluster.processes) - {cluster.leader()})
-
-
 def test_setting_takes_effect_at_once_through_a_follower() -> None:
-    with Cluster(DHT, *STABLE) as cluster:
+    with Cluster(DHT, *STABLE_ELECTIONS) as cluster:
         cluster.form()
-        first, second = followers(cluster)
-        with Wire(cluster.addresses[first]) as wire:
+        first, second = cluster.followers()
+        with cluster.connect(first) as wire:
             writes = [["SET", f"key{number}", "x" * 100] for number in range(8)]
             replies = ask_all(wire, [["CONFIG", "SET", "maxmemory", 1], ["CONFIG", "GET", "maxmemory"], *writes])
             assert replies[:2] == [b"OK", [b"maxmemory", b"1"]], replies
@@ -82,43 +69,43 @@ def test_setting_takes_effect_at_once_through_a_follower() -> None:
 
 
 def test_settings_survive_failures_and_reach_new_nodes() -> None:
-    with Cluster(DHT, "--max-memory", "1gb", "--replication-backlog", "1mb") as cluster:
+    with Cluster(DHT, "--max-memory", "1gb", "--replication-backlog", "1mb", *QUICK_ELECTIONS) as cluster:
         cluster.form()
-        present, absent = followers(cluster)
+        present, absent = cluster.followers()
         cluster.kill(absent)
         configure(cluster, present, *(word for pair in SETTINGS.items() for word in pair))
         # These writes push the settings out of the backlog, so only a snapshot can deliver them.
         for _ in range(8):
-            until(lambda: ask(cluster.addresses[present], "SET", "filler", "x" * 200_000) == b"OK", "a write")
+            until(lambda: cluster.ask(present, "SET", "filler", "x" * 200_000) == b"OK", "a write")
         shutil.rmtree(cluster.data(absent))
         cluster.start(absent)
-        await_log(cluster, absent, "received a snapshot")
+        cluster.await_log(absent, "received a snapshot")
         await_settings(cluster, SETTINGS)
         cluster.settle()
 
         for node in cluster.members:
             cluster.kill(node)
-            cluster.log(node).write_text("")
         for node in (present, absent):
             cluster.commands[node][cluster.commands[node].index("--max-memory") + 1] = 2000000000
             cluster.start(node)
         await_settings(cluster, SETTINGS)
-        await_log(cluster, absent, 'maxmemory is "100000000" instead of "2000000000"')
-        until(lambda: ask(cluster.addresses[absent], "REPLICATION", "UNSET", "maxmemory") in (0, 1), "UNSET")
+        cluster.await_log(absent, 'maxmemory is "100000000" instead of "2000000000"')
+        until(lambda: cluster.ask(absent, "REPLICATION", "UNSET", "maxmemory") in (0, 1), "UNSET")
         configure(cluster, absent, "busy-reply-threshold", 4321)
         await_settings(cluster, SETTINGS | {"maxmemory": "2000000000", "lua-time-limit": "4321"})
 
 
 def test_restart_in_place_keeps_the_settings_of_the_node() -> None:
-    with Cluster(DHT, *STABLE) as cluster, Redis(repl_diskless_sync_delay=0) as redis:
+    # The leader executes the uncommitted write only if its lease outlasts the stop of the followers.
+    with Cluster(DHT, *SLOW_ELECTIONS) as cluster, Redis(repl_diskless_sync_delay=0) as redis:
         cluster.form()
-        leader, others = cluster.leader(), followers(cluster)
+        leader, others = cluster.leader(), cluster.followers()
         configure(cluster, leader, "masteruser", "copy", "masterauth", "hidden-password")
         configure(cluster, leader, "maxclients", 500)
-        with Wire(cluster.addresses[leader]) as wire:
+        with cluster.connect(leader) as wire:
             for node in others:
-                cluster.processes[node].send_signal(signal.SIGSTOP)
-            with contextlib.suppress(OSError, Closed):
+                freeze(cluster.processes[node])
+            with contextlib.suppress(OSError):
                 wire.ask("SET", "uncommitted", 1)
         until(lambda: cluster.log(leader).read_text().count("READY") == 2, "the restart")
         for node in others:
@@ -128,44 +115,45 @@ def test_restart_in_place_keeps_the_settings_of_the_node() -> None:
 
         ask(redis.resp, "SET", "k", "v")
         ask(redis.resp, "ACL", "SETUSER", "copy", "on", ">hidden-password", "+@all")
-        until(lambda: cluster.administer(leader, "transfer", cluster.endpoint(leader)).returncode == 0, "the transfer")
-        until(lambda: ask(cluster.addresses[leader], "REPLICAOF", *redis.resp).startswith(b"OK"), "REPLICAOF")
-        until(lambda: ask(cluster.addresses[leader], "GET", "k") == b"v", "the key")
+        cluster.transfer(leader)
+        until(lambda: cluster.ask(leader, "REPLICAOF", *redis.resp).startswith(b"OK"), "REPLICAOF")
+        until(lambda: cluster.ask(leader, "GET", "k") == b"v", "the key")
         configure(cluster, others[0], "maxclients", 600)
         files = [file for file in cluster.data(leader).rglob("*") if file.is_file()]
         assert not any(b"hidden-password" in file.read_bytes() for file in files)
 
 
 def test_first_setting_waits_for_a_member_of_unknown_version() -> None:
-    with Cluster(DHT) as cluster:
+    with Cluster(DHT, *QUICK_ELECTIONS) as cluster:
         cluster.form()
         for node in cluster.members:
             cluster.kill(node)
         for node in (1, 2):
             cluster.start(node)
         request = ["CONFIG", "SET", "maxclients", 500]
-        until(lambda: cluster.endpoint(3).encode() in ask(cluster.addresses[1], *request), "the refusal")
+        until(lambda: cluster.endpoint(3).encode() in cluster.ask(1, *request), "the refusal")
         cluster.start(3)
         configure(cluster, 1, *request[2:])
         await_settings(cluster, {"maxclients": "500"})
 
 
-def rolling_upgrade() -> None:
-    new, old = sys.argv[1:]
-    with Cluster(old) as cluster:
+def test_settings_are_stored_only_after_a_rolling_upgrade(older) -> None:
+    with Cluster(str(older / "dht"), *QUICK_ELECTIONS) as cluster:
 
         def upgrade(node: int) -> None:
-            cluster.kill(node, signal.SIGTERM)
-            cluster.commands[node][0] = new
+            cluster.stop(node)
+            cluster.commands[node][0] = DHT
             cluster.start(node)
             cluster.settle()
 
         cluster.form()
+        if isinstance(cluster.ask(1, "REPLICATION", "SETTINGS"), list):
+            pytest.skip("needs an older dht without stored settings")
         for node in (1, 2):
             upgrade(node)
             configure(cluster, node, "maxclients", 500 + node)
-            await_log(cluster, node, "CONFIG SET has changed only this node")
-        until(lambda: cluster.administer(1, "transfer", cluster.endpoint(1)).returncode == 0, "the transfer")
+            cluster.await_log(node, "CONFIG SET has changed only this node")
+        cluster.transfer(1)
         cluster.kill(3)
         configure(cluster, 1, "maxclients", 503)
         cluster.start(3)
@@ -176,14 +164,8 @@ def rolling_upgrade() -> None:
         configure(cluster, 2, "maxclients", 600)
         await_settings(cluster, {"maxclients": "600"})
         cluster.add(4, 1)
-        await_log(cluster, cluster.leader((1, 2, 3)), "runs a version without stored settings: upgrade it")
+        cluster.await_log(cluster.leader((1, 2, 3)), "runs a version without stored settings: upgrade it")
         upgrade(4)
         await_settings(cluster, {"maxclients": "600"})
-        assert ask(cluster.addresses[4], "REPLICATION", "UNSET", "maxclients") == 1
+        assert cluster.ask(4, "REPLICATION", "UNSET", "maxclients") == 1
         await_settings(cluster, {"maxclients": "10000"})
-
-
-if __name__ == "__main__":
-    if sys.argv[2:]:
-        test_rolling_upgrade = rolling_upgrade
-    run(sys.modules[__name__])

@@ -13,19 +13,19 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
 import redis
 from redis.crc import key_slot
 from support.certificates import Authority
 from support.programs import DHT
 from support.resp import Error, Wire, decoded
-from support.timeouts import WAIT_SECONDS_MAX
+from support.timeouts import QUICK_ELECTIONS, STABLE_ELECTIONS, WAIT_SECONDS_MAX
 from support.waiting import until
 
+from dht.cluster.history import node_environment
 from dht.cluster.replicas import PORT, ask
 from dht.cluster.shards import CLUSTER_PORT, ShardedCluster, pipeline, stream
 
-HERE = Path(__file__).resolve().parent
-NODE_MODULES = Path(os.environ.get("NODE_PATH", HERE.parents[1] / "target/node/node_modules"))
 FRAME_PORT, TLS_PORT = PORT + 2, PORT + 3
 A, A_REPLICA, B, B_REPLICA = NODES = (1, 2, 3, 4)
 KEYS = [f"key:{number}" for number in range(200)]
@@ -34,9 +34,7 @@ KEYS = [f"key:{number}" for number in range(200)]
 class Shards(ShardedCluster):
     def launch_all(self, nodes: tuple[int, ...], *options: object) -> None:
         for node in nodes:
-            self.launch(
-                node, "a" if node < B else "b", "--frame-port", FRAME_PORT, "--election-timeout", "500ms", *options
-            )
+            self.launch(node, "a" if node < B else "b", "--frame-port", FRAME_PORT, *options)
 
     def key_of(self, leader: int) -> str:
         slots = self.ask(A, "CLUSTER", "SLOTS")
@@ -47,9 +45,8 @@ class Shards(ShardedCluster):
         return f"MOVED {key_slot(key.encode())} {self.at(node)[0]}:{port}".encode()
 
 
-def output(*command: object) -> str:
-    environment = {**os.environ, "NODE_PATH": str(NODE_MODULES)}
-    return subprocess.check_output(list(map(str, command)), text=True, timeout=WAIT_SECONDS_MAX, env=environment)
+def output(*command: object, **options: object) -> str:
+    return subprocess.check_output(list(map(str, command)), text=True, timeout=WAIT_SECONDS_MAX, **options)
 
 
 @contextlib.contextmanager
@@ -82,7 +79,26 @@ def counting(shards: Shards) -> Iterator[None]:
         list(results)
 
 
-def check_cluster_tools(shards: Shards) -> None:
+@contextlib.contextmanager
+def two_shards(*options: str) -> Iterator[Shards]:
+    """Starts all nodes, sets each of KEYS to 1, and spreads the slots over both shards."""
+    with Shards(DHT, *options) as shards:
+        shards.launch_all(NODES, "--cluster-client-port", CLUSTER_PORT)
+        assert shards.ask(B_REPLICA, "MSET", *(word for key in KEYS for word in (key, 1))) == b"OK"
+        with shards.connect(A_REPLICA) as wire:
+            assert pipeline(wire, "MULTI", "SELECT 1", "MGET a b", "EXEC")[-1] == [b"OK", [None, None]]
+        with counting(shards):
+            shards.move(B, "REBALANCE")
+        yield shards
+
+
+@pytest.fixture(scope="module")
+def shards() -> Iterator[Shards]:
+    with two_shards(*STABLE_ELECTIONS) as both:
+        yield both
+
+
+def test_cluster_tools_and_libraries_reach_every_shard(shards: Shards) -> None:
     for host, port in (shards.at(A, PORT), shards.at(B_REPLICA)):
         report = output("redis-cli", "--cluster", "check", f"{host}:{port}")
         assert f"{shards.ask(B, 'DBSIZE')} keys in 2 masters" in report and "All nodes agree" in report, report
@@ -91,11 +107,10 @@ def check_cluster_tools(shards: Shards) -> None:
         with redis.RedisCluster(host, port) as client:
             assert client.mget_nonatomic(KEYS) == [b"1"] * len(KEYS) and len(client.get_replicas()) == 2
             assert len(list(client.scan_iter(count=100))) == shards.ask(A, "DBSIZE")
-        if (NODE_MODULES / "ioredis").exists():
-            output("node", HERE / "_shard_clients.js", host, port)
+        output("node", Path(__file__).with_name("shard_clients.js"), host, port, env=node_environment())
 
 
-def check_redirects(shards: Shards) -> None:
+def test_cluster_clients_are_redirected(shards: Shards) -> None:
     own, other = shards.key_of(A), shards.key_of(B)
     with Wire(shards.at(A)) as wire:
         assert pipeline(wire, f"GET {other}", f"SSUBSCRIBE {other}") == [shards.moved(other, B)] * 2
@@ -114,7 +129,8 @@ def check_redirects(shards: Shards) -> None:
     assert b"--join" in shards.ask(A, "CLUSTER", "MEET", *shards.at(B))
 
 
-def check_forwarding(shards: Shards, node: int) -> None:
+@pytest.mark.parametrize("node", [A, A_REPLICA], ids=["leader", "replica"])
+def test_the_requests_of_plain_clients_are_forwarded(shards: Shards, node: int) -> None:
     own, other = shards.key_of(A), shards.key_of(B)
     with shards.connect(node) as wire, redis.Redis(*shards.addresses[node], db=9) as client:
         assert pipeline(wire, "SELECT 9", "FLUSHDB", "RANDOMKEY", f"GET {other}") == [b"OK", b"OK", None, None]
@@ -145,7 +161,7 @@ def check_forwarding(shards: Shards, node: int) -> None:
         assert wire.socket.makefile("rb").read(5) == b"\0\0\0\x011"
 
 
-def check_a_message_follows_earlier_writes(shards: Shards) -> None:
+def test_a_message_follows_earlier_writes(shards: Shards) -> None:
     with shards.connect(A) as subscriber, shards.connect(A) as writer:
         subscriber.ask("SUBSCRIBE", "news")
         assert shards.ask(B, "CLIENT", "PAUSE", 600_000, "WRITE") == b"OK"
@@ -156,7 +172,7 @@ def check_a_message_follows_earlier_writes(shards: Shards) -> None:
         assert [decoded(subscriber.reply())[2] for _ in range(2)] == [b"paused", b"written"]
 
 
-def check_sentinel_discovery(shards: Shards) -> None:
+def test_sentinel_clients_reach_every_shard(shards: Shards) -> None:
     [name] = (fields[1].decode() for fields in shards.ask(B_REPLICA, "SENTINEL", "MASTERS"))
     sentinel = redis.Sentinel([shards.addresses[B_REPLICA]])
     assert sentinel.discover_master(name) == shards.addresses[B]
@@ -208,20 +224,9 @@ def check_a_lost_shard_fails_only_its_keys(shards: Shards) -> None:
             assert refused.startswith(b"CLUSTERDOWN") and value == b"1" and isinstance(size, Error), (refused, value)
 
 
-def test_clients_of_two_shards() -> None:
-    with Shards(DHT) as shards:
-        shards.launch_all(NODES, "--cluster-client-port", CLUSTER_PORT)
-        assert shards.ask(B_REPLICA, "MSET", *(word for key in KEYS for word in (key, 1))) == b"OK"
-        with shards.connect(A_REPLICA) as wire:
-            assert pipeline(wire, "MULTI", "SELECT 1", "MGET a b", "EXEC")[-1] == [b"OK", [None, None]]
-        with counting(shards):
-            shards.move(B, "REBALANCE")
-        check_cluster_tools(shards)
-        check_redirects(shards)
-        for node in (A, A_REPLICA):
-            check_forwarding(shards, node)
-        check_a_message_follows_earlier_writes(shards)
-        check_sentinel_discovery(shards)
+def test_clients_follow_a_drain_and_a_lost_shard_fails_only_its_keys() -> None:
+    # Requests for the lost shard are refused only after six election timeouts.
+    with two_shards(*QUICK_ELECTIONS) as shards:
         check_clients_follow_a_drain(shards)
         shards.move(B, "REBALANCE", "INCLUDE", "b")
         check_a_lost_shard_fails_only_its_keys(shards)
@@ -231,7 +236,7 @@ def test_the_cluster_client_port_accepts_tls() -> None:
     authority = Authority()
     options = ["--cluster-client-port", CLUSTER_PORT, "--tls-port", TLS_PORT, *authority.issue("node").server_options()]
     tls = {"ssl": True, "ssl_ca_certs": authority.cert, "ssl_check_hostname": False}
-    with Shards(DHT) as shards:
+    with Shards(DHT, *STABLE_ELECTIONS) as shards:
         shards.launch_all((A, B), *options)
         for port, expected in ((TLS_PORT, 1), (CLUSTER_PORT, 2)):
             with redis.RedisCluster(*shards.at(B, port), **tls) as client:
@@ -243,7 +248,7 @@ def test_the_ordinary_ports_can_be_announced() -> None:
     authority = Authority()
     options = ["--cluster-announce", "node", "--tls-port", TLS_PORT, *authority.issue("node").server_options()]
     tls = {"ssl": True, "ssl_ca_certs": authority.cert, "ssl_check_hostname": False}
-    with Shards(DHT) as shards:
+    with Shards(DHT, *STABLE_ELECTIONS) as shards:
         users = shards.folder / "users.acl"
         users.write_text("user default on nopass ~* &* +@all\nuser reader on >secret ~* +get +eval\n")
         shards.launch_all((A, B), *options, "--tls-links", "off", "--aclfile", users)

@@ -9,21 +9,21 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
+from support.processes import freeze
 from support.programs import DHT
 from support.resp import Wire, decoded
+from support.timeouts import STABLE_ELECTIONS, WAIT_SECONDS_MAX
 from support.waiting import until
 
 from dht.cluster.shards import CLUSTER_PORT, ShardedCluster, pipeline
 
 SOURCE, TARGET, TARGET_REPLICA = 1, 2, 3
-IS_FULL = "--full" in sys.argv
 # Rate limits for a drain, which moves all slots off a shard, in bytes per second. The keys with the hash tag {t} share
 # one slot. At the rate STALLED, that slot does not finish moving during a test.
 STALLED = 1
@@ -77,7 +77,7 @@ def await_import(shards: ShardedCluster, node: int) -> None:
 
 @contextlib.contextmanager
 def two_shards(*options: str) -> Iterator[ShardedCluster]:
-    with ShardedCluster(DHT, "--cluster-client-port", str(CLUSTER_PORT), *options) as shards:
+    with ShardedCluster(DHT, "--cluster-client-port", CLUSTER_PORT, *STABLE_ELECTIONS, *options) as shards:
         shards.launch(SOURCE, "a")
         shards.launch(TARGET, "b")
         yield shards
@@ -153,11 +153,6 @@ def test_a_cancellation_or_a_lack_of_memory_leaves_the_keys_on_the_source() -> N
         assert pipeline(target, "STRLEN {t}long") == [4_000_002]
 
 
-def suspend(shards: ShardedCluster, node: int) -> None:
-    shards.processes[node].send_signal(signal.SIGSTOP)
-    os.waitpid(shards.processes[node].pid, os.WUNTRACED)
-
-
 def resume(shards: ShardedCluster, node: int) -> None:
     shards.processes[node].send_signal(signal.SIGCONT)
 
@@ -170,7 +165,7 @@ def copy_suspended(shards: ShardedCluster) -> list[str]:
 def copy_directories(shards: ShardedCluster) -> list[str]:
     """Copies the directories of both shards as they are at one moment."""
     for node in (SOURCE, TARGET):
-        suspend(shards, node)
+        freeze(shards.processes[node])
     copies = copy_suspended(shards)
     for node in (SOURCE, TARGET):
         resume(shards, node)
@@ -178,7 +173,7 @@ def copy_directories(shards: ShardedCluster) -> list[str]:
 
 
 def export(*words: str, error: str = "") -> bytes:
-    ended = subprocess.run([DHT, "export", *words], capture_output=True, check=False)
+    ended = subprocess.run([DHT, "export", *words], capture_output=True, timeout=WAIT_SECONDS_MAX, check=False)
     assert ended.returncode == (5 if error else 0) and error.encode() in ended.stderr, (words, ended.stderr)
     return ended.stdout
 
@@ -210,14 +205,14 @@ def test_an_export_of_stopped_shards_is_whole_or_fails() -> None:
                 resume(shards, node)
                 shards.ask(node, "PING")
                 time.sleep(0.02)
-                suspend(shards, node)
+                freeze(shards.processes[node])
             copies = copy_suspended(shards)
             assert export(*copies).count(b"exported") == keys
             return sum(export("--allow-partial", copy).count(b"exported") for copy in copies) < keys
 
-        suspend(shards, TARGET)
+        freeze(shards.processes[TARGET])
         drain(shards, UNLIMITED)
-        suspend(shards, SOURCE)
+        freeze(shards.processes[SOURCE])
         until(catches_a_handover, "a batch that is released but not activated")
         for node in (SOURCE, TARGET):
             resume(shards, node)
@@ -251,8 +246,8 @@ def test_a_job_that_is_pending_during_the_move_is_delivered_again() -> None:
         until(lambda: shards.ask(TARGET, "LRANGE", "{t}jobs", 0, -1) == [b"job"], "the requeued job")
 
 
-def test_a_queue_that_is_written_faster_than_the_rate_still_moves() -> None:
-    size, length = 60_000, 5000 if IS_FULL else 20
+def test_a_queue_that_is_written_faster_than_the_rate_still_moves(full) -> None:
+    size, length = 60_000, 5000 if full else 20
     with two_shards("--max-value", "512mb") as shards, shards.connect(SOURCE) as wire:
         # `ending` is appended after the move has begun, so it is sent with the changes that follow the snapshot. It
         # forms a single effect that is larger than the source's limit on unacknowledged bytes.

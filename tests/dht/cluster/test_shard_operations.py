@@ -1,7 +1,4 @@
-"""Tests `dht cluster`, backups, pub/sub, users, functions and scripts in a cluster of several shards.
-
-Usage: shard_operations.py DHT
-"""
+"""Tests `dht cluster`, backups, pub/sub, users, functions and scripts in a cluster of several shards."""
 
 import hashlib
 import json
@@ -9,13 +6,14 @@ import os
 import pty
 import signal
 import subprocess
-import urllib.request
 
+import pytest
 import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
+from support.processes import Process
 from support.programs import DHT
-from support.timeouts import WAIT_SECONDS_MAX
+from support.timeouts import QUICK_ELECTIONS, WAIT_SECONDS_MAX
 from support.waiting import until
 
 from dht.cluster.shards import ShardedCluster
@@ -34,30 +32,31 @@ def library(name: str) -> str:
 
 
 class Shards(ShardedCluster):
+    def __init__(self):
+        super().__init__(DHT, *QUICK_ELECTIONS)
+        self.clients = []
+
+    def __exit__(self, *failure):
+        for client in self.clients:
+            client.close()
+        super().__exit__(*failure)
+
     def client(self, node: int, **options) -> redis.Redis:
         options |= {"decode_responses": True, "socket_timeout": WAIT_SECONDS_MAX, "retry": Retry(NoBackoff(), 0)}
-        return redis.Redis(*self.addresses[node], **options)
-
-    def run(self, *words: object, status: int = 0, stdin: bytes = b"") -> subprocess.CompletedProcess:
-        command = [self.program, *map(str, words)]
-        ended = subprocess.run(command, input=stdin, capture_output=True, timeout=WAIT_SECONDS_MAX, check=False)
-        assert ended.returncode == status, (words, ended.returncode, ended.stdout[-2000:], ended.stderr)
-        return ended
+        self.clients.append(redis.Redis(*self.addresses[node], **options))
+        return self.clients[-1]
 
     def manage(self, line: str, status: int = 0, node: int = B) -> str:
         ended = self.run("cluster", *line.split(), "--server", self.endpoint(node), status=status)
         return (ended.stdout + ended.stderr).decode()
 
-    def begin(self, line: str, **streams) -> subprocess.Popen:
-        return subprocess.Popen([self.program, "cluster", *line.split(), "--server", self.endpoint(B)], **streams)
+    def begin(self, line: str, **streams) -> Process:
+        return Process([self.program, "cluster", *line.split(), "--server", self.endpoint(B)], **streams)
 
     def await_links(self) -> None:
         self.await_agreement()
         for node in self.processes:
             until(lambda at=node: isinstance(self.ask(at, "DBSIZE"), int), "all shards")
-
-    def ready_address(self, node: int, name: str) -> str:
-        return self.log(node).read_text().rpartition(f" {name}=")[2].split()[0]
 
 
 def new_shards_get_earlier_definitions(shards: Shards) -> None:
@@ -78,16 +77,14 @@ def new_shards_get_earlier_definitions(shards: Shards) -> None:
 
 
 def restricted_exports_omit_nothing_silently(shards: Shards) -> None:
-    credentials = shards.folder / "restricted"
-    credentials.touch(0o600)
-    credentials.write_text("restricted:secret")
+    credentials = shards.secret("restricted", "restricted:secret")
     # Shard b has no keys yet, so its INFO lists no database.
     shards.client(B).execute_command("ACL SETUSER restricted on >secret ~* +@all -@admin -select")
     until(lambda: "restricted" in shards.client(B).acl_users(), "the user")
     export = ["export", "--auth-file", credentials]
     assert shards.run(*export, shards.endpoint(B)).stdout.count(VALUE.encode()) == len(KEYS)
     shards.client(MAIN).execute_command("ACL SETUSER restricted +select -info")
-    assert b"only its share" in shards.run(*export, shards.ready_address(MAIN, "cluster")).stderr
+    assert b"only its share" in shards.run(*export, shards.await_ready(MAIN)["cluster"]).stderr
 
 
 def the_first_rebalance_needs_confirmation(shards: Shards) -> None:
@@ -99,7 +96,9 @@ def the_first_rebalance_needs_confirmation(shards: Shards) -> None:
         keyboard, terminal = pty.openpty()
         os.write(keyboard, answer)
         process = shards.begin("rebalance --rate 50 --detach", stdin=terminal, stdout=terminal, stderr=terminal)
-        assert process.wait(WAIT_SECONDS_MAX) == status
+        os.close(terminal)
+        with open(keyboard):
+            assert process.wait(WAIT_SECONDS_MAX) == status
     assert "The rebalance is running" in shards.manage("status")
 
 
@@ -114,13 +113,12 @@ def exports_never_miss_moving_slots(shards: Shards) -> None:
 
 
 def an_operation_outlives_its_watchers_and_nodes(shards: Shards) -> None:
-    watchers = [shards.begin("rebalance", stdout=subprocess.PIPE, stderr=subprocess.STDOUT) for _ in range(2)]
+    watchers = [shards.begin("rebalance") for _ in range(2)]
     for watcher in watchers:
-        assert any(b"already running" in line for line in watcher.stdout)
-        assert any(b"%" in line for line in watcher.stdout)
+        until(lambda it=watcher: "%" in it.logged().partition("already running")[2], "a report of progress")
     watchers[0].send_signal(signal.SIGTERM)
     shards.kill(B)
-    assert any(b"shard b has no reachable leader" in line for line in watchers[1].stdout)
+    until(lambda: "shard b has no reachable leader" in watchers[1].logged(), "the report of the lost node")
     shards.start(B)
     shards.await_links()
     assert "was cancelled" in shards.manage("cancel")
@@ -132,11 +130,32 @@ def an_operation_outlives_its_watchers_and_nodes(shards: Shards) -> None:
     status = json.loads(shards.manage("status --json"))
     assert sorted(shard["slots"] for shard in status["shards"]) == [5461, 5461, 5462]
     assert status["serving"] and not status["healthy"]
-    metrics = urllib.request.urlopen(f"http://{shards.ready_address(B, 'metrics')}/metrics").read().decode()
+    metrics = shards.fetch(B, "/metrics")[1]
     assert any(line.startswith("ringwise_dht_shards") and line.endswith(" 3") for line in metrics.splitlines())
 
 
-def messages_arrive_once_and_in_order(shards: Shards) -> None:
+def test_a_cluster_grows_to_three_shards() -> None:
+    with Shards() as shards:
+        new_shards_get_earlier_definitions(shards)
+        restricted_exports_omit_nothing_silently(shards)
+        the_first_rebalance_needs_confirmation(shards)
+        exports_never_miss_moving_slots(shards)
+        an_operation_outlives_its_watchers_and_nodes(shards)
+
+
+def spread_keys(shards: Shards) -> None:
+    new_shards_get_earlier_definitions(shards)
+    shards.move(MAIN, "REBALANCE")
+
+
+@pytest.fixture(scope="module")
+def shards():
+    with Shards() as three:
+        spread_keys(three)
+        yield three
+
+
+def test_messages_arrive_once_and_in_order(shards: Shards) -> None:
     subscribers = [shards.client(node).pubsub() for node in (MAIN, B, C_LEARNER)]
     for subscriber, command in zip(subscribers, ["subscribe", "subscribe", "psubscribe"], strict=True):
         getattr(subscriber, command)("news")
@@ -154,9 +173,11 @@ def messages_arrive_once_and_in_order(shards: Shards) -> None:
         for subscriber in subscribers:
             for expected in [f"{key} {step}" for key in SPREAD for step in range(3)] * 2 + [long, ""]:
                 assert subscriber.get_message(timeout=WAIT_SECONDS_MAX)["data"] == expected, expected[:20]
+    for subscriber in subscribers:
+        subscriber.close()
 
 
-def acknowledged_definitions_are_on_all_shards(shards: Shards) -> None:
+def test_acknowledged_definitions_are_on_all_shards(shards: Shards) -> None:
     for node in (MAIN, B, C_LEARNER):
         client = shards.client(node)
         name = f"from{node}"
@@ -171,7 +192,7 @@ def acknowledged_definitions_are_on_all_shards(shards: Shards) -> None:
     assert b"already exists" in shards.ask(B, "FUNCTION", "LOAD", library("early"))
 
 
-def the_slowlog_of_another_shard_has_no_password_hash(shards: Shards) -> None:
+def test_the_slowlog_of_another_shard_has_no_password_hash(shards: Shards) -> None:
     client = shards.client(B)
     digest = hashlib.sha256(b"hidden").hexdigest()
     client.config_set("slowlog-log-slower-than", 0, "slowlog-max-len", 10_000)
@@ -193,27 +214,25 @@ def the_slowlog_of_another_shard_has_no_password_hash(shards: Shards) -> None:
     client.config_set("slowlog-log-slower-than", -1)
 
 
-def cluster_clients_may_repeat_changes(shards: Shards) -> None:
-    client = redis.RedisCluster(*shards.addresses[B])
-    client.function_load(library("repeated"))
-    dump = shards.ask(B, "FUNCTION", "DUMP")
-    client.function_delete("repeated")
-    client.function_flush()
-    client.function_restore(dump)
-    assert all(client.fcall("repeated", 1, key) == b"repeated" for key in SPREAD)
-    assert client.evalsha(client.script_load("return 2"), 1, "key") == 2
-    for rule in (">old", "<old"):
-        client.execute_command("ACL SETUSER", "repeated", rule, target_nodes=client.ALL_NODES)
+def test_cluster_clients_may_repeat_changes(shards: Shards) -> None:
+    with redis.RedisCluster(*shards.addresses[B]) as client:
+        client.function_load(library("repeated"))
+        dump = shards.ask(B, "FUNCTION", "DUMP")
+        client.function_delete("repeated")
+        client.function_flush()
+        client.function_restore(dump)
+        assert all(client.fcall("repeated", 1, key) == b"repeated" for key in SPREAD)
+        assert client.evalsha(client.script_load("return 2"), 1, "key") == 2
+        for rule in (">old", "<old"):
+            client.execute_command("ACL SETUSER", "repeated", rule, target_nodes=client.ALL_NODES)
 
 
-def backups_cover_all_shards(shards: Shards) -> None:
+def test_backups_cover_all_shards(shards: Shards) -> None:
     client = shards.client(C_LEARNER)
     other_database = shards.client(B, db=3)
     other_database.hset("hash", "field", 1)
     other_database.hexpire("hash", 9999, "field")
-    credentials = shards.folder / "credentials"
-    credentials.touch(0o600)
-    credentials.write_text("early:secret")
+    credentials = shards.secret("credentials", "early:secret")
     for options in (["--rdb"], ["--auth-file", credentials]):
         backup = shards.run("export", *options, shards.endpoint(C_LEARNER)).stdout
         assert options != ["--rdb"] or backup.startswith(b"REDIS0012")
@@ -224,21 +243,23 @@ def backups_cover_all_shards(shards: Shards) -> None:
         assert other_database.httl("hash", "field")[0] > 0
     restricted = shards.run("export", "--rdb", "--auth-file", credentials, shards.endpoint(B), status=5)
     assert restricted.stdout == b""
-    assert b"only one shard" in shards.run("export", shards.ready_address(B, "cluster"), status=2).stderr
+    assert b"only one shard" in shards.run("export", shards.await_ready(B)["cluster"], status=2).stderr
     host, port = shards.addresses[B]
     command = ["redis-cli", "-h", host, "-p", str(port), "--rdb", shards.folder / "one.rdb"]
-    assert b"only one shard" in subprocess.run(command, capture_output=True, check=False).stderr
+    assert (
+        b"only one shard" in subprocess.run(command, capture_output=True, timeout=WAIT_SECONDS_MAX, check=False).stderr
+    )
     command = ["redis-cli", "--cluster", "backup", shards.endpoint(B), shards.folder]
     subprocess.run(command, capture_output=True, timeout=WAIT_SECONDS_MAX, check=True)
     files = shards.folder.glob("redis-node-*.rdb")
     assert sum(file.read_bytes().count(VALUE.encode()) for file in files) == len(KEYS)
 
 
-def one_shard_can_be_restored(shards: Shards) -> None:
+def test_one_shard_can_be_restored(shards: Shards) -> None:
     backup = shards.run("export", shards.endpoint(B)).stdout
     client = shards.client(B)
     client.flushall()
-    for target in ([shards.ready_address(B, "cluster")], [shards.endpoint(B), "--shard", "typo"]):
+    for target in ([shards.await_ready(B)["cluster"]], [shards.endpoint(B), "--shard", "typo"]):
         shards.run("import", "-", "--to", *target, stdin=backup, status=2)
     with redis.RedisCluster(*shards.addresses[B]) as router:
         healthy = [key for key in SPREAD if router.get_node_from_key(key).host != shards.addresses[B][0]]
@@ -249,6 +270,17 @@ def one_shard_can_be_restored(shards: Shards) -> None:
     shards.run("import", "-", "--to", shards.endpoint(MAIN), stdin=backup)
     assert restored == client.info("keyspace")["db0"]["keys"]
     assert all(client.get(key) == VALUE for key in healthy)
+
+
+def test_evictions_need_confirmation(shards: Shards) -> None:
+    client = shards.client(B)
+    client.config_set(
+        "maxmemory-policy", "allkeys-lru", "maxmemory", client.info("memory")["used_memory_dataset"] + 2000
+    )
+    until(lambda: "shard b will evict keys" in shards.manage("drain c --dry-run"), "the warning")
+    refusal = shards.manage("drain c", status=1)
+    assert "the eviction of keys: add --yes" in refusal and "CROSSSLOT" not in refusal
+    client.config_set("maxmemory-policy", "noeviction", "maxmemory", 0)
 
 
 def an_absent_shard_catches_up(shards: Shards) -> None:
@@ -270,17 +302,6 @@ def an_absent_shard_catches_up(shards: Shards) -> None:
     shards.await_links()
 
 
-def evictions_need_confirmation(shards: Shards) -> None:
-    client = shards.client(B)
-    client.config_set(
-        "maxmemory-policy", "allkeys-lru", "maxmemory", client.info("memory")["used_memory_dataset"] + 2000
-    )
-    until(lambda: "shard b will evict keys" in shards.manage("drain c --dry-run"), "the warning")
-    refusal = shards.manage("drain c", status=1)
-    assert "the eviction of keys: add --yes" in refusal and "CROSSSLOT" not in refusal
-    client.config_set("maxmemory-policy", "noeviction", "maxmemory", 0)
-
-
 def scripts_need_no_coordinator(shards: Shards) -> None:
     shards.client(B).save()
     shards.kill(MAIN)
@@ -296,6 +317,7 @@ def scripts_need_no_coordinator(shards: Shards) -> None:
 
 
 def members_and_the_coordinator_can_be_removed(shards: Shards) -> None:
+    shards.client(B).function_load(library("kept"))
     assert "--shard" in shards.manage("remove 2", status=2)
     assert "was removed" in shards.manage(f"remove {shards.endpoint(C_LEARNER)}")
     assert "remove --shard b" in shards.manage(f"remove {shards.endpoint(B)}", status=1)
@@ -305,12 +327,11 @@ def members_and_the_coordinator_can_be_removed(shards: Shards) -> None:
     assert "--include main" in shards.manage("rebalance --dry-run", node=MAIN)
     shards.manage("remove --shard main", node=MAIN)
     for node in (MAIN, C_LEARNER):
-        assert shards.processes[node].wait(WAIT_SECONDS_MAX) == 2
-        shards.kill(node)
+        assert shards.await_exit(node) == 2
     shards.await_links()
     client = shards.client(B)
     client.function_load(library("late"))
-    assert all(client.fcall(name, 1, key) == name for key in SPREAD for name in ("late", "repeated"))
+    assert all(client.fcall(name, 1, key) == name for key in SPREAD for name in ("late", "kept"))
 
 
 def a_new_shard_is_never_open(shards: Shards) -> None:
@@ -326,28 +347,10 @@ def a_new_shard_is_never_open(shards: Shards) -> None:
     assert shards.client(LATE, password="secret").dbsize() == len(KEYS)
 
 
-# Each step continues with the cluster that the previous one has left.
-STEPS = [
-    new_shards_get_earlier_definitions,
-    restricted_exports_omit_nothing_silently,
-    the_first_rebalance_needs_confirmation,
-    exports_never_miss_moving_slots,
-    an_operation_outlives_its_watchers_and_nodes,
-    messages_arrive_once_and_in_order,
-    acknowledged_definitions_are_on_all_shards,
-    the_slowlog_of_another_shard_has_no_password_hash,
-    cluster_clients_may_repeat_changes,
-    backups_cover_all_shards,
-    one_shard_can_be_restored,
-    an_absent_shard_catches_up,
-    evictions_need_confirmation,
-    scripts_need_no_coordinator,
-    members_and_the_coordinator_can_be_removed,
-    a_new_shard_is_never_open,
-]
-
-if __name__ == "__main__":
-    with Shards(DHT) as cluster:
-        for step in STEPS:
-            step(cluster)
-            print(f"  {step.__name__}: held", flush=True)
+def test_definitions_survive_the_absence_and_the_removal_of_shards() -> None:
+    with Shards() as shards:
+        spread_keys(shards)
+        an_absent_shard_catches_up(shards)
+        scripts_need_no_coordinator(shards)
+        members_and_the_coordinator_can_be_removed(shards)
+        a_new_shard_is_never_open(shards)

@@ -1,39 +1,27 @@
-"""Tests the mutual TLS between replicated nodes.
-
-    replicated_tls.py DHT [OLDER_DHT]
-
-OLDER_DHT is a release without TLS between nodes. If it is omitted, DHT with `--tls-links off` acts as that release.
-"""
+"""Tests the mutual TLS between replicated nodes."""
 
 import contextlib
 import hmac
 import os
 import re
-import resource
 import shutil
 import signal
 import socket
 import struct
-import subprocess
-import sys
-import urllib.request
 from pathlib import Path
 
+import pytest
 import redis
 from support.certificates import Authority
 from support.ports import own_host
 from support.programs import DHT
 from support.relay import Relay
-from support.resp import Closed, Wire
-from support.timeouts import WAIT_SECONDS_MAX
+from support.timeouts import QUICK_ELECTIONS, STABLE_ELECTIONS, WAIT_SECONDS_MAX
 from support.waiting import until
 
 from dht.cluster.replicas import FIRST_THREE, PORT, Cluster, ask
 
 LINK_PORT = PORT + 10_000
-METRICS_PORT = PORT + 1
-NEW = [DHT, "serve"]
-OLD = [sys.argv[2], "serve"] if sys.argv[2:] else [*NEW, "--tls-links", "off"]
 PIPE_UPGRADE = b"\xf5"
 OPENING_PIPES_MAX = 1024
 
@@ -50,29 +38,29 @@ class Relayed(Cluster):
         self.relay = Relay(rewrite)
         self.advertised = {}
 
-    def launch(self, node, *command):
+    def __exit__(self, *failure):
+        super().__exit__(*failure)
+        self.relay.close()
+
+    def launch(self, node, *options, program=DHT):
         """Starts or restarts a node."""
         if node in self.processes:
-            assert self.kill(node, signal.SIGTERM) == 0
+            self.stop(node)
         else:
-            self.addresses[node] = (own_host(), PORT)
+            self.addresses[node] = (self.host(node), PORT)
             self.advertised[node] = own_host()
             for port in (PORT, LINK_PORT):
-                self.relay.forward((self.advertised[node], port), (self.addresses[node][0], port))
-        options = ["--listen", self.addresses[node][0], "--port", PORT, "--metrics-port", METRICS_PORT]
-        options += ["--advertise", self.advertised[node], "--data", self.data(node), "--key-file", self.key]
-        self.spawn(node, [*command, *options, "--join", f"{self.advertised[1]}:{PORT}"])
+                self.relay.forward((self.advertised[node], port), (self.host(node), port))
+        self.program = program
+        joining = ["--advertise", self.advertised[node], "--join", f"{self.advertised[1]}:{PORT}"]
+        self.serve(node, "--key-file", self.key, *joining, *QUICK_ELECTIONS, *options)
 
     def await_links(self, node, **expected):
         def counts():
-            with urllib.request.urlopen(f"http://{self.addresses[node][0]}:{METRICS_PORT}/metrics") as page:
-                found = re.findall(r"^ringwise_dht_links_(\w+)\S* (\d+)", page.read().decode(), re.MULTILINE)
+            found = re.findall(r"^ringwise_dht_links_(\w+)\S* (\d+)", self.fetch(node, "/metrics")[1], re.MULTILINE)
             return {kind: int(count) for kind, count in found}
 
         until(lambda: counts() == expected, f"the links of node {node} to be {expected}")
-
-    def await_log(self, node, text):
-        until(lambda: text in self.log(node).read_text(), f"node {node} to log {text!r}")
 
     def reveals(self, text):
         """Writes and reads a long value through every node, and returns whether the relay saw it."""
@@ -99,32 +87,33 @@ def own_authority(trusted, pair):
     return ["--tls-cluster-ca", trusted, "--tls-cluster-cert", pair.cert, "--tls-cluster-key", pair.key]
 
 
-def test_a_cluster_is_upgraded_node_by_node_and_then_refuses_plain_links():
+def test_a_cluster_is_upgraded_node_by_node_and_then_refuses_plain_links(earlier_dht):
     with Relayed() as cluster:
+        cluster.program = earlier_dht
+        without_tls = ["--tls-links", "off"] if b"--tls-links" in cluster.run("serve", "--help").stdout else []
         for node in FIRST_THREE:
-            cluster.launch(node, *OLD)
+            cluster.launch(node, *without_tls, program=earlier_dht)
         assert cluster.reveals("before the upgrade")
         assert cluster.relay.has_seen("DHT.PIPE")
         for node in FIRST_THREE:
-            cluster.launch(node, *NEW)
+            cluster.launch(node)
             cluster.await_links(1, encrypted=node - 1, plain=3 - node)
             assert cluster.reveals(f"{node} nodes are upgraded") == (node < 3)
         cluster.await_links(2, encrypted=2, plain=0)
-        cluster.launch(3, *OLD)
+        cluster.launch(3, *without_tls, program=earlier_dht)
         for node in (1, 2):
             cluster.await_log(node, "accepts only encrypted links")
             cluster.await_links(node, encrypted=1, plain=0)
         for node in (1, 2):
-            cluster.launch(node, *NEW, "--tls-links", "optional")
+            cluster.launch(node, "--tls-links", "optional")
         cluster.await_links(1, encrypted=1, plain=1)
         assert cluster.reveals("after the rollback")
 
 
 def test_many_clients_get_pipes_at_once_and_a_plain_pipe_is_refused():
-    with Cluster(DHT, "--election-timeout", "1s") as cluster, contextlib.ExitStack() as stack:
-        cluster.form()
-        leader = cluster.leader()
-        clients = [stack.enter_context(Wire(cluster.addresses[leader % 3 + 1])) for _ in range(300)]
+    with Cluster(DHT, *STABLE_ELECTIONS) as cluster, contextlib.ExitStack() as stack:
+        leader = cluster.form()
+        clients = [stack.enter_context(cluster.connect(leader % 3 + 1)) for _ in range(300)]
         for client in clients:
             client.send(b"SET key value\r\n")
         assert {client.reply() for client in clients} == {b"+OK\r\n"}
@@ -138,7 +127,7 @@ def test_many_clients_get_pipes_at_once_and_a_plain_pipe_is_refused():
 
 def test_a_changed_offer_fails_the_proof():
     with Relayed(lambda data: data.replace(b"RWLK+TLS", b"RWLK-TLS")) as cluster:
-        cluster.launch(1, *NEW)
+        cluster.launch(1)
         cluster.await_log(1, "different cluster key")
 
 
@@ -148,45 +137,41 @@ def test_pipes_work_with_client_certificates_and_other_certificates_get_no_link(
     options = [*server.server_options(), "--tls-client-ca", clients.cert, "--tls-cluster-ca", nodes.cert]
     tls = {"ssl_ca_certs": nodes.cert, "ssl_certfile": user.cert, "ssl_keyfile": user.key, "ssl_check_hostname": False}
 
-    def write(client):
-        with contextlib.suppress(redis.RedisError):
-            return client.set("key", "a secret value")
-
-    with Relayed() as cluster:
+    with Relayed() as cluster, contextlib.ExitStack() as stack:
         for node in (1, 2):
-            cluster.launch(node, *NEW, *options, "--tls-links", "required", "--max-connections-per-address", 3)
+            cluster.launch(node, *options, "--tls-links", "required", "--max-connections-per-address", 3)
         # Pipes come from the same address as these clients. The leader's three direct clients use up the connection
         # limit of that address, and the follower's pipes must be accepted nevertheless.
         connected = [redis.Redis(*cluster.addresses[node], ssl=True, **tls) for node in (1, 1, 1, 2, 2, 2)]
         for client in connected:
-            until(lambda client=client: write(client), "a write")
+            stack.enter_context(client)
+            until(lambda client=client: client.set("key", "a secret value"), "a write", ignoring=(redis.RedisError,))
         assert not cluster.relay.has_seen("a secret value")
         assert not cluster.relay.has_seen("DHT.PIPE")
 
         # The third node presents a client's certificate. It trusts both authorities itself, so a refusal of the link
         # can only come from the other nodes.
         shutil.copy(nodes.cert, clients.folder)
-        cluster.launch(3, *NEW, *own_authority(clients.folder, user))
+        cluster.launch(3, *own_authority(clients.folder, user))
         cluster.await_log(3, "a TLS connection")
         assert until(lambda: cluster.status(3), "the status")["members"] == []
 
         # The link port must not execute client commands, even for a peer that presents a node's certificate.
         context = nodes.context(server)
-        with Wire((cluster.addresses[1][0], LINK_PORT)) as wire:
+        with cluster.connect(1, LINK_PORT) as wire:
             wire.send(PIPE_UPGRADE)
             assert wire.socket.recv(1) == PIPE_UPGRADE
             wire.socket = context.wrap_socket(wire.socket, server_hostname="localhost")
             wire.send(bytes(33) + b"PING\r\n")
-            with contextlib.suppress(Closed, OSError):
-                raise AssertionError(wire.reply())
+            with pytest.raises(OSError):
+                wire.reply()
 
 
 def test_unfinished_pipes_are_evicted_and_time_out():
-    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     authority = Authority()
     pair = authority.issue("node")
     with Relayed() as cluster, contextlib.ExitStack() as stack:
-        cluster.launch(1, *NEW, *own_authority(authority.cert, pair), "--cores", min(os.sched_getaffinity(0)))
+        cluster.launch(1, *own_authority(authority.cert, pair), "--cores", min(os.sched_getaffinity(0)))
         cluster.settle()
         pipes = []
         for _ in range(OPENING_PIPES_MAX + 1):
@@ -197,7 +182,7 @@ def test_unfinished_pipes_are_evicted_and_time_out():
             assert is_closed(pipes[0])
             assert is_closed(without_token)
 
-        cluster.launch(1, *NEW, "--tls-links", "off")
+        cluster.launch(1, "--tls-links", "off")
         cluster.settle()
         assert is_closed(stack.enter_context(begin_pipe(cluster, 1)))
         assert "TLS is not configured" not in cluster.log(1).read_text()
@@ -206,11 +191,11 @@ def test_unfinished_pipes_are_evicted_and_time_out():
 def test_an_unanswered_pipe_is_dialled_again():
     with Relayed() as cluster:
         for node in (1, 2):
-            cluster.launch(node, *NEW)
+            cluster.launch(node)
         leader = cluster.settle()
         # The relay accepts the next pipes, but neither forwards nor closes them.
         cluster.relay.is_holding = True
-        with Wire(cluster.addresses[3 - leader]) as wire:
+        with cluster.connect(3 - leader) as wire:
             assert wire.ask("SET", "key", 1).startswith(b"-CLUSTERDOWN")
             cluster.relay.is_holding = False
             until(lambda: wire.ask("SET", "key", 1) == b"+OK\r\n", "a write through a new pipe")
@@ -220,7 +205,7 @@ def test_a_reload_refuses_an_authority_of_both_clients_and_nodes():
     nodes, clients = Authority("Nodes"), Authority("Clients")
     options = [*nodes.issue("node").server_options(), "--tls-client-ca", clients.cert, "--tls-cluster-ca", nodes.cert]
     with Relayed() as cluster:
-        cluster.launch(1, *NEW, *options)
+        cluster.launch(1, *options)
         cluster.await_log(1, "READY")
         Path(nodes.cert).write_text(Path(nodes.cert).read_text() + Path(clients.cert).read_text())
         cluster.processes[1].send_signal(signal.SIGHUP)
@@ -239,7 +224,5 @@ def test_contradictory_options_are_refused():
         ([*with_tls, "--tls-client-ca", authority.cert, "--tls-cluster-ca", authority.cert], "separate authority"),
         ([*with_tls, "--tls-links", "off"], "needs a plain port"),
     ]:
-        command = [*NEW, "--port", "0", *options]
-        result = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX, check=False)
-        assert result.returncode == 2, result
-        assert expected in result.stderr, result
+        with Cluster(DHT) as cluster:
+            assert expected in cluster.run("serve", "--port", 0, *options, status=2).stderr.decode()
