@@ -8,9 +8,7 @@
 
 mod bench;
 pub(crate) mod comparison;
-mod core_channels;
 mod cores;
-mod driver;
 mod eviction;
 mod hops;
 mod jobs;
@@ -48,10 +46,6 @@ enum Benchmark {
     Http(pages::Options),
     /// Jobs: scheduler against beanstalkd and etcd, and its recovery from killed processes
     Jobs(jobs::Options),
-    /// Messages between cores: the reactor's channels against other channel libraries
-    Hops(core_channels::Options),
-    /// The reactor's way of driving io_uring against the alternatives
-    Driver(driver::Options),
     /// Latency and CPU cost at low request rates and when idle: all programs against their peers
     LowRate(low_rate::Options),
     /// Hit ratio and resident memory with allkeys-lru: dht on one core against redis-server
@@ -72,8 +66,6 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<(), String> {
     let mut results = match &options.benchmark {
         Benchmark::Http(args) => pages::measure(root, args)?,
         Benchmark::Jobs(args) => jobs::measure(root, args)?,
-        Benchmark::Hops(args) => core_channels::measure(root, args)?,
-        Benchmark::Driver(args) => driver::measure(root, args)?,
         Benchmark::LowRate(args) => {
             options.output.check_partial_run(&args.only)?;
             low_rate::measure(root, args)?

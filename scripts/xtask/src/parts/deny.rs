@@ -73,6 +73,6 @@ mod tests {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let found = workspaces(&root);
         let named = |name: &str| found.iter().any(|folder| folder.ends_with(name));
-        assert!(named("scripts/hop_bench") && named("fuzz") && found.contains(&root), "{found:?}");
+        assert!(named("scripts/web_bench") && named("fuzz") && found.contains(&root), "{found:?}");
     }
 }
