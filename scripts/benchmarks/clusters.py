@@ -1,21 +1,21 @@
-"""Runs Valkey with replicas and Sentinels, and measures the outages of that group or of a dht cluster."""
+"""Runs replicated clusters of dht and of Valkey, behind the same methods."""
 
-import contextlib
-import random
-import time
-from collections.abc import Callable, Iterator
+import json
+import os
+import signal
+from pathlib import Path
+from tempfile import mkdtemp
 
-from dht.cluster.replicas import FIRST_THREE, Cluster, Processes, appending, ask
-from support.namespaces import host, inside
-from support.ports import claim
+from support.ports import own_host
+from support.processes import Process
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-# loadgen reports a gap between writes only if the gap is at least this long. If loadgen reports no gap for a round,
-# this value is used as the round's result.
-GAP_SECONDS_MIN = 0.003
-LOAD = f"--sentinel mymaster --rate 2k --timeout 100ms --outage {GAP_SECONDS_MIN * 1000:.0f}ms"
-# The fault lasts this much longer than the election, so that the clients find the new leader before the fault ends.
-LINGER_SECONDS = 0.4
+from benchmarks.testbed import Address, Testbed, ask, await_start
+
+THREE = (1, 2, 3)
+# Each node of dht has its own address, so all can use the same port.
+DHT_PORT = 4379
 # Automatic rewrites of the append-only file are disabled, because they run in a child process, whose CPU time would not
 # be counted.
 VALKEY_OPTIONS = (
@@ -26,42 +26,119 @@ HEALTHY_FLAGS = [b"master", b"slave", b"slave", b"sentinel", b"sentinel"]
 SENTINEL_CONFIG = """bind {own[0]}
 port {own[1]}
 sentinel monitor mymaster {primary[0]} {primary[1]} 2
-sentinel down-after-milliseconds mymaster {down_after_ms}
-sentinel failover-timeout mymaster {failover_timeout_ms}
+sentinel down-after-milliseconds mymaster 1000
+sentinel failover-timeout mymaster 3000
 """
 
 
-class Valkey(Processes):
-    """A Valkey server and a Sentinel on each of three machines. `outages` can use it in place of a `Cluster`."""
+class Cluster:
+    """Numbered nodes with a data directory each. A subclass adds `form`, `start`, `leader` and `settle`."""
 
-    def __init__(self, program: str, down_after_ms: int = 1000, has_namespaces: bool = False):
-        self.program = program
-        self.prefixes = {node: inside(node) if has_namespaces else [] for node in FIRST_THREE}
-        self.addresses = {node: (host(node) if has_namespaces else "127.0.0.1", claim()) for node in FIRST_THREE}
-        self.sentinels = {node: (address[0], claim()) for node, address in self.addresses.items()}
-        self.down_after_ms = down_after_ms
+    def __init__(self, bed: Testbed) -> None:
+        self.bed = bed
+        self.folder = Path(mkdtemp(dir=bed.folder))
+        self.addresses: dict[int, Address] = {}
+        # The addresses that answer Sentinel's commands. The nodes of dht answer them by themselves.
+        self.sentinels = self.addresses
+        self.processes: dict[int, Process] = {}
+
+    def data(self, node: int) -> Path:
+        folder = self.folder / f"data-{node}"
+        folder.mkdir(exist_ok=True)
+        return folder
+
+    def kill(self, node: int, number: signal.Signals) -> None:
+        self.processes[node].send_signal(number)
+        self.processes[node].wait(WAIT_SECONDS_MAX)
+
+
+class Dht(Cluster):
+    """Nodes of dht with the default timeouts, unlike the clusters of the tests."""
+
+    def __init__(self, bed: Testbed) -> None:
+        super().__init__(bed)
+        self.options: dict[int, list] = {}
+        self.key = self.folder / "key"
+        self.key.touch(0o600)
+        self.key.write_text(os.urandom(32).hex())
+
+    def form(self) -> None:
+        for node in THREE:
+            self.add(node)
+
+    def add(self, node: int, *options: object) -> None:
+        """Starts a new node. Every node after the first joins through the first."""
+        join = ["--join", "{}:{}".format(*self.addresses[1])] if self.addresses else []
+        self.addresses[node], self.options[node] = (own_host(), DHT_PORT), [*options, *join]
+        self.start(node)
+
+    def start(self, node: int) -> None:
+        command = [self.bed.tools["dht"], "serve", "--listen", self.addresses[node][0], "--port", DHT_PORT]
+        command += ["--data", self.data(node), "--key-file", self.key, *self.options[node]]
+        self.processes[node] = self.bed.serve(command)
+        await_start(self.processes[node], lambda: ask(self.addresses[node], "PING"))
+
+    def query(self, node: int, *words: object) -> dict:
+        """Repeats a command whose reply is JSON, until the node is able to answer it."""
+
+        def attempt() -> dict | None:
+            reply = ask(self.addresses[node], *words)
+            assert reply.startswith((b"{", b"TRYAGAIN", b"CLUSTERDOWN", b"LOADING")), f"{words} has failed: {reply}"
+            return json.loads(reply) if reply.startswith(b"{") else None
+
+        return until(attempt, f"a reply to {words}")
+
+    def leader(self, among: tuple[int, ...]) -> int:
+        """Waits until one of the nodes in `among` is the leader. If several claim to be, the newest term wins."""
+
+        def find() -> int | None:
+            statuses = {node: self.query(node, "REPLICATION", "STATUS") for node in among}
+            terms = {node: status["term"] for node, status in statuses.items() if status["leader"] == status["node"]}
+            return max(terms, key=terms.get, default=None)
+
+        return until(find, "a leader")
+
+    def settle(self) -> int:
+        """Waits until all three nodes have caught up, vote and accept writes. Returns the leader."""
+
+        def status() -> dict:
+            return self.query(self.leader(THREE), "REPLICATION", "STATUS")
+
+        def is_settled(member: dict) -> bool:
+            return member["role"] in ("leader", "follower") and member["reachable"] and member["index"] >= committed
+
+        committed = status()["committed"]
+        until(lambda: sum(map(is_settled, status()["members"])) == len(THREE), "all members to catch up")
+        until(lambda: all(ask(at, "SET", "probe", 1) == b"OK" for at in self.addresses.values()), "a write")
+        return self.leader(THREE)
+
+
+class Valkey(Cluster):
+    """A primary and two replicas, each with a Sentinel."""
+
+    def __init__(self, bed: Testbed) -> None:
+        super().__init__(bed)
+        self.addresses = {node: ("127.0.0.1", bed.port()) for node in THREE}
+        self.sentinels = {node: ("127.0.0.1", bed.port()) for node in THREE}
         self.primary = 1
 
     def form(self) -> None:
-        for node in FIRST_THREE:
-            self.data(node).mkdir()
+        for node in THREE:
             self.start(node)
         # A Sentinel that starts before the replicas have connected would find them only ten seconds later.
         until(self.has_replicas, "the replicas")
-        times = {"down_after_ms": self.down_after_ms, "failover_timeout_ms": 3 * self.down_after_ms}
-        for node in FIRST_THREE:
-            config = self.folder / f"sentinel-{node}.conf"
-            config.write_text(SENTINEL_CONFIG.format(own=self.sentinels[node], primary=self.addresses[1], **times))
-            self.spawn(f"sentinel-{node}", [*self.prefixes[node], self.program, config, "--sentinel"])
-        self.settle()
+        for node in THREE:
+            config = SENTINEL_CONFIG.format(own=self.sentinels[node], primary=self.addresses[1])
+            self.bed.serve([self.bed.tools["Valkey"], "config", "--sentinel"], files={"config": config})
 
     def start(self, node: int) -> None:
-        command = [*self.prefixes[node], self.program, "--dir", self.data(node), "--save", "", *VALKEY_OPTIONS.split()]
+        command = [self.bed.tools["Valkey"], "--dir", self.data(node), "--save", "", *VALKEY_OPTIONS.split()]
         command += ["--bind", self.addresses[node][0], "--port", self.addresses[node][1]]
-        self.spawn(node, command + ([] if node == self.primary else ["--replicaof", *self.addresses[self.primary]]))
+        command += [] if node == self.primary else ["--replicaof", *self.addresses[self.primary]]
+        self.processes[node] = self.bed.serve(command)
 
-    def leader(self, among: list[int]) -> int:
-        """Waits until the Sentinels on the machines in `among` agree on a primary in `among`. Returns the primary."""
+    def leader(self, among: tuple[int, ...]) -> int:
+        """Waits until the Sentinels of the nodes in `among` agree on a primary in `among`. Returns the primary."""
 
         def find() -> int | None:
             words = ["SENTINEL", "get-master-addr-by-name", "mymaster"]
@@ -84,55 +161,13 @@ class Valkey(Processes):
 
     def settle(self) -> int:
         def is_settled() -> bool:
-            primary = self.leader(FIRST_THREE)
+            primary = self.leader(THREE)
             # Demote the old primary at once. The Sentinels would take several seconds to do so. Until then, the old
             # primary would accept more writes, which would be lost.
-            for node in set(FIRST_THREE) - {primary}:
+            for node in set(THREE) - {primary}:
                 if ask(self.addresses[node], "ROLE")[0] == b"master":
                     ask(self.addresses[node], "REPLICAOF", *self.addresses[primary])
-            return self.has_replicas() and all(map(self.is_monitored, FIRST_THREE))
+            return self.has_replicas() and all(map(self.is_monitored, THREE))
 
         until(is_settled, "the replicas and the Sentinels")
         return self.primary
-
-
-def stopped_by(number: int) -> Callable:
-    @contextlib.contextmanager
-    def stopped(servers: Cluster | Valkey, node: int) -> Iterator[None]:
-        servers.kill(node, number)
-        yield
-        servers.start(node)
-
-    return stopped
-
-
-def outages(servers: Cluster | Valkey, fault: Callable, rounds: int, loadgen: str) -> tuple[list[float], dict]:
-    """Applies `fault` to the leader once per round, while loadgen writes.
-
-    Returns a sorted list and the report of loadgen. For each round, the list has the longest gap between acknowledged
-    writes, in seconds.
-    """
-    sentinels = servers.sentinels if isinstance(servers, Valkey) else servers.addresses
-    periods = []
-    with appending(loadgen, ["{}:{}".format(*address) for address in sentinels.values()], LOAD) as report:
-        for _ in range(rounds):
-            servers.settle()
-            # The delay is random, so that the fault does not always occur at the same point of the servers' timer
-            # cycles.
-            time.sleep(random.uniform(0.2, 0.4))
-            leader = servers.leader(FIRST_THREE)
-            start = time.time()
-            with fault(servers, leader):
-                servers.leader([node for node in FIRST_THREE if node != leader])
-                time.sleep(LINGER_SECONDS)
-                periods.append((start, time.time()))
-        servers.settle()
-    _, last_end = periods[-1]
-    for outage in report["outages"]:
-        assert outage["recovered"] or outage["start_unix"] >= last_end, f"writes never resumed after a fault: {outage}"
-    gaps = [(outage["start_unix"], outage["seconds"]) for outage in report["outages"]]
-    times = sorted(
-        max((length for at, length in gaps if at < end and at + length > start), default=GAP_SECONDS_MIN)
-        for start, end in periods
-    )
-    return times, report

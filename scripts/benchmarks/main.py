@@ -1,4 +1,4 @@
-"""Compares dht, balancer and faas with similar programs (their peers), such as Redis, nginx and Celery.
+"""Compares our programs with similar programs (their peers), such as Redis, nginx and Celery.
 
 Each benchmark is called a row. For each row, the script prints the ratio between our program and the best peer, with
 its 95 % confidence interval. A ratio above 1 means that our program is better.
@@ -6,6 +6,7 @@ its 95 % confidence interval. A ratio above 1 means that our program is better.
   scripts/bench                                  build, install the peers under target/, and measure the headline rows
   scripts/bench --only dht-core,http2            measure some rows
   scripts/bench --only skew -- --duration 3s     pass options to loadgen
+  scripts/bench --only kills --with times=5      change a parameter of a load
   scripts/bench --profile --only dht-log         show where our program spends its CPU time, and draw flame graphs
   scripts/bench --compare OLD.json NEW.json      check whether two saved runs agree
   scripts/bench --record RUN.json                publish a saved run
@@ -16,6 +17,7 @@ Exit status: 0 success, 1 a program failed, 2 a prerequisite is missing or an ar
 
 import argparse
 import dataclasses
+import http.client
 import os
 import platform
 import re
@@ -26,43 +28,50 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-import flame
-import profiles
-import results
-import rows
-import tools
-from measure import CPUS
-from support.resp import Closed
-from testbed import Testbed, undisturbed
-from tools import ROOT, Unusable
+from benchmarks import flame, profiles, results, rows, tools
+from benchmarks.setups import Setup, Tier
+from benchmarks.testbed import CPUS, Testbed, parameters, undisturbed
+from benchmarks.tools import ROOT, Unusable
 
 ROUNDS = 6
 SECONDS = 0.3
+SECONDS_MAX = 600
+REPORTS = ROOT / "report/bench"
 # A profile runs each load this many times longer, to collect enough samples.
 PROFILE_LENGTH = 4
 BUSY_SAMPLE_SECONDS = 0.5
 BUSY_SHARE_MAX = 0.1
-FAILURES = (AssertionError, OSError, Closed, subprocess.SubprocessError)
+FAILURES = (AssertionError, OSError, http.client.HTTPException, subprocess.SubprocessError)
 # These errors occur if another version of a client prints its report in an unexpected format. They fail only the
 # current set-up (a group of servers under comparison), and the run continues with the other set-ups.
 PARSE_ERRORS = (ValueError, LookupError, TypeError, AttributeError, ArithmeticError)
 
 
-def parse_arguments() -> argparse.Namespace:
+def assignment(text: str) -> tuple[str, int | str]:
+    name, value = text.split("=", 1)
+    return name, int(value) if value.isdecimal() else value
+
+
+def parse_arguments(words: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         "scripts/bench", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     add = parser.add_argument
     names = {"type": lambda text: text.lower().split(","), "action": "extend", "default": [], "metavar": "NAME,..."}
-    add("--only", **names, help="select rows by name or part of a name; `stall` runs loadgen's stall experiment")
+    add("--only", **names, help="select rows by name or part of a name")
     add("--all", action="store_true", help="also measure the extra rows")
     add("--profile", action="store_true", help="run each load once on our program under perf, without the peers")
     add("--peers", **names, help=f"compare only with these peers; the choices are {', '.join(rows.PEERS)}")
     add("--rounds", type=int, default=ROUNDS, help="more rounds narrow the intervals (default: %(default)s)")
     add("--seconds", type=float, default=SECONDS, help="the length of a typical measurement (default: %(default)s)")
+    add("--scale", type=float, default=1, help="multiply the sizes of large data sets and of experiments by this")
+    pairs = {"type": assignment, "action": "append", "default": []}
+    add("--with", **pairs, dest="overrides", metavar="NAME=VALUE", help="set a parameter of the rows; repeatable")
+    add("--use", **pairs, metavar="TOOL=PATH", help="use this program instead of building or finding it; repeatable")
     add("--programs", type=lambda text: Path(text).resolve(), metavar="DIR", help="use these programs; build nothing")
     add("--commit", help="the commit from which --programs were built")
     add("--no-install", action="store_true", help="use only the peers that are already installed")
@@ -73,10 +82,12 @@ def parse_arguments() -> argparse.Namespace:
     add("--compare", type=Path, nargs=2, metavar="FILE", help="compare two saved runs")
     add("--record", type=Path, nargs="?", const=True, metavar="FILE", help="publish this run, or the saved run FILE")
     add("--renew", action="store_true", help="only regenerate the tables and charts from bench-results")
-    arguments = parser.parse_args()
-    if arguments.rounds < 1 or not 0.1 <= arguments.seconds <= 30:
-        parser.error("--rounds must be at least 1, and --seconds between 0.1 and 30")
-    if arguments.loadgen_options and "--" not in sys.argv:
+    arguments = parser.parse_args(words)
+    if arguments.rounds < 1 or not 0.1 <= arguments.seconds <= SECONDS_MAX or not arguments.scale > 0:
+        parser.error(f"--rounds must be at least 1, --seconds between 0.1 and {SECONDS_MAX}, and --scale above 0")
+    if unknown := dict(arguments.use).keys() - tools.KNOWN:
+        parser.error(f"--use {min(unknown)} is unknown; the choices are {', '.join(sorted(tools.KNOWN))}")
+    if arguments.loadgen_options and "--" not in words:
         parser.error(f"unexpected argument {arguments.loadgen_options[0]}; choose rows with --only")
     if any(option.startswith(("--warm-up", "-w")) for option in arguments.loadgen_options):
         parser.error("loadgen's warm-up cannot be changed, because it determines when the server's CPU time is read")
@@ -103,6 +114,7 @@ def objections(arguments: argparse.Namespace, rounds: int, busy: float) -> list[
     conditions = {
         f"the commit of its programs is {commit}": commit == "unknown" or commit.endswith("(modified)"),
         "options for loadgen have changed the loads": arguments.loadgen_options,
+        "--with or --scale has changed the loads": arguments.overrides or arguments.scale != 1,
         f"other processes used {busy:.0%} of the CPUs": busy > BUSY_SHARE_MAX,
         f"it has fewer than {results.ROUNDS_MIN} rounds": rounds < results.ROUNDS_MIN,
         f"it ended after {rounds} of {arguments.rounds} rounds": rounds < arguments.rounds,
@@ -125,39 +137,56 @@ def provenance(arguments: argparse.Namespace) -> dict[str, str]:
     another machine.
     """
     words = ["scripts/bench"] + ["--profile"] * arguments.profile + ["--all"] * arguments.all
-    for option, default in {"only": [], "peers": [], "rounds": ROUNDS, "seconds": SECONDS}.items():
+    for option, default in {"only": [], "peers": [], "rounds": ROUNDS, "seconds": SECONDS, "scale": 1}.items():
         if (value := getattr(arguments, option)) != default:
             words += [f"--{option}", ",".join(value) if isinstance(value, list) else str(value)]
+    words += [f"--with={name}={value}" for name, value in arguments.overrides]
     if arguments.loadgen_options:
         words += ["--", *arguments.loadgen_options]
     model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
     return {
         "date": time.strftime("%Y-%m-%d", time.gmtime()),
-        "commit": arguments.commit or ("unknown" if arguments.programs else current_commit()),
+        "commit": arguments.commit or ("unknown" if arguments.programs or arguments.use else current_commit()),
         "machine": f"{model[1] if model else platform.machine()}, {len(CPUS)} CPUs, Linux {platform.release()}",
         "command": shlex.join(words),
     }
 
 
-def measure_setup(setup: rows.Setup, bed: Testbed, turn: int, run: results.Run) -> None:
+def select(arguments: argparse.Namespace, peers: list[str]) -> list[Setup]:
+    setups = rows.select(arguments.only, peers, Tier.EXTRA if arguments.all else Tier.HEADLINE)
+    functions = [setup.start for setup in setups] + [row.load for setup in setups for row in setup.rows]
+    choices = set().union(*map(parameters, functions))
+    if unknown := dict(arguments.overrides).keys() - choices:
+        raise Unusable(f"--with {min(unknown)} is unknown; the chosen rows have: {', '.join(sorted(choices))}")
+    return setups
+
+
+def testbed(arguments: argparse.Namespace, paths: dict[str, str], setup: Setup, length: int, seed: int) -> Testbed:
+    seconds, overrides = length * arguments.seconds, dict(arguments.overrides)
+    return Testbed(paths, setup.cpus, seconds, arguments.scale, arguments.loadgen_options, overrides, seed)
+
+
+def measure_setup(setup: Setup, bed: Testbed, turn: int, run: results.Run) -> None:
     """Starts fresh servers, and measures each row once on each server. The servers' order rotates between rounds."""
     first = turn % len(setup.contestants)
-    servers = {name: setup.start(bed, name) for name in setup.contestants[first:] + setup.contestants[:first]}
+    servers = {name: bed.call(setup.start, name) for name in setup.contestants[first:] + setup.contestants[:first]}
     for row in setup.rows:
         for name, server in servers.items():
             others = [other for other in servers.values() if other is not server]
             try:
-                run[row.name].samples[name].append(undisturbed(partial(row.load, bed, server), others))
+                run[row.name].samples[name].append(undisturbed(partial(bed.call, row.load, server), others))
             except (*FAILURES, *PARSE_ERRORS) as error:
                 raise AssertionError(f"{row.name} on {name}: {error}") from error
 
 
-def prepare(setups: list[rows.Setup], arguments: argparse.Namespace) -> tuple[dict[str, str], results.Run]:
+def prepare(setups: list[Setup], arguments: argparse.Namespace) -> tuple[dict[str, str], results.Run]:
     """Returns the paths of the tools, and a run that has an empty result for each chosen row."""
     chosen = [(setup, row) for setup in setups for row in setup.rows]
     needed = {tool for setup, row in chosen for tool in setup.tools_of(row)}
-    paths = tools.find_all(needed, arguments.programs, not arguments.no_install)
-    versions = {name: tools.version(name, paths[name]) for name in sorted(needed - tools.OURS - {"openssl"})}
+    given = {name: os.path.abspath(str(path)) for name, path in arguments.use}
+    paths = tools.find_all(needed - given.keys(), arguments.programs, not arguments.no_install) | given
+    foreign = needed & {*tools.PROGRAMS, *tools.LIBRARIES} - {"openssl"}
+    versions = {name: tools.version(name, paths[name]) for name in sorted(foreign)}
     facts = provenance(arguments)
     run = {}
     for setup, row in chosen:
@@ -179,9 +208,9 @@ def measure(arguments: argparse.Namespace) -> int:
     Each round visits all set-ups, so the measurements of one row are spread over the whole run. If the machine's speed
     drifts during the run, that drift is therefore reflected in the row's confidence interval.
     """
-    setups = rows.select(arguments.only, arguments.peers, arguments.all)
+    setups = select(arguments, arguments.peers)
     paths, run = prepare(setups, arguments)
-    path = arguments.save or ROOT / time.strftime("report/bench/%Y%m%d-%H%M%S.json", time.gmtime())
+    path = arguments.save or REPORTS / time.strftime("%Y%m%d-%H%M%S.json", time.gmtime())
     if arguments.record:
         results.refuse(objections(arguments, arguments.rounds, busy_share()))
     start, shares, failures = time.monotonic(), [], []
@@ -193,7 +222,7 @@ def measure(arguments: argparse.Namespace) -> int:
                 f"{time.monotonic() - start:4.0f} s, round {turn + 1} of {arguments.rounds}: {names}", file=sys.stderr
             )
             try:
-                with Testbed(paths, setup.cpus, arguments.seconds, arguments.loadgen_options, turn + 1) as bed:
+                with testbed(arguments, paths, setup, length=1, seed=turn + 1) as bed:
                     measure_setup(setup, bed, turn, run)
             except FAILURES as error:
                 # Drop the set-up's rows entirely, because keeping only the successful rounds would bias the result.
@@ -210,8 +239,8 @@ def measure(arguments: argparse.Namespace) -> int:
         for result in run.values():
             result.objections = warnings
         results.save(run, path)
-    table = results.aligned(results.table(run, has_titles=False))
-    sections = table, results.invalid_measurements(run), results.provenance(run)
+    tables = map(results.aligned, results.tables(run, has_titles=False))
+    sections = *tables, results.invalid_measurements(run), results.provenance(run)
     print(*filter(None, sections), f"Saved in {path} after {time.monotonic() - start:.0f} s.", sep="\n")
     if not arguments.record and not warnings:
         published = os.path.relpath(ROOT / results.FOLDER / "result.json")
@@ -226,60 +255,63 @@ def measure(arguments: argparse.Namespace) -> int:
 def profile(arguments: argparse.Namespace) -> int:
     setups = [
         dataclasses.replace(setup, rows=chosen, contestants=setup.contestants[:1], tools=f"{setup.tools} perf")
-        for setup in rows.select(arguments.only, [], arguments.all)
+        for setup in select(arguments, [])
         if (chosen := [row for row in setup.rows if row.has_profile])
     ]
     if not setups:
-        raise Unusable("The rows for memory and failover have no profile. Choose another row.")
+        raise Unusable("The chosen rows have no profile, because they do not measure the cost of requests.")
     paths, run = prepare(setups, arguments)
     if arguments.record:
         results.refuse(objections(arguments, arguments.rounds, busy_share()))
-    folder = ROOT / "report/bench"
-    folder.mkdir(parents=True, exist_ok=True)
+    REPORTS.mkdir(parents=True, exist_ok=True)
     found, facts = {}, provenance(arguments)
     for setup in setups:
-        with Testbed(paths, setup.cpus, PROFILE_LENGTH * arguments.seconds, arguments.loadgen_options) as bed:
-            server = setup.start(bed, setup.contestants[0])
+        with testbed(arguments, paths, setup, PROFILE_LENGTH, seed=1) as bed:
+            server = bed.call(setup.start, setup.contestants[0])
             for row in setup.rows:
                 stacks, result = profiles.sample(bed, server, row), run[row.name]
-                (folder / f"flame-{row.name}.svg").write_text(flame.draw(f"{result.program}, {result.title}", stacks))
+                (REPORTS / f"{row.name}.folded").write_text(flame.fold(stacks))
+                (REPORTS / f"flame-{row.name}.svg").write_text(flame.draw(f"{result.program}, {result.title}", stacks))
                 found[row.name] = results.Profile(**profiles.summarize(stacks), versions=result.versions, **facts)
                 print(f"{row.name}: {found[row.name]}", flush=True)
-    print(f"The flame graphs are in {folder}.")
+    print(f"The flame graphs are in {REPORTS}.")
     if arguments.record:
-        results.record_profiles(found, folder, ROOT)
+        results.record_profiles(found, REPORTS, ROOT)
     return 0
 
 
-def main(arguments: argparse.Namespace) -> int:
+def main(words: list[str]) -> int:
+    arguments = parse_arguments(words)
     if arguments.list:
-        for setup in rows.select(arguments.only, arguments.peers, has_extras=True):
+        for setup in rows.select(arguments.only, arguments.peers, Tier.SPECIAL):
             for row in setup.rows:
-                print(f"{row.name:27}{setup.title}: {row.title}{' (extra)' * row.is_extra}")
+                tier = f" ({row.tier.name.lower()})" if row.tier else ""
+                print(f"{row.name:38}{setup.title}: {row.title}{tier}")
     elif arguments.compare:
         return 0 if results.compare(*map(results.load, arguments.compare)) else 3
     elif arguments.renew:
-        tools.cargo("measure", "bench", "--renew")
         results.renew(ROOT)
     elif isinstance(arguments.record, Path):
         results.record(results.load(arguments.record), ROOT)
     elif arguments.profile:
         return profile(arguments)
-    elif arguments.only == ["stall"]:
-        options = ["--programs", arguments.programs or tools.build({"loadgen"})] + ["--record"] * bool(arguments.record)
-        tools.cargo("--config", "profile.dev.package.measure.opt-level=1", "measure", "bench", *options)
     else:
         return measure(arguments)
     return 0
 
 
-if __name__ == "__main__":
+def exit_with(command: Callable[[list[str]], int]) -> None:
+    """Calls `command` with the command line, and turns its result or its error into the exit status."""
     # Without a handler, SIGTERM would end the script at once and leave the servers running.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        sys.exit(main(parse_arguments()))
+        sys.exit(command(sys.argv[1:]))
     except (Unusable, *FAILURES) as problem:
         print(problem, file=sys.stderr)
         sys.exit(2 if isinstance(problem, Unusable) else 1)
     except KeyboardInterrupt:
         sys.exit("Interrupted. The completed rounds have been saved.")
+
+
+if __name__ == "__main__":
+    exit_with(main)

@@ -2,15 +2,14 @@
 
 import re
 import subprocess
-import tempfile
 from collections import Counter
 
-import loads
-from flame import Frame, Stacks
-from measure import CPUS
-from rows import Row
-from testbed import Server, Testbed, family
-from tools import Unusable
+from benchmarks.clients import finish, start_client
+from benchmarks.flame import Frame, Stacks
+from benchmarks.loads import fill
+from benchmarks.setups import Row
+from benchmarks.testbed import CPUS, Server, Testbed, family
+from benchmarks.tools import Unusable
 
 # The sampling frequency is a prime number, so that the samples do not fall into step with the server's periodic work.
 RECORD = "record -e cpu-clock -F 2999 -g --no-buildid --no-buildid-cache --no-bpf-event"
@@ -34,19 +33,19 @@ def sample(bed: Testbed, server: Server, row: Row) -> Stacks:
     The samples include connecting and warming up, but not the initial writes that fill the server with keys.
     """
     if "loadgen" in row.tools.split():
-        loads.fill(bed, server)
-    data = f"{bed.enter_context(tempfile.TemporaryDirectory())}/perf.data"
+        bed.call(fill, server)
+    data = bed.folder / f"{row.name}.perf"
     pids = ",".join(str(pid) for process in server.processes for pid in family(process))
     # The shell command synchronizes this script with perf. perf starts the shell only after attaching to the server, so
     # the line from `echo` shows that sampling has begun. Closing the shell's input ends `cat`, and perf then stops.
     command = [bed.tools["perf"], *RECORD.split(), "-o", data, "-p", pids, "--", "sh", "-c", "echo; exec cat"]
-    perf = bed.spawn(command, CPUS, stdin=subprocess.PIPE, **loads.PIPES)
+    perf = bed.spawn(command, CPUS, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     if not perf.stdout.readline():
-        raise Unusable(f"{perf.stderr.read()}perf cannot sample the server. {PERMISSION_ADVICE}")
-    row.load(bed, server)
-    _, errors = perf.communicate(timeout=loads.CLIENT_SECONDS_MAX)
-    assert perf.returncode == 0, f"perf has failed: {errors}"
-    stacks = parse(loads.run_client(bed, [bed.tools["perf"], "script", "-i", data, "-F", "ip,sym", "--no-inline"])[0])
+        raise Unusable(f"{perf.logged()}perf cannot sample the server. {PERMISSION_ADVICE}")
+    bed.call(row.load, server)
+    finish(perf)
+    script, _ = finish(start_client(bed, [bed.tools["perf"], "script", "-i", data, "-F", "ip,sym", "--no-inline"]))
+    stacks = parse(script)
     # Without permission to sample the kernel, perf silently samples only user space.
     if not any(stack[-1].is_kernel for stack in stacks):
         raise Unusable(f"perf has recorded no samples in the kernel. {PERMISSION_ADVICE}")

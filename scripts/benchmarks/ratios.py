@@ -7,7 +7,7 @@ interval for the mean of their logarithms. No round is discarded.
 
 import functools
 import math
-from statistics import fmean, geometric_mean, stdev, variance
+from statistics import fmean, geometric_mean, median, stdev, variance
 from typing import NamedTuple
 
 PER_CPU_SECOND = "per CPU-second"
@@ -15,6 +15,8 @@ PER_SECOND = "per second"
 MILLISECONDS = "ms"
 BYTES = "bytes"
 LOWER_IS_BETTER = (MILLISECONDS, BYTES)
+# Only these units are turned into ratios. For any other unit, the result is the median of each server.
+COMPARED = (PER_CPU_SECOND, PER_SECOND, *LOWER_IS_BETTER)
 INVALID = "invalid"
 # The probability that an interval misses the true value.
 RISK = 0.05
@@ -114,7 +116,18 @@ def against_best(per_peer: list[Figure]) -> Figure:
 
 
 def figures(samples: dict[str, list[Sample]]) -> dict[str, Figure]:
-    """For each unit, returns the figure that compares our program with the peer that is best in that unit."""
+    """For each unit, returns the figure that compares our program with the peer that is best in that unit.
+
+    A unit has no figure if there is no peer, or if one of its values is not positive.
+    """
     ours, *peers = samples
-    units = [unit for unit in samples[ours][0] if unit != INVALID]
-    return {unit: against_best([beside(samples, peer, unit) for peer in peers]) for unit in units}
+    everything = [sample for rounds in samples.values() for sample in rounds]
+    units = [unit for unit in samples[ours][0] if unit in COMPARED and all(sample[unit] > 0 for sample in everything)]
+    return {unit: against_best([beside(samples, peer, unit) for peer in peers]) for unit in units if peers}
+
+
+def medians(samples: dict[str, list[Sample]]) -> dict[str, dict[str, float]]:
+    """For each unit that has no figure, returns the median of each server."""
+    omitted = {INVALID, *figures(samples)}
+    units = [unit for unit in next(iter(samples.values()))[0] if unit not in omitted]
+    return {unit: {name: median(each[unit] for each in samples[name]) for name in samples} for unit in units}

@@ -10,10 +10,10 @@ import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
-import chart
-from ratios import INVALID, Figure, Sample, change, figures
-from rows import NAMES
-from tools import Unusable
+from benchmarks import chart
+from benchmarks.ratios import INVALID, Figure, Sample, change, figures, medians
+from benchmarks.rows import NAMES
+from benchmarks.tools import Unusable
 
 FOLDER = "bench-results/headline"
 BEGIN = "<!-- written by scripts/bench: begin -->\n"
@@ -92,7 +92,7 @@ def save(run: Run | Profiles, path: Path) -> None:
 def load(path: Path) -> Run:
     try:
         run = {name: Result(**fields) for name, fields in json.loads(path.read_bytes()).items()}
-        if not run or not all(result.figures for result in run.values()):
+        if not run or not all(result.figures or medians(result.samples) for result in run.values()):
             raise ValueError("it has no figures")
     except OSError as error:
         raise Unusable(f"Cannot read {path}: {error.strerror}") from error
@@ -110,15 +110,23 @@ def line(*cells: object) -> str:
     return "| " + " | ".join(map(str, cells)) + " |\n"
 
 
-def table(run: Run, has_titles: bool = True) -> str:
-    text = "| row | unit | ours | best peer | ratio (95 % interval) | invalid |\n|---|---|--:|---|--:|--:|\n"
+def tables(run: Run, has_titles: bool = True) -> list[str]:
+    """Returns a table of the ratios and a table of the other results. An empty table is omitted."""
+    ratios = others = ""
     for name, result in run.items():
-        label = f"{result.title} (`{name}`)" if has_titles else name
+        label = heading = f"{result.title} (`{name}`)" if has_titles else name
         for unit, figure in result.figures.items():
             invalid = f"{figure.invalid} of {sum(map(len, result.samples.values()))}" if figure.invalid else ""
-            text += line(label, unit, number(figure.ours), f"{number(figure.theirs)}, {figure.peer}", figure, invalid)
+            ratios += line(label, unit, number(figure.ours), f"{number(figure.theirs)}, {figure.peer}", figure, invalid)
             label = ""
-    return text
+        for unit, values in medians(result.samples).items():
+            others += line(heading, unit, "; ".join(f"{server} {number(value)}" for server, value in values.items()))
+            heading = ""
+    headers = {
+        "| row | unit | ours | best peer | ratio (95 % interval) | invalid |\n|---|---|--:|---|--:|--:|\n": ratios,
+        "| row | unit | median of the rounds |\n|---|---|---|\n": others,
+    }
+    return [header + rows for header, rows in headers.items() if rows]
 
 
 def aligned(markdown: str) -> str:
@@ -152,7 +160,7 @@ def provenance(run: Run | Profiles) -> str:
         subject = "The figures of " + ", ".join(f"`{name}`" for name in names) if text else "The figures"
         versions = sorted({f"{tool} {version}" for name in names for tool, version in run[name].versions.items()})
         text += f"{subject} were measured on {date} at commit {commit} with `{command}`.\n"
-        text += f"Machine: {machine}. Versions: {', '.join(versions)}.\n"
+        text += f"Machine: {machine}." + f" Versions: {', '.join(versions)}." * bool(versions) + "\n"
     return text
 
 
@@ -234,7 +242,7 @@ def profile_section(run: Run, profiles: Profiles, root: Path) -> str:
     text = "### CPU profiles\n\n| row | lowest ratio | kernel | TCP send path | largest function in user space | samples |\n"
     text += "|---|--:|--:|--:|---|--:|\n"
     for name, profile in profiles.items():
-        ratio = min(figure.ratio for figure in run[name].figures.values()) if name in run else None
+        ratio = min((figure.ratio for figure in run[name].figures.values()), default=None) if name in run else None
         graph = f"{FOLDER}/flame-{name}.svg"
         if ratio is None or ratio >= RATIO_GOAL:
             (root / graph).unlink(missing_ok=True)
@@ -257,15 +265,17 @@ def renew(root: Path) -> None:
     sections = []
     for program in dict.fromkeys(result.program for result in run.values()):
         part = {name: result for name, result in run.items() if result.program == program}
-        title = f"{program} relative to the best peer"
-        picture = chart.draw(title, {result.title: result.figures for result in part.values()})
-        (root / FOLDER / f"{program}.svg").write_text(picture)
-        sections.append(f"### {title}\n\n![{title}](../{FOLDER}/{program}.svg)\n\n{table(part)}\n{provenance(part)}")
+        title, paragraphs = program, [*tables(part), provenance(part)]
+        if bars := {result.title: result.figures for result in part.values() if result.figures}:
+            title += " relative to the best peer"
+            (root / FOLDER / f"{program}.svg").write_text(chart.ratios(title, bars))
+            paragraphs.insert(0, f"![{title}](../{FOLDER}/{program}.svg)\n")
+        sections.append("\n".join([f"### {title}\n", *paragraphs]))
     if profiles := recorded_profiles(root):
         sections.append(profile_section(run, profiles, root))
     replace_block(root / "docs/benchmarks.md", "\n".join(sections))
     if summary := {name: run[name] for name in README_ROWS if name in run}:
         title = "Ringwise relative to the best peer"
         rows = {f"{result.program}, {result.title}": result.figures for result in summary.values()}
-        (root / FOLDER / "summary.svg").write_text(chart.draw(title, rows))
+        (root / FOLDER / "summary.svg").write_text(chart.ratios(title, rows))
         replace_block(root / "README.md", f"![{title}]({FOLDER}/summary.svg)\n\n{provenance(summary)}")

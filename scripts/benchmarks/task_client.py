@@ -1,6 +1,6 @@
 """A benchmark client that submits tasks to faas or Celery. Each task squares a number.
 
-`run_jobs` in loads.py starts this client, and describes its input and output.
+`run_jobs` in clients.py starts this client, and describes its input and output.
 
 task_client.py URL batch COUNT    submits all tasks at once, and prints the time until the last result
 task_client.py URL single COUNT   submits one task at a time, and prints the median time

@@ -3,7 +3,9 @@
 import contextlib
 import dataclasses
 import functools
+import inspect
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -11,15 +13,18 @@ import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
-from dht.cluster.replicas import Processes
-from measure import CPUS, cpu_seconds
-from ratios import INVALID, Sample
 from support.certificates import Authority, Pair
 from support.ports import claim, release
-from support.process_tree import children
+from support.process_tree import descendants
+from support.processes import Process, scope
+from support.resp import Wire, decoded
 from support.waiting import until
 
+from benchmarks.ratios import INVALID, Sample
+
+CPUS = sorted(os.sched_getaffinity(0))
 # Load generators, and the web server behind the proxies, use the upper half of the CPUs.
 CLIENT_CPUS = CPUS[len(CPUS) // 2 :]
 LOG_BYTES_MAX = 2000
@@ -27,33 +32,51 @@ LOG_BYTES_MAX = 2000
 # the measurement is marked invalid.
 IDLE_SHARE_MAX = 0.2
 
+Address = tuple[str, int]
+
+
+def ask(address: Address, *words: object) -> Any:
+    """Sends one Redis request on a new connection, and returns the decoded reply."""
+    with Wire(address) as wire:
+        return decoded(wire.ask(*words))
+
 
 @dataclasses.dataclass
 class Server:
     """A running server under test. The CPU time of `processes` and their descendants counts as its cost."""
 
-    processes: list[subprocess.Popen]
+    processes: list[Process]
     port: int
     scheme: str = "redis"
     host: str = "127.0.0.1"
+    path: str = ""
     tls_port: int | None = None
-    cluster: Processes | None = None
+    admin_port: int | None = None
+    # A `Cluster` of clusters.py, if the server has several nodes.
+    cluster: Any = None
+    # The names of the data sets that loads have stored in the server.
+    data_sets: set[str] = dataclasses.field(default_factory=set)
     # Whether the server sometimes keeps a CPU busy without any clients, as the I/O threads of Valkey 9.1 do after a
     # load. Such a server is suspended while another server is measured.
     may_spin: bool = False
 
     @property
-    def address(self) -> tuple[str, int]:
+    def address(self) -> Address:
         return self.host, self.port
 
     def url(self, has_tls: bool = False) -> str:
-        return (
-            f"{self.scheme}s://{self.host}:{self.tls_port}" if has_tls else f"{self.scheme}://{self.host}:{self.port}"
-        )
+        scheme, port = (f"{self.scheme}s", self.tls_port) if has_tls else (self.scheme, self.port)
+        return f"{scheme}://{self.host}:{port}{self.path}"
 
 
 def family(process: subprocess.Popen) -> list[int]:
-    return [process.pid, *(pid for pid, _ in children(process.pid))]
+    return [process.pid, *descendants(process.pid)]
+
+
+def cpu_seconds(pid: int) -> float:
+    """Returns the CPU time of a process, including that of threads which have ended."""
+    # This is the clock ID that clock_getcpuclockid(3) returns on Linux.
+    return time.clock_gettime(~pid << 3 | 2)
 
 
 class CpuTimer:
@@ -96,28 +119,59 @@ def undisturbed(load: Callable[[], Sample], others: list[Server]) -> Sample:
     return sample | {INVALID: f"the other servers used {share:.0%} of a CPU"} if share > IDLE_SHARE_MAX else sample
 
 
-def kill(process: subprocess.Popen) -> None:
-    if process.poll() is None:
-        for pid in family(process):
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
-        process.wait()
+def await_start(process: Process, condition: Callable[[], Any]) -> Any:
+    """Waits for a condition and returns its value. Fails with the end of the log if the process exits first."""
+
+    def has_started() -> Any:
+        assert process.poll() is None, f"a process has exited: {process.logged()[-LOG_BYTES_MAX:]}"
+        return condition()
+
+    return until(has_started, lambda: f"the start of {process.args}")
 
 
+def announced(process: Process, pattern: str) -> re.Match:
+    """Waits until a process has printed text that matches `pattern`."""
+    return await_start(process, lambda: re.search(pattern, process.logged()))
+
+
+def parameters(function: Callable) -> set[str]:
+    """Returns the names of the parameters that --with can set, which are those that have a default."""
+    return {name for name, each in inspect.signature(function).parameters.items() if each.default is not each.empty}
+
+
+@dataclasses.dataclass
 class Testbed(contextlib.ExitStack):
     """Owns processes, ports and directories, and releases all of them at the end of a `with` block."""
 
-    def __init__(
-        self, tools: dict[str, str], cpus: list[int], seconds: float, loadgen_options: list[str], seed: int = 1
-    ):
+    # The path of each tool.
+    tools: dict[str, str]
+    # The CPUs of the servers.
+    cpus: list[int]
+    # The length of a typical measurement.
+    seconds: float
+    # The factor that `scaled` applies.
+    scale: float = 1
+    loadgen_options: list[str] = dataclasses.field(default_factory=list)
+    # The values of --with.
+    overrides: dict[str, int | str] = dataclasses.field(default_factory=dict)
+    # Within a round, all servers receive the same keys and arrival times.
+    seed: int = 1
+    # The web server behind the proxies.
+    origin: Server | None = None
+
+    def __post_init__(self) -> None:
         super().__init__()
-        self.tools = tools
-        self.cpus = cpus
-        self.seconds = seconds
-        self.loadgen_options = loadgen_options
-        # Within a round, all servers receive the same keys and arrival times.
-        self.seed = seed
-        self.origin: Server | None = None
+        self.folder = Path(self.enter_context(tempfile.TemporaryDirectory(ignore_cleanup_errors=True)))
+        self.enter_context(scope())
+
+    def call(self, function: Callable, argument: object) -> Any:
+        """Calls a load or a set-up's `start` with this testbed, and with the overrides for which it has parameters."""
+        names = parameters(function)
+        return function(self, argument, **{name: value for name, value in self.overrides.items() if name in names})
+
+    def scaled(self, size: int) -> int:
+        """Applies --scale to the size of a large data set, or to a number of repetitions."""
+        return max(1, round(size * self.scale))
 
     def port(self) -> int:
         port = claim()
@@ -129,29 +183,21 @@ class Testbed(contextlib.ExitStack):
         self.authority = Authority()  # Keep a reference, because freeing the Authority deletes its files.
         return self.authority.self_signed("localhost")
 
-    def spawn(self, command: list, cpus: list[int], **options) -> subprocess.Popen:
-        words = ["taskset", "-c", ",".join(map(str, cpus)), *map(str, command)]
+    def spawn(self, command: list, cpus: list[int], **options: Any) -> Process:
         # Servers and clients all stay in this script's session. Linux can divide CPU time between sessions instead of
         # threads (autogroup scheduling), so separate sessions would distort the results.
-        process = self.enter_context(subprocess.Popen(words, text=True, **options))
-        self.callback(kill, process)
-        return process
+        return Process(["taskset", "-c", ",".join(map(str, cpus)), *command], text=True, **options)
 
-    def serve(self, command: list, port: int, config: str = "", cpus: list[int] | None = None) -> subprocess.Popen:
-        """Starts a server in a new directory, and waits until the server listens on `port`.
-
-        The text `config` is first written to a file named "config" in that directory.
-        """
-        folder = Path(self.enter_context(tempfile.TemporaryDirectory(ignore_cleanup_errors=True)))
-        (folder / "config").write_text(config)
+    def serve(
+        self, command: list, port: int | None = None, files: dict[str, str] | None = None, cpus: list[int] | None = None
+    ) -> Process:
+        """Starts a server in a new directory that contains `files`. With `port`, waits until the server listens."""
+        folder = Path(tempfile.mkdtemp(dir=self.folder))
+        folder.chmod(0o755)  # If root starts nginx, its workers run as another user.
+        for name, text in (files or {}).items():
+            (folder / name).write_text(text)
         homes = {f"XDG_{kind}_HOME": str(folder) for kind in ("CONFIG", "DATA", "STATE")}
-        with (folder / "log").open("w") as log:
-            process = self.spawn(command, cpus or self.cpus, cwd=folder, env=os.environ | homes, stdout=log, stderr=log)
-
-        def is_listening() -> bool:
-            assert process.poll() is None, f"{command[0]} has exited: {(folder / 'log').read_text()[-LOG_BYTES_MAX:]}"
-            with socket.create_connection(("127.0.0.1", port)):
-                return True
-
-        until(is_listening, f"the start of {command[0]}")
+        process = self.spawn(command, cpus or self.cpus, cwd=folder, env=os.environ | homes)
+        if port:
+            await_start(process, lambda: socket.create_connection(("127.0.0.1", port))).close()
         return process

@@ -10,18 +10,27 @@ import subprocess
 import sys
 from pathlib import Path
 
-from support.reference_servers import PACKAGES, SERVERS, install
+from support import installs
+from support.programs import ROOT
+from support.reference_servers import PACKAGES
 
 HERE = Path(__file__).resolve().parent
-ROOT = HERE.parents[1]
 WORK = ROOT / "target/benchmarks"
-OURS = {"dht", "balancer", "faas", "loadgen"}
+# Our programs, each with its path in Cargo's output directory.
+OURS = {name: name for name in ("dht", "balancer", "faas", "scheduler", "loadgen")} | {"stand": "examples/stand"}
+# The workspaces under scripts/ that implement one server on our library and on its peers.
+CRATES = {"web_bench", "runtime_bench"}
+# For each library, the file that pins its version.
+LIBRARIES = {"Celery": HERE / "requirements.txt", "BullMQ": ROOT / "tests/frameworks/package-lock.json"}
 CONDA_VERSIONS = {**dict(PACKAGES), "nginx": "1.31.1", "caddy": "2.11.2"}
 # For each tool: the name of its executable, its conda-forge package and its Debian package.
 PROGRAMS = {
     "Valkey": ("valkey-server", "valkey-server", "valkey-server"),
     "valkey-benchmark": ("valkey-benchmark", "valkey-server", None),
     "Redis": ("redis-server", "redis-server", "redis-server"),
+    "redis-benchmark": ("redis-benchmark", None, "redis-tools"),
+    "beanstalkd": ("beanstalkd", None, "beanstalkd"),
+    "etcd": ("etcd", None, "etcd-server"),
     "HAProxy": ("haproxy", None, "haproxy"),
     "nginx": ("nginx", "nginx", "nginx-light"),
     "Caddy": ("caddy", "caddy", "caddy"),
@@ -31,6 +40,8 @@ PROGRAMS = {
     "perf": ("perf", None, "linux-perf"),
     "Node": ("node", None, "nodejs"),
 }
+KNOWN = {*OURS, *CRATES, *LIBRARIES, *PROGRAMS}
+VERSION_OPTIONS = {"HAProxy": "-v", "nginx": "-v", "beanstalkd": "-v", "Caddy": "version", "openssl": "version"}
 
 
 class Unusable(Exception):
@@ -44,7 +55,10 @@ def cargo(*words: object) -> None:
 
 
 def build(names: set[str]) -> Path:
-    cargo("build", "--release", "--locked", *(f"--bin={name}" for name in sorted(names)))
+    if binaries := sorted(names - {"stand"}):
+        cargo("build", "--release", "--locked", *(f"--bin={name}" for name in binaries))
+    if "stand" in names:
+        cargo("build", "--release", "--locked", "--workspace", "--example=stand")
     return ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "release"
 
 
@@ -56,8 +70,8 @@ def find_program(name: str, may_install: bool) -> str:
     if conda:
         version = CONDA_VERSIONS[conda]
         if may_install and shutil.which("micromamba"):
-            install(conda, version)
-        folders[:0] = [f"{SERVERS}/{conda}-{version}/{folder}" for folder in ("sbin", "bin")]
+            installs.conda_program(conda, version)
+        folders[:0] = [f"{ROOT}/target/servers/{conda}-{version}/{folder}" for folder in ("sbin", "bin")]
         advice.insert(0, f"put micromamba (https://mamba.readthedocs.io) in PATH, so that {version} can be installed")
     if found := shutil.which(program, path=":".join(folders)):
         return os.path.abspath(found)
@@ -65,48 +79,51 @@ def find_program(name: str, may_install: bool) -> str:
 
 
 def find_library(name: str, may_install: bool) -> str:
-    """Returns the directory in which Celery or BullMQ is installed.
-
-    The library is installed first if it is missing, or if its list of pinned packages has changed.
-    """
-    folder = WORK / name.lower()
+    """Returns the directory in which Celery or BullMQ is installed."""
     if name == "Celery":
-        pins, debian = HERE / "requirements.txt", "python3-venv"
-        commands = [[sys.executable, "-m", "venv", "."], ["bin/python3", "-m", "pip", "install", "-qr", pins]]
+        install, source, debian = installs.python_with, LIBRARIES[name], "python3-venv"
     else:
-        pins, debian = ROOT / "tests/frameworks/package-lock.json", "npm"
-        commands = [["cp", pins, pins.with_name("package.json"), "."], ["npm", "ci", "--silent", "--no-audit"]]
-    stamp = folder / "installed.txt"
-    if not stamp.exists() or stamp.read_text() != pins.read_text():
-        if not may_install:
-            raise Unusable(f"Not installed: {name}. To get it, omit --no-install.")
-        folder.mkdir(parents=True, exist_ok=True)
-        try:
-            for command in commands:
-                subprocess.run(command, cwd=folder, check=True)
-        except (OSError, subprocess.CalledProcessError) as error:
-            raise Unusable(f"Installing {name} needs the Debian package {debian}, and has failed: {error}") from error
-        shutil.copy(pins, stamp)
+        install, source, debian = installs.node_modules, LIBRARIES[name].parent, "npm"
+    try:
+        if may_install:
+            install(source)
+    except (OSError, subprocess.SubprocessError) as error:
+        raise Unusable(f"Installing {name} needs the Debian package {debian}, and has failed: {error}") from error
+    return installed(name, installs.folder_for(source))
+
+
+def find_crate(name: str, may_install: bool) -> str:
+    """Returns the directory with the programs of one of CRATES."""
+    if may_install:
+        manifest = f"--manifest-path=scripts/{name}/Cargo.toml"
+        cargo("build", "--release", "--locked", manifest, f"--target-dir=target/{name}")
+    return installed(name, ROOT / "target" / name / "release")
+
+
+def installed(name: str, folder: Path) -> str:
+    if not folder.exists():
+        raise Unusable(f"Not installed: {name}. To get it, omit --no-install.")
     return str(folder)
 
 
 def find_all(names: set[str], programs: Path | None, may_install: bool) -> dict[str, str]:
     """Returns the path of each tool. All missing peers are reported together, before the build starts."""
     paths, problems = {}, []
-    if may_install:
+    if may_install and names - OURS.keys():
         print("Looking for the peers, and installing missing ones under target/.", file=sys.stderr)
-    for name in sorted(names - OURS):
+    for name in sorted(names - OURS.keys()):
+        find = find_program if name in PROGRAMS else find_library if name in LIBRARIES else find_crate
         try:
-            paths[name] = (find_program if name in PROGRAMS else find_library)(name, may_install)
+            paths[name] = find(name, may_install)
         except Unusable as problem:
             problems.append(str(problem))
     if problems:
         raise Unusable(
             "\n".join([*problems, "To measure without them, select rows with --only or peers with --peers."])
         )
-    programs = programs or build(names & OURS)
-    for name in sorted(names & OURS):
-        paths[name] = str(programs / name)
+    programs = programs or build(names & OURS.keys())
+    for name in sorted(names & OURS.keys()):
+        paths[name] = str(programs / OURS[name])
         if not shutil.which(paths[name]):
             raise Unusable(f"{programs} has no program {name}. Omit --programs to build it.")
     return paths
@@ -114,10 +131,10 @@ def find_all(names: set[str], programs: Path | None, may_install: bool) -> dict[
 
 def version(name: str, path: str) -> str:
     if name in PROGRAMS:
-        option = {"HAProxy": "-v", "nginx": "-v", "Caddy": "version", "openssl": "version"}.get(name, "--version")
+        option = VERSION_OPTIONS.get(name, "--version")
         done = subprocess.run([path, option], capture_output=True, text=True, check=False)
         text = done.stdout + done.stderr
     else:
-        text = Path(path, "installed.txt").read_text().partition(name.lower())[2]
-    found = re.search(r"\d+\.\d+\.\d+", text)
+        text = LIBRARIES[name].read_text().partition(name.lower())[2]
+    found = re.search(r"\d+\.\d+(\.\d+)?", text)
     return found[0] if found else "unknown"

@@ -7,7 +7,7 @@
 //! cgroups.
 
 use super::machine::{CleanupGuard, Machine, Provider, Role, Wanted};
-use crate::peers::process::{allowed_cores, output, require, with_parent_death_signal};
+use crate::process::{allowed_cores, output, require, with_parent_death_signal};
 use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};

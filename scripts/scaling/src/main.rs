@@ -6,6 +6,8 @@
 //! each node exits when its standard input closes, and that input is a pipe from this process. The nodes therefore exit even if this
 //! process crashes or is killed.
 
+#![forbid(unsafe_code)]
+
 mod cluster;
 mod ec2;
 mod experiment;
@@ -13,10 +15,14 @@ mod findings;
 mod here;
 mod load;
 mod machine;
+mod named;
 mod nodes;
 mod preflight;
 mod prepare;
+mod process;
+mod profile;
 mod programs;
+mod record;
 mod report;
 mod runner;
 mod sampling;
@@ -26,14 +32,14 @@ mod shards;
 mod ssh;
 mod table;
 
-use crate::named::named;
-use crate::peers::record::{Environment, OutputOptions, load};
-use clap::{Args, ValueEnum};
+use clap::{Parser, ValueEnum};
 use experiment::Round;
+use named::named;
 use nodes::Nodes;
+use record::{Environment, load};
 use scenario::Program;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, ExitCode};
 
 /// The maximum number of keys per client. Keys have six digits, and the first digit identifies the client.
 const COUNT_MAX: u32 = 100_000;
@@ -69,9 +75,10 @@ named! {
     }
 }
 
-/// Command-line options.
-#[derive(Args, Debug)]
-pub(crate) struct Options {
+/// Measures how a system scales over several nodes
+#[derive(Parser, Debug)]
+#[command(name = "scale", bin_name = "scripts/scale")]
+struct Options {
     /// The action to perform
     #[arg(value_enum)]
     action: Action,
@@ -112,7 +119,7 @@ pub(crate) struct Options {
     /// Save the results in this directory instead of report/scale
     #[arg(long, value_name = "DIR")]
     save: Option<PathBuf>,
-    /// For `dht`, replace the previous run in bench-results and update docs/benchmarks.md
+    /// For `dht`, replace the previous run in bench-results
     #[arg(long, conflicts_with = "save")]
     record: bool,
     /// The binary to run instead of the release build
@@ -120,11 +127,21 @@ pub(crate) struct Options {
     program: Option<PathBuf>,
 }
 
+fn main() -> ExitCode {
+    match run(&process::root(), &Options::parse()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(why) => {
+            eprintln!("{why}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
 /// Performs the selected action.
 ///
 /// # Errors
 /// Fails if the options are inconsistent, or if a machine, a node or a client fails.
-pub(crate) fn run(root: &Path, options: &Options) -> Result<(), String> {
+fn run(root: &Path, options: &Options) -> Result<(), String> {
     if let Some(directory) = std::env::var_os(CALLER_DIRECTORY) {
         std::env::set_current_dir(&directory).map_err(|error| format!("{}: {error}", directory.display()))?;
     }
@@ -192,9 +209,14 @@ fn over_loopback(root: &Path, options: &Options) -> Result<(), String> {
     options.build(root, &["dht"])?;
     let report = root.join("report/scale");
     std::fs::create_dir_all(&report).map_err(|error| format!("{}: {error}", report.display()))?;
-    let save = options.save.clone().or_else(|| (!options.record).then(|| report.clone()));
-    let output = OutputOptions { save, record: options.record };
-    output.busy()?.iter().for_each(|busy| println!("{busy}"));
+    if let Some(busy) = record::busy() {
+        if options.record {
+            return Err(format!(
+                "{busy} A run on a busy machine cannot be recorded; use `--save DIR` instead."
+            ));
+        }
+        println!("{busy}");
+    }
     let program = options.program(root, Program::Dht);
     let load_before = load();
     let nodes = Nodes::start(&program, &report, options)?;
@@ -213,19 +235,21 @@ fn over_loopback(root: &Path, options: &Options) -> Result<(), String> {
     }
     nodes.stop()?;
     let environment = Environment::gather(root, &load_before, "scripts/scale");
-    output.publish(root, &table::results(options, &rounds), &environment, &[])
+    let default = if options.record { root.join("bench-results/classic") } else { report };
+    record::publish(
+        options.save.as_ref().unwrap_or(&default),
+        &table::results(options, &rounds),
+        &environment,
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::FromArgMatches as _;
 
     #[test]
     fn record_is_refused_for_other_actions() {
-        let parser = Options::augment_args(clap::Command::new("scale"));
-        let matches = parser.get_matches_from(["scale", "report", "nowhere", "--record"]);
-        let options = Options::from_arg_matches(&matches).expect("the arguments should be valid");
+        let options = Options::parse_from(["scale", "report", "nowhere", "--record"]);
         let why =
             run(Path::new("nowhere"), &options).expect_err("--record should have been refused for `report`");
         assert!(why.starts_with("--record"), "{why}");

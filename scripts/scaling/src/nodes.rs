@@ -1,7 +1,7 @@
 //! Starts and stops the local nodes of `scripts/scale dht`, and assigns their ports and cores.
 
 use super::Options;
-use crate::peers::process::allowed_cores;
+use crate::process::allowed_cores;
 use serde_json::{Map, Value, json};
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};

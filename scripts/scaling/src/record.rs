@@ -1,12 +1,9 @@
-//! Prints and saves the results of a benchmark, as Markdown and as JSON.
+//! Prints and saves the results of a run, as Markdown and as JSON.
 
-pub(crate) mod page;
-
-use clap::Args;
 use serde_json::{Value, json};
 use std::fmt;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -50,65 +47,6 @@ impl fmt::Display for Table {
     }
 }
 
-/// Where a run is saved.
-#[derive(Args, Debug)]
-pub(crate) struct OutputOptions {
-    /// Save README.md and result.json in this directory
-    #[arg(long, value_name = "DIR", global = true)]
-    pub(crate) save: Option<PathBuf>,
-    /// Replace the previous run in bench-results and update docs/benchmarks.md
-    #[arg(long, global = true, conflicts_with = "save")]
-    pub(crate) record: bool,
-}
-
-impl OutputOptions {
-    /// Returns a warning if other processes are loading the machine. With `--record`, a busy machine is an error.
-    pub(crate) fn busy(&self) -> Result<Option<String>, String> {
-        match busy() {
-            Some(busy) if self.record => {
-                Err(format!("{busy} A run on a busy machine cannot be recorded; use `--save DIR` instead."))
-            }
-            busy => Ok(busy),
-        }
-    }
-
-    /// Returns the directory for the benchmark `name`, or `None` if the run is not being saved.
-    pub(crate) fn folder(&self, root: &Path, name: &str) -> Option<PathBuf> {
-        self.save.clone().or_else(|| self.record.then(|| root.join("bench-results").join(name)))
-    }
-
-    /// Fails if `--record` is combined with `--only`, because a partial run would then replace the complete recorded run.
-    pub(super) fn check_partial_run(&self, only: &[String]) -> Result<(), String> {
-        if self.record && !only.is_empty() {
-            let why = "With --only, --record would replace the complete run with a partial one. Record a complete run, or \
-                       save this one with `--save DIR`.";
-            return Err(why.to_owned());
-        }
-        Ok(())
-    }
-
-    /// Prints the results and, if requested, saves them together with `files`.
-    pub(crate) fn publish(
-        &self,
-        root: &Path,
-        results: &Results,
-        environment: &Environment,
-        files: &[(&str, String)],
-    ) -> Result<(), String> {
-        println!("\n{}", markdown(results, environment));
-        let Some(folder) = self.folder(root, &results.name) else { return Ok(()) };
-        save(&folder, results, environment)?;
-        self.keep(root, &folder, files)
-    }
-
-    /// Writes `files` into `folder` and, with `--record`, updates docs/benchmarks.md.
-    pub(crate) fn keep(&self, root: &Path, folder: &Path, files: &[(&str, String)]) -> Result<(), String> {
-        write_all(folder, files)?;
-        println!("Saved in {}", folder.display());
-        if self.record { page::renew(root) } else { Ok(()) }
-    }
-}
-
 /// The environment of a run (date, commit, command and machine), as it is saved in JSON.
 #[derive(Debug)]
 pub(crate) struct Environment(Value);
@@ -116,7 +54,7 @@ pub(crate) struct Environment(Value);
 impl Environment {
     /// Collects the environment. The recorded command is `script` followed by this process's arguments.
     pub(crate) fn gather(root: &Path, load_before: &str, script: &str) -> Self {
-        let arguments: Vec<String> = std::env::args().skip(2).map(|word| without_folder(&word)).collect();
+        let arguments: Vec<String> = std::env::args().skip(1).map(|word| without_folder(&word)).collect();
         // Changes to results and Markdown files do not affect the programs, so they do not count as uncommitted
         // changes.
         let git_status =
@@ -144,7 +82,7 @@ impl Environment {
     /// Puts the absolute paths back into the command, where `gather` has replaced them with `PATH`. Use this for a report that is not
     /// recorded in the repository.
     pub(crate) fn with_paths(mut self, script: &str) -> Self {
-        let arguments: Vec<String> = std::env::args().skip(2).collect();
+        let arguments: Vec<String> = std::env::args().skip(1).collect();
         self.0["command"] = format!("{script} {}", arguments.join(" ")).into();
         self
     }
@@ -186,7 +124,7 @@ const BUSY_SAMPLE_TIME: Duration = Duration::from_secs(1);
 const BUSY_SHARE: f64 = 0.1;
 
 /// Returns a warning if other processes are loading the machine.
-fn busy() -> Option<String> {
+pub(crate) fn busy() -> Option<String> {
     let read_ticks = || busy_and_all(&fs::read_to_string("/proc/stat").unwrap_or_default());
     let before = read_ticks()?;
     std::thread::sleep(BUSY_SAMPLE_TIME);
@@ -205,13 +143,6 @@ fn busy_and_all(stat: &str) -> Option<(u64, u64)> {
     Some((all - ticks.get(3)? - ticks.get(4)?, all))
 }
 
-/// Returns the open file limit.
-pub(crate) fn descriptors() -> u64 {
-    let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
-    let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"));
-    line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(u64::MAX)
-}
-
 /// The three load averages.
 pub(crate) fn load() -> String {
     let text = fs::read_to_string("/proc/loadavg").unwrap_or_default();
@@ -219,7 +150,7 @@ pub(crate) fn load() -> String {
 }
 
 /// Formats the results and their environment as Markdown.
-pub(crate) fn markdown(results: &Results, environment: &Environment) -> String {
+fn markdown(results: &Results, environment: &Environment) -> String {
     let remarks: String = results.remarks.iter().map(|remark| format!("\n{}\n", remark.trim_end())).collect();
     format!(
         "# {}\n\n{}\n\n{}{remarks}\n{}\n",
@@ -230,23 +161,17 @@ pub(crate) fn markdown(results: &Results, environment: &Environment) -> String {
     )
 }
 
-/// Writes the table and the JSON.
-pub(crate) fn save(folder: &Path, results: &Results, environment: &Environment) -> Result<(), String> {
+/// Prints the results, and saves them in `folder` as README.md and result.json.
+pub(crate) fn publish(folder: &Path, results: &Results, environment: &Environment) -> Result<(), String> {
+    let page = markdown(results, environment);
+    println!("\n{page}");
     let whole = json!({"measurement": results.name, "environment": environment.0, "result": results.json});
-    let files = [("README.md", markdown(results, environment)), ("result.json", format!("{whole:#}\n"))];
-    write_all(folder, &files)
-}
-
-/// Writes `files` into `folder`, creating it if needed.
-pub(crate) fn write_all(folder: &Path, files: &[(&str, String)]) -> Result<(), String> {
-    let describe = |error: std::io::Error| format!("{}: {error}", folder.display());
-    fs::create_dir_all(folder).map_err(describe)?;
-    files.iter().try_for_each(|(name, text)| fs::write(folder.join(name), text)).map_err(describe)
-}
-
-/// Formats a size in MiB.
-pub(crate) fn mebibytes(bytes: u64) -> String {
-    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
+    fs::create_dir_all(folder)
+        .and_then(|()| fs::write(folder.join("README.md"), page))
+        .and_then(|()| fs::write(folder.join("result.json"), format!("{whole:#}\n")))
+        .map_err(|error| format!("{}: {error}", folder.display()))?;
+    println!("Saved in {}", folder.display());
+    Ok(())
 }
 
 /// Returns a program's trimmed output, or an empty string if it fails.
@@ -276,15 +201,15 @@ mod tests {
     #[test]
     fn the_table_has_as_many_cells_as_columns() {
         let results = Results {
-            name: "dht-eviction".into(),
+            name: "classic".into(),
             title: "Title".into(),
             method: "How.".into(),
             table: Table::of(&[9], &[("server", &|_| "dht".into()), ("bytes", &i32::to_string)]),
             remarks: vec!["So.".into()],
             json: json!({}),
         };
-        let text = markdown(&results, &Environment::gather(Path::new("/"), &load(), "scripts/peers"));
+        let text = markdown(&results, &Environment::gather(Path::new("/"), &load(), "scripts/scale"));
         assert!(text.contains("| server | bytes |\n|---|---|\n| dht | 9 |\n\nSo.\n"), "{text}");
-        assert!(text.contains("Command: `scripts/peers"), "{text}");
+        assert!(text.contains("Command: `scripts/scale"), "{text}");
     }
 }

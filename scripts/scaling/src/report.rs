@@ -14,7 +14,6 @@ mod tables;
 mod text;
 
 use super::findings::Findings;
-use crate::flamegraph;
 use curve::Over;
 use std::path::{Component, Path, PathBuf};
 
@@ -29,7 +28,7 @@ pub(crate) fn write(folder: &Path) -> Result<PathBuf, String> {
     let curves = Over::main(&findings.steps);
     println!("{}", text::text(&findings, &curves));
     let file = folder.join(FILE);
-    let page = page::page(&findings, &curves, &flames(folder, &findings)?);
+    let page = page::page(&findings, &curves, &flames(folder, &findings)?)?;
     std::fs::write(&file, page).map_err(|error| format!("{}: {error}", file.display()))?;
     Ok(file)
 }
@@ -54,7 +53,7 @@ fn flames(folder: &Path, findings: &Findings) -> Result<Vec<page::Flame>, String
             let folded =
                 std::fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
             let name = file.trim_end_matches(STACKS).to_owned();
-            let picture = flamegraph::drawn(&folded, &name);
+            let picture = chart::flame_graph(&name, &folded)?;
             Ok((name, picture))
         })
         .collect()
@@ -92,11 +91,15 @@ mod tests {
         Findings { scenario: "grow".into(), question: "Does it?".into(), steps, ..Findings::default() }
     }
 
+    fn page(findings: &Findings) -> String {
+        page::page(findings, &Over::main(&findings.steps), &[]).expect("the charts should be drawn")
+    }
+
     #[test]
     fn page_and_text_report_the_same_results() {
         let findings = findings();
         let curves = Over::main(&findings.steps);
-        let (page, text) = (page::page(&findings, &curves, &[]), text::text(&findings, &curves));
+        let (page, text) = (page(&findings), text::text(&findings, &curves));
         for words in ["5,600", "70 %", "Next doubling, 16 nodes", "Peak of 5,600 operations/s with 8 nodes"] {
             assert!(page.contains(words) && text.contains(words), "{words}: {text}");
         }
@@ -111,7 +114,7 @@ mod tests {
         let mut findings = findings();
         findings.steps[1..].iter_mut().for_each(|step| step.doubts.push("machine stalled".into()));
         findings.steps[3].time[0].groups.clear();
-        let page = page::page(&findings, &Over::main(&findings.steps), &[]);
+        let page = page(&findings);
         assert!(page.contains("Peak of 1,000 operations/s with 1 node, 1 core per node and 1 client."));
         assert_eq!(page.matches("<title>invalid p99").count(), 3);
         assert_eq!(page.matches("<title>p99").count(), 1);
@@ -132,7 +135,7 @@ mod tests {
     #[test]
     fn run_without_steps_has_a_report() {
         let findings = Findings::default();
-        assert!(page::page(&findings, &[], &[]).contains("No step is valid"));
+        assert!(page(&findings).contains("No step is valid"));
         assert!(text::text(&findings, &[]).contains("No step is valid"));
     }
 }

@@ -12,7 +12,7 @@ use super::sampling::{client_saturation, node_busy, snapshot, stacks};
 use super::scenario::{Action, NodeEvent, Scenario, Size};
 use super::ssh::Hosts;
 use super::{Options, TAG, preflight, prepare, report, schedule};
-use crate::peers::record::{Environment, load};
+use crate::record::{Environment, load};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::channel;

@@ -3,11 +3,11 @@
 use super::findings::Time;
 use super::machine::Machine;
 use super::prepare::{ask, now};
-use crate::flamegraph::{SCRIPT, folded};
+use crate::process::cpu_seconds;
+use crate::profile::{SCRIPT, folded};
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
-use xtask::process::cpu_seconds;
 
 /// The sampling frequency in Hz. It is a prime, so that sampling does not synchronize with timers.
 const SAMPLE_HZ: u16 = 499;
@@ -58,7 +58,7 @@ fn tree_seconds(stat: &str, all: &[&str]) -> Option<f64> {
         other.rsplit_once(") ").is_some_and(|(_, fields)| fields.split(' ').nth(1) == Some(pid))
     });
     let below: f64 = children.filter_map(|child| tree_seconds(child, all)).sum();
-    Some(cpu_seconds(stat, 14)? + cpu_seconds(stat, 16)? + below)
+    Some(cpu_seconds(stat)? + below)
 }
 
 /// Returns a node's CPU usage between two snapshots, as a fraction of the CPU time that the node may use.

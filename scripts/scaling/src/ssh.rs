@@ -8,7 +8,7 @@
 //! slow, and sshd drops some logins when more than ten are in progress (`MaxStartups`).
 
 use super::machine::{CleanupGuard, Machine, Provider, Wanted};
-use crate::peers::process::output;
+use crate::process::output;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader};

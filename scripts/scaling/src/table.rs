@@ -2,7 +2,7 @@
 
 use super::Options;
 use super::experiment::{PHASES, Phase, Round};
-use crate::peers::record::{Columns, Results, Table};
+use crate::record::{Columns, Results, Table};
 use serde_json::json;
 
 /// The published results, from eight two-core machines with one node and one client each.

@@ -1,4 +1,4 @@
-//! Helpers for running other programs, shared by the `xtask` and `measure` binaries.
+//! Helpers for running other programs.
 
 #![forbid(unsafe_code)]
 

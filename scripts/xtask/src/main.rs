@@ -2,7 +2,7 @@
 //!
 //! `tidy` checks the rules of the source tree, `test` runs the parts of the test suite, and `new-system` generates a
 //! small service crate to start from. `scripts/test` cannot start until this crate is built, so the crate must stay small and
-//! must not depend on any other crate of the workspace. Benchmarks are in `scripts/measure`.
+//! must not depend on any other crate of the workspace. Benchmarks are in `scripts/benchmarks`.
 
 #![forbid(unsafe_code)]
 

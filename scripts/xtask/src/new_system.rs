@@ -27,7 +27,7 @@ const TEMPLATES: &[(&str, &str)] = &[
 const TAKEN: &str = "abstract as async await become box break const continue core crate do dyn else enum extern false \
                      final fn for gen if impl in let loop macro match mod move mut override priv proc_macro pub ref \
                      return self serve static std struct super test trait true try type typeof unsafe unsized use \
-                     virtual where while yield alloc machine state wire sim reactor loadgen xtask manual measure";
+                     virtual where while yield alloc machine state wire sim reactor loadgen xtask manual";
 
 /// Writes `systems/NAME` and its binary, and adds them to the two manifests.
 ///

@@ -6,7 +6,7 @@
 //! resources as were requested.
 
 use super::aws;
-use crate::scale::machine;
+use crate::machine;
 use std::path::PathBuf;
 
 /// The tag that marks the instances and security groups of runs. Its value is the run's ID.

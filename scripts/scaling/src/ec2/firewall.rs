@@ -3,8 +3,8 @@
 
 use super::ending::{Ledger, TAG};
 use super::{Ec2Options, aws};
-use crate::peers::process::output;
-use crate::scale::machine::words;
+use crate::machine::words;
+use crate::process::output;
 use serde_json::json;
 use std::net::Ipv4Addr;
 use std::process::Command;

@@ -2,7 +2,7 @@
 //! virtual address need not equal its offset in the file. Given a raw offset, addr2line would name a nearby function that looks plausible
 //! but is wrong.
 
-use crate::peers::process::output;
+use crate::process::output;
 use std::path::Path;
 use std::process::Command;
 

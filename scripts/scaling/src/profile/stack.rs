@@ -1,18 +1,17 @@
 //! Parses the output of `perf script`, expands each frame into its inlined functions, and counts equal stacks.
 
 use super::segment::Segments;
-use crate::peers::process::output;
+use crate::process::output_for;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
-use std::io::Write as _;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 /// The lowest kernel address on 64-bit Linux.
 const KERNEL_FROM: u64 = 1 << 63;
 
 /// The `perf` arguments that print stacks.
-pub(super) const SCRIPT: [&str; 4] = ["script", "--no-inline", "-F", "comm,tid,ip,sym,dso"];
+pub(crate) const SCRIPT: [&str; 4] = ["script", "--no-inline", "-F", "comm,tid,ip,sym,dso"];
 
 /// Stacks, outermost frame first, and how often each was seen.
 #[derive(Debug, Default)]
@@ -29,13 +28,6 @@ struct Frame {
 }
 
 impl Stacks {
-    /// Reads the file that `perf record` wrote for `program`.
-    pub(super) fn read(data: &Path, program: &Path) -> Result<Self, String> {
-        let mut command = Command::new("perf");
-        command.args(SCRIPT).arg("-i").arg(data);
-        Self::printed(&output(&mut command)?, program)
-    }
-
     /// Parses the text that `perf` prints when it is run with the arguments [`SCRIPT`]. The text may come from another machine.
     pub(super) fn printed(text: &str, program: &Path) -> Result<Self, String> {
         let stacks = parse(text);
@@ -61,24 +53,6 @@ impl Stacks {
         }
         frames.reverse();
         *self.0.entry(frames).or_default() += 1;
-    }
-
-    /// Builds stacks from folded lines and their sample counts.
-    #[cfg(test)]
-    pub(super) fn of(lines: &[(&str, u64)]) -> Self {
-        let line =
-            |(frames, samples): &(&str, u64)| (frames.split(';').map(str::to_owned).collect(), *samples);
-        Self(lines.iter().map(line).collect())
-    }
-
-    /// Parses the output of `folded`. Malformed lines do not add samples.
-    pub(super) fn from_folded(text: &str) -> Self {
-        let mut all = Self::default();
-        for (frames, samples) in text.lines().filter_map(|line| line.rsplit_once(' ')) {
-            let frames = frames.split(';').map(str::to_owned).collect();
-            *all.0.entry(frames).or_default() += samples.parse().unwrap_or(0);
-        }
-        all
     }
 
     /// Returns the total number of samples.
@@ -131,20 +105,13 @@ fn places(stack: &[Frame], program: &str) -> Vec<(usize, u64)> {
 
 /// Returns the inlined functions at each offset, innermost first.
 fn unfold(program: &Path, places: &BTreeSet<u64>) -> Result<BTreeMap<u64, Vec<String>>, String> {
-    let describe = |error: std::io::Error| format!("addr2line: {error}");
-    let mut command = Command::new("addr2line");
-    command.args(["-a", "-f", "-i", "-C", "-e"]).arg(program).stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut child = command.stderr(Stdio::null()).spawn().map_err(describe)?;
-    let mut stdin = child.stdin.take().ok_or("addr2line has no input")?;
     let segments = Segments::read(program)?;
     let addresses: BTreeMap<u64, u64> =
         places.iter().map(|place| (segments.address(*place), *place)).collect();
     let input: String = addresses.keys().map(|address| format!("{address:#x}\n")).collect();
-    // Write from another thread, because addr2line's output may fill its pipe before all input is written.
-    let writer = std::thread::spawn(move || stdin.write_all(input.as_bytes()));
-    let output = child.wait_with_output().map_err(describe)?;
-    let _ = writer.join();
-    let by_address = functions(&String::from_utf8_lossy(&output.stdout));
+    let mut command = Command::new("addr2line");
+    let by_address =
+        functions(&output_for(command.args(["-a", "-f", "-i", "-C", "-e"]).arg(program), &input)?);
     let place = |(address, functions)| Some((*addresses.get(&address)?, functions));
     Ok(by_address.into_iter().filter_map(place).collect())
 }
@@ -202,6 +169,5 @@ mod tests {
         parse(PERF_OUTPUT).iter().for_each(|stack| all.add(stack, "dht", &folded));
         assert_eq!(all.folded(), "[dht] 1\ndht::plain;wire::read;__send;rb_first_[k] 1\n");
         assert_eq!(all.samples(), 2);
-        assert_eq!(Stacks::from_folded(&all.folded()).folded(), all.folded());
     }
 }

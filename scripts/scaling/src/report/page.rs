@@ -2,24 +2,22 @@
 //! of nodes, cores and clients.
 
 use super::super::findings::{Findings, Step};
-use super::chart::{Chart, Kind, Line, escaped, round_step};
+use super::chart::{Chart, Kind, Line, escaped};
 use super::curve::{Curve, Over};
 use super::{published, recovery, tables};
-use crate::peers::record::Table;
+use crate::record::Table;
 use std::fmt::Write as _;
 
 /// The stylesheet that all our pages share.
-const KIT: &str = include_str!("../../../../../runtime/web/kit/kit.css");
+const KIT: &str = include_str!("../../../../runtime/web/kit/kit.css");
 const OWN: &str = include_str!("page.css");
 /// The number of segments used to draw a fitted curve.
 const POINTS: u32 = 60;
-/// The maximum number of intervals on a time axis.
-const TIME_MARKS_MAX: f64 = 8.0;
 
 /// A flame graph's name and SVG.
 pub(super) type Flame = (String, String);
 
-pub(super) fn page(findings: &Findings, curves: &[Curve<'_>], flames: &[Flame]) -> String {
+pub(super) fn page(findings: &Findings, curves: &[Curve<'_>], flames: &[Flame]) -> Result<String, String> {
     let title = escaped(&findings.scenario);
     let location = match findings.on.as_str() {
         "here" => "in network namespaces on one machine".to_owned(),
@@ -40,9 +38,9 @@ pub(super) fn page(findings: &Findings, curves: &[Curve<'_>], flames: &[Flame]) 
             + &paragraphs("note", findings.cpu_limit.as_slice())),
     );
     if !curves.is_empty() {
-        text += &charts(findings, curves);
+        text += &charts(findings, curves)?;
     }
-    text.extend(findings.steps.iter().map(timeline));
+    text += &findings.steps.iter().map(timeline).collect::<Result<String, _>>()?;
     text += &panel(
         "Steps",
         &(table(&tables::steps(findings, curves)) + &paragraphs("why", &tables::doubts(findings))),
@@ -68,7 +66,7 @@ pub(super) fn page(findings: &Findings, curves: &[Curve<'_>], flames: &[Flame]) 
     // The description of the environment is Markdown, with the command in backticks.
     let environment = escaped(&findings.environment).replacen('`', "<code>", 1).replacen('`', "</code>", 1);
     text += &panel("How to run it again", &format!("<p>{environment}</p>"));
-    text + "</main>\n</html>\n"
+    Ok(text + "</main>\n</html>\n")
 }
 
 fn flame((name, picture): &Flame) -> String {
@@ -108,7 +106,7 @@ fn table(table: &Table) -> String {
 
 /// Plots throughput and latency against the quantity that varies between steps. If both nodes and cores vary, there is one pair
 /// of charts for the nodes and another for the cores.
-fn charts(findings: &Findings, curves: &[Curve<'_>]) -> String {
+fn charts(findings: &Findings, curves: &[Curve<'_>]) -> Result<String, String> {
     let mut text = "<div class=\"side\">\n".to_owned();
     let cores = Over::Cores.curves(&findings.steps);
     let both = matches!(tables::over(curves), Over::Shards | Over::Nodes) && !cores.is_empty();
@@ -117,11 +115,11 @@ fn charts(findings: &Findings, curves: &[Curve<'_>]) -> String {
     {
         let over = tables::over(curves);
         let law: Vec<String> = curves.iter().flat_map(tables::law).collect();
-        let rates = rates(curves, tables::is_classic(findings)).draw() + &paragraphs("note", &law);
+        let rates = rates(curves, tables::is_classic(findings)).draw()? + &paragraphs("note", &law);
         text += &panel(&format!("Operations per second by {over}"), &rates);
-        text += &panel(&format!("Latency by {over}"), &latencies(curves).draw());
+        text += &panel(&format!("Latency by {over}"), &latencies(curves).draw()?);
     }
-    text + "</div>\n"
+    Ok(text + "</div>\n")
 }
 
 fn marks(curves: &[Curve<'_>]) -> Vec<f64> {
@@ -220,9 +218,9 @@ fn time(step: &Step) -> String {
 }
 
 /// Renders a step's events, and its throughput, errors and latency over time.
-fn timeline(step: &Step) -> String {
+fn timeline(step: &Step) -> Result<String, String> {
     if step.events.is_empty() && step.errors.is_empty() {
-        return String::new();
+        return Ok(String::new());
     }
     let errors = recovery::by_kind(&step.errors).into_keys().map(|kind| {
         // Requests that failed after the end of the timeline are drawn in its last second.
@@ -238,13 +236,13 @@ fn timeline(step: &Step) -> String {
         Chart { is_log: true, ..time_chart(step, "ms", vec![("slowest request", step.slowest_ms.clone())]) },
     ];
     let has_points = |chart: &&Chart| chart.lines.iter().any(|line| !line.points.is_empty());
-    let charts: String = charts.iter().filter(has_points).map(Chart::draw).collect();
+    let charts = charts.iter().filter(has_points).map(Chart::draw).collect::<Result<String, _>>()?;
     let events = if step.events.is_empty() { String::new() } else { table(&recovery::table(step)) };
     let notes = paragraphs("note", &recovery::error_notes(step));
-    panel(
+    Ok(panel(
         &format!("Timeline for {}", tables::size(step)),
         &format!("<div class=\"timeline\">\n{charts}</div>\n{events}{notes}"),
-    )
+    ))
 }
 
 /// Plots series that have one value per second, with the step's events. Each value spans its whole second.
@@ -256,14 +254,12 @@ fn time_chart(step: &Step, y_label: &'static str, series: Vec<(&str, Vec<f64>)>)
         let points = values.into_iter().enumerate().flat_map(span).collect();
         Line { name: name.to_owned(), colour, kind: Kind::Timeline, points }
     });
-    let end = step.timeline.len().max(1) as f64;
-    let interval = round_step(end / TIME_MARKS_MAX);
     let events = step.events.iter().zip(1..);
     Chart {
         x_label: "seconds".to_owned(),
         y_label,
         is_log: false,
-        marks: (0..=(end / interval) as u32).map(|count| interval * f64::from(count)).collect(),
+        marks: Vec::new(),
         lines: lines.collect(),
         events: events
             .map(|(event, number)| {

@@ -5,7 +5,7 @@ use super::super::findings::{Findings, MachineInfo, Operation, Step};
 use super::chart::figure;
 use super::curve::{Curve, Over, counted};
 use super::{published, recovery};
-use crate::peers::record::Table;
+use crate::record::Table;
 
 /// Selects a latency statistic of an operation, in µs.
 pub(super) type Latency = fn(&Operation) -> Option<f64>;

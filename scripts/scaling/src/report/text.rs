@@ -3,7 +3,7 @@
 use super::super::findings::{Findings, Step};
 use super::curve::Curve;
 use super::{recovery, tables};
-use crate::peers::record::Table;
+use crate::record::Table;
 use std::fmt::Write as _;
 
 /// The width of a full bar, in characters.

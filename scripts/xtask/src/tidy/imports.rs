@@ -44,7 +44,6 @@ const TABLE: &[Row] = &[
     },
     Row { name: "loadgen", may: &["machine", "manual", "wire", "reactor", "tls", "web"], in_tests: &["sim"] },
     Row { name: "xtask", may: &[], in_tests: &[] },
-    Row { name: "measure", may: &["xtask"], in_tests: &[] },
     Row {
         name: "released-names",
         may: &[

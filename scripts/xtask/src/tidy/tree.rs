@@ -11,7 +11,7 @@ const LINES_MAX: usize = 600;
 
 /// Crates whose root file must forbid unsafe code. The rule also applies to every crate directly in `systems/` except `serve`.
 const PURE: &[&str] =
-    &["runtime/machine", "runtime/state", "runtime/wire", "runtime/sim", "scripts/measure", "scripts/xtask"];
+    &["runtime/machine", "runtime/state", "runtime/wire", "runtime/sim", "scripts/scaling", "scripts/xtask"];
 
 /// The crate that may use Lua's C API. Its root file must contain `#![deny(unsafe_code)]`, and only the file
 /// `LUA_UNSAFE_MODULE` may allow unsafe code again.

@@ -1,0 +1,64 @@
+"""The rows of faas, and the Celery workers that the rows of dht also use."""
+
+import math
+import os
+from functools import partial
+
+from support.processes import Process
+from support.waiting import until
+
+from benchmarks.clients import run_jobs
+from benchmarks.loads import rates
+from benchmarks.ratios import MILLISECONDS, Sample
+from benchmarks.servers import store
+from benchmarks.setups import Extra, Row, Setup
+from benchmarks.testbed import Server, Testbed, ask
+from benchmarks.tools import HERE, ROOT
+
+TASK_PROCESSES = 2
+
+
+def task_client(bed: Testbed, server: Server, mode: str, count: int) -> list:
+    return [f"{bed.tools['Celery']}/bin/python3", "-B", HERE / "task_client.py", server.url(), mode, count]
+
+
+def celery_worker(bed: Testbed, broker: Server) -> Process:
+    command = task_client(bed, broker, "worker", TASK_PROCESSES)
+    return bed.spawn(command, bed.cpus, env=os.environ | {"PYTHONWARNINGS": "ignore"})
+
+
+def task_service(bed: Testbed, name: str, shares_store: bool = False) -> Server:
+    """Starts faas or Celery. The measured CPU time includes the workers, and Redis if it is used."""
+    if name == "Celery":
+        redis = store(bed, "Redis")
+        redis.processes.append(celery_worker(bed, redis))
+        until(lambda: b"blocked_clients:1" in ask(redis.address, "INFO", "clients"), "Celery's worker")
+        return redis
+    port = bed.port()
+    # The workers use the same interpreter and packages as the client.
+    command = ["env", f"PATH={bed.tools['Celery']}/bin:{os.environ['PATH']}", bed.tools["faas"]]
+    command += ["serve", "--port", port, "--workers", TASK_PROCESSES]
+    if not shares_store:
+        return Server([bed.serve(command, port)], port, "http")
+    redis = store(bed, "Redis")
+    return Server([bed.serve([*command, "--store", redis.url()], port), *redis.processes], port, "http")
+
+
+def tasks(bed: Testbed, server: Server, mode: str = "batch") -> Sample:
+    # faas gets a larger batch of tasks than Celery, so that both batches take a similar time.
+    typical_rate = 300 if mode == "single" else 20_000 if server.scheme == "http" else 1000
+    count = math.ceil(typical_rate * bed.seconds)
+    command = task_client(bed, server, mode, count)
+    seconds, cpu_seconds = run_jobs(bed, server, command, PYTHONPATH=str(ROOT / "systems/faas/client/src"))
+    return rates(count, seconds, cpu_seconds) if mode == "batch" else {MILLISECONDS: seconds * 1000}
+
+
+SETUPS = [
+    Setup("with its log", ["faas", "Celery"], task_service, tools="Redis", rows=[
+        Row("faas-batch", "a batch (Celery sends tasks singly)", tasks, "Celery"),
+        Row("faas-single", "median latency of a single task", partial(tasks, mode="single"), "Celery"),
+    ]),
+    Setup("on Redis", ["faas", "Celery"], partial(task_service, shares_store=True), tools="Redis", rows=[
+        Extra("faas-redis-batch", "a batch (Celery sends tasks singly)", tasks, "Celery"),
+    ]),
+]  # fmt: skip

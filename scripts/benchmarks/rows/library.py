@@ -1,0 +1,75 @@
+"""The rows of servers that are built on our library, beside the same servers on other libraries and beside nginx."""
+
+import json
+import math
+import shlex
+from functools import partial
+
+from benchmarks.clients import benchmark_rate, run_loadgen, start_benchmark
+from benchmarks.loads import paced, rates, throughput
+from benchmarks.ratios import Sample
+from benchmarks.servers import PAGE, nginx
+from benchmarks.setups import Row, Setup, Special
+from benchmarks.testbed import CpuTimer, Server, Testbed, announced
+
+ITEM = {"name": "A box of apples", "cents": 1250, "tags": ["fruit", "fresh"]}
+ITEMS = 1000
+READ = f"--keys {ITEMS} --expect-body apples --timeout 30s"
+WRITE = f"{READ} --method PUT -H 'Content-Type: application/json' --body {shlex.quote(json.dumps(ITEM))}"
+# The programs of scripts/runtime_bench listen on these fixed ports.
+PING_PORTS = {"Ringwise": 7101, "glommio": 7102, "tokio": 7103}
+
+
+def page_server(bed: Testbed, name: str) -> Server:
+    """Starts a server that responds with 1 kB from memory. Ours is the example `stand` of runtime/web."""
+    if name == "nginx":
+        port = bed.port()
+        site = f"server {{ listen 127.0.0.1:{port} backlog=4096; return 200 {PAGE}; }}"
+        process = nginx(bed, site, port, bed.cpus, connections=12_000)
+    else:
+        process = bed.serve([bed.tools["stand"], "patient"])
+        port = int(announced(process, r":(\d+)\n")[1])
+    return Server([process], port, "http", path="/kilobyte")
+
+
+def json_service(bed: Testbed, name: str) -> Server:
+    port, program = bed.port(), name.lower().removesuffix("-web")
+    process = bed.serve([f"{bed.tools['web_bench']}/{program}", f"127.0.0.1:{port}"], port)
+    server = Server([process], port, "http", path="/items/{key}")
+    run_loadgen(bed, server.url(), shlex.split(f"{WRITE} --key-choice sequential --requests {ITEMS} -c 1"))
+    return server
+
+
+def ping_server(bed: Testbed, name: str) -> Server:
+    return Server([bed.serve([f"{bed.tools['runtime_bench']}/{name.lower()}"], PING_PORTS[name])], PING_PORTS[name])
+
+
+def pings(bed: Testbed, server: Server, depth: int) -> Sample:
+    count, timer = math.ceil(bed.seconds * (100_000 if depth == 1 else 400_000)), CpuTimer(server)
+    client = start_benchmark(bed, server, f"-t ping_inline -c 50 -P {depth} -n {count}", "redis-benchmark")
+    return rates(count, count / benchmark_rate(client), timer.seconds())
+
+
+def json_rows(connections: int, length: int) -> list[Row]:
+    closed, suffix = partial(throughput, connections=connections, length=length), f", {connections:,} connections"
+    return [
+        Special(f"library-json-read-{connections}", f"GET{suffix}", partial(closed, options=READ)),
+        Special(f"library-json-write-{connections}", f"PUT{suffix}", partial(closed, options=WRITE)),
+        Special(f"library-json-paced-{connections}", f"GET at 20,000 per second{suffix}",
+                partial(paced, options=READ, rate=20_000, connections=connections)),
+    ]  # fmt: skip
+
+
+SETUPS = [
+    Setup("one core", ["Ringwise", "nginx"], page_server, has_one_core=True, tools="stand", rows=[
+        Special("library-page", "1 kB over HTTP/1.1", partial(throughput, options="--timeout 30s")),
+        Special("library-low-rate", "1 kB, 100 requests per second on one connection", paced),
+    ]),
+    Setup("one core", ["Ringwise", "axum", "actix-web"], json_service, has_one_core=True, tools="web_bench", rows=[
+        *json_rows(50, length=1), *json_rows(10_000, length=6),
+    ]),
+    Setup("one core", list(PING_PORTS), ping_server, has_one_core=True, tools="runtime_bench", rows=[
+        Special(f"library-ping-{depth}", f"PING, depth {depth}", partial(pings, depth=depth), "redis-benchmark")
+        for depth in (1, 16)
+    ]),
+]  # fmt: skip

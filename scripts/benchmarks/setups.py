@@ -1,0 +1,67 @@
+"""The types that describe a measurement.
+
+A set-up is a group of servers that are compared with each other: our program and its peers (similar programs, such as
+Redis). These servers are called contestants. A row is one benchmark, which applies the same load to each contestant of
+a set-up in turn.
+"""
+
+import dataclasses
+import enum
+from collections.abc import Callable
+from functools import partial
+
+from benchmarks.ratios import Sample
+from benchmarks.testbed import CPUS, Server, Testbed
+from benchmarks.tools import KNOWN
+
+
+class Tier(enum.IntEnum):
+    """The runs that include a row, unless --only selects the rows."""
+
+    HEADLINE = 0
+    # Runs with --all.
+    EXTRA = 1
+    # Runs only when --only selects it.
+    SPECIAL = 2
+
+
+@dataclasses.dataclass
+class Row:
+    name: str
+    title: str
+    load: Callable[[Testbed, Server], Sample]
+    # The tools that the load needs, separated by spaces.
+    tools: str = "loadgen"
+    tier: Tier = Tier.HEADLINE
+    # Whether --profile includes this row. It is False if the result does not depend on CPU time, as for memory use.
+    has_profile: bool = True
+
+
+Extra = partial(Row, tier=Tier.EXTRA)
+Special = partial(Row, tier=Tier.SPECIAL)
+# A row that reports times or sizes of its own instead of a rate.
+Experiment = partial(Special, has_profile=False)
+
+
+@dataclasses.dataclass
+class Setup:
+    title: str
+    # The first contestant is our program. If it is the only one, the rows report medians instead of ratios.
+    contestants: list[str]
+    start: Callable[[Testbed, str], Server]
+    rows: list[Row]
+    has_one_core: bool = False
+    # The tools that `start` needs besides the contestants, separated by spaces.
+    tools: str = ""
+
+    @property
+    def cpus(self) -> list[int]:
+        return CPUS[:1] if self.has_one_core else CPUS
+
+    def tools_of(self, row: Row) -> set[str]:
+        return {*map(tool_of, self.contestants)} & KNOWN | {*self.tools.split(), *row.tools.split()}
+
+
+def tool_of(contestant: str) -> str:
+    """Returns a contestant's program. The rest of a name such as "Redis with I/O threads" is its configuration."""
+    return contestant.split()[0]
