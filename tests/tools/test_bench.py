@@ -3,36 +3,27 @@
 import contextlib
 import dataclasses
 import io
+import math
 import os
 import random
 import shutil
 import subprocess
-import sys
-import tempfile
-from pathlib import Path
 from unittest import mock
 from xml.etree import ElementTree
 
-from support.programs import DHT
+import pytest
+from benchmarks import chart, flame, loads, profiles, ratios, results, rows, testbed
+from support.programs import PROGRAMS, ROOT
 from support.waiting import until
 
-ROOT = Path(__file__).resolve().parents[2]
-sys.path.append(str(ROOT / "scripts/benchmarks"))
-
-import flame
-import loads
-import profiles
-import ratios
-import results
-import testbed
-
-SCRATCH = tempfile.TemporaryDirectory()
-FOLDER = Path(SCRATCH.name)
+SECONDS_MAX = 300
 PAGES = ["README.md", "docs/benchmarks.md"]
 
 
-def bench(*words, status=0):
-    done = subprocess.run([ROOT / "scripts/bench", *words], capture_output=True, text=True, check=False)
+def bench(*words, status=0, command="bench"):
+    done = subprocess.run(
+        [ROOT / "scripts" / command, *words], capture_output=True, text=True, check=False, timeout=SECONDS_MAX
+    )
     assert done.returncode == status, done
     return done.stdout + done.stderr
 
@@ -43,13 +34,13 @@ def result(ours, unit=ratios.PER_SECOND):
     return results.Result("GET", samples, {}, "2026-01-02", "abc123", "a machine", "scripts/bench", [])
 
 
-def test_rows_are_measured_and_saved():
-    names, saved = ["dht-core-get", "balancer-core-tls"], FOLDER / "run.json"
+def test_rows_are_measured_and_saved(tmp_path):
+    names, saved = ["dht-core-get", "balancer-core-tls"], tmp_path / "run.json"
     options = f"--only {','.join(names)} --peers redis,nginx --rounds 1 --no-install"
     # Each run ends after a number of requests rather than after a short time, so the test also passes if the machine
     # stalls.
     amount = "-- --requests 5000 --duration 200s --timeout 100s"
-    bench("--programs", Path(DHT).parent, "--save", saved, *options.split(), *amount.split())
+    bench("--programs", PROGRAMS, "--save", saved, *options.split(), *amount.split())
     units = {name: list(row.figures) for name, row in results.load(saved).items()}
     assert units == {name: [ratios.PER_CPU_SECOND, ratios.PER_SECOND] for name in names}
     refusal = bench("--record", saved, status=2)
@@ -57,7 +48,7 @@ def test_rows_are_measured_and_saved():
 
 
 def test_idle_server_is_suspended_or_reported():
-    with testbed.Testbed({}, testbed.CPUS, 1, []) as bed:
+    with testbed.Testbed({}, testbed.CPUS, 1) as bed:
         idle = bed.spawn(["cat"], bed.cpus, stdin=subprocess.PIPE)
 
         def wait_for(state):
@@ -67,22 +58,22 @@ def test_idle_server_is_suspended_or_reported():
         testbed.undisturbed(lambda: wait_for(os.WSTOPPED), [testbed.Server([idle], 0, may_spin=True)])
         wait_for(os.WCONTINUED)
         for seconds, keys in (0, []), (1e6, [ratios.INVALID]):
-            with mock.patch("testbed.cpu_seconds", side_effect=[0, seconds]):
+            with mock.patch("benchmarks.testbed.cpu_seconds", side_effect=[0, seconds]):
                 assert list(testbed.undisturbed(dict, [testbed.Server([idle], 0)])) == keys
 
 
 def test_busy_worker_of_an_idle_server_is_reported():
-    with testbed.Testbed({}, testbed.CPUS, 1, []) as bed:
+    with testbed.Testbed({}, testbed.CPUS, 1) as bed:
         master = bed.spawn(["sh", "-c", "sleep 600 & echo $!; wait"], bed.cpus, stdout=subprocess.PIPE)
         readings = {master.pid: iter([0, 0]), int(master.stdout.readline()): iter([0, 1e6])}
-        with mock.patch("testbed.cpu_seconds", lambda pid: next(readings[pid])):
+        with mock.patch("benchmarks.testbed.cpu_seconds", lambda pid: next(readings[pid])):
             assert ratios.INVALID in testbed.undisturbed(dict, [testbed.Server([master], 0)])
 
 
 def test_disturbed_measurement_of_a_losing_peer_is_reported():
     row = result([120] * 3)
     row.samples["Redis"][0][ratios.INVALID] = "the machine stalled"
-    assert "| 1 of 9 |" in results.table({"dht-core-get": row})
+    assert "| 1 of 9 |" in results.tables({"dht-core-get": row})[0]
     expected = "dht-core-get, Redis: 1 of 3 invalid, for example: the machine stalled\n"
     assert results.invalid_measurements({"dht-core-get": row}) == expected
 
@@ -91,14 +82,16 @@ def test_table_is_aligned_for_a_terminal():
     assert results.aligned("| a | b |\n|---|--:|\n| long | 1 |\n|  | 22 |\n") == "a      b\nlong   1\n      22\n"
 
 
-def test_mistakes_are_explained():
+def test_mistakes_are_explained(tmp_path):
     assert "warm-up cannot be changed" in bench("--", "--warm-up", "2s", status=2)
+    assert "connections, depth" in bench("--only", "dht-core-get", "--with", "nonsense=1", status=2)
+    assert "loadgen, nginx" in bench("--use", "nonsense=file", status=2)
     assert "dht-core-get" in bench("--only", "nonsense", status=2)
     assert "compared with Redis, Valkey" in bench("--only", "dht-core-get", "--peers", "nginx", status=2)
-    assert "Cannot read" in bench("--record", FOLDER / "missing.json", status=2)
+    assert "Cannot read" in bench("--record", tmp_path / "missing.json", status=2)
     assert "not a saved run" in bench("--record", ROOT / "README.md", status=2)
     options = "--only dht-memory --peers redis --no-install --programs"
-    assert "has no program dht" in bench(*options.split(), FOLDER, status=2)
+    assert "has no program dht" in bench(*options.split(), tmp_path, status=2)
 
 
 def test_interval_covers_the_true_ratio_in_95_percent_of_runs():
@@ -125,11 +118,11 @@ def test_utilization_excludes_the_warm_up():
     assert round(loads.utilization([(0, 0), (1, 1), (2, 1.5), (3, 2), (4, 2)], 1, 2), 6) == 0.5
 
 
-def test_comparison_distinguishes_noise_from_change():
+def test_comparison_distinguishes_noise_from_change(tmp_path):
     for name, ours in {"first": [120, 125, 130], "second": [124, 128, 135], "slow": [80, 82, 84]}.items():
-        results.save({"dht-core-get": result(ours)}, FOLDER / name)
-    assert "1 of 1 ratios agree" in bench("--compare", FOLDER / "first", FOLDER / "second")
-    assert "worse" in bench("--compare", FOLDER / "first", FOLDER / "slow", status=3)
+        results.save({"dht-core-get": result(ours)}, tmp_path / name)
+    assert "1 of 1 ratios agree" in bench("--compare", tmp_path / "first", tmp_path / "second")
+    assert "worse" in bench("--compare", tmp_path / "first", tmp_path / "slow", status=3)
 
 
 def agree(before, after):
@@ -172,15 +165,17 @@ def test_run_with_a_failed_row_does_not_agree():
     assert agree({"get": row, "set": row}, {"get": dataclasses.replace(row, command="scripts/bench --only get")})
 
 
-def copy_pages(name):
-    (FOLDER / name / "docs").mkdir(parents=True)
+@pytest.fixture
+def root(tmp_path):
+    """A directory with copies of the pages that a recording changes."""
+    (tmp_path / "root/docs").mkdir(parents=True)
     for page in PAGES:
-        shutil.copy(ROOT / page, FOLDER / name / page)
-    return FOLDER / name
+        shutil.copy(ROOT / page, tmp_path / "root" / page)
+    return tmp_path / "root"
 
 
-def test_recording_some_rows_keeps_the_others():
-    root, first = copy_pages("partial"), result([120, 125, 130])
+def test_recording_some_rows_keeps_the_others(root):
+    first = result([120, 125, 130])
     results.record({"dht-core-get": first, "dht-memory": dataclasses.replace(first, title="memory")}, root)
     results.record({"dht-core-get": dataclasses.replace(result([777] * 3), commit="def456")}, root)
     for page in PAGES:
@@ -189,17 +184,18 @@ def test_recording_some_rows_keeps_the_others():
     assert "7.77" in ElementTree.parse(root / results.FOLDER / "summary.svg").getroot().itertext()
 
 
-def test_profile_is_published_with_a_flame_graph_only_below_the_goal():
+def test_profile_is_published_with_a_flame_graph_only_below_the_goal(root, tmp_path):
     sending = "\n\tffffffff81000010 copy\n\tffffffff81000020 tcp_sendmsg\n\t   4a0 main\n\n"
     stacks = profiles.parse(
         sending * 2 + "\tffffffff81000030 schedule\n\t 4a0 main\n\n\t ffff <A as B>::f\n\t 4a0 main\n"
     )
+    assert flame.unfold(flame.fold(stacks)) == stacks
     profile = results.Profile(**profiles.summarize(stacks), versions={}, date="", commit="", machine="", command="")
-    root, measured = copy_pages("profiled"), {"dht-core-get": result([130] * 3), "dht-log-set": result([110] * 3)}
+    measured = {"dht-core-get": result([130] * 3), "dht-log-set": result([110] * 3)}
     results.record(measured, root)
     for name in measured:
-        (FOLDER / f"flame-{name}.svg").write_text(flame.draw(name, stacks))
-        results.record_profiles({name: profile}, FOLDER, root)
+        (tmp_path / f"flame-{name}.svg").write_text(flame.draw(name, stacks))
+        results.record_profiles({name: profile}, tmp_path, root)
     [graph] = (root / results.FOLDER).glob("flame-*")
     assert {"dht-log-set", "main 100.0%", "copy 50.0%"} <= set(ElementTree.parse(graph).getroot().itertext())
     page = (root / "docs/benchmarks.md").read_text()
@@ -207,13 +203,41 @@ def test_profile_is_published_with_a_flame_graph_only_below_the_goal():
     assert graph.name in page
 
 
-def test_pages_match_the_recorded_run():
-    root = copy_pages("renewed")
-    if (ROOT / results.FOLDER).exists():
-        shutil.copytree(ROOT / results.FOLDER, root / results.FOLDER)
-        results.renew(root)
-    else:
-        for page in PAGES:
-            results.replace_block(root / page, "")
+def test_pages_match_the_recorded_run(root):
+    shutil.copytree(ROOT / results.FOLDER, root / results.FOLDER)
+    results.renew(root)
     for page in PAGES:
         assert (root / page).read_text() == (ROOT / page).read_text(), "run scripts/bench --renew"
+
+
+def test_row_without_a_peer_is_recorded_with_its_medians(root):
+    samples = {"scheduler": [{"recovery, ms": value} for value in (0, 7, 900)]}
+    results.record({"scheduler-leaders": dataclasses.replace(result([1]), samples=samples)}, root)
+    assert "(`scheduler-leaders`) | recovery, ms | scheduler 7.00 |" in (root / "docs/benchmarks.md").read_text()
+
+
+def test_value_of_zero_gives_medians_instead_of_a_ratio():
+    row = result([0, 2, 4], ratios.BYTES)
+    assert not row.figures and ratios.medians(row.samples) == {ratios.BYTES: {"dht": 2, "Valkey": 100, "Redis": 50}}
+
+
+def test_row_names_are_unique():
+    assert len(set(rows.NAMES)) == len(rows.NAMES)
+
+
+@pytest.mark.parametrize("name", ["hops", "driver"])
+def test_settled_benchmarks_name_the_page_with_their_results(name):
+    [page] = [word for word in bench(name, command="peers").split() if word.endswith(".md")]
+    assert f"scripts/peers {name}" in (ROOT / page).read_text()
+
+
+@pytest.mark.parametrize("is_log", [True, False])
+@pytest.mark.parametrize("values", [[], [0], [5, 5], [0.05, 3000], [1e12]])
+def test_axis_spans_its_values(values, is_log):
+    axis = chart.Axis(values, is_log, 0, 1)
+    assert 2 <= len(axis.ticks()) <= 14 and all(map(math.isfinite, map(axis, axis.ticks())))
+    assert all(0 <= axis(value) < 1 for value in values)
+
+
+def test_numbers_are_shortened_for_an_axis():
+    assert list(map(chart.short, [0.05, 800, 15_000, 1.5e6])) == ["0.05", "800", "15k", "1.5M"]

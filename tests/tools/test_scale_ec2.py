@@ -1,13 +1,11 @@
-"""Tests `measure scale` on EC2, with the real `aws` command against moto's mock server.
+"""Tests scripts/scale on EC2, with the real `aws` command against moto's mock server.
 
-It covers API failures, and checks that no instance is ever left running. The script runs in a network namespace that
+It covers API failures, and checks that no instance is ever left running. The module runs in a network namespace that
 has only loopback, and rewrites every address in moto's responses to a loopback address, so it cannot reach a real
 cloud. A fake ssh runs the commands on this machine, and the mock server also stands in for the service that reports
-this machine's public address.
+this machine's public address. The Python environment of the tests must also have awscli and moto[server].
 """
 
-import concurrent.futures
-import contextlib
 import functools
 import io
 import os
@@ -15,20 +13,21 @@ import re
 import signal
 import subprocess
 import sys
-import tempfile
 import threading
-import time
 import urllib.parse
 from pathlib import Path
 
-from support.namespaces import unshared
+import pytest
+from support.processes import Process
 from support.programs import DHT
+from support.waiting import until
+
+pytestmark = [pytest.mark.by_hand, pytest.mark.usefixtures("own_network")]
 
 REGION = "eu-central-1"
 KEYS = {"aws_access_key_id": "made-up", "aws_secret_access_key": "made-up"}
 SECONDS_MAX = 180
 CALLER = "127.1.2.3"
-MEASURE = Path(DHT).with_name("measure")
 PRICE = '{"terms": {"OnDemand": {"a": {"priceDimensions": {"b": {"pricePerUnit": {"USD": "0.4000000000"}}}}}}}'
 ERROR = "<Response><Errors><Error><Code>{}</Code><Message>As asked for.</Message></Error></Errors></Response>"
 
@@ -68,6 +67,7 @@ class Cloud:
         self.parameters = {}  # for each action, the parameters of its last call
         self.groups = set()  # the security groups that were created through this object and still exist
         self.blind_searches = 0  # the number of searches by tag that will miss the instances
+        self.has_ended = threading.Event()
         self.server = make_server("127.0.0.1", 0, self.answer, threaded=True, request_handler=Silent)
         threading.Thread(target=self.server.serve_forever, daemon=True).start()
 
@@ -106,7 +106,7 @@ class Cloud:
             self.groups.discard(parameters["GroupId"])
         if action in self.silent:
             self.silent.remove(action)
-            time.sleep(SECONDS_MAX)
+            self.has_ended.wait(SECONDS_MAX)
         status, headers, *_ = answer[0]
         start(status, [(name, value) for name, value in headers if name.lower() != "content-length"])
         return [text]
@@ -119,65 +119,52 @@ class Cloud:
         return [each.id for each in machines if each.id in self.ids and each._state.name in states]
 
 
-@contextlib.contextmanager
-def cloud(ssh="works"):
-    """Yields an empty mock cloud, whose `environment` has the variables with which a program reaches it.
+@pytest.fixture
+def cloud(scale_program, own_network, tmp_path):
+    """An empty mock cloud, whose `environment` has the variables with which a program reaches it.
 
-    Afterwards, checks that no instance, security group or ssh key is left.
+    Afterwards, the fixture checks that no instance, security group or ssh key is left.
     """
-    with tempfile.TemporaryDirectory() as folder:
-        one, home = Cloud(), Path(folder)
-        (home / "ssh").write_text(ssh)
-        (home / "bin").mkdir()
-        (home / "bin/ssh").write_text(SSH)
-        (home / "bin/ssh").chmod(0o755)
-        one.environment = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")} | {
-            "PATH": f"{home / 'bin'}:{Path(sys.executable).parent}:{os.environ['PATH']}",
-            "HOME": folder,
-            "TMPDIR": folder,
-            "AWS_ENDPOINT_URL": f"http://127.0.0.1:{one.server.server_port}",
-            **{name.upper(): value for name, value in KEYS.items()},
-            "AWS_DEFAULT_REGION": REGION,
-            "AWS_EC2_METADATA_DISABLED": "true",
-            "AWS_MAX_ATTEMPTS": "3",
-        }
-        one.home = home
-        yield one
-        until(lambda: not one.running(), "no machine runs")
-        until(lambda: not list(home.glob("ringwise-ec2-*")), "the run's key is removed")
-        assert not one.groups, one.groups
-        one.server.shutdown()
+    routes = Path("/proc/thread-self/net/route").read_text().splitlines()[1:]
+    assert not routes, f"a real cloud could be reached: {routes}"
+    cloud = Cloud()
+    cloud.home, cloud.program = tmp_path, scale_program
+    (tmp_path / "ssh").write_text("works")
+    (tmp_path / "bin").mkdir()
+    (tmp_path / "bin/ssh").write_text(SSH)
+    (tmp_path / "bin/ssh").chmod(0o755)
+    cloud.environment = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")} | {
+        "PATH": f"{tmp_path / 'bin'}:{Path(sys.executable).parent}:{os.environ['PATH']}",
+        "HOME": str(tmp_path),
+        "TMPDIR": str(tmp_path),
+        "AWS_ENDPOINT_URL": f"http://127.0.0.1:{cloud.server.server_port}",
+        **{name.upper(): value for name, value in KEYS.items()},
+        "AWS_DEFAULT_REGION": REGION,
+        "AWS_EC2_METADATA_DISABLED": "true",
+        "AWS_MAX_ATTEMPTS": "3",
+    }
+    yield cloud
+    try:
+        until(lambda: not cloud.running(), "the end of all instances", SECONDS_MAX)
+        until(lambda: not list(tmp_path.glob("ringwise-ec2-*")), "the removal of the run's key", SECONDS_MAX)
+        assert not cloud.groups
+    finally:
+        cloud.has_ended.set()
+        cloud.server.shutdown()
 
 
-def until(holds, what):
-    end = time.monotonic() + SECONDS_MAX
-    while not holds():
-        assert time.monotonic() < end, f"not within {SECONDS_MAX} s: {what}"
-        time.sleep(0.05)
-
-
-def start(one, *words, yes=True):
+def start(cloud, *words, yes=True):
     """Starts a run with one node and one client in this cloud."""
-    (one.home / "small.toml").write_text(SCENARIO)
-    words = [
-        "run",
-        one.home / "small.toml",
-        "--on",
-        "ec2",
-        "--machine-type",
-        "c7i.large",
-        "--program",
-        DHT,
-        *words,
-    ]
-    words += ["--address-service", one.environment["AWS_ENDPOINT_URL"] + "/address"]
-    words += ["--save", one.home / "found"] + (["--yes"] if yes else [])
-    return scale(one, *words)
+    (cloud.home / "small.toml").write_text(SCENARIO)
+    words = ["run", cloud.home / "small.toml", "--on", "ec2", "--machine-type", "c7i.large", "--program", DHT, *words]
+    words += ["--address-service", cloud.environment["AWS_ENDPOINT_URL"] + "/address"]
+    words += ["--save", cloud.home / "found"] + (["--yes"] if yes else [])
+    return scale(cloud, *words)
 
 
-def scale(one, *words):
-    pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-    return subprocess.Popen([MEASURE, "scale", *words], env=one.environment, text=True, start_new_session=True, **pipes)
+def scale(cloud, *words):
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+    return Process([cloud.program, *words], env=cloud.environment, text=True, start_new_session=True, **pipes)
 
 
 def output_of(process, status=1):
@@ -186,116 +173,101 @@ def output_of(process, status=1):
     return text
 
 
-def test_the_plan_shows_its_cost():
-    def check(expected, status, *options, yes=True, has_prices=True):
-        with cloud() as one:
-            one.has_prices = has_prices
-            text = output_of(start(one, *options, yes=yes), status)
-            assert all(words in text for words in expected), text
-            assert set(one.asked) == {"DescribeInstanceTypes"}, one.asked
-
-    listed = [
-        "2 × c7i.large (physical cores each: 1)",
-        "$0.80 an hour",
-        "aws pricing",
-        "aws ec2 run-instances",
-        "aws ec2 terminate-instances",
-    ]
-    together(
-        lambda: check(listed, 0, "--dry-run"),
-        lambda: check(["more than --price-limit 1.5"], 1, "--price", "1", "--price-limit", "1.5", has_prices=False),
-        lambda: check(["$2.00", "by --price", "nothing was done"], 1, "--price", "1", yes=False, has_prices=False),
-    )
+PLAN = [
+    "2 × c7i.large (physical cores each: 1)",
+    "$0.80 an hour",
+    "aws pricing",
+    "aws ec2 run-instances",
+    "aws ec2 terminate-instances",
+]
 
 
-def test_a_run_starts_and_terminates_instances_or_explains_the_failure():
-    def works():
-        with cloud() as one:
-            one.errors["RunInstances"] = ["RequestLimitExceeded", "RequestLimitExceeded"]
-            text = output_of(start(one), status=0)
-            assert one.asked.count("RunInstances") == 3 and len(one.running(["terminated"])) == 2, (one.asked, text)
-            assert (one.home / "found/report.html").exists(), text
-            launch, rules = one.parameters["RunInstances"], one.parameters["AuthorizeSecurityGroupIngress"]
-            assert (launch["CpuOptions.CoreCount"], launch["CpuOptions.ThreadsPerCore"]) == ("1", "1"), launch
-            assert launch["SecurityGroupId.1"] == rules["GroupId"] == rules["IpPermissions.2.Groups.1.GroupId"]
-            ssh = [rules[f"IpPermissions.1.{name}"] for name in ("FromPort", "ToPort", "IpRanges.1.CidrIp")]
-            assert ssh == ["22", "22", f"{CALLER}/32"], rules
-
-    def fails(words, *options, ssh="works", **errors):
-        with cloud(ssh) as one:
-            one.errors = {action: [code] * 9 for action, code in errors.items()}
-            text = output_of(start(one, *options))
-            assert words in text, text
-
-    together(
-        works,
-        lambda: fails("too few machines of this type are free", RunInstances="InsufficientInstanceCapacity"),
-        lambda: fails("was not reachable by ssh within 1 s", "--answers-within", "1", ssh="never"),
-    )
+@pytest.mark.parametrize(
+    ("options", "has_prices", "status", "expected"),
+    [
+        ("--yes --dry-run", True, 0, PLAN),
+        ("--yes --price 1 --price-limit 1.5", False, 1, ["more than --price-limit 1.5"]),
+        ("--price 1", False, 1, ["$2.00", "by --price", "nothing was done"]),
+    ],
+    ids=["dry run", "limit", "unconfirmed"],
+)
+def test_the_plan_shows_its_cost(cloud, options, has_prices, status, expected):
+    cloud.has_prices = has_prices
+    text = output_of(start(cloud, *options.split(), yes=False), status)
+    assert all(words in text for words in expected), text
+    assert set(cloud.asked) == {"DescribeInstanceTypes"}
 
 
-def test_resources_that_are_not_yet_visible_are_used_and_removed():
-    with cloud() as one:
-        one.blind_searches = 1000
-        one.errors = {
-            "AuthorizeSecurityGroupIngress": ["InvalidGroup.NotFound"],
-            "RunInstances": ["InvalidGroup.NotFound"],
-            "TerminateInstances": ["InvalidInstanceID.NotFound"] * 2,
-            "DeleteSecurityGroup": ["DependencyViolation"],
-        }
-        output_of(start(one, "--ssh-from", "127.5.0.0/16"), status=0)
-        assert not any(one.errors.values()) and not one.running() and "address" not in one.asked, one.asked
-        assert one.parameters["AuthorizeSecurityGroupIngress"]["IpPermissions.1.IpRanges.1.CidrIp"] == "127.5.0.0/16"
+def test_a_run_starts_and_terminates_instances(cloud):
+    cloud.errors["RunInstances"] = ["RequestLimitExceeded", "RequestLimitExceeded"]
+    text = output_of(start(cloud), status=0)
+    assert cloud.asked.count("RunInstances") == 3 and len(cloud.running(["terminated"])) == 2, (cloud.asked, text)
+    assert (cloud.home / "found/report.html").exists(), text
+    launch, rules = cloud.parameters["RunInstances"], cloud.parameters["AuthorizeSecurityGroupIngress"]
+    assert (launch["CpuOptions.CoreCount"], launch["CpuOptions.ThreadsPerCore"]) == ("1", "1"), launch
+    assert launch["SecurityGroupId.1"] == rules["GroupId"] == rules["IpPermissions.2.Groups.1.GroupId"]
+    ssh = [rules[f"IpPermissions.1.{name}"] for name in ("FromPort", "ToPort", "IpRanges.1.CidrIp")]
+    assert ssh == ["22", "22", f"{CALLER}/32"], rules
 
 
-def test_no_instance_is_left_after_an_interrupt_in_any_phase():
-    def ends(end, phase, silent="", blind_searches=0):
-        with cloud("hangs") as one:
-            one.silent = {silent}
-            one.blind_searches = blind_searches
-            process = start(one)
-            until(lambda: phase(one), "the phase is reached")
-            process.stdout.close()  # as if Ctrl-C had also ended the program that reads the output
-            end(process)
-            process.wait(timeout=SECONDS_MAX)
-
-    def interrupt(process):
-        os.killpg(process.pid, signal.SIGINT)
-
-    together(
-        lambda: ends(interrupt, lambda one: one.running(), silent="RunInstances"),
-        lambda: ends(subprocess.Popen.kill, lambda one: one.running(), silent="RunInstances", blind_searches=3),
-        lambda: ends(interrupt, lambda one: one.groups, silent="CreateSecurityGroup"),
-        lambda: ends(interrupt, lambda one: "DescribeInstances" in one.asked, silent="DescribeInstances"),
-        lambda: ends(interrupt, lambda one: (one.home / "ssh.log").exists()),
-    )
+def test_a_lack_of_capacity_is_explained(cloud):
+    cloud.errors["RunInstances"] = ["InsufficientInstanceCapacity"] * 9
+    assert "too few machines of this type are free" in output_of(start(cloud))
 
 
-def test_a_sweep_terminates_only_tagged_instances():
-    with cloud() as one:
-        import boto3
-
-        ec2 = boto3.client("ec2", REGION, endpoint_url=one.environment["AWS_ENDPOINT_URL"], **KEYS)
-        start_one = functools.partial(ec2.run_instances, ImageId="ami-any", MinCount=1, MaxCount=1)
-        other = start_one()["Instances"][0]["InstanceId"]
-        tags = [{"ResourceType": "instance", "Tags": [{"Key": "ringwise-run", "Value": "killed"}]}]
-        left = start_one(TagSpecifications=tags)["Instances"][0]["InstanceId"]
-        tags[0]["ResourceType"] = "security-group"
-        ec2.create_security_group(GroupName="left", Description="left", TagSpecifications=tags)
-        assert left in output_of(scale(one, "sweep", "--on", "ec2", "--yes"), status=0)
-        assert one.running() == [other]
-        ec2.terminate_instances(InstanceIds=[other])
+def test_an_unreachable_instance_is_explained(cloud):
+    (cloud.home / "ssh").write_text("never")
+    assert "was not reachable by ssh within 1 s" in output_of(start(cloud, "--answers-within", "1"))
 
 
-def together(*functions):
-    with concurrent.futures.ThreadPoolExecutor() as pool:
-        for done in [pool.submit(function) for function in functions]:
-            done.result()
+def test_resources_that_are_not_yet_visible_are_used_and_removed(cloud):
+    cloud.blind_searches = 1000
+    cloud.errors = {
+        "AuthorizeSecurityGroupIngress": ["InvalidGroup.NotFound"],
+        "RunInstances": ["InvalidGroup.NotFound"],
+        "TerminateInstances": ["InvalidInstanceID.NotFound"] * 2,
+        "DeleteSecurityGroup": ["DependencyViolation"],
+    }
+    output_of(start(cloud, "--ssh-from", "127.5.0.0/16"), status=0)
+    assert not any(cloud.errors.values()) and not cloud.running() and "address" not in cloud.asked, cloud.asked
+    assert cloud.parameters["AuthorizeSecurityGroupIngress"]["IpPermissions.1.IpRanges.1.CidrIp"] == "127.5.0.0/16"
 
 
-if __name__ == "__main__":
-    unshared()
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    routes = Path("/proc/self/net/route").read_text().splitlines()[1:]
-    assert not routes, f"a real cloud could be reached: {routes}"
-    run(sys.modules[__name__])
+def interrupt(process):
+    os.killpg(process.pid, signal.SIGINT)
+
+
+@pytest.mark.parametrize(
+    ("end", "phase", "silent", "blind_searches"),
+    [
+        (interrupt, Cloud.running, "RunInstances", 0),
+        (Process.kill, Cloud.running, "RunInstances", 3),
+        (interrupt, lambda cloud: cloud.groups, "CreateSecurityGroup", 0),
+        (interrupt, lambda cloud: "DescribeInstances" in cloud.asked, "DescribeInstances", 0),
+        (interrupt, lambda cloud: (cloud.home / "ssh.log").exists(), "", 0),
+    ],
+    ids=["launch", "killed at launch", "security group", "waiting", "ssh"],
+)
+def test_no_instance_is_left_after_an_interrupt_in_any_phase(cloud, end, phase, silent, blind_searches):
+    (cloud.home / "ssh").write_text("hangs")
+    cloud.silent, cloud.blind_searches = {silent}, blind_searches
+    process = start(cloud)
+    until(lambda: phase(cloud), "the phase", SECONDS_MAX)
+    process.stdout.close()  # as if Ctrl-C had also ended the program that reads the output
+    end(process)
+    process.wait(timeout=SECONDS_MAX)
+
+
+def test_a_sweep_terminates_only_tagged_instances(cloud):
+    import boto3
+
+    ec2 = boto3.client("ec2", REGION, endpoint_url=cloud.environment["AWS_ENDPOINT_URL"], **KEYS)
+    start_one = functools.partial(ec2.run_instances, ImageId="ami-any", MinCount=1, MaxCount=1)
+    other = start_one()["Instances"][0]["InstanceId"]
+    tags = [{"ResourceType": "instance", "Tags": [{"Key": "ringwise-run", "Value": "killed"}]}]
+    left = start_one(TagSpecifications=tags)["Instances"][0]["InstanceId"]
+    tags[0]["ResourceType"] = "security-group"
+    ec2.create_security_group(GroupName="left", Description="left", TagSpecifications=tags)
+    assert left in output_of(scale(cloud, "sweep", "--on", "ec2", "--yes"), status=0)
+    assert cloud.running() == [other]
+    ec2.terminate_instances(InstanceIds=[other])

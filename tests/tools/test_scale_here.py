@@ -1,24 +1,24 @@
-"""Tests `measure scale` on this machine, with nodes in network namespaces, and opens the report in Chromium.
+"""Tests scripts/scale on this machine, with nodes in network namespaces, and opens the report in Chromium.
 
-The script runs in its own PID and network namespaces, so that it can detect leftover processes. It also generates
-results from a known scalability curve, and checks that the report finds the parameters of that curve. An optional
-second argument is a directory for screenshots.
+Each run has a PID namespace of its own, so that leftover processes can be detected. One test generates results from a
+known scalability curve, and checks that the report finds the parameters of that curve.
 """
 
 import json
 import os
-import pathlib
 import re
 import subprocess
-import sys
-import tempfile
-import time
 
+import pytest
 from support.browser import Browser
-from support.programs import DHT
+from support.process_tree import alive, command_of, descendants
+from support.processes import Process
+from support.programs import DHT, LOADGEN, PROGRAMS
+from support.waiting import until
+
+pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("own_network")]
 
 SECONDS_MAX = 120
-GONE_SECONDS_MAX = 30
 WIDTHS = (390, 1280, 1920)
 SCENARIO = """
 question = "Does a run end well?"
@@ -40,45 +40,36 @@ load = { by = "loadgen", options = { connections = 2, rate = "50", keys = 100, d
 """
 
 
-def scale(*words, status=0, **environment):
-    """Runs `measure scale`, which is built next to the program under test, and returns its output."""
-    command = [pathlib.Path(DHT).with_name("measure"), "scale", *words]
-    done = subprocess.run(
-        command, check=False, capture_output=True, text=True, timeout=SECONDS_MAX, env=os.environ | environment
-    )
-    assert done.returncode == status, (done.returncode, done.stdout, done.stderr)
-    return done.stdout + done.stderr
+@pytest.fixture
+def scale(scale_program):
+    """A function that runs the program, waits until none of its processes and namespaces is left, and returns its output."""
+    holder = Process(["unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "sleep", "infinity"])
+    # This is the first process of the PID namespace, so it adopts every orphan.
+    [init] = until(lambda: [pid for pid in descendants(holder.pid) if command_of(pid)[0] == "sleep"], "the namespace")
 
+    def run(*words, status=0, **environment):
+        command, before = ["nsenter", f"--target={init}", "--pid", "--mount", scale_program, *words], spaces()
+        done = subprocess.run(
+            command, check=False, capture_output=True, text=True, timeout=SECONDS_MAX, env=os.environ | environment
+        )
+        assert done.returncode == status, (done.returncode, done.stdout, done.stderr)
 
-def running():
-    """Returns the other processes in this PID namespace."""
-    found = {}
-    for folder in pathlib.Path("/proc").glob("[0-9]*"):
-        try:
-            state = re.search(r"^State:\s+(\S)", (folder / "status").read_text(), re.MULTILINE)[1]
-            words = (folder / "cmdline").read_text().replace("\0", " ")
-        except OSError:
-            continue
-        # Skip zombies. This process is PID 1 of the namespace, and does not reap them.
-        if state != "Z" and int(folder.name) != os.getpid():
-            found[int(folder.name)] = words
-    return found
+        def left():
+            return [*map(command_of, alive(descendants(init))), *spaces() - before]
+
+        until(lambda: not left(), lambda: f"the end of {left()}")
+        return done.stdout + done.stderr
+
+    return run
 
 
 def spaces():
-    """Returns the network namespaces whose names match those that `measure scale` creates.
+    """Returns the network namespaces whose names match those that scripts/scale creates.
 
-    Other namespaces are ignored, because other test scripts may be creating them at the same time.
+    Other namespaces are ignored, because other tests may be creating them at the same time.
     """
     listed = subprocess.run(["ip", "netns", "list"], capture_output=True, text=True, check=True).stdout
     return set(re.findall(r"^(?:node|client)-\d+", listed, re.MULTILINE))
-
-
-def until_gone(before):
-    end = time.monotonic() + GONE_SECONDS_MAX
-    while running() or spaces() - before:
-        assert time.monotonic() < end, f"left behind: {running()}, {spaces() - before}"
-        time.sleep(0.1)
 
 
 def check_report(report):
@@ -100,104 +91,104 @@ def check_report(report):
         assert not browser.wrong, browser.wrong
 
 
-def test_the_report_recovers_a_known_scalability_curve():
+def test_the_report_recovers_a_known_scalability_curve(scale, tmp_path):
     def step(nodes):
         rate = 1000 * nodes / (1 + 0.05 * (nodes - 1) + 0.002 * nodes * (nodes - 1))
         more = {"operations": [], "doubts": [], "events": [], "timeline": [], "time": [], "files": []}
         return {"nodes": nodes, "cores": 1, "clients": nodes, "per_second": rate, **more}
 
     about = {"scenario": "known", "question": "", "on": "here", "environment": "", "machines": []}
-    with tempfile.TemporaryDirectory() as folder:
-        found = {**about, "steps": [step(nodes) for nodes in (1, 2, 4, 8, 16)]}
-        pathlib.Path(folder, "findings.json").write_text(json.dumps(found))
-        text = scale("report", folder)
-        for words in ("λ 1,000 ", "σ 0.0500 ", "κ 0.002000 ", "error is 0.0 %", "32 nodes: 7,058 operations/s"):
-            assert words in text, (words, text)
+    found = {**about, "steps": [step(nodes) for nodes in (1, 2, 4, 8, 16)]}
+    (tmp_path / "findings.json").write_text(json.dumps(found))
+    text = scale("report", tmp_path)
+    for words in ("λ 1,000 ", "σ 0.0500 ", "κ 0.002000 ", "error is 0.0 %", "32 nodes: 7,058 operations/s"):
+        assert words in text, (words, text)
 
 
-def test_a_run_leaves_a_report_and_nothing_else():
-    with tempfile.TemporaryDirectory() as folder:
-        scenario, before = pathlib.Path(folder, "two.toml"), spaces()
-        scenario.write_text(SCENARIO)
-        loadgen = pathlib.Path(DHT).with_name("loadgen")
-        words = ["--on", "here", "--program", DHT, "--loadgen", loadgen, "--save", folder]
-        text = scale("run", scenario, *words)
-        until_gone(before)
-        steps = json.loads(pathlib.Path(folder, "findings.json").read_text())["steps"]
-        assert [step["nodes"] for step in steps] == [1, 2]
-        assert all(step["per_second"] > 0 and len(step["events"]) == 2 for step in steps), steps
-        assert "2 nodes, 1 core per node and 1 client" in text, text
-        check_report(pathlib.Path(folder, "report.html"))
+def steps_in(folder):
+    return json.loads((folder / "findings.json").read_text())["steps"]
 
 
-def test_every_program_is_started_and_serves_the_load():
-    for program, file, counter in (
+def test_a_run_leaves_a_report_and_nothing_else(scale, tmp_path):
+    scenario = tmp_path / "two.toml"
+    scenario.write_text(SCENARIO)
+    text = scale("run", scenario, "--on", "here", "--program", DHT, "--loadgen", LOADGEN, "--save", tmp_path)
+    steps = steps_in(tmp_path)
+    assert [step["nodes"] for step in steps] == [1, 2]
+    assert all(step["per_second"] > 0 and len(step["events"]) == 2 for step in steps), steps
+    assert "2 nodes, 1 core per node and 1 client" in text, text
+    check_report(tmp_path / "report.html")
+
+
+def test_the_classic_experiment_saves_its_table(scale, tmp_path):
+    scale("dht", "--nodes=2", "--count=100", "--clients=1,2", "--program", DHT, "--save", tmp_path)
+    rounds = json.loads((tmp_path / "result.json").read_text())["result"]["rounds"]
+    assert [each["phases"][0]["operations"] for each in rounds] == [100, 200]
+    assert "`scripts/scale dht --nodes=2 " in (tmp_path / "README.md").read_text()
+
+
+@pytest.mark.parametrize(
+    ("program", "file", "counter"),
+    [
         ("balancer", "front-0", "balancer_answered_total"),
         ("faas", "front-0", "faas_tasks_accepted_total"),
         ("scheduler", "node-0", "scheduler_jobs"),
-    ):
-        with tempfile.TemporaryDirectory() as folder:
-            scenario, before = pathlib.Path(folder, "three.toml"), spaces()
-            scenario.write_text(OF_PROGRAM.format(program=program))
-            scale("run", scenario, "--program", pathlib.Path(DHT).with_name(program), "--save", folder)
-            until_gone(before)
-            [step] = json.loads(pathlib.Path(folder, "findings.json").read_text())["steps"]
-            assert step["per_second"] > 0 and len(step["events"]) == 2, (program, step)
-            metrics = pathlib.Path(folder, f"step-1/{file}.metrics").read_text()
-            assert re.search(rf"^{counter}\S* [1-9]", metrics, re.MULTILINE), (program, metrics)
+    ],
+)
+def test_every_program_is_started_and_serves_the_load(scale, tmp_path, program, file, counter):
+    scenario = tmp_path / "three.toml"
+    scenario.write_text(OF_PROGRAM.format(program=program))
+    scale("run", scenario, "--program", PROGRAMS / program, "--save", tmp_path)
+    [step] = steps_in(tmp_path)
+    assert step["per_second"] > 0 and len(step["events"]) == 2, step
+    metrics = (tmp_path / f"step-1/{file}.metrics").read_text()
+    assert re.search(rf"^{counter}\S* [1-9]", metrics, re.MULTILINE), metrics
 
 
-def run_shards(more):
+def run_shards(scale, folder, more):
     """Runs a scenario with shards, and returns the results of its only step.
 
     The scenario file and the output directory are given as relative paths, which must be resolved against the directory
     from which `scripts/scale` was called.
     """
-    with tempfile.TemporaryDirectory() as folder:
-        pathlib.Path(folder, "shards.toml").write_text(SHARDS + more)
-        program = pathlib.Path(DHT).resolve()
-        scale("run", "shards.toml", "--program", program, "--save", "out", RINGWISE_SCALE_FROM=folder)
-        [step] = json.loads(pathlib.Path(folder, "out/findings.json").read_text())["steps"]
-        assert not any(errors["kind"] in ("missing", "wrong_value") for errors in step["errors"]), step
-        return step
+    (folder / "shards.toml").write_text(SHARDS + more)
+    scale("run", "shards.toml", "--program", DHT, "--save", "out", RINGWISE_SCALE_FROM=str(folder))
+    [step] = steps_in(folder / "out")
+    assert not any(errors["kind"] in ("missing", "wrong_value") for errors in step["errors"]), step
+    return step
 
 
-def test_the_leader_is_killed_and_restarted():
-    step = run_shards("""step = [{ shards = 1, nodes = 3 }]
-        event = [{ second = 1, what = "kill", leader_of = 0 }, { second = 2, what = "restart", leader_of = 0 }]""")
+def test_the_leader_is_killed_and_restarted(scale, tmp_path):
+    scenario = """step = [{ shards = 1, nodes = 3 }]
+        event = [{ second = 1, what = "kill", leader_of = 0 }, { second = 2, what = "restart", leader_of = 0 }]"""
+    step = run_shards(scale, tmp_path, scenario)
     events = "; ".join(event["what"] for event in step["events"])
     assert re.fullmatch(r"node (\d) \(leader of shard 0\) killed; node \1 restarted", events), events
     assert sum(errors["count"] for errors in step["errors"]) >= step["operations"][0]["errors"], step
 
 
-def test_a_shard_joins_and_another_is_drained():
-    step = run_shards("""step = [{ shards = 1, nodes = 1 }]
-        event = [{ second = 0, what = "join", shard = 1 }, { second = 0, what = "drain", shard = 0 }]""")
+def test_a_shard_joins_and_another_is_drained(scale, tmp_path):
+    scenario = """step = [{ shards = 1, nodes = 1 }]
+        event = [{ second = 0, what = "join", shard = 1 }, { second = 0, what = "drain", shard = 0 }]"""
+    step = run_shards(scale, tmp_path, scenario)
     joined, drained = step["events"]
     assert (joined["what"], drained["what"]) == ("shard 1 joined", "shard 0 drained"), step
     assert joined["finished"] <= drained["second"], step
 
 
-def test_misspelt_options_are_rejected_before_anything_starts():
-    for text, expected in (
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
         (SCENARIO.replace("connections", "conections"), "'--conections'"),
         (SCENARIO + 'options = ["--max-memry", "1gb"]', "'--max-memry'"),
         (SCENARIO + 'options = ["--max-memory", "much"]', "'much'"),
         (OF_PROGRAM.format(program="balancer") + 'front_options = ["--polcy"]', "`front_options`"),
-    ):
-        with tempfile.TemporaryDirectory() as folder:
-            scenario, out = pathlib.Path(folder, "wrong.toml"), pathlib.Path(folder, "out")
-            scenario.write_text(text)
-            program = pathlib.Path(DHT).with_name("balancer" if "balancer" in text else "dht")
-            output = scale("run", scenario, "--program", program, "--save", out, status=1)
-            assert expected in output and not out.exists(), output
-
-
-if __name__ == "__main__":
-    if os.getpid() != 1:
-        root_or_skip("makes namespaces")
-        options = ["--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
-        os.execvp("unshare", ["unshare", *options, sys.executable, *sys.argv])
-    # The script connects to the browser over loopback.
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    run(sys.modules[__name__])
+    ],
+    ids=["load", "option", "value", "front"],
+)
+def test_misspelt_options_are_rejected_before_anything_starts(scale, tmp_path, text, expected):
+    scenario, out = tmp_path / "wrong.toml", tmp_path / "out"
+    scenario.write_text(text)
+    program = PROGRAMS / ("balancer" if "balancer" in text else "dht")
+    output = scale("run", scenario, "--program", program, "--save", out, status=1)
+    assert expected in output and not out.exists(), output

@@ -1,4 +1,4 @@
-"""Tests `measure scale` over ssh on four hosts. Each is a network namespace that runs sshd with its default limits.
+"""Tests scripts/scale over ssh on four hosts. Each is a network namespace that runs sshd with its default limits.
 
 The scenario kills and restarts a node, which the report must show. No files or processes may be left behind, whether
 the run finishes or is killed.
@@ -9,17 +9,18 @@ It needs root, `ip` (iproute2) and `sshd` (openssh-server). `RINGWISE_SSHD` over
 import contextlib
 import json
 import os
-import shutil
 import subprocess
-import sys
-import tempfile
-import time
 from pathlib import Path
 
-from support.namespaces import unshared
+import pytest
+from support import namespaces
+from support.processes import Process, scope
 from support.programs import DHT
+from support.waiting import until
 
-HOSTS = 4
+pytestmark = [pytest.mark.by_hand, pytest.mark.usefixtures("own_network")]
+
+HOSTS = range(1, 5)
 SSHD = os.environ.get("RINGWISE_SSHD") or "/usr/sbin/sshd"
 SECONDS_MAX = 100
 SCENARIO = """question = "Is a killed node back?"
@@ -38,69 +39,46 @@ second = 3
 what = "restart"
 node = 1
 """
-
-
-def sh(line, *words):
-    subprocess.run(["sh", "-ec", line, "sh", *map(str, words)], check=True)
+# The arguments are the directory with the keys and accounts, the path of sshd, and the address.
+START_SSHD = (
+    "mount --bind $1/passwd /etc/passwd; mount --bind $1/shadow /etc/shadow; mount -t tmpfs run /run; "
+    "mkdir /run/sshd; exec $2 -D -e -f /dev/null -h $1/host_key -o AuthorizedKeysFile=$1/key.pub "
+    "-o StrictModes=no -o PidFile=none -o ListenAddress=$3"
+)
 
 
 def name(host):
     return f"scale-ssh-{os.getpid()}-{host}"
 
 
-@contextlib.contextmanager
-def hosts():
+@pytest.fixture
+def folder(tmp_path):
     """Starts the hosts, and yields the directory that contains their `hosts.toml`."""
-    folder = Path(tempfile.mkdtemp(prefix="scale-ssh-"))
-    servers = []
-    try:
-        sh("ssh-keygen -q -t ed25519 -N '' -f $1/key; ssh-keygen -q -t ed25519 -N '' -f $1/host_key", folder)
-        # An unlocked root account, and the account that sshd uses for privilege separation.
-        accounts = "root:x:0:0::/root:/bin/sh\nsshd:x:9999:65534::/run/sshd:/usr/sbin/nologin\n"
-        (folder / "passwd").write_text(accounts)
-        (folder / "shadow").write_text("root:*:19000:0:99999:7:::\n")
-        sh(
-            "ip link set lo up; ip link add bridge type bridge; ip addr add 10.78.0.254/24 dev bridge; ip link set bridge up"
-        )
+    for key in "key", "host_key":
+        command = ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", tmp_path / key]
+        subprocess.run(command, check=True, timeout=SECONDS_MAX)
+    # An unlocked root account, and the account that sshd uses for privilege separation.
+    (tmp_path / "passwd").write_text("root:x:0:0::/root:/bin/sh\nsshd:x:9999:65534::/run/sshd:/usr/sbin/nologin\n")
+    (tmp_path / "shadow").write_text("root:*:19000:0:99999:7:::\n")
+    with namespaces.network(HOSTS), scope():
         listed = ""
-        for host in range(HOSTS):
-            address = f"10.78.0.{host + 1}"
-            sh(
-                "ip netns add $1; ip link add out$2 type veth peer name eth0 netns $1; ip link set out$2 master bridge up; "
-                "ip -n $1 link set lo up; ip -n $1 addr add $3/24 dev eth0; ip -n $1 link set eth0 up",
-                *(name(host), host, address),
-            )
-            start = (
-                "mount --bind $1/passwd /etc/passwd; mount --bind $1/shadow /etc/shadow; mount -t tmpfs run /run; "
-                "mkdir /run/sshd; exec $2 -D -e -f /dev/null -h $1/host_key -o AuthorizedKeysFile=$1/key.pub "
-                "-o StrictModes=no -o PidFile=none -o ListenAddress=$3"
-            )
-            command = ["ip", "netns", "exec", name(host), "sh", "-ec", start, "sh", str(folder), SSHD, address]
-            with open(folder / f"sshd-{host}.log", "w") as log:
-                servers.append(subprocess.Popen(command, stderr=log))
+        for host in HOSTS:
+            address = namespaces.host(host)
+            command = [*namespaces.inside(host), "sh", "-ec", START_SSHD, "sh", tmp_path, SSHD, address]
+            sshd = Process(command, tmp_path / f"sshd-{host}.log")
+            until(lambda sshd=sshd: "Server listening" in sshd.logged(), "sshd")
             listed += (
                 f'[[host]]\nname = "{name(host)}"\naddress = "{address}"\nuser = "root"\ncores = {os.cpu_count()}\n'
             )
-            listed += f'key = "{folder}/key"\nknown_hosts = "{folder}/known_hosts"\n'
-        (folder / "hosts.toml").write_text(listed)
-        time.sleep(1)
-        yield folder
-    finally:
-        for server in servers:
-            server.terminate()
-            server.wait()
-        for host in range(HOSTS):
-            subprocess.run(["ip", "netns", "del", name(host)], check=False)
-        sh("ip link del bridge")
-        shutil.rmtree(folder)
+            listed += f'key = "{tmp_path}/key"\nknown_hosts = "{tmp_path}/known_hosts"\n'
+        (tmp_path / "hosts.toml").write_text(listed)
+        yield tmp_path
 
 
-def begin(folder, seconds, nodes=3):
+def begin(program, folder, seconds, nodes=3):
     (folder / "killed.toml").write_text(SCENARIO.format(seconds=seconds, nodes=nodes))
-    program = Path(DHT).resolve()
-    words = [program.with_name("measure"), "scale", "run", folder / "killed.toml", "--on", folder / "hosts.toml"]
-    words += ["--program", program, "--save", folder / "out"]
-    return subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    options = ["--on", folder / "hosts.toml", "--program", DHT, "--save", folder / "out"]
+    return Process([program, "run", folder / "killed.toml", *options])
 
 
 def left():
@@ -116,57 +94,35 @@ def left():
 
 def logins(folder):
     """Returns the number of logins on each host, and checks that no sshd has reached a limit."""
-    logs = [(folder / f"sshd-{host}.log").read_text() for host in range(HOSTS)]
+    logs = [(folder / f"sshd-{host}.log").read_text() for host in HOSTS]
     assert not any("MaxStartups" in log or "no more sessions" in log for log in logs), logs
     return [log.count("Accepted publickey") for log in logs]
 
 
-def test_a_run_reports_a_killed_and_restarted_node_and_cleans_up():
-    with hosts() as folder:
-        running = begin(folder, 5)
-        output, _ = running.communicate(timeout=SECONDS_MAX)
-        assert running.returncode == 0, output + "".join(log.read_text() for log in folder.glob("sshd-*.log"))
-        assert not left(), left()
-        found = json.loads((folder / "out/findings.json").read_text())
-        assert [event["what"] for event in found["steps"][0]["events"]] == ["node 1 killed", "node 1 restarted"]
-        assert [machine["name"] for machine in found["machines"]] == [name(host) for host in range(HOSTS)]
-        assert logins(folder) == [1] * HOSTS
-        assert "node 1 killed" in (folder / "out/report.html").read_text()
+def test_a_run_reports_a_killed_and_restarted_node_and_cleans_up(scale_program, folder):
+    assert begin(scale_program, folder, 5).wait(SECONDS_MAX) == 0
+    assert not left()
+    found = json.loads((folder / "out/findings.json").read_text())
+    assert [event["what"] for event in found["steps"][0]["events"]] == ["node 1 killed", "node 1 restarted"]
+    assert [machine["name"] for machine in found["machines"]] == [name(host) for host in HOSTS]
+    assert logins(folder) == [1] * len(HOSTS)
+    assert "node 1 killed" in (folder / "out/report.html").read_text()
 
 
-def test_sixteen_nodes_share_one_host():
-    with hosts() as folder:
-        listed = folder / "hosts.toml"
-        listed.write_text("[[host]]".join(listed.read_text().split("[[host]]")[:3]))
-        running = begin(folder, 4, nodes=16)
-        output, _ = running.communicate(timeout=SECONDS_MAX)
-        assert running.returncode == 0 and "shared, because there are too few hosts" in output, output
-        assert not left(), left()
-        [step] = json.loads((folder / "out/findings.json").read_text())["steps"]
-        assert step["per_second"] > 0 and sum(file.endswith(".metrics") for file in step["files"]) == 16, step
-        assert logins(folder) == [6, 1, 0, 0]
+def test_sixteen_nodes_share_one_host(scale_program, folder):
+    listed = folder / "hosts.toml"
+    listed.write_text("[[host]]".join(listed.read_text().split("[[host]]")[:3]))
+    running = begin(scale_program, folder, 4, nodes=16)
+    assert running.wait(SECONDS_MAX) == 0 and "shared, because there are too few hosts" in running.logged()
+    assert not left()
+    [step] = json.loads((folder / "out/findings.json").read_text())["steps"]
+    assert step["per_second"] > 0 and sum(file.endswith(".metrics") for file in step["files"]) == 16, step
+    assert logins(folder) == [6, 1, 0, 0]
 
 
-def test_nothing_is_left_of_a_run_that_is_killed():
-    with hosts() as folder:
-        running = begin(folder, 60)
-        for line in running.stdout:
-            if "restarted" in line:
-                break
-        else:
-            raise AssertionError("the run ended early")
-        assert left()
-        running.kill()
-        running.wait()
-        running.stdout.close()
-        until = time.monotonic() + 30
-        while left() and time.monotonic() < until:
-            time.sleep(0.2)
-        assert not left(), left()
-
-
-root_or_skip("makes network namespaces")
-if not os.access(SSHD, os.X_OK):
-    print(f"  SKIPPED {Path(sys.argv[0]).name}: there is no {SSHD}")
-    sys.exit(0)
-unshared()
+def test_nothing_is_left_of_a_run_that_is_killed(scale_program, folder):
+    running = begin(scale_program, folder, 60)
+    until(lambda: "restarted" in running.logged(), "the restart", SECONDS_MAX)
+    assert left()
+    running.kill()
+    until(lambda: not left(), lambda: f"the end of {left()}")
