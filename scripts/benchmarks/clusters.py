@@ -1,7 +1,6 @@
 """Runs replicated clusters of dht and of Valkey, behind the same methods."""
 
 import json
-import os
 import signal
 from pathlib import Path
 from tempfile import mkdtemp
@@ -58,9 +57,6 @@ class Dht(Cluster):
     def __init__(self, bed: Testbed) -> None:
         super().__init__(bed)
         self.options: dict[int, list] = {}
-        self.key = self.folder / "key"
-        self.key.touch(0o600)
-        self.key.write_text(os.urandom(32).hex())
 
     def form(self) -> None:
         for node in THREE:
@@ -74,7 +70,7 @@ class Dht(Cluster):
 
     def start(self, node: int) -> None:
         command = [self.bed.tools["dht"], "serve", "--listen", self.addresses[node][0], "--port", DHT_PORT]
-        command += ["--data", self.data(node), "--key-file", self.key, *self.options[node]]
+        command += ["--data", self.data(node), "--key-file", self.bed.cluster_key, *self.options[node]]
         self.processes[node] = self.bed.serve(command)
         await_start(self.processes[node], lambda: ask(self.addresses[node], "PING"))
 

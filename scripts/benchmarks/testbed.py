@@ -183,6 +183,14 @@ class Testbed(contextlib.ExitStack):
         self.authority = Authority()  # Keep a reference, because freeing the Authority deletes its files.
         return self.authority.self_signed("localhost")
 
+    @functools.cached_property
+    def cluster_key(self) -> Path:
+        """A file for --key-file."""
+        path = self.folder / "key"
+        path.touch(0o600)
+        path.write_text(os.urandom(32).hex())
+        return path
+
     def spawn(self, command: list, cpus: list[int], **options: Any) -> Process:
         # Servers and clients all stay in this script's session. Linux can divide CPU time between sessions instead of
         # threads (autogroup scheduling), so separate sessions would distort the results.

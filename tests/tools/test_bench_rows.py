@@ -11,6 +11,7 @@ from support.programs import BALANCER, DHT, EXAMPLES, PROGRAMS, ROOT, SCHEDULER
 
 # The first run builds web_bench and runtime_bench, and installs the peers.
 SECONDS_MAX = 1800
+LOADGEN_OPTIONS = "--requests 200 --duration 200s --timeout 100s"
 pytestmark = [pytest.mark.extended, pytest.mark.timeout(SECONDS_MAX)]
 
 
@@ -25,9 +26,9 @@ def run(command, *words):
 def test_rows_report_a_result_for_each_contestant(setup, tmp_path):
     names, saved = [row.name for row in setup.rows], tmp_path / "run.json"
     crates = [f"--use={name}={cargo_output(ROOT / 'scripts' / name)}" for name in tools.CRATES & {*setup.tools.split()}]
-    # The warm-up and the timeout are long enough for a busy machine.
+    # On a busy machine, h2load needs a long warm-up, and loadgen must end after some requests instead of some time.
     warm_up = ["--with=warm_up_ms=5000"] * any(row.tools == "h2load" for row in setup.rows)
-    size = ["--rounds=1", "--seconds=0.5", "--scale=0.01", *warm_up, "--", "--timeout=60s"]
+    size = ["--rounds=1", "--seconds=0.5", "--scale=0.01", *warm_up, "--", *LOADGEN_OPTIONS.split()]
     run("bench", f"--only={','.join(names)}", f"--programs={PROGRAMS}", f"--save={saved}", *crates, *size)
     measured = results.load(saved)
     assert list(measured) == names

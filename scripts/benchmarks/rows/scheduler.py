@@ -62,6 +62,14 @@ def scheduler(bed: Testbed, _name: str, workers: int = 2, scheduler_options: str
     return Server([process], port, "jobs", host)
 
 
+def single_node(bed: Testbed) -> Server:
+    port = bed.port()
+    options = f"node --id 1 --cluster 1=127.0.0.1:{port}/{bed.port()} --data data --key-file"
+    server = Server([bed.serve([bed.tools["scheduler"], *options.split(), bed.cluster_key], port)], port, "jobs")
+    settled_leader(server.address)
+    return server
+
+
 def etcd(bed: Testbed, count: int) -> Server:
     members = {f"member-{number}": (bed.port(), f"http://127.0.0.1:{bed.port()}") for number in range(count)}
     cluster, processes = ",".join(f"{name}={peer}" for name, (_, peer) in members.items()), []
@@ -82,7 +90,9 @@ def job_queue(bed: Testbed, name: str, node_count: int) -> Server:
         return Server(
             [bed.serve([bed.tools[name], "-l", "127.0.0.1", "-p", port, "-b", ".", "-f", 0], port)], port, name
         )
-    return etcd(bed, node_count) if name == "etcd" else scheduler(bed, name, workers=node_count - 1)
+    if name == "etcd":
+        return etcd(bed, node_count)
+    return scheduler(bed, name, workers=node_count - 1) if node_count > 1 else single_node(bed)
 
 
 def puts(bed: Testbed, server: Server, job: bytes, connections: int) -> Sample:
