@@ -122,7 +122,13 @@ def catches(pid: int, number: signal.Signals) -> bool:
 
 
 def wrk(
-    bed: Testbed, server: Server, path: str = "", options: str = "", connections: int = 50, has_tls: bool = False
+    bed: Testbed,
+    server: Server,
+    path: str = "",
+    options: str = "",
+    connections: int = 50,
+    has_tls: bool = False,
+    length: float = 1,
 ) -> Sample:
     threads = min(len(CLIENT_CPUS), connections, 10)
     options = f"-c{connections} -t{threads} -d{CLIENT_SECONDS_MAX} {options} {server.url(has_tls)}{path}"
@@ -131,9 +137,9 @@ def wrk(
     # wrk accepts only whole seconds as its duration. It is therefore stopped with SIGINT, after which it still prints its
     # report. It installs its signal handler once it has started its threads.
     spin_until(lambda: client.poll() is not None or catches(client.pid, signal.SIGINT), "the start of wrk")
-    time.sleep(bed.seconds)
+    time.sleep(length * bed.seconds)
     client.send_signal(signal.SIGINT)
     output, _ = finish(client)
     assert "Non-2xx" not in output and "Socket errors" not in output, output
     count, rate = map(float, re.search(r"(?s)(\d+) requests in.*Requests/sec: *([\d.]+)", output).groups())
-    return rates(count, count / rate, timer.seconds())
+    return rates(count, count and count / rate, timer.seconds())

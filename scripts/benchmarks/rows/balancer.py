@@ -151,10 +151,10 @@ def h2load(bed: Testbed, server: Server, warm_up_ms: int = 150) -> Sample:
     return rates(int(found[1]), bed.seconds, readings[-1] - readings[0])
 
 
-def upload(bed: Testbed, server: Server) -> Sample:
+def upload(bed: Testbed, server: Server, length: float) -> Sample:
     script = bed.folder / "upload.lua"
     script.write_text(UPLOAD_SCRIPT)
-    return wrk(bed, server, options=f"-s {shlex.quote(str(script))}", connections=4)
+    return wrk(bed, server, options=f"-s {shlex.quote(str(script))}", connections=4, length=length)
 
 
 def with_replicas(bed: Testbed, _name: str, replicas: int = 3, ring: str = "", balancer_options: str = "") -> Server:
@@ -271,7 +271,7 @@ SETUPS = [
               partial(throughput, options="--reconnect", has_tls=True, length=3)),
     ]),
     Setup("all cores", PROXIES[:3], partial(proxy, nginx_settings=NGINX_STREAMING), tools="nginx openssl", rows=[
-        Special(f"balancer-everyday-{name}", title, load, "wrk") for name, title, load in EVERYDAY
+        Special(f"balancer-everyday-{name}", title, partial(load, length=3), "wrk") for name, title, load in EVERYDAY
     ]),
     Setup("all cores", PROXIES[:3], proxy, tools="nginx openssl", rows=[
         Experiment("balancer-idle", "CPU time per second without clients", idle, ""),
