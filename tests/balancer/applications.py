@@ -1,27 +1,18 @@
 """Ordinary web applications that are unaware of the balancer, and the usual commands to start them.
 
-`with applications() as folder:` writes the applications to a directory. `with Replica("Flask", folder) as replica:`
-runs one of them on a free port, independently of the balancer. All applications except the static sites have the same
-routes:
+The fixture `applications` writes the applications to a directory. All applications except the static sites have the
+same routes:
 
 - `/` returns a greeting. `/login` sets a cookie (Secure if the application sees an HTTPS request) and redirects to
   `/who`, which returns the URL, client address, cookie and headers that the application sees.
 - `/upload` returns the hash of the body, `/events` streams events, and `/echo` is a WebSocket where supported.
 """
 
-import contextlib
 import os
-import pathlib
 import shlex
-import subprocess
-import sys
-import tempfile
 
-from support.ports import free_ports
-from support.web_servers import WebServer
-
-NODE_MODULES = pathlib.Path(__file__).resolve().parents[2] / "target/node/node_modules"
-BIG = bytes(range(256)) * 400_000  # a little over 100 MB
+from support.ports import claim
+from support.web_servers import start_server
 
 FLASK = """
 import hashlib, time
@@ -226,43 +217,9 @@ FILES = {
 }
 
 
-@contextlib.contextmanager
-def applications():
-    """Yields a directory that contains all applications. The commands in COMMANDS must be run in that directory."""
-    assert (NODE_MODULES / "ws").exists(), f"{NODE_MODULES} lacks ws: copy tests/dht/node/ there, and `npm ci`"
-    # Set PATH as `source bin/activate` would. Debian installs nginx in /usr/sbin.
-    os.environ["PATH"] = f"{pathlib.Path(sys.executable).parent}:{os.environ['PATH']}:/usr/sbin"
-    os.environ["NODE_PATH"] = str(NODE_MODULES)
-    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as name:
-        folder = pathlib.Path(name)
-        folder.chmod(0o755)  # nginx's workers run as the user `nobody`
-        for name, text in FILES.items():
-            (folder / name).parent.mkdir(parents=True, exist_ok=True)
-            (folder / name).write_text(text)
-        (folder / "site/big").write_bytes(BIG)
-        yield folder
-
-
-class Replica(WebServer):
-    """Runs one application. `name` is its key in COMMANDS."""
-
-    def __init__(self, name, folder):
-        super().__init__(name)
-        self.folder = folder
-
-    def __enter__(self):
-        self.port = free_ports(1)[0]
-        self.address = f"127.0.0.1:{self.port}"
-        words = shlex.split(COMMANDS[self.name].format(host="127.0.0.1", port=self.port))
-        environment = {**os.environ, "HOST": "127.0.0.1", "PORT": str(self.port)}
-        with (self.folder / "access.log").open("a") as log:
-            self.process = subprocess.Popen(words, cwd=self.folder, env=environment, stdout=log, stderr=log)
-        try:
-            self.wait_until_ready()
-        except AssertionError:
-            self.stop()
-            raise
-        return self
-
-    def __exit__(self, kind, value, trace):
-        self.stop()
+def start_replica(name, folder):
+    """Starts an application from COMMANDS independently of the balancer, and returns its address."""
+    port = claim()
+    words = shlex.split(COMMANDS[name].format(host="127.0.0.1", port=port))
+    start_server(words, port, cwd=folder, env={**os.environ, "HOST": "127.0.0.1", "PORT": str(port)})
+    return f"127.0.0.1:{port}"

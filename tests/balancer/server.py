@@ -1,39 +1,53 @@
 """A balancer of one's own on free ports, and small ways of asking it.
 
-A script says `with Balancer("--replicas", "2") as balancer:` and talks to `balancer.http` and `balancer.admin`. At the
+A test says `with Balancer("--replicas", "2") as balancer:` and talks to `balancer.http` and `balancer.admin`. At the
 end SIGTERM must end it with status 0, and none of the processes that it started may be left.
 """
 
+import contextlib
 import http.client
 import json
 import os
+import signal
 import socket
 import subprocess
+import threading
 
-from support.ports import RANGE_LENGTH, RANGE_STARTS, claim, release
+from support.ports import RANGE_LENGTH, RANGE_STARTS, address, claim, release
 from support.process_tree import alive, command_of, descendants
-from support.waiting import until
-from support.ports import address
-from support.processes import Process, ready, stop
+from support.processes import Process, first_line, ready, resident, stop
 from support.programs import BALANCER
+from support.timeouts import STABLE_HEALTH, WAIT_SECONDS_MAX
+from support.waiting import until
 
-PATIENCE_SECONDS = 30
+FREE_PORTS = ("--port", "0", "--admin-port", "0")
+MEMORY_MAX = 64 << 20
 
 
 class Balancer:
-    """One running `balancer serve`, given more options if need be, in a folder, and under a program that starts it."""
+    """One running `balancer serve`, given more options if need be, in a folder, and under a program that starts it.
 
-    def __init__(self, *options, folder=None, under=(), log_level="error"):
-        self.options, self.folder, self.under, self.log_level = options, folder, under, log_level
+    With `health=()` or `ports=()`, these settings come from the configuration file or the defaults.
+    `pid` is the process that serves, which differs from `process` after a hot upgrade. `keeper` is the supervisor.
+    """
+
+    def __init__(self, *options, folder=None, under=(), log_level="warn", health=STABLE_HEALTH, ports=FREE_PORTS, env=None):
+        self.command = [*under, BALANCER, "serve", *ports, *health, "--log-level", log_level, *options]
+        self.folder, self.env = folder, env or {}
 
     def __enter__(self):
-        command = [*self.under, BALANCER, "serve", "--port", "0", "--admin-port", "0"]
-        command += ["--log-level", self.log_level, *self.options]
         # A replica binds its port some time after the balancer has checked it, so no other test may use these ports.
         self.first_port = claim(RANGE_STARTS)
-        env = {**os.environ, "RINGWISE_REPLICA_PORTS": f"{self.first_port}-{self.first_port + RANGE_LENGTH - 1}"}
-        self.process = Process(command, stdout=subprocess.PIPE, text=True, cwd=self.folder, env=env)
-        keys = ready(self.process, "balancer")
+        ports = f"{self.first_port}-{self.first_port + RANGE_LENGTH - 1}"
+        env = {**os.environ, **self.env, "RINGWISE_REPLICA_PORTS": ports}
+        try:
+            self.process = Process(self.command, stdout=subprocess.PIPE, text=True, cwd=self.folder, env=env)
+            keys = ready(self.process, "balancer")
+        except BaseException:
+            release(self.first_port)
+            raise
+        self.pid = self.process.pid
+        self.keeper = descendants(self.pid)[0]
         self.keys = keys
         self.site = "http://" + keys["http"]
         self.http = address(keys["http"])
@@ -41,15 +55,39 @@ class Balancer:
         return self
 
     def __exit__(self, kind, value, trace):
-        children = descendants(self.process.pid)
-        if self.process.poll() is None:
-            stop(self.process)
-        until(lambda: not alive(children), f"processes are left: {alive(children)}")
-        release(self.first_port)
+        children = [self.keeper, *descendants(self.keeper)]
+        successors = alive({self.pid} - {self.process.pid})
+        try:
+            for pid in successors:
+                os.kill(pid, signal.SIGTERM)
+            if self.process.poll() is None:
+                stop(self.process)
+            until(lambda: not alive(successors + children), lambda: f"the end of {alive(successors + children)}")
+        finally:
+            release(self.first_port)
+            # The end of the test kills only `process` and its descendants, and a successor is no longer among them.
+            for pid in alive(successors):
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
+
+    def await_successor(self):
+        """Waits until the new process of a hot upgrade serves, and returns its READY line."""
+        line = first_line(self.process)
+        assert line.startswith("READY balancer "), f"expected READY, got {line!r}"
+        self.pid = int(line.rsplit("pid=", 1)[1])
+        return line
+
+    def upgrade(self):
+        """Performs a hot upgrade, and waits until the old process has exited."""
+        old = self.pid
+        os.kill(old, signal.SIGUSR2)
+        self.await_successor()
+        until(lambda: not alive([old]), "the old process to exit")
+        assert self.process.wait(WAIT_SECONDS_MAX) == 0
 
     def ask(self, method, path, body=None, headers=None, port=None):
         """One request on a connection of its own: status, body."""
-        connection = http.client.HTTPConnection(*(port or self.http), timeout=PATIENCE_SECONDS)
+        connection = http.client.HTTPConnection(*(port or self.http), timeout=WAIT_SECONDS_MAX)
         try:
             connection.request(method, path, body=body, headers=headers or {})
             answer = connection.getresponse()
@@ -83,7 +121,7 @@ class Balancer:
     def child_pids(self):
         """Process ids of the replicas, by the port that each was given."""
         found = {}
-        for pid in descendants(self.process.pid):
+        for pid in descendants(self.keeper):
             words = command_of(pid)
             if "--port" in words and "replica" in words:
                 found[int(words[words.index("--port") + 1])] = pid
@@ -102,9 +140,9 @@ def demo_replicas():
     return f"replica-command = \"'{BALANCER}' replica --port {{port}} --id {{id}}\"\n"
 
 
-def say(where, data, wait=3.0):
+def say(where, data, wait=WAIT_SECONDS_MAX):
     """Sends bytes and reads until the other side ends, or says nothing for a while."""
-    with socket.create_connection(where, timeout=max(wait, 3.0)) as conn:
+    with socket.create_connection(where, timeout=WAIT_SECONDS_MAX) as conn:
         conn.sendall(data)
         heard = b""
         try:
@@ -114,3 +152,22 @@ def say(where, data, wait=3.0):
         except (TimeoutError, ConnectionResetError):
             return heard, False
         return heard, True
+
+
+def watched(balancer, work):
+    """Runs `work`; gives by how much the balancer's memory grew meanwhile, at most."""
+    before, most, over = resident(balancer.process), 0, threading.Event()
+
+    def watch():
+        nonlocal most
+        while not over.wait(0.02):
+            most = max(most, resident(balancer.process))
+
+    watcher = threading.Thread(target=watch)
+    watcher.start()
+    try:
+        work()
+    finally:
+        over.set()
+        watcher.join()
+    return max(most, resident(balancer.process)) - before

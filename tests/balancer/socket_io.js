@@ -1,4 +1,4 @@
-// Socket.IO for balancer_rules.py. Without arguments, this is a replica that keeps its sessions in memory. With a URL and a
+// Socket.IO for test_rules.py. Without arguments, this is a replica that keeps its sessions in memory. With a URL and a
 // count, it runs that many concurrent sessions and prints a JSON array with each session's replica, or null if it failed.
 const { createServer } = require("node:http");
 const { Server } = require("socket.io");

@@ -1,39 +1,19 @@
-"""Tests who may change a balancer, the log of changes, and what a read-only token shows.
+"""Tests who may change a balancer, the log of changes, and what a read-only token shows."""
 
-The requests of another local user need root. Without root, those tests are skipped.
-"""
-
-import contextlib
 import json
-import os
-import pathlib
 import subprocess
-import tempfile
 
+import pytest
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-from balancer.server import PATIENCE_SECONDS, Balancer, demo_replicas
+from balancer.configuration import READERS, SHOP, TOKENS, with_tokens
+from balancer.server import demo_replicas
 
 NOBODY = 65534
-TOKENS = 'auth-file = "tokens"\n'
-READERS = TOKENS + 'read-token-file = "readers"\n'
-SHOP = demo_replicas() + "[app.shop]\n"
 CHANGES = ["POST /add", "GET /add", "DELETE /rm", "POST /kill?hostname=none", "POST /reload"]
 ORDERS = [f"POST /apps/shop/{order}" for order in ["deploy", "rollback", "promote", "abort", "scale?replicas=0"]]
 PROXIED = ("-H", "X-Forwarded-For: 127.0.0.1")
-
-
-@contextlib.contextmanager
-def serving(configuration):
-    """Runs a balancer whose log is in the file `log` of its folder."""
-    with tempfile.TemporaryDirectory() as name:
-        folder = pathlib.Path(name)
-        (folder / "tokens").write_text("ann:sesame\nunnamed\n")
-        (folder / "readers").write_text("reader\n")
-        (folder / "balancer.toml").write_text('state-directory = "state"\nreplicas = 1\n' + configuration)
-        under = ("sh", "-c", 'exec "$@" 2>log', "sh")
-        with Balancer("--config", "balancer.toml", folder=folder, under=under, log_level="info") as balancer:
-            yield balancer
 
 
 def ask(balancer, request, *options, token=None, user=None, port="admin"):
@@ -42,7 +22,7 @@ def ask(balancer, request, *options, token=None, user=None, port="admin"):
     command = ["curl", "-qs", "--noproxy", "*", "-w", "%{http_code}", "-X", method, *options]
     command += ["-H", f"Authorization: Bearer {token}"] if token else []
     command += [f"http://{balancer.keys[port]}{path}"]
-    text = subprocess.check_output(command, user=user, text=True, timeout=PATIENCE_SECONDS)
+    text = subprocess.check_output(command, user=user, text=True, timeout=WAIT_SECONDS_MAX)
     return int(text[-3:]), text[:-3]
 
 
@@ -51,12 +31,12 @@ def selecting(*names):
 
 
 def logged_changes(balancer):
-    lines = (balancer.folder / "log").read_text().splitlines()
+    lines = balancer.process.logged().splitlines()
     return [line.split(" change ", 1)[1] for line in lines if " change " in line]
 
 
 def test_changes_are_logged_with_their_sender():
-    with serving(TOKENS + demo_replicas()) as balancer:
+    with with_tokens(TOKENS + demo_replicas()) as balancer:
         assert ask(balancer, "POST /add", *selecting("web"), token="sesame", port="http")[0] == 200
         assert ask(balancer, "GET /rep", token="sesame")[0] == 200
         assert ask(balancer, "DELETE /rm", *selecting("web"), token="ann:sesame")[0] == 200
@@ -71,19 +51,19 @@ def test_changes_are_logged_with_their_sender():
             f"requested: {own}, with n = 1 and hostnames = " + r'["a\"\nforged\u{1b}"]',
             f"failed with status 400: {own}",
         ], logged_changes(balancer)
-        assert "sesame" not in (balancer.folder / "log").read_text()
+        assert "sesame" not in balancer.process.logged()
 
 
 def test_a_local_proxy_does_not_pass_on_its_own_user():
     for configuration, status in [(demo_replicas(), 200), (TOKENS + demo_replicas(), 401), (SHOP, 403)]:
-        with serving('trusted-proxy = "127.0.0.1"\n' + configuration) as balancer:
+        with with_tokens('trusted-proxy = "127.0.0.1"\n' + configuration) as balancer:
             assert ask(balancer, "POST /reload", *PROXIED)[0] == status, configuration
             assert ask(balancer, "POST /reload")[0] == 200
 
 
 def test_read_only_token_shows_no_commands_or_output():
     broken = '[app.broken]\nhost = "broken.example"\nreplica-command = "sh -c \'echo private-output\' private-word"\n'
-    with serving(READERS + SHOP + broken) as balancer:
+    with with_tokens(READERS + SHOP + broken) as balancer:
         until(lambda: "private-output" in ask(balancer, "GET /apps/broken/logs", token="sesame")[1], "the output")
         assert ask(balancer, "POST /apps/broken/deploy", token="sesame")[0] == 422
         assert "private-word" in ask(balancer, "GET /apps", token="sesame")[1]
@@ -93,43 +73,41 @@ def test_read_only_token_shows_no_commands_or_output():
             assert status == 200 and "private-" not in text, (path, status, text)
 
 
-def test_problems_show_commands_only_to_operators():
-    with serving(READERS + demo_replicas()) as balancer:
+def test_problems_show_commands_only_to_operators(tmp_path):
+    with with_tokens(READERS + demo_replicas()) as balancer:
         file = balancer.folder / "balancer.toml"
         file.write_text(file.read_text().replace(" replica --port", " private-word --port"))
         assert ask(balancer, "POST /reload", token="sesame")[0] == 200
         text = ask(balancer, "GET /replicas", token="reader")[1]
         assert "replica-command stays" in text and "private-" not in text and "--port" not in text, text
-    with tempfile.TemporaryDirectory() as folder:
-        # This file passes the check at start-up, but cannot be executed.
-        program = pathlib.Path(folder, "private-program")
-        program.write_text("#!/no/such/interpreter\n")
-        program.chmod(0o700)
-        with serving(READERS + f'replica-command = "{program}"\n') as balancer:
-            for path, token in [("/healthz", None), ("/healthz", "reader"), ("/replicas", "reader")]:
-                until(lambda path=path: "private-" in ask(balancer, f"GET {path}", token="sesame")[1], "the problem")
-                text = ask(balancer, f"GET {path}", token=token)[1]
-                assert "private-" not in text and "could not be started" in text, text
+    # This file passes the check at start-up, but cannot be executed.
+    program = tmp_path / "private-program"
+    program.write_text("#!/no/such/interpreter\n")
+    program.chmod(0o700)
+    with with_tokens(READERS + f'replica-command = "{program}"\n') as balancer:
+        for path, token in [("/healthz", None), ("/healthz", "reader"), ("/replicas", "reader")]:
+            until(lambda path=path: "private-" in ask(balancer, f"GET {path}", token="sesame")[1], "the problem")
+            text = ask(balancer, f"GET {path}", token=token)[1]
+            assert "private-" not in text and "could not be started" in text, text
 
 
+@pytest.mark.root
 def test_other_local_users_need_a_token():
-    if os.geteuid() != 0:
-        return print("  SKIPPED: only root can send requests as another user")
     for configuration, status in [(SHOP, 403), (TOKENS + SHOP, 401)]:
-        with serving(configuration) as balancer:
+        with with_tokens(configuration) as balancer:
             for request in [*CHANGES, *ORDERS, "GET /apps", "GET /apps/shop", "GET /apps/shop/logs"]:
                 answer = ask(balancer, request, user=NOBODY)
                 assert answer[0] == status and "the balancer's user" in answer[1], (request, answer)
             assert logged_changes(balancer) == []
             assert ask(balancer, "GET /metrics", user=NOBODY)[0] == 200
             assert ask(balancer, "POST /reload")[0] == 200
-    with serving(TOKENS + demo_replicas()) as balancer:
+    with with_tokens(TOKENS + demo_replicas()) as balancer:
         for version in ["--http1.1", "--http2-prior-knowledge"]:
             for request in CHANGES[:3]:
                 assert ask(balancer, request, version, user=NOBODY, port="http")[0] == 403, request
             assert ask(balancer, "POST /add", version, port="http")[0] == 400
         assert ask(balancer, "POST /reload", user=NOBODY, token="sesame")[0] == 200
-    with serving(demo_replicas()) as balancer:
+    with with_tokens(demo_replicas()) as balancer:
         assert ask(balancer, "POST /add", *selecting("web"), user=NOBODY, port="http")[0] == 200
         assert "by an unidentified local user" in logged_changes(balancer)[0]
         with (balancer.folder / "balancer.toml").open("a") as file:

@@ -1,8 +1,4 @@
-"""Tests that the access log has one line per request, even for a failed one, and that rotation loses no line.
-
-`balancer_access_log.py BALANCER cost` instead measures the cost of logging with wrk. That takes two minutes and needs
-an idle machine.
-"""
+"""Tests that the access log has one line per request, even for a failed one, and that rotation loses no line."""
 
 import contextlib
 import json
@@ -11,11 +7,9 @@ import pathlib
 import re
 import signal
 import socket
-import statistics
-import subprocess
-import sys
 import tempfile
 
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
 from balancer.server import Balancer, say
@@ -32,10 +26,6 @@ COMBINED = re.compile(
     r" replica=\S+ retries=\d+ wait_ms=\S+ response_ms=\S+ total_ms=\d+\.\d( cut)?"
 )
 
-SECONDS = 5
-ROUNDS = 7
-CONNECTIONS = 50
-
 
 @contextlib.contextmanager
 def logging(*options):
@@ -43,8 +33,7 @@ def logging(*options):
     with tempfile.TemporaryDirectory() as folder:
         path = pathlib.Path(folder, "access.log")
         log = ["--access-log", str(path), "--access-log-format", "json"]
-        # A long heartbeat interval keeps a briefly stopped replica from being replaced.
-        with Balancer(*log, "--heartbeat-interval", "30s", *options) as balancer:
+        with Balancer(*log, *options) as balancer:
             yield balancer, path
 
 
@@ -106,7 +95,10 @@ def test_a_retried_request_has_one_line():
     with logging("--replicas", "2") as (balancer, path), contextlib.ExitStack() as stack:
         balancer.settled(2)
         stopped = stop_one_replica(balancer)
-        conns = [stack.enter_context(socket.create_connection(balancer.http, timeout=30)) for _ in range(AT_ONCE)]
+        conns = [
+            stack.enter_context(socket.create_connection(balancer.http, timeout=WAIT_SECONDS_MAX))
+            for _ in range(AT_ONCE)
+        ]
         for conn in conns:
             conn.sendall(GET)
         until(lambda: len(lines(path)) + balancer.metric("balancer_in_flight") == AT_ONCE, "all are forwarded")
@@ -159,46 +151,3 @@ def test_a_stalled_log_reader_does_not_block_requests():
         balancer.settled(1)
         for _ in range(UNREAD):
             assert balancer.ask("GET", LONG_PATH)[0] == 404
-
-
-def cpu_seconds(pid):
-    """Returns the CPU time of a process, summed over its threads."""
-    fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
-def measure(balancer):
-    """Returns the requests per second, and the balancer's CPU time per request in microseconds."""
-    host, port = balancer.http
-    command = ["wrk", "-t1", f"-c{CONNECTIONS}", f"-d{SECONDS}s", f"http://{host}:{port}/home"]
-    before = cpu_seconds(balancer.process.pid)
-    done = subprocess.run(command, capture_output=True, text=True, check=True)
-    used = cpu_seconds(balancer.process.pid) - before
-    assert "Non-2xx" not in done.stdout and "Socket errors" not in done.stdout, done.stdout
-    requests = int(re.search(r"(\d+) requests in ", done.stdout)[1])
-    return float(re.search(r"Requests/sec: +([\d.]+)", done.stdout)[1]), used / requests * 1e6
-
-
-def compare_cost():
-    with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
-        kinds = {"no log": []}
-        for form in ("text", "json"):
-            kinds[form] = ["--access-log", f"{folder}/{form}", "--access-log-format", form]
-        balancers = {
-            kind: stack.enter_context(Balancer("--replicas", "2", *options)) for kind, options in kinds.items()
-        }
-        for balancer in balancers.values():
-            balancer.settled(2)
-        rounds = [{kind: measure(balancer) for kind, balancer in balancers.items()} for _ in range(ROUNDS)]
-        medians = {kind: [statistics.median(column) for column in zip(*(r[kind] for r in rounds))] for kind in kinds}
-        rate_without, time_without = medians["no log"]
-        for kind, (rate, time) in medians.items():
-            print(f"  {kind}: {rate:.0f} requests/s ({rate / rate_without - 1:+.1%}), ", end="")
-            print(f"{time:.1f} µs of CPU time per request ({time / time_without - 1:+.1%})")
-
-
-if __name__ == "__main__":
-    if "cost" in sys.argv[2:]:
-        compare_cost()
-    else:
-        run(sys.modules[__name__])

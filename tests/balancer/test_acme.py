@@ -11,16 +11,19 @@ import shutil
 import socket
 import ssl
 import subprocess
-import sys
 import threading
 import time
 from pathlib import Path
 
+import pytest
 from support.programs import BALANCER
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-from balancer.acme import Site, get, isolate, plain
-from balancer.server import PATIENCE_SECONDS, demo_replicas
+from balancer.acme import Site, get, plain
+from balancer.server import demo_replicas
+
+pytestmark = pytest.mark.usefixtures("example_hosts")
 
 ACME = 'acme-email = "admin@shop.example"\nreplicas = 1\n' + demo_replicas()
 SHOP = '[app.shop]\nhost = "shop.example"\n'
@@ -43,13 +46,13 @@ def redirect(host, path="/home", headers=None, port=80):
 
 def listen(host, port):
     listener = socket.create_server((host, port))
-    listener.settimeout(PATIENCE_SECONDS)
+    listener.settimeout(WAIT_SECONDS_MAX)
     return listener
 
 
 def check(site):
     command = [BALANCER, "check", site.file]
-    return subprocess.run(command, env=site.env, text=True, capture_output=True, check=False)
+    return subprocess.run(command, env=site.env, text=True, capture_output=True, check=False, timeout=WAIT_SECONDS_MAX)
 
 
 def test_certificates_are_obtained_stored_and_repaired():
@@ -57,8 +60,8 @@ def test_certificates_are_obtained_stored_and_repaired():
     config = ACME + own_certificate(site) + UNUSUAL + '[app.elsewhere]\nhost = "elsewhere.example"\n' + SHOP
     site.configure(config)
     with site.pebble():
-        with site.balancer() as ports:
-            assert (ports["http"], ports["tls"]) == ("127.0.0.1:80", "127.0.0.1:443")
+        with site.balancer() as balancer:
+            assert (balancer.keys["http"], balancer.keys["tls"]) == ("127.0.0.1:80", "127.0.0.1:443")
             site.wait_for("valid", "shop.example", "own.example")
             site.wait_for("failed", "elsewhere.example")
             site.wait_for("unavailable", "*.wild.example", "127.0.0.1")
@@ -88,12 +91,14 @@ def test_certificates_are_obtained_stored_and_repaired():
         site.configure(ACME + SHOP + BLOG)
         for path in map(site.stored, ["blog.example.pem", "blog.example.json", "account.json"]):
             path.write_bytes(path.read_bytes()[:40])
-        with site.balancer():
+        with site.balancer() as balancer:
             assert site.serial("shop.example") == first
             site.wait_for("valid", "blog.example")
-            assert all(name in site.log() for name in ["blog.example.pem", "blog.example.json", "account.json"])
+            assert all(
+                name in balancer.process.logged() for name in ["blog.example.pem", "blog.example.json", "account.json"]
+            )
             assert site.serial("shop.example") == first
-            [thread] = [each for each in Path(f"/proc/{site.pid}/task").iterdir() if name_of(each) == "acme"]
+            [thread] = [each for each in Path(f"/proc/{balancer.pid}/task").iterdir() if name_of(each) == "acme"]
             until(lambda: is_asleep(thread), "the thread should sleep until the next renewal")
 
 
@@ -117,7 +122,7 @@ def test_renewal_survives_an_outage_and_a_forgotten_account():
         return site.certificates()["shop.example"]["expires_at"] > time.time() + 3600
 
     site = Site(ACME + SHOP)
-    with site.balancer():
+    with site.balancer() as balancer:
         with site.pebble(lifetime_seconds=5):
             site.reload()
             site.wait_for("valid", "shop.example")
@@ -127,7 +132,7 @@ def test_renewal_survives_an_outage_and_a_forgotten_account():
         with site.pebble():
             until(is_renewed, site.certificates)
             assert site.serial("shop.example") and site.certificates()["shop.example"]["error"] is None
-            assert "no longer knows our account" in site.log()
+            assert "no longer knows our account" in balancer.process.logged()
 
 
 def test_a_reload_retries_a_failing_host_but_a_deploy_does_not():
@@ -154,10 +159,10 @@ def test_a_reload_retries_a_failing_host_but_a_deploy_does_not():
 def test_hot_upgrade_continues_a_pending_order():
     """The test holds Pebble's validation requests for one host, and passes them on after the upgrade."""
     site = Site(ACME + '[app.slow]\nhost = ["slow.example", "www.shop.example"]\nmaintenance = true\n')
-    with listen("127.0.0.3", 80) as listener, site.pebble(), site.balancer():
+    with listen("127.0.0.3", 80) as listener, site.pebble(), site.balancer() as balancer:
         held = [listener.accept()[0] for _ in range(VALIDATIONS)]
         site.wait_for("valid", "www.shop.example")
-        site.upgrade()
+        balancer.upgrade()
         for connection in held:
             with connection:
                 path = connection.recv(4096).split()[1].decode()
@@ -295,11 +300,6 @@ def test_user_who_cannot_bind_port_80_gets_advice():
     program = shutil.copy(BALANCER, site.folder)
     command = [program, "serve", "--config", site.file]
     result = subprocess.run(
-        command, user="nobody", env=site.env, text=True, capture_output=True, check=False, timeout=PATIENCE_SECONDS
+        command, user="nobody", env=site.env, text=True, capture_output=True, check=False, timeout=WAIT_SECONDS_MAX
     )
     assert result.returncode == 4 and f"setcap cap_net_bind_service=+ep {program}" in result.stderr, result
-
-
-if __name__ == "__main__":
-    isolate()
-    run(sys.modules[__name__])

@@ -4,63 +4,31 @@ Every route of each application is checked twice: first with two replicas that t
 then with two replicas that the balancer starts.
 """
 
-import sys
-import time
+import pytest
 
-from balancer.applications import COMMANDS, Replica, applications
-from balancer.server import Balancer
-from balancer.test_bodies import MEMORY_MAX, watched
-from balancer.visitor import Visitor, check_application
+from balancer.applications import COMMANDS, STATIC_SITES, start_replica
+from balancer.server import MEMORY_MAX, Balancer, watched
+from balancer.visitor import Visitor, big_body, check_application
 
 REPLICAS = 2
-FOLDER = []  # holds the directory of the applications
 
 
-def check(name, how, *lines):
-    """Checks the application through a balancer that has `lines` as its configuration."""
-    config = FOLDER[0] / "balancer.toml"
-    config.write_text("\n".join(lines) + "\n")
-    began, summaries = time.monotonic(), []
-    with Balancer("--config", str(config), folder=FOLDER[0]) as balancer, Visitor() as visitor:
+def check(name, folder, config, big):
+    (folder / "balancer.toml").write_text(config)
+    if name in STATIC_SITES:
+        (folder / "site/big").write_bytes(big)
+    with Balancer("--config", "balancer.toml", folder=folder) as balancer, Visitor() as visitor:
         balancer.settled(REPLICAS)
-        ready = time.monotonic()
-        grown = watched(balancer, lambda: summaries.append(check_application(visitor, balancer.site, name)))
-    seconds = f"ready after {ready - began:.1f} s, all seen {time.monotonic() - ready:.1f} s later"
-    print(f"    {name}, {how}: {seconds}, {summaries[0]}, memory grew by {grown >> 20} MiB")
-    assert grown < MEMORY_MAX, grown
+        assert watched(balancer, lambda: check_application(visitor, balancer.site, name, big)) < MEMORY_MAX
 
 
-def check_both(name):
-    with Replica(name, FOLDER[0]) as one, Replica(name, FOLDER[0]) as other:
-        check(name, "static", f'replica-address = ["{one.address}", "{other.address}"]')
-    check(name, "started", f'replica-command = "{COMMANDS[name]}"', f"replicas = {REPLICAS}")
+@pytest.mark.parametrize("name", COMMANDS)
+def test_application_works_at_listed_addresses(name, applications, full):
+    addresses = [start_replica(name, applications) for _ in range(REPLICAS)]
+    check(name, applications, f"replica-address = {addresses}\n", big_body(is_huge=full))
 
 
-def test_flask_with_gunicorn():
-    check_both("Flask")
-
-
-def test_django_with_gunicorn():
-    check_both("Django")
-
-
-def test_express_with_websockets():
-    check_both("Express")
-
-
-def test_uvicorn_with_websockets():
-    check_both("uvicorn")
-
-
-def test_nginx_with_files():
-    check_both("nginx")
-
-
-def test_python_http_server():
-    check_both("http.server")
-
-
-if __name__ == "__main__":
-    with applications() as folder:
-        FOLDER.append(folder)
-        run(sys.modules[__name__])
+@pytest.mark.parametrize("name", COMMANDS)
+def test_application_works_when_the_balancer_starts_it(name, applications):
+    config = f'replica-command = "{COMMANDS[name]}"\nreplicas = {REPLICAS}\n'
+    check(name, applications, config, big_body(is_huge=True))

@@ -1,80 +1,32 @@
 """Bodies of a gigabyte with a side that stalls, at bounded memory; what is upgraded; and the end by SIGKILL."""
 
-import hashlib
 import os
 import signal
 import socket
-import threading
 import time
 
-from balancer.server import Balancer
+from balancer.origin import Origin
+from balancer.server import MEMORY_MAX, Balancer, watched
 from support.process_tree import alive, descendants
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
 GIGABYTE = 1 << 30
 PART = bytes(range(256)) * 1024
 PARTS = GIGABYTE // len(PART)
-MEMORY_MAX = 64 << 20
 STALL_SECONDS = 2
-
-
-class Origin:
-    """A replica that somebody else runs: `serve` is called with each connection and what came first."""
-
-    def __init__(self, serve):
-        self.serve = serve
-        self.listener = socket.create_server(("127.0.0.1", 0), backlog=64)
-        self.at = "127.0.0.1:%d" % self.listener.getsockname()[1]
-        threading.Thread(target=self.accept, daemon=True).start()
-
-    def accept(self):
-        while True:
-            conn, _ = self.listener.accept()
-            threading.Thread(target=self.attend, args=(conn,), daemon=True).start()
-
-    def attend(self, conn):
-        with conn:
-            heard = b""
-            while b"\r\n\r\n" not in heard:
-                part = conn.recv(65536)
-                if not part:
-                    return
-                heard += part
-            head, rest = heard.split(b"\r\n\r\n", 1)
-            if head.startswith(b"GET /heartbeat "):
-                conn.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
-                return
-            self.serve(conn, head, rest)
-
-
-def memory(pid):
-    with open(f"/proc/{pid}/status") as file:
-        line = next(line for line in file if line.startswith("VmRSS:"))
-    return int(line.split()[1]) * 1024
 
 
 def beside(origin, *options):
     return Balancer("--driver", "static", "--replicas", "1", "--replica-address", origin.at, *options)
 
 
-def watched(balancer, work):
-    """Runs `work`; gives by how much the balancer's memory grew meanwhile, at most."""
-    before, most, running = memory(balancer.process.pid), 0, True
-
-    def watch():
-        nonlocal most
-        while running:
-            most = max(most, memory(balancer.process.pid))
-            time.sleep(0.02)
-
-    watcher = threading.Thread(target=watch)
-    watcher.start()
-    try:
-        work()
-    finally:
-        running = False
-        watcher.join()
-    return most - before
+def advance(count, part):
+    """Checks that `part` continues the body after `count` bytes, and returns the new count. The body has period 256."""
+    for start in range(0, len(part), len(PART) // 2):
+        is_intact = PART.startswith(part[start : start + len(PART) // 2], count % 256)
+        assert is_intact, f"the body differs after {count + start} bytes"
+    return count + len(part)
 
 
 def test_a_gigabyte_down_when_either_side_stalls():
@@ -89,30 +41,19 @@ def test_a_gigabyte_down_when_either_side_stalls():
         balancer.settled(1)
 
         def take():
-            with socket.create_connection(balancer.http) as conn:
+            with socket.create_connection(balancer.http, WAIT_SECONDS_MAX) as conn:
                 conn.sendall(b"GET /big HTTP/1.1\r\nHost: a\r\n\r\n")
                 time.sleep(STALL_SECONDS)
-                seen, count = hashlib.sha256(), 0
                 head, rest = conn.recv(65536).split(b"\r\n\r\n", 1)
-                seen.update(rest)
-                count += len(rest)
+                count = advance(0, rest)
                 while count < GIGABYTE:
                     part = conn.recv(1 << 20)
                     assert part, f"ended after {count} bytes"
-                    seen.update(part)
-                    count += len(part)
-                assert seen.digest() == whole(), "what came is what was sent"
+                    count = advance(count, part)
+                assert count == GIGABYTE
 
         grown = watched(balancer, take)
-        print(f"    memory grew by {grown >> 20} MiB")
         assert grown < MEMORY_MAX, grown
-
-
-def whole():
-    seen = hashlib.sha256()
-    for _ in range(PARTS):
-        seen.update(PART)
-    return seen.digest()
 
 
 def test_a_gigabyte_up_in_chunks_when_either_side_stalls():
@@ -130,20 +71,20 @@ def test_a_gigabyte_up_in_chunks_when_either_side_stalls():
                 return found
             found, pending = pending + file.readline(), b""
             return found.rstrip(b"\r\n")
-        seen = hashlib.sha256()
+        count = 0
         while size := int(line(), 16):
             payload, pending = pending[: size + 2], pending[size + 2 :]
             payload += file.read(size + 2 - len(payload))
-            seen.update(payload[:-2])
+            count = advance(count, payload[:-2])
         line()
-        told.append(seen.digest())
+        told.append(count)
         conn.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
 
     with beside(Origin(serve)) as balancer:
         balancer.settled(1)
 
         def send():
-            with socket.create_connection(balancer.http) as conn:
+            with socket.create_connection(balancer.http, WAIT_SECONDS_MAX) as conn:
                 conn.sendall(b"POST /big HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n")
                 chunk = b"%x\r\n" % len(PART) + PART + b"\r\n"
                 for part in range(PARTS):
@@ -154,9 +95,8 @@ def test_a_gigabyte_up_in_chunks_when_either_side_stalls():
                 assert conn.recv(65536).endswith(b"\r\n\r\nok")
 
         grown = watched(balancer, send)
-        print(f"    memory grew by {grown >> 20} MiB")
         assert grown < MEMORY_MAX, grown
-        assert told == [whole()], "what came is what was sent"
+        assert told == [GIGABYTE], "what came is what was sent"
 
 
 def test_an_upgrade_passes_both_ways_after_a_101():
@@ -168,7 +108,7 @@ def test_an_upgrade_passes_both_ways_after_a_101():
 
     with beside(Origin(serve)) as balancer:
         balancer.settled(1)
-        with socket.create_connection(balancer.http, timeout=5) as conn:
+        with socket.create_connection(balancer.http, timeout=WAIT_SECONDS_MAX) as conn:
             conn.sendall(b"GET /chat HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: chat\r\n\r\n")
             heard = b""
             while not heard.endswith(b"welcome"):
@@ -187,7 +127,7 @@ def test_hops_are_dropped_and_who_asked_is_told():
 
     with beside(Origin(serve)) as balancer:
         balancer.settled(1)
-        with socket.create_connection(balancer.http, timeout=5) as conn:
+        with socket.create_connection(balancer.http, timeout=WAIT_SECONDS_MAX) as conn:
             conn.sendall(
                 b"GET http://there/x?y HTTP/1.1\r\nHost: there\r\nConnection: X-Mine\r\nX-Mine: 1\r\nTE: trailers\r\n"
                 b"X-Forwarded-For: 10.0.0.1\r\nKeep-Alive: 1\r\nX-Other: 2\r\n\r\n"
@@ -211,10 +151,10 @@ def test_a_replica_that_answers_nonsense_or_nothing():
     def serve(conn, head, rest):
         path = head.split()[1]
         if path == b"/slow":
-            time.sleep(3)
+            conn.recv(1)
         conn.sendall(answers.get(path, (b"",))[0])
 
-    with beside(Origin(serve), "--response-timeout", "10s") as balancer:
+    with beside(Origin(serve)) as balancer:
         balancer.settled(1)
         for path, (_, status) in answers.items():
             found, body = balancer.ask("POST", path.decode())
@@ -231,4 +171,4 @@ def test_killed_it_leaves_no_process():
         assert len(below) >= 4, below
         os.kill(balancer.process.pid, signal.SIGKILL)
         balancer.process.wait()
-        until(lambda: not alive(below), f"processes are left: {alive(below)}")
+        until(lambda: not alive(below), lambda: f"processes are left: {alive(below)}")

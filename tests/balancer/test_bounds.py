@@ -1,5 +1,5 @@
 """What a replica must never bear and a client must never wait for: bounds, waits, ejection, retries, and who may change
-what. Each by a real balancer, with replicas of the script's own where they must misbehave.
+what. Each by a real balancer, with replicas of the test's own where they must misbehave.
 """
 
 import contextlib
@@ -9,52 +9,13 @@ import socket
 import threading
 import time
 
+import pytest
+
+from balancer.origin import OK, Counted, Origin, static
 from balancer.server import Balancer, say
+from support import namespaces
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
-from balancer.test_bodies import Origin
-
-OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
-
-
-class Counted:
-    """A replica that answers when it is told to, and counts what it has in hand."""
-
-    def __init__(self, answer=OK, wait=0.0):
-        self.lock, self.in_hand, self.most, self.got, self.conns = threading.Lock(), 0, 0, 0, 0
-        self.gate, self.answer, self.wait = threading.Event(), answer, wait
-        self.origin = Origin(self.serve)
-        self.at = self.origin.at
-
-    def serve(self, conn, head, rest):
-        with self.lock:
-            self.conns += 1
-        while True:
-            with self.lock:
-                self.in_hand += 1
-                self.got += 1
-                self.most = max(self.most, self.in_hand)
-            if self.wait:
-                self.gate.wait(self.wait)
-            with self.lock:
-                self.in_hand -= 1
-            conn.sendall(self.answer)
-            heard = b""
-            while b"\r\n\r\n" not in heard:
-                try:
-                    part = conn.recv(65536)
-                except ConnectionResetError:
-                    return
-                if not part:
-                    return
-                heard += part
-
-
-def static(*replicas):
-    """Options for replicas that somebody else runs."""
-    options = ["--driver", "static", "--replicas", str(len(replicas)), "--slow-start", "0s"]
-    for each in replicas:
-        options += ["--replica-address", each if isinstance(each, str) else each.at]
-    return options
 
 
 def at_once(balancer, count, path="/x", answers=None):
@@ -62,7 +23,7 @@ def at_once(balancer, count, path="/x", answers=None):
     answers = [] if answers is None else answers
 
     def ask():
-        connection = http.client.HTTPConnection(*balancer.http, timeout=30)
+        connection = http.client.HTTPConnection(*balancer.http, timeout=WAIT_SECONDS_MAX)
         connection.request("GET", path)
         answer = connection.getresponse()
         answers.append((answer.status, dict(answer.getheaders()), answer.read()))
@@ -87,8 +48,9 @@ def test_a_replica_never_has_more_in_flight_than_it_may_and_the_rest_wait():
 
 
 def test_who_waits_too_long_in_the_queue_is_told_when_to_come_again():
-    replica = Counted(wait=30)
-    with Balancer(*static(replica), "--replica-max", "2", "--queue-timeout", "300ms") as balancer:
+    replica = Counted(wait=None)
+    # Each core has its own share of the limit, so with several cores the count would depend on where the clients land.
+    with Balancer(*static(replica), "--replica-max", "2", "--queue-timeout", "300ms", "--cores", "0") as balancer:
         balancer.settled(1)
         answers = []
         asking = threading.Thread(target=lambda: at_once(balancer, 6, answers=answers))
@@ -105,9 +67,7 @@ def test_who_waits_too_long_in_the_queue_is_told_when_to_come_again():
 
 def test_a_replica_that_refuses_connections_is_out_for_a_while_that_grows_and_costs_nobody_a_request():
     good = Counted()
-    gone = socket.create_server(("127.0.0.1", 0))
     answers_beats = Origin(lambda conn, head, rest: conn.close())
-    gone.close()
     with Balancer(*static(good, answers_beats), "--eject-after", "3", "--eject-time", "1s", "--cores", "0") as balancer:
         balancer.settled(2)
         for _ in range(200):
@@ -139,9 +99,9 @@ def test_ejection_grows():
         balancer.settled(2)
         spans, out_since = [], None
         last_in = time.monotonic()
-        end = last_in + 20
-        while len(spans) < 3:
-            assert time.monotonic() < end, spans
+
+        def has_three_spans():
+            nonlocal out_since, last_in
             balancer.ask("GET", "/x")
             polled = time.monotonic()
             is_out = any(each["state"] == "ejected" for each in balancer.replicas().values())
@@ -152,6 +112,9 @@ def test_ejection_grows():
                 out_since = None
             if not is_out:
                 last_in = polled
+            return len(spans) == 3
+
+        until(has_three_spans, lambda: f"three ejections, not {spans}", ignoring=())
         # Each span encloses an ejection (300, 600 and 900 ms), so a delay can only lengthen it.
         assert spans[0] > 0.25 and spans[1] > 0.55 and spans[2] > 0.85, spans
 
@@ -191,8 +154,8 @@ def test_what_may_not_be_repeated_is_not():
 
 
 def test_waits_have_ends():
-    silent, closed = Counted(wait=30), Counted()
-    with Balancer(*static(silent), "--response-timeout", "300ms", "--head-timeout", "300ms", "--idle-timeout", "700ms",
+    silent = Counted(wait=None)
+    with Balancer(*static(silent), "--response-timeout", "300ms", "--head-timeout", "300ms", "--idle-timeout", "2s",
                   "--body-timeout", "300ms") as balancer:
         balancer.settled(1)
         status, body = balancer.json("GET", "/x")
@@ -230,7 +193,7 @@ def test_expect_interim_answers_and_old_clients():
             conn.sendall(OK)
     with Balancer(*static(Origin(serve))) as balancer:
         balancer.settled(1)
-        with socket.create_connection(balancer.http, timeout=10) as conn:
+        with socket.create_connection(balancer.http, timeout=WAIT_SECONDS_MAX) as conn:
             conn.sendall(b"POST /x HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\nExpect: 100-continue\r\n\r\n")
             heard = b""
             while b"\r\n\r\n" not in heard:
@@ -254,36 +217,30 @@ def test_expect_interim_answers_and_old_clients():
         assert b"Content-Length: 77" in heard and heard.endswith(b"\r\n\r\n") and ended, heard
         heard, _ = say(balancer.http, b"HEAD /stray HTTP/1.1\r\n" + close)
         assert b"Content-Length: 3" in heard and heard.endswith(b"\r\n\r\n"), heard
-        heard, _ = say(balancer.http, b"GET /after HTTP/1.1\r\n" + close, wait=20)
+        heard, _ = say(balancer.http, b"GET /after HTTP/1.1\r\n" + close)
         assert heard.endswith(b"\r\n\r\nok"), ("a connection that brought more than its answer was used again", heard)
         heard, ended = say(balancer.http, b"GET /x HTTP/1.0\r\nConnection: keep-alive\r\n\r\n", wait=0.5)
         assert not ended and b"keep-alive" in heard.lower(), heard
 
 
-def test_only_this_machine_or_a_token_may_change_something():
-    import subprocess
-    import tempfile
-    with tempfile.NamedTemporaryFile("w", suffix=".tokens") as file:
-        file.write("a-secret-word\n")
-        file.flush()
-        with Balancer("--listen", "0.0.0.0", "--auth-file", file.name, "--replicas", "1") as balancer:
-            balancer.settled(1)
-            # From an address of this machine that is not loopback.
-            found = subprocess.run(["hostname", "-I"], capture_output=True, text=True).stdout.split()
-            outside = [address for address in found if ":" not in address and not address.startswith("127.")]
-            if not outside:
-                print("    this machine has no address but loopback: 403 was not tried")
-                return
-            there = (outside[0], balancer.http[1])
-            assert balancer.json("GET", "/rep", port=there)[0] == 200
-            for method, path in [("POST", "/add"), ("DELETE", "/rm")]:
-                status, body = balancer.json(method, path, {"n": 1}, port=there)
-                assert status == 403 and body["status"] == "failure", body
-            headers = {"Content-Type": "application/json", "Authorization": "Bearer a-secret-word"}
-            status, text = balancer.ask("POST", "/add", '{"n":1,"hostnames":["S5"]}', headers, port=there)
-            assert status == 200 and json.loads(text)["message"]["replicas"] == ["Server-1", "S5"], text
-            headers["Authorization"] = "Bearer a-secret-worm"
-            assert balancer.ask("POST", "/add", '{"n":1}', headers, port=there)[0] == 403
+@pytest.mark.root
+def test_only_this_machine_or_a_token_may_change_something(tmp_path):
+    file = tmp_path / "tokens"
+    file.write_text("a-secret-word\n")
+    with namespaces.unshared(), Balancer("--listen", "0.0.0.0", "--auth-file", file, "--replicas", "1") as balancer:
+        balancer.settled(1)
+        # From an address of this machine that is not loopback.
+        there = (namespaces.host(1), balancer.http[1])
+        namespaces.ip(f"addr add {there[0]}/32 dev lo")
+        assert balancer.json("GET", "/rep", port=there)[0] == 200
+        for method, path in [("POST", "/add"), ("DELETE", "/rm")]:
+            status, body = balancer.json(method, path, {"n": 1}, port=there)
+            assert status == 403 and body["status"] == "failure", body
+        headers = {"Content-Type": "application/json", "Authorization": "Bearer a-secret-word"}
+        status, text = balancer.ask("POST", "/add", '{"n":1,"hostnames":["S5"]}', headers, port=there)
+        assert status == 200 and json.loads(text)["message"]["replicas"] == ["Server-1", "S5"], text
+        headers["Authorization"] = "Bearer a-secret-worm"
+        assert balancer.ask("POST", "/add", '{"n":1}', headers, port=there)[0] == 403
 
 
 def test_classic_off_gives_the_paths_to_replicas():

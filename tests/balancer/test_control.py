@@ -1,18 +1,21 @@
 """The control interface as other programs use it: words, statuses, and additions that are taken back."""
 
-import asyncio
 import os
 import pathlib
 import signal
 import sys
 import tempfile
 
+import pytest
+
+from balancer.load import Load
 from balancer.server import Balancer
 from support.process_tree import alive, descendants
 from support.waiting import until
-from balancer.test_load import Load
-from balancer.test_upgrade import keepers_below
 from support.programs import BALANCER
+from support.timeouts import WAIT_SECONDS_MAX
+
+pytestmark = pytest.mark.quick
 
 FAILURE = {"status": "failure"}
 
@@ -80,7 +83,7 @@ def test_what_does_not_start_is_taken_back_with_its_reason():
 # Takes connections, notes what is asked, and says what it is told to: nothing, or an answer.
 STAND_IN = """
 import socket, sys, threading
-port, said, notes = int(BALANCER), sys.argv[2], sys.argv[3]
+port, said, notes = int(sys.argv[1]), sys.argv[2], sys.argv[3]
 listener = socket.create_server(("127.0.0.1", port), backlog=64)
 def attend(conn):
     with open(notes, "ab") as file:
@@ -107,13 +110,13 @@ def test_nothing_is_routed_to_what_did_not_start():
             program.chmod(0o755)
 
         become(f'exec {BALANCER} replica --port "$1" --id "$2"')
-        stand_in = f'exec {sys.executable} {folder}/stand_in.py "$1"'
+        stand_in = f'exec {sys.executable} -S {folder}/stand_in.py "$1"'
         # The shell drops line ends at the end, so there is a body.
         unwell = "HTTP/1.1 503 Busy\\r\\nContent-Length: 2\\r\\nConnection: close\\r\\n\\r\\nno"
         command = f"{program} {{port}} {{id}}"
         # Those that serve must not be found missing on a busy machine: they would be replaced by what does not start.
         patience = ["--start-timeout", "3s", "--max-fail", "20", "--health-path", "/heartbeat"]
-        with Balancer("--replicas", "2", *patience, "--replica-command", command) as balancer:
+        with Balancer("--replicas", "2", *patience, "--replica-command", command, health=()) as balancer:
             balancer.settled(2)
             load, said = Load(balancer.http, 20), []
             processes = set(descendants(balancer.process.pid))
@@ -136,13 +139,13 @@ def test_nothing_is_routed_to_what_did_not_start():
                 add()
                 become(f"{stand_in} \"$(printf '{unwell}')\" {notes}")
                 add()
+                load.await_responses(100)
 
-            asyncio.run(load.run(add_all))
+            load.run(add_all)
             assert not load.failed, load.failed[:5]
-            assert load.done > 100 and len(load.first) == 2, load.first
+            assert len(load.bodies) == 2, load.bodies
             reasons = ["No such file", "exited with status 7", "did not answer GET /heartbeat", "with status 503, expected"]
             for words, message in zip(reasons, said):
-                print(f"    {message}")
                 assert words in message, (words, message)
             asked = set(notes.read_bytes().splitlines())
             assert asked == {b"GET /heartbeat HTTP/1.1"}, asked
@@ -175,13 +178,11 @@ def test_more_replicas_than_may_start_at_once_wait_for_room():
 
 
 def test_without_who_keeps_the_replicas_it_ends():
-    balancer = Balancer("--replicas", "2")
-    balancer.__enter__()
-    below = descendants(balancer.process.pid)
-    [keeper] = keepers_below(below) - {balancer.process.pid}
-    os.kill(keeper, signal.SIGKILL)
-    assert balancer.process.wait(timeout=60) == 3, "it says that the machine took something from it"
-    until(lambda: not alive(below), f"processes are left: {alive(below)}")
+    with Balancer("--replicas", "2") as balancer:
+        below = descendants(balancer.process.pid)
+        os.kill(balancer.keeper, signal.SIGKILL)
+        assert balancer.process.wait(WAIT_SECONDS_MAX) == 3, "it says that the machine took something from it"
+        until(lambda: not alive(below), lambda: f"processes are left: {alive(below)}")
 
 
 def test_only_the_paths_that_are_ours_are_ours():

@@ -1,6 +1,6 @@
 """Tests several applications behind one balancer: routing, configuration errors, deploys, rollbacks, logs and restarts.
 
-With `--full` after the program's path, the last test performs 50 deploys and rollbacks under load instead of 6.
+With `--full`, the last test performs 50 deploys and rollbacks under load instead of 6.
 """
 
 import collections
@@ -10,130 +10,15 @@ import http.client
 import itertools
 import json
 import os
-import pathlib
 import signal
-import socket
-import subprocess
-import sys
-import tempfile
 import threading
 
 from support.certificates import Authority
 from support.process_tree import alive, descendants
-from support.processes import first_line
-from support.programs import BALANCER
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-from balancer.server import PATIENCE_SECONDS, Balancer
-
-IS_FULL = "--full" in sys.argv
-APPLICATION = """
-import http.server, json, os, socketserver, sys, time
-name, behaviour = open("release").read().split()
-print("starting", name, flush=True)
-if behaviour == "crash":
-    sys.exit("no database for " + name)
-if behaviour == "slow":
-    time.sleep(1)
-
-class Handler(http.server.BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
-    wbufsize = -1
-
-    def do_GET(self):
-        if self.path == "/upload":
-            print("uploading", flush=True)
-        self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        if self.headers["Upgrade"]:
-            self.request.sendall(b"HTTP/1.1 101 OK\\r\\nConnection: upgrade\\r\\nUpgrade: websocket\\r\\n\\r\\n")
-            while self.request.recv(1):
-                self.request.sendall(name.encode())
-            return
-        if self.path.startswith("/print"):
-            print(self.path, flush=True)
-        variables = {key: value for key, value in os.environ.items() if key.startswith("APP_")}
-        prefix = self.headers["X-Forwarded-Prefix"]
-        body = json.dumps(dict(name=name, path=self.path, prefix=prefix, env=variables, pid=os.getpid())).encode()
-        self.send_response(200)
-        self.send_header("Content-Length", len(body))
-        self.end_headers()
-        self.wfile.write(body)
-
-    do_POST = do_GET
-
-    def log_message(self, *_):
-        pass
-
-socketserver.TCPServer.allow_reuse_address = True
-socketserver.TCPServer.request_queue_size = 128
-if sys.argv[1:]:
-    server = socketserver.ThreadingUnixStreamServer(BALANCER, Handler)
-else:
-    server = socketserver.ThreadingTCPServer(("127.0.0.1", int(os.environ["PORT"])), Handler)
-server.handle_error = lambda *_: None
-if behaviour == "hang":
-    time.sleep(3600)
-server.serve_forever()
-"""
-COMMAND = f"{sys.executable} -S app.py"
-SHOP = '[app.shop]\nhost = "shop.example"\n'
-
-
-class Site:
-    """A folder with a configuration file and a directory per release. The symlink `current` points to one release."""
-
-    def __init__(self, folder):
-        self.folder = pathlib.Path(folder)
-
-    def configure(self, sections):
-        defaults = f'state-directory = "state"\nreplica-command = "{COMMAND}"\nreplica-directory = "current"\n'
-        defaults += 'replicas = 1\nstop-signal = "TERM"\n'
-        (self.folder / "balancer.toml").write_text(defaults + sections)
-
-    def release(self, name, behaviour="good"):
-        (self.folder / name).mkdir()
-        (self.folder / name / "app.py").write_text(APPLICATION)
-        (self.folder / name / "release").write_text(f"{name} {behaviour}")
-        (self.folder / "current").unlink(missing_ok=True)
-        (self.folder / "current").symlink_to(name)
-
-    @contextlib.contextmanager
-    def serving(self):
-        with Balancer("--config", "balancer.toml", folder=self.folder) as self.balancer:
-            yield self.balancer
-
-    def start(self, *words):
-        file = ["balancer.toml"] if words == ("check",) else ["--config", "balancer.toml"]
-        command = [BALANCER, *words, *file]
-        return subprocess.Popen(command, cwd=self.folder, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
-
-    def run(self, *words, status=0):
-        process = self.start(*words)
-        output = process.communicate(timeout=2 * PATIENCE_SECONDS)[0]
-        assert process.returncode == status, (words, process.returncode, output)
-        return output
-
-    def get(self, path="/", host="shop.example", **headers):
-        status, body = self.balancer.ask("GET", path, headers={"Host": host, **headers})
-        return json.loads(body) if status == 200 else status
-
-    def websocket(self):
-        tunnel = socket.create_connection(self.balancer.http, PATIENCE_SECONDS)
-        tunnel.sendall(b"GET / HTTP/1.1\r\nHost: shop.example\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
-        assert tunnel.recv(4096).startswith(b"HTTP/1.1 101")
-        return tunnel
-
-    def status(self):
-        return json.loads(self.run("status", "shop", "--json"))
-
-
-@contextlib.contextmanager
-def new_site(sections):
-    with tempfile.TemporaryDirectory() as folder:
-        site = Site(folder)
-        site.configure(sections)
-        site.release("one")
-        yield site
+from balancer.releases import COMMAND, SHOP, new_site
 
 
 @contextlib.contextmanager
@@ -146,7 +31,7 @@ def load(balancer):
     done = threading.Event()
 
     def client():
-        with contextlib.closing(http.client.HTTPConnection(*balancer.http, timeout=PATIENCE_SECONDS)) as connection:
+        with contextlib.closing(http.client.HTTPConnection(*balancer.http, timeout=WAIT_SECONDS_MAX)) as connection:
             while not done.wait(0.01):
                 try:
                     connection.request("POST", "/", b"order", {"Host": "shop.example"})
@@ -226,7 +111,7 @@ def test_sockets_variables_and_reloads():
 
 def test_a_request_does_not_get_the_outcome_of_an_earlier_reload():
     def send(path):
-        connection = http.client.HTTPConnection(*balancer.admin, timeout=PATIENCE_SECONDS)
+        connection = http.client.HTTPConnection(*balancer.admin, timeout=WAIT_SECONDS_MAX)
         connection.request("POST", path)
         return connection
 
@@ -319,7 +204,7 @@ def test_mistakes_in_the_file_lose_no_version():
 def test_websockets_are_closed_at_their_own_timeout_while_requests_finish():
     timeouts = 'drain-timeout = "5m"\nbody-timeout = "5m"\nwebsocket-drain-timeout = "100ms"\n'
     with new_site(SHOP + timeouts) as site, site.serving() as balancer, site.websocket() as tunnel:
-        upload = http.client.HTTPConnection(*balancer.http, timeout=PATIENCE_SECONDS)
+        upload = http.client.HTTPConnection(*balancer.http, timeout=WAIT_SECONDS_MAX)
         with contextlib.closing(upload):
             upload.request("POST", "/upload", b"a", {"Host": "shop.example", "Content-Length": "2"})
             until(lambda: "uploading" in site.run("logs", "shop"), "the start of the upload")
@@ -347,28 +232,18 @@ def test_hot_upgrade_keeps_the_canary_and_the_output():
         users = lambda: [site.get(User=str(user)) for user in range(20)]
         before = users()
         assert {answer["name"] for answer in before} == {"one", "two"}
-        balancer.process.send_signal(signal.SIGUSR2)
-        successor = int(first_line(balancer.process).rsplit("pid=", 1)[1])
-        follower = None
-        try:
-            balancer.process.wait(PATIENCE_SECONDS)
-            follower = site.start("logs", "shop", "--follow")
+        balancer.upgrade()
+        with site.start("logs", "shop", "--follow") as follower:
             assert users() == before
             site.run("promote", "shop")
             site.get("/print-after-upgrade")
             until(lambda: "/print" in site.run("logs", "shop", "-n", "1"), "the output")
-            lines = {follower.stdout.readline().strip() for _ in range(3)}
-            assert lines == {
+            until(lambda: follower.logged().count("\n") >= 3, "the follower to print the output")
+            assert sorted(follower.logged().splitlines()) == [
                 "v1 Server-1: starting one",
-                "v2 Server-1: starting two",
                 "v2 Server-1: /print-after-upgrade",
-            }, lines
-        finally:
-            if follower:
-                follower.kill()
-                follower.wait()
-            os.kill(successor, signal.SIGTERM)
-            until(lambda: not alive([successor, *(answer["pid"] for answer in before)]), "the shutdown")
+                "v2 Server-1: starting two",
+            ]
 
 
 def perform(site, step, name, versions):
@@ -407,11 +282,11 @@ def kill_during_deploy(site, active):
         process.kill()
         process.wait()
     assert set(before) == {active}, collections.Counter(before)
-    assert deploy.wait(PATIENCE_SECONDS) == 3
+    assert deploy.wait(WAIT_SECONDS_MAX) == 3
     until(lambda: not alive(children), "the end of all replicas")
 
 
-def test_no_request_fails_during_deploys_and_rollbacks():
+def test_no_request_fails_during_deploys_and_rollbacks(full):
     steps = enumerate(itertools.cycle(["crash", "good", "hang", "rollback", "slow", "rollback", "good"]))
     versions = ["one"]
     with new_site(SHOP + "replicas = 2\n") as site:
@@ -421,15 +296,9 @@ def test_no_request_fails_during_deploys_and_rollbacks():
                 assert site.get()["name"] == versions[-1]
                 expected = {versions[-1]}
                 with load(balancer) as outcomes:
-                    for number, step in itertools.islice(steps, 25 if IS_FULL else 3):
+                    for number, step in itertools.islice(steps, 25 if full else 3):
                         perform(site, step, f"release-{number}", versions)
                         expected.add(versions[-1])
                 assert outcomes and set(outcomes) <= expected, collections.Counter(outcomes)
-                print(f"    {len(outcomes)} requests to {len(expected)} releases")
                 if is_killed:
                     kill_during_deploy(site, versions[-1])
-
-
-if __name__ == "__main__":
-    sys.argv = [word for word in sys.argv if word != "--full"]
-    run(sys.modules[__name__])

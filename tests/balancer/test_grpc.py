@@ -3,7 +3,6 @@
 import contextlib
 import os
 import queue
-import signal
 import socket
 import string
 import struct
@@ -14,20 +13,20 @@ from pathlib import Path
 from urllib.parse import unquote
 
 import grpc
+import pytest
 from support import http2 as h2
 from support.certificates import Authority
-from support.http2 import proxied, read_until
-from support.process_tree import alive
-from support.processes import first_line
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-from balancer.server import PATIENCE_SECONDS, Balancer
+from balancer.manual_replica import proxied, read_until
+from balancer.server import Balancer
 
 CA = Authority()
 PAIR = CA.issue("server")
 HTTP2 = ["--replica-protocol", "http2"]
 OK = [(":status", "200")]
-WAIT = {"timeout": 2 * PATIENCE_SECONDS}
+WAIT = {"timeout": WAIT_SECONDS_MAX}
 ENDED_CHATS = queue.Queue()
 
 
@@ -55,7 +54,8 @@ METHODS = {
 def grpc_channel(has_tls=False):
     """Yields a channel to a gRPC server behind a balancer, and the balancer."""
     handlers = [grpc.method_handlers_generic_handler("Test", METHODS)]
-    server = grpc.server(ThreadPoolExecutor(8), handlers, options=[("grpc.so_reuseport", 0)])
+    threads = ThreadPoolExecutor(8)
+    server = grpc.server(threads, handlers, options=[("grpc.so_reuseport", 0)])
     if has_tls:
         credentials = grpc.ssl_server_credentials([(Path(PAIR.key).read_bytes(), Path(PAIR.cert).read_bytes())])
         port = server.add_secure_port("127.0.0.1:0", credentials)
@@ -77,31 +77,32 @@ def grpc_channel(has_tls=False):
             with channel:
                 yield channel, balancer
     finally:
-        server.stop(0)
+        server.stop(0).wait()
+        threads.shutdown()
 
 
-def test_all_four_kinds_of_call_work_with_and_without_tls():
-    for has_tls in False, True:
-        with grpc_channel(has_tls) as (channel, _):
-            large = os.urandom(3 << 20)
-            response, call = channel.unary_unary("/Test/Echo").with_call(large, **WAIT)
-            assert response == large and dict(call.trailing_metadata()) == {"details-bin": large[:5000]}
-            failed = channel.unary_unary("/Test/Fail").future(b"", **WAIT)
-            assert (failed.code(), failed.details()) == (grpc.StatusCode.NOT_FOUND, "no café")
-            words = [b"%d" % number for number in range(300)]
-            assert list(channel.unary_stream("/Test/Split")(b" ".join(words), **WAIT)) == words
-            assert channel.stream_unary("/Test/Join")(iter(words), **WAIT) == b" ".join(words)
-            calls = [channel.unary_unary("/Test/Echo").future(word, **WAIT) for word in words]
-            assert [call.result() for call in calls] == words
-            requests = queue.Queue()
-            call = channel.stream_stream("/Test/Chat")(iter(requests.get, None), **WAIT)
-            assert ("ready", "yes") in call.initial_metadata()
-            for word in b"a", large, b"":
-                requests.put(word)
-                assert next(call) == word
-            call.cancel()
-            requests.put(None)
-            ENDED_CHATS.get(timeout=PATIENCE_SECONDS)
+@pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "TLS"])
+def test_all_four_kinds_of_call_work_with_and_without_tls(has_tls):
+    with grpc_channel(has_tls) as (channel, _):
+        large = os.urandom(3 << 20)
+        response, call = channel.unary_unary("/Test/Echo").with_call(large, **WAIT)
+        assert response == large and dict(call.trailing_metadata()) == {"details-bin": large[:5000]}
+        failed = channel.unary_unary("/Test/Fail").future(b"", **WAIT)
+        assert (failed.code(), failed.details()) == (grpc.StatusCode.NOT_FOUND, "no café")
+        words = [b"%d" % number for number in range(300)]
+        assert list(channel.unary_stream("/Test/Split")(b" ".join(words), **WAIT)) == words
+        assert channel.stream_unary("/Test/Join")(iter(words), **WAIT) == b" ".join(words)
+        calls = [channel.unary_unary("/Test/Echo").future(word, **WAIT) for word in words]
+        assert [call.result() for call in calls] == words
+        requests = queue.Queue()
+        call = channel.stream_stream("/Test/Chat")(iter(requests.get, None), **WAIT)
+        assert ("ready", "yes") in call.initial_metadata()
+        for word in b"a", large, b"":
+            requests.put(word)
+            assert next(call) == word
+        call.cancel()
+        requests.put(None)
+        ENDED_CHATS.get(timeout=WAIT_SECONDS_MAX)
 
 
 def test_a_hot_upgrade_loses_no_call():
@@ -116,11 +117,7 @@ def test_a_hot_upgrade_loses_no_call():
             cleanup.callback(done.set)
             callers = [threads.submit(call_repeatedly) for _ in range(4)]
             until(lambda: balancer.metric("balancer_http2_requests_total") > 20, "the old process gets calls")
-            balancer.process.send_signal(signal.SIGUSR2)
-            pid = int(first_line(balancer.process).rsplit("pid=", 1)[1])
-            cleanup.callback(until, lambda: not alive([pid]), "the new process exits")
-            cleanup.callback(os.kill, pid, signal.SIGTERM)
-            assert balancer.process.wait(**WAIT) == 0
+            balancer.upgrade()
             until(lambda: balancer.metric("balancer_http2_requests_total") > 20, "the new process gets calls")
             done.set()
             for caller in callers:
@@ -181,7 +178,7 @@ def test_a_quiet_grpc_stream_outlives_the_timeouts():
 
 
 def test_http1_clients_reach_http2_replicas_and_upgrades_stay_on_http1():
-    with proxied(*HTTP2) as (_, balancer, replica), socket.create_connection(balancer.http, PATIENCE_SECONDS) as client:
+    with proxied(*HTTP2) as (_, balancer, replica), socket.create_connection(balancer.http, WAIT_SECONDS_MAX) as client:
         client.sendall(b"HEAD / HTTP/1.1\r\nHost: a\r\n\r\n")
         peer = replica.accept_http2()
         peer.send_headers(peer.expect(h2.HEADERS).stream, [*OK, ("content-length", "7")])
@@ -194,7 +191,7 @@ def test_http1_clients_reach_http2_replicas_and_upgrades_stay_on_http1():
 def test_every_http1_target_reaches_an_http2_replica():
     punctuation = string.punctuation.replace("#", "").replace("?", "")
     target = f"/{punctuation}?{punctuation}"
-    with proxied(*HTTP2) as (_, balancer, replica), socket.create_connection(balancer.http, PATIENCE_SECONDS) as client:
+    with proxied(*HTTP2) as (_, balancer, replica), socket.create_connection(balancer.http, WAIT_SECONDS_MAX) as client:
         client.sendall(f"GET {target} HTTP/1.1\r\nHost: a\r\n\r\n".encode())
         assert unquote(replica.accept_http2().expect(h2.HEADERS).payload[":path"]) == target
 
@@ -207,13 +204,13 @@ def test_health_checks_use_http2():
             assert replica.metric("balancer_http2_requests_total") > 0
 
 
-def test_the_protocol_belongs_to_the_deployed_version():
-    config = CA.folder / "balancer.toml"
+def test_the_protocol_belongs_to_the_deployed_version(tmp_path):
+    config = tmp_path / "balancer.toml"
     with Balancer("--replicas", "1") as replica:
         replica.settled(1)
         section = f'[app.api]\nhost = "api.example"\nreplica-address = "{replica.keys["http"]}"\n'
         config.write_text(section)
-        with Balancer("--config", config, "--state-directory", CA.folder / "state") as balancer:
+        with Balancer("--config", config, "--state-directory", tmp_path / "state") as balancer:
             balancer.settled(1)
             config.write_text(section + 'replica-protocol = "http2"\n')
             for path, count in ("/reload", 0), ("/apps/api/deploy", 1), ("/apps/api/rollback", 1):

@@ -8,14 +8,14 @@ import socket
 import subprocess
 import threading
 
+import pytest
 from dht.tls import read_to_end
 from support import http2 as h2
 from support.certificates import Authority
-from support.http2 import connect, proxied, read_until
-from support.process_tree import alive
-from support.processes import first_line
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
+from balancer.manual_replica import connect, proxied, read_until
 from balancer.server import Balancer, say
 
 CA = Authority()
@@ -25,7 +25,7 @@ FLOOD_BYTES = 128 << 20
 
 
 def output_of(*command):
-    return subprocess.check_output(command, text=True, timeout=120)
+    return subprocess.check_output(command, text=True, timeout=WAIT_SECONDS_MAX)
 
 
 def curl(*words):
@@ -41,8 +41,8 @@ def send_until_blocked(connection, unit):
     return sent
 
 
-def test_curl_nghttp_and_h2load_work_with_and_without_tls():
-    log = CA.folder / "access.log"
+def test_curl_nghttp_and_h2load_work_with_and_without_tls(tmp_path):
+    log = tmp_path / "access.log"
     with Balancer(*TLS, "--replicas", "1", "--access-log", log) as balancer:
         secure = f"https://{balancer.keys['tls']}"
         assert curl(f"{secure}/home") == curl("--http2-prior-knowledge", f"{balancer.site}/home") == "2 200"
@@ -59,7 +59,7 @@ def test_curl_nghttp_and_h2load_work_with_and_without_tls():
 def test_http2_can_be_switched_off():
     with Balancer(*TLS, "--replicas", "1", "--http2", "off") as balancer:
         assert curl(f"https://{balancer.keys['tls']}/home") == "1.1 200"
-        assert say(balancer.http, h2.PREFACE, wait=30)[0].startswith(b"HTTP/1.1 505 ")
+        assert say(balancer.http, h2.PREFACE)[0].startswith(b"HTTP/1.1 505 ")
 
 
 def test_headers_and_trailers_are_translated():
@@ -198,33 +198,29 @@ def test_a_client_that_floods_without_reading_is_paused():
 def test_idle_and_slow_connections_are_closed():
     with proxied("--idle-timeout", "3s", "--head-timeout", "3s", "--body-timeout", "100ms") as (client, balancer, _):
         assert client.status(client.request("POST", end=False)) == 408
-        assert say(balancer.http, h2.PREFACE[:10], wait=30)[1]
+        assert say(balancer.http, h2.PREFACE[:10])[1]
         assert [client.goaway(), client.goaway()] == [(2**31 - 1, h2.NO_ERROR), (1, h2.NO_ERROR)]
         assert client.reader.read() == b""
 
 
-def test_a_request_that_races_with_goaway_is_served():
-    for cause in signal.SIGTERM, signal.SIGUSR2:
-        with proxied("--drain-timeout", "60s") as (client, balancer, replica):
-            # This response exceeds the client's flow-control window, so the balancer buffers the rest of it. That keeps
-            # the connection open, although no request to a replica is in flight.
-            first = client.request()
-            replica.respond(rest="\r\n" + "a" * 70_000)
-            until(lambda balancer=balancer: balancer.metric("balancer_in_flight") == 0, "the response is buffered")
-            balancer.process.send_signal(cause)
-            successors = [int(first_line(balancer.process).rsplit("pid=", 1)[1])] if cause == signal.SIGUSR2 else []
-            try:
-                assert client.goaway() == (2**31 - 1, h2.NO_ERROR)
-                second = client.request("POST")
-                client.send(h2.PING, h2.ACK, 0, client.expect(h2.PING).payload)
-                assert client.goaway() == (second, h2.NO_ERROR)
-                replica.respond()
-                assert client.status(second) == 200
-                for stream in 0, first:
-                    client.send(h2.WINDOW_UPDATE, 0, stream, (70_000).to_bytes(4))
-                assert client.message(first)[1:] == (b"a" * 70_000, None)
-                assert balancer.process.wait(timeout=30) == 0
-            finally:
-                for pid in successors:
-                    os.kill(pid, signal.SIGTERM)
-                    until(lambda pid=pid: not alive([pid]), "the new process exits")
+@pytest.mark.parametrize("cause", [signal.SIGTERM, signal.SIGUSR2], ids=["shutdown", "upgrade"])
+def test_a_request_that_races_with_goaway_is_served(cause):
+    with proxied("--drain-timeout", "60s") as (client, balancer, replica):
+        # This response exceeds the client's flow-control window, so the balancer buffers the rest of it. That keeps
+        # the connection open, although no request to a replica is in flight.
+        first = client.request()
+        replica.respond(rest="\r\n" + "a" * 70_000)
+        until(lambda: balancer.metric("balancer_in_flight") == 0, "the response is buffered")
+        balancer.process.send_signal(cause)
+        if cause == signal.SIGUSR2:
+            balancer.await_successor()
+        assert client.goaway() == (2**31 - 1, h2.NO_ERROR)
+        second = client.request("POST")
+        client.send(h2.PING, h2.ACK, 0, client.expect(h2.PING).payload)
+        assert client.goaway() == (second, h2.NO_ERROR)
+        replica.respond()
+        assert client.status(second) == 200
+        for stream in 0, first:
+            client.send(h2.WINDOW_UPDATE, 0, stream, (70_000).to_bytes(4))
+        assert client.message(first)[1:] == (b"a" * 70_000, None)
+        assert balancer.process.wait(WAIT_SECONDS_MAX) == 0

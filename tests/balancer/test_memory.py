@@ -1,10 +1,8 @@
 """Tests that the balancer keeps serving visitors within 512 MiB while 1,000 connections stall.
 
-Usage: balancer_memory.py PATH-OF-BALANCER [--full]
-
 The visitors and the stalled clients use the same application. By default, all kinds of stalled connections are mixed in
 one run. With --full, each kind also gets runs of its own, with and without TLS.
-Each run prints the balancer's peak resident memory.
+Each run prints the balancer's peak resident memory, which pytest shows with `-s`.
 """
 
 import contextlib
@@ -12,17 +10,16 @@ import http.server
 import os
 import socket
 import subprocess
-import sys
 import threading
 
 from support.certificates import Authority
 from support.ports import address
 from support.stalled import FILLER, Http2Uploader, Sender, connect, http2_requests, peak_mib, small_socket, step_all
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
 from balancer.server import Balancer
 
-IS_FULL = "--full" in sys.argv
 CONNECTIONS = 1000
 MEMORY_MAX_MIB = 512
 REPLICA_MAX = 256
@@ -32,7 +29,6 @@ SEGMENT_SIZE = 1460
 CORES = ",".join(map(str, sorted(os.sched_getaffinity(0))[:2]))
 CA = Authority()
 TLS = [*CA.issue("server").server_options(), "--tls-port", "0"]
-CLIENT_TLS = CA.context()
 BODY = os.urandom(1 << 20)
 ENDLESS = b"Content-Length: 1000000000000\r\n\r\n"
 UNFINISHED = b"POST / HTTP/1.1\r\nHost: patient\r\n" + ENDLESS + b"start"
@@ -109,6 +105,7 @@ class Scene(contextlib.ExitStack):
     def __init__(self, *options):
         super().__init__()
         self.options, self.clients = options, []
+        self.context = CA.context()
         self.replica = self.enter_context(Replica())
 
     def __enter__(self):
@@ -131,15 +128,15 @@ class Scene(contextlib.ExitStack):
 
     def add(self, kind, is_tls):
         protocol, create = KINDS[kind]
-        CLIENT_TLS.set_alpn_protocols([protocol])
+        self.context.set_alpn_protocols([protocol])
         at = address(self.balancer.keys["tls" if is_tls else "http"])
-        self.clients.append(create(connect(at, CLIENT_TLS if is_tls else None, SEGMENT_SIZE)))
+        self.clients.append(create(connect(at, self.context if is_tls else None, SEGMENT_SIZE)))
         self.clients[-1].step()
 
-    def run_until_stalled(self, in_flight=0):
+    def run_until_stalled(self, in_flight=0, full=False):
         """Lets the clients send until this many requests are in flight and the balancer's buffers have stopped growing.
 
-        With --full, they continue until all are blocked, which can take longer than the balancer's timeouts.
+        With `full`, they continue until all are blocked, which can take longer than the balancer's timeouts.
         """
         until(lambda: self.balancer.metric("balancer_in_flight") >= in_flight, "the stalled requests are in flight")
         quiet_rounds = most = 0
@@ -147,14 +144,14 @@ class Scene(contextlib.ExitStack):
             has_sent = step_all(self.clients)
             assert self.balancer.ask("GET", "/0")[0] == 200
             buffered = self.balancer.metric("reactor_buffered_bytes")
-            quiet_rounds = 0 if has_sent and (IS_FULL or buffered > 1.05 * most) else quiet_rounds + 1
+            quiet_rounds = 0 if has_sent and (full or buffered > 1.05 * most) else quiet_rounds + 1
             most = max(most, buffered)
 
     def check_visitors(self):
         secure = f"https://{self.balancer.keys['tls']}"
         for protocol, site in ("--http1.1", self.balancer.site), ("--http1.1", secure), ("--http2", secure):
             curl = ["curl", "-sSf", "--cacert", CA.cert, protocol, "-H", "Expect:", "--data-binary", "@-", site]
-            assert subprocess.check_output(curl, input=BODY, timeout=120) == BODY, (protocol, site)
+            assert subprocess.check_output(curl, input=BODY, timeout=2 * WAIT_SECONDS_MAX) == BODY, (protocol, site)
 
     def disconnect(self):
         for client in self.clients:
@@ -166,29 +163,32 @@ class Scene(contextlib.ExitStack):
         return int(self.balancer.metric("reactor_buffer_resets_total"))
 
 
-def check_stalls(name, kinds, tls_choices):
-    """Stalls connections of the given kinds, and checks that visitors are served and that memory stays bounded."""
-    variants = [(kind, is_tls) for kind in kinds for is_tls in tls_choices]
+def pytest_generate_tests(metafunc):
+    if "variants" in metafunc.fixturenames:
+        # TLS handshakes take most of the time, so only one connection in eight uses TLS.
+        runs = {"all kinds": [(kind, is_tls) for kind in KINDS for is_tls in [True] + 7 * [False]]}
+        if metafunc.config.getoption("--full"):
+            runs |= {kind: [(kind, False)] for kind in KINDS} | {f"{kind}, TLS": [(kind, True)] for kind in KINDS}
+        metafunc.parametrize("variants", runs.values(), ids=runs)
+
+
+def test_stalled_clients_are_slowed_down_and_leave_room_for_visitors(variants, full):
+    kinds = {kind for kind, _ in variants}
     with Scene() as scene:
         for number in range(CONNECTIONS):
             scene.add(*variants[number % len(variants)])
-        scene.run_until_stalled(in_flight=CONNECTIONS)
+        scene.run_until_stalled(in_flight=CONNECTIONS, full=full)
         buffered = int(scene.balancer.metric("reactor_buffered_bytes"))
         scene.check_visitors()
         peak, resets = peak_mib(scene.balancer.process), scene.resets()
-        print(f"    {name}: peak {peak} MiB, {buffered >> 20} MiB buffered, {resets} clients reset", flush=True)
+        print(f"peak {peak} MiB, {buffered >> 20} MiB buffered, {resets} clients reset")
         assert peak < MEMORY_MAX_MIB
-        assert buffered > 0 or kinds == ["HTTP/1 unfinished uploads"]
+        assert buffered > 0 or kinds == {"HTTP/1 unfinished uploads"}
         assert resets == 0 or all("HTTP/2" in kind for kind in kinds)
         assert scene.balancer.metric("balancer_upstreams") <= REPLICA_MAX + STALLED_MAX
         scene.disconnect()
         # The request for the metrics may itself be counted.
         until(lambda: scene.balancer.metric("reactor_buffered_bytes") < 1024, "the budget is free again")
-
-
-def test_stalled_clients_are_slowed_down_and_leave_room_for_visitors():
-    # TLS handshakes take most of the time, so only one connection in eight uses TLS.
-    check_stalls("all kinds", KINDS, [True] + 7 * [False])
 
 
 def test_stalled_uploads_count_towards_an_explicit_limit():
@@ -200,12 +200,12 @@ def test_stalled_uploads_count_towards_an_explicit_limit():
         assert scene.balancer.ask("GET", "/0")[0] == 503
 
 
-def test_clients_are_reset_if_slowing_them_down_is_not_enough():
+def test_clients_are_reset_if_slowing_them_down_is_not_enough(full):
     with Scene("--buffer-memory", "16mb") as scene:
         # Each of these clients sends most of a head, and no flow control can shrink that.
         head = b"GET / HTTP/1.1\r\nHost: deaf\r\nLong: " + b"a" * 16_000
         scene.clients = [Sender(connect(scene.balancer.http), head) for _ in range(1500)]
-        scene.run_until_stalled()
+        scene.run_until_stalled(full=full)
         until(lambda: scene.resets() > 0, "clients are reset")
         scene.check_visitors()
 
@@ -224,11 +224,3 @@ def test_pipelined_requests_wait_until_the_client_reads():
         until(is_waiting, "the balancer stops reading requests")
         assert scene.balancer.metric("balancer_requests_total") < count / 2
         assert client.makefile("rb").read().count(BODY[:size]) == count
-
-
-if IS_FULL:
-
-    def test_each_kind_alone():
-        for kind in KINDS:
-            for is_tls in False, True:
-                check_stalls(f"{kind}, TLS" if is_tls else kind, [kind], [is_tls])

@@ -3,20 +3,16 @@
 import concurrent.futures
 import contextlib
 import http.client
-import os
-import pathlib
-import signal
 import sys
-import tempfile
 
+import pytest
 from support.browser import Browser
-from support.process_tree import alive
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
+from balancer import configuration
+from balancer.origin import Counted, Origin, static
 from balancer.server import Balancer
-from balancer.test_bodies import Origin
-from balancer.test_bounds import Counted, static
-from balancer.test_upgrade import Lines, upgrade
 
 APPLICATION = """
 import os, time
@@ -36,18 +32,8 @@ def gunicorn(version):
     return f'replica-command = "{command} --bind {{host}}:{{port}} app:app"'
 
 
-@contextlib.contextmanager
-def configured(*lines):
-    """Runs a balancer with `lines` as its configuration.
-
-    The working directory contains the application and the file `log`, which receives the balancer's standard error.
-    """
-    with tempfile.TemporaryDirectory() as name:
-        folder = pathlib.Path(name)
-        (folder / "app.py").write_text(APPLICATION)
-        (folder / "balancer.toml").write_text("\n".join(lines))
-        with Balancer("--config", "balancer.toml", folder=folder, under=["sh", "-c", 'exec "$@" 2>log', "sh"]) as own:
-            yield own
+def configured(*lines, **settings):
+    return configuration.configured("\n".join(lines), files={"app.py": APPLICATION}, **settings)
 
 
 def reload(balancer, *lines):
@@ -63,7 +49,10 @@ def report(balancer):
 
 def test_a_slow_request_finishes_on_a_worker_that_cannot_answer_checks():
     checks = ['health-path = "/"', 'health-interval = "100ms"', 'health-timeout = "500ms"']
-    with configured(gunicorn(1), "replicas = 2", *checks) as balancer, concurrent.futures.ThreadPoolExecutor() as pool:
+    with (
+        configured(gunicorn(1), "replicas = 2", *checks, health=()) as balancer,
+        concurrent.futures.ThreadPoolExecutor() as pool,
+    ):
         balancer.settled(2)
         slow = pool.submit(balancer.ask, "GET", "/slow")
         try:
@@ -74,59 +63,53 @@ def test_a_slow_request_finishes_on_a_worker_that_cannot_answer_checks():
         assert slow.result()[0] == 200 and [status for status, _ in others - {slow.result()}] == [200], others
         balancer.settled(2)
         assert {each["id"] for each in balancer.replicas().values()} == {1, 2}
-        assert (balancer.folder / "log").read_text().count("hello on standard output") == 2
+        assert balancer.process.logged().count("hello on standard output") == 2
 
 
 def is_rolled_out(balancer):
     status, body = balancer.ask("GET", "/")
-    assert status == 200, (status, body, report(balancer), (balancer.folder / "log").read_text())
+    assert status == 200, (status, body, report(balancer), balancer.process.logged())
     return not report(balancer)["held_back"]
 
 
 def test_a_new_command_is_held_back_until_every_replica_runs_it():
-    # The long health timeout keeps checks from failing on a busy machine.
-    common = ["replicas = 2", 'drain-timeout = "1s"', 'health-path = "/"', 'health-timeout = "30s"']
+    common = ["replicas = 2", 'drain-timeout = "1s"', 'health-path = "/"']
     with configured(gunicorn(1), *common) as balancer:
         balancer.settled(2)
         held = reload(balancer, gunicorn(2), 'tcp-keepalive = "7s"', 'stop-timeout = "6s"', *common)
         assert [each.split()[0] for each in held] == ["tcp-keepalive", "replica-command", "drain-timeout"], held
-        pid = upgrade(balancer, Lines(balancer.process.stdout), balancer.process.pid)
-        try:
-            until(lambda: is_rolled_out(balancer), lambda: f"the rollout ends: {report(balancer)}")
-            responses = {balancer.ask("GET", "/") for _ in range(20)}
-            assert {body[0] for _, body in responses} == {"2"}, responses
-            assert report(balancer)["failed"] == 0, report(balancer)
-            balancer.settled(2)
-            until(lambda: (balancer.folder / "log").read_text().count("hello on standard output") >= 4, "the output")
-            log = (balancer.folder / "log").read_text()
-            assert log.count("hello on standard output") == 4, (log, report(balancer))
-        finally:
-            os.kill(pid, signal.SIGTERM)
-            until(lambda: not alive([pid]), "the new process exits")
+        balancer.upgrade()
+        until(lambda: is_rolled_out(balancer), lambda: f"the rollout ends: {report(balancer)}")
+        responses = {balancer.ask("GET", "/") for _ in range(20)}
+        assert {body[0] for _, body in responses} == {"2"}, responses
+        assert report(balancer)["failed"] == 0, report(balancer)
+        balancer.settled(2)
+        until(lambda: balancer.process.logged().count("hello on standard output") >= 4, "the output")
+        log = balancer.process.logged()
+        assert log.count("hello on standard output") == 4, (log, report(balancer))
 
 
-def test_simultaneous_requests_of_one_client_go_to_one_replica():
-    def check(key):
-        replicas = [Counted(wait=30) for _ in range(3)]
-        with Balancer(*static(*replicas), "--key", key) as balancer, concurrent.futures.ThreadPoolExecutor(12) as pool:
-            balancer.settled(3)
-            for _ in range(12):
-                pool.submit(balancer.ask, "GET", "/", headers={"X-Session": "a"})
-            until(lambda: sum(each.in_hand for each in replicas) == 12, "all requests are in flight")
-            for each in replicas:
-                each.gate.set()
-        assert sorted(each.got for each in replicas) == [0, 0, 12], key
-
-    check("client-ip")
-    check("header:X-Session")
+@pytest.mark.parametrize("key", ["client-ip", "header:X-Session"])
+def test_simultaneous_requests_of_one_client_go_to_one_replica(key):
+    replicas = [Counted(wait=None) for _ in range(3)]
+    with Balancer(*static(*replicas), "--key", key) as balancer, concurrent.futures.ThreadPoolExecutor(12) as pool:
+        balancer.settled(3)
+        for _ in range(12):
+            pool.submit(balancer.ask, "GET", "/", headers={"X-Session": "a"})
+        until(lambda: sum(each.in_hand for each in replicas) == 12, "all requests are in flight")
+        for each in replicas:
+            each.gate.set()
+    assert sorted(each.got for each in replicas) == [0, 0, 12], key
 
 
 def test_head_max_limits_requests_only_and_a_reload_reaches_open_connections():
     replica = Counted(answer=b"HTTP/1.1 200 OK\r\nSet-Cookie: %s\r\nContent-Length: 0\r\n\r\n" % (b"c" * 30_000))
     address = f'replica-address = "{replica.at}"'
-    with configured(address, 'head-max = "1kb"') as balancer:
+    with (
+        configured(address, 'head-max = "1kb"') as balancer,
+        contextlib.closing(http.client.HTTPConnection(*balancer.http, timeout=WAIT_SECONDS_MAX)) as connection,
+    ):
         balancer.settled(1)
-        connection = http.client.HTTPConnection(*balancer.http, timeout=30)
 
         def status(length):
             connection.request("GET", "/" + "a" * length)

@@ -5,8 +5,7 @@ from support.certificates import Authority
 from support.programs import BALANCER
 from support.waiting import until
 
-from balancer.test_access import READERS, SHOP, serving
-from balancer.test_rules import application, configured, get, mirror
+from balancer.configuration import READERS, SHOP, application, configured, get, mirror, with_tokens
 
 SITES = f"""
 [app.shop]
@@ -71,7 +70,7 @@ def test_the_page_shows_and_operates_applications():
 
 
 def test_the_page_works_with_a_read_only_token():
-    with serving(READERS + SHOP) as balancer, Browser() as browser:
+    with with_tokens(READERS + SHOP) as balancer, Browser() as browser:
         browser.ask("Network.enable")
         browser.ask("Network.setExtraHTTPHeaders", headers={"Authorization": "Bearer reader"})
         browser.ask("Page.navigate", url=f"http://{balancer.keys['admin']}/")

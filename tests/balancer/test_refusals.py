@@ -1,9 +1,11 @@
 """What HTTP forbids, sent as raw bytes: each is refused with its status and a close, and costs nobody else anything."""
 
+import select
 import socket
-import time
 
 from balancer.server import Balancer, say
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
 GOOD = b"GET /home HTTP/1.1\r\nHost: a\r\n\r\n"
 # (what is sent, the status, the RFC and section that says so)
@@ -82,7 +84,7 @@ TABLE = [
 def test_each_is_refused_with_its_status_and_a_close():
     with Balancer("--replicas", "1") as balancer:
         balancer.settled(1)
-        with socket.create_connection(balancer.http) as beside:
+        with socket.create_connection(balancer.http, WAIT_SECONDS_MAX) as beside:
             for sent, status, why in TABLE:
                 heard, has_ended = say(balancer.http, sent)
                 assert has_ended, f"{why}: the connection is open after {heard!r}"
@@ -105,15 +107,10 @@ def test_slow_senders_are_cut_and_pipelined_requests_keep_their_order():
         for begun in (b"GET /home HT", b"POST /home HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\nabc"):
             heard, has_ended = say(balancer.http, begun)
             assert has_ended and heard.startswith(b"HTTP/1.1 408 "), heard
-        with socket.create_connection(balancer.http) as slow:
-            late = time.monotonic() + 5
-            try:
-                for byte in b"GET /home HTTP/1.1\r\nHost: a\r\nX: aaaaaaaaaaaaaaaaaaaaaaa\r\n\r\n":
-                    slow.sendall(bytes([byte]))
-                    time.sleep(0.02)
-                    assert time.monotonic() < late
-            except (BrokenPipeError, ConnectionResetError):
-                pass
+        with socket.create_connection(balancer.http, WAIT_SECONDS_MAX) as slow:
+            slow.sendall(GET + b"X: ")
+            # Each poll sends one more byte, so the head is never idle for as long as its timeout.
+            until(lambda: select.select([slow], [], [], 0)[0] or slow.sendall(b"a"), "the end of the slow request")
             assert slow.recv(65536).startswith(b"HTTP/1.1 408 ")
         last = b"GET /heartbeat HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
         heard, has_ended = say(balancer.http, GOOD * 20 + b"GET /no HTTP/1.1\r\nHost: a\r\n\r\n" + last)
@@ -129,7 +126,7 @@ def test_versions_methods_and_expectations():
         head = b"HEAD /home HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
         heard, _ = say(balancer.http, head)
         assert b"Content-Length: 57" in heard and heard.endswith(b"\r\n\r\n"), heard
-        with socket.create_connection(balancer.http, timeout=5) as conn:
+        with socket.create_connection(balancer.http, timeout=WAIT_SECONDS_MAX) as conn:
             conn.sendall(b"POST /x HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 3\r\n\r\n")
             assert conn.recv(65536) == b"HTTP/1.1 100 Continue\r\n\r\n"
             conn.sendall(b"abc")

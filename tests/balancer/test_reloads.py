@@ -1,44 +1,40 @@
-"""Tests changing the replicas under load, by reloads and by DNS. Also tests clients that disconnect.
-
-The tests print timings. These vary because other programs share the cores, so only a large delay fails a test.
-"""
+"""Tests changing the replicas under load, by reloads and by DNS. Also tests clients that disconnect."""
 
 import contextlib
 import http.client
-import http.server
-import multiprocessing
-import os
-import pathlib
 import random
 import socket
-import tempfile
+import sys
 import threading
 import time
 from collections import Counter
 
+import pytest
 from support.ports import free_ports
+from support.processes import Process
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
+from balancer.origin import Origin
 from balancer.server import Balancer
-from balancer.test_bodies import Origin
 
 RELOADS = 20
 ADDRESSES = 6
 CLIENTS = 6
-SECONDS_FAR_OFF = 3
 ASKED = 20
 
+# Serves at each address in its arguments, and responds with that address, followed by the request body.
+REPLICAS = """
+import http.server, sys, threading
 
 class Answers(http.server.BaseHTTPRequestHandler):
-    """Responds with its own address, followed by the request body."""
-
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
 
     def do_GET(self):
         host, port = self.server.server_address
         sent = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        body = f"{host}:{port}\n".encode() + sent
+        body = f"{host}:{port}\\n".encode() + sent
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
@@ -49,30 +45,19 @@ class Answers(http.server.BaseHTTPRequestHandler):
     def log_message(self, *words):
         pass
 
+http.server.ThreadingHTTPServer.request_queue_size = 128
+for address in sys.argv[1:]:
+    host, port = address.split(":")
+    threading.Thread(target=http.server.ThreadingHTTPServer((host, int(port)), Answers).serve_forever).start()
+print("listening", flush=True)
+threading.Event().wait()
+"""
 
-@contextlib.contextmanager
-def answering(addresses):
+
+def start_replicas(addresses):
     """Runs servers at these addresses in a separate process, because the clients keep this process busy."""
-    servers = [http.server.ThreadingHTTPServer(address, Answers) for address in addresses]
-    for server in servers:
-        server.socket.listen(128)
-
-    def serve():
-        threads = [threading.Thread(target=server.serve_forever) for server in servers]
-        for thread in threads:
-            thread.start()
-        for thread in threads:
-            thread.join()
-
-    process = multiprocessing.get_context("fork").Process(target=serve, daemon=True)
-    process.start()
-    for server in servers:
-        server.server_close()
-    try:
-        yield
-    finally:
-        process.kill()
-        process.join()
+    process = Process([sys.executable, "-c", REPLICAS, *addresses])
+    until(lambda: "listening" in process.logged(), "the replicas to listen")
 
 
 class Clients:
@@ -94,7 +79,7 @@ class Clients:
             thread.join()
 
     def ask(self):
-        connection, number = http.client.HTTPConnection(*self.at, timeout=30), 0
+        connection, number = http.client.HTTPConnection(*self.at, timeout=WAIT_SECONDS_MAX), 0
         while not self.over.is_set():
             number += 1
             method, body = ("POST", b"%d," % number * 100) if number % 2 else ("GET", b"")
@@ -122,72 +107,57 @@ class Clients:
         until(settled, f"only {addresses} answer")
 
 
-def test_reloads_that_add_and_remove_addresses_lose_no_request():
+def test_reloads_that_add_and_remove_addresses_lose_no_request(tmp_path):
     rng = random.Random(25)
-    ports = free_ports(ADDRESSES)
-    everything = [f"127.0.0.1:{port}" for port in ports]
-    with answering([("127.0.0.1", port) for port in ports]), tempfile.NamedTemporaryFile("w", suffix=".toml") as file:
-
-        def write(addresses):
-            file.seek(0)
-            file.truncate()
-            file.write(f"replica-address = {addresses}\n")
-            file.flush()
-
-        write(everything[:2])
-        with Balancer("--config", file.name) as balancer:
-            balancer.settled(2)
-            began = time.monotonic()
-            with Clients(balancer.http) as clients:
-                for _ in range(RELOADS):
-                    present = rng.sample(everything, rng.randint(1, ADDRESSES))
-                    write(present)
-                    status, body = balancer.json("POST", "/reload", port=balancer.admin)
-                    assert status == 200 and not body["message"]["held_back"], body
-                    clients.reach_only(present)
-                    balancer.settled(len(present))
-            seconds = time.monotonic() - began
-            answered, failed = clients.seen.total(), clients.failed
-            print(f"    {RELOADS} reloads in {seconds:.1f} s, {answered} requests, {len(failed)} failed")
-            assert not failed, failed[:5]
+    everything = [f"127.0.0.1:{port}" for port in free_ports(ADDRESSES)]
+    start_replicas(everything)
+    file = tmp_path / "balancer.toml"
+    file.write_text(f"replica-address = {everything[:2]}\n")
+    with Balancer("--config", file) as balancer:
+        balancer.settled(2)
+        with Clients(balancer.http) as clients:
+            for _ in range(RELOADS):
+                present = rng.sample(everything, rng.randint(1, ADDRESSES))
+                file.write_text(f"replica-address = {present}\n")
+                status, body = balancer.json("POST", "/reload", port=balancer.admin)
+                assert status == 200 and not body["message"]["held_back"], body
+                clients.reach_only(present)
+                balancer.settled(len(present))
+        assert not clients.failed, clients.failed[:5]
 
 
-def test_replicas_follow_the_addresses_of_a_host_name():
-    if os.geteuid() != 0:
-        print("    SKIPPED: mounting a private hosts file requires root")
-        return
+@pytest.mark.root
+def test_replicas_follow_the_addresses_of_a_host_name(tmp_path):
     port = free_ports(1)[0]
     hosts = [f"127.0.0.{number}" for number in range(2, 5)]
-    with answering([(host, port) for host in hosts]), tempfile.TemporaryDirectory() as folder:
-        table, order = pathlib.Path(folder, "hosts"), pathlib.Path(folder, "nsswitch.conf")
+    start_replicas(f"{host}:{port}" for host in hosts)
+    table, order = tmp_path / "hosts", tmp_path / "nsswitch.conf"
 
-        def name(addresses):
-            lines = "".join(f"{address} shop.test\n" for address in addresses)
-            # Overwrite the file with a single write of constant length, so that a reader sees either the old or the new
-            # contents.
-            with table.open("r+b" if table.exists() else "wb", buffering=0) as file:
-                file.write(lines.ljust(200, "\n").encode())
+    def name(addresses):
+        lines = "".join(f"{address} shop.test\n" for address in addresses)
+        # Overwrite the file with a single write of constant length, so that a reader sees either the old or the new
+        # contents.
+        with table.open("r+b" if table.exists() else "wb", buffering=0) as file:
+            file.write(lines.ljust(200, "\n").encode())
 
-        name(hosts[:1])
-        order.write_text("hosts: files\n")  # do not query DNS
-        mounts = f'mount --bind {table} /etc/hosts && mount --bind {order} /etc/nsswitch.conf && exec "$@"'
-        options = ["--replica-address", f"shop.test:{port}", "--resolve-interval", "200ms"]
-        with Balancer(*options, under=["unshare", "--mount", "sh", "-c", mounts, "sh"]) as balancer:
-            balancer.settled(1)
-            with Clients(balancer.http) as clients:
-                for present in (hosts, hosts[1:], hosts[:2], hosts[2:]):
-                    began = time.monotonic()
-                    name(present)
-                    clients.reach_only([f"{host}:{port}" for host in present])
-                    print(f"    {len(present)} addresses, reached after {time.monotonic() - began:.1f} s")
-                name([])  # after a failed lookup, the last known addresses stay in use
-                time.sleep(1)
+    name(hosts[:1])
+    order.write_text("hosts: files\n")  # do not query DNS
+    mounts = f'mount --bind {table} /etc/hosts && mount --bind {order} /etc/nsswitch.conf && exec "$@"'
+    options = ["--replica-address", f"shop.test:{port}", "--resolve-interval", "200ms"]
+    with Balancer(*options, under=["unshare", "--mount", "sh", "-c", mounts, "sh"]) as balancer:
+        balancer.settled(1)
+        with Clients(balancer.http) as clients:
+            for present in (hosts, hosts[1:], hosts[:2], hosts[2:]):
+                name(present)
                 clients.reach_only([f"{host}:{port}" for host in present])
-            assert not clients.failed, clients.failed[:5]
+            name([])  # after a failed lookup, the last known addresses stay in use
+            time.sleep(1)
+            clients.reach_only([f"{host}:{port}" for host in present])
+        assert not clients.failed, clients.failed[:5]
 
 
 def test_a_client_that_hangs_up_frees_its_replica():
-    arrived, freed = threading.Semaphore(0), []
+    arrived, freed = threading.Semaphore(0), threading.Semaphore(0)
 
     def serve(conn, head, rest):
         if b" /stream " in head:
@@ -196,54 +166,41 @@ def test_a_client_that_hangs_up_frees_its_replica():
         with contextlib.suppress(ConnectionResetError):
             while conn.recv(65536):
                 pass
-        freed.append(time.monotonic())
+        freed.release()
 
     requests = {
         "before the answer": b"GET /wait HTTP/1.1\r\nHost: a\r\n\r\n",
         "within the answer": b"GET /stream HTTP/1.1\r\nHost: a\r\n\r\n",
         "within the request": b"POST /wait HTTP/1.1\r\nHost: a\r\nContent-Length: 100\r\n\r\nhello",
     }
-    with Balancer("--replica-address", Origin(serve).at) as balancer:
+    # Without timeouts, only the hang-up can free the replica.
+    with Balancer("--replica-address", Origin(serve).at, "--response-timeout=0", "--body-timeout=0") as balancer:
         balancer.settled(1)
-        for when, request in requests.items():
-            times = []
-            for _ in range(5):
-                freed.clear()
-                with socket.create_connection(balancer.http) as conn:
-                    conn.sendall(request)
-                    assert arrived.acquire(timeout=30), "the replica receives the request"
-                    if b"/stream" in request:
-                        assert conn.recv(65536).startswith(b"HTTP/1.1 200 ")
-                hung_up = time.monotonic()
-                until(lambda: freed, f"the replica is freed {when}")
-                times.append(freed[0] - hung_up)
-            print(f"    hung up {when}: freed after {milliseconds(times)} ms")
-            assert min(times) < SECONDS_FAR_OFF, times
+        for when, request in [*requests.items()] * 5:
+            with socket.create_connection(balancer.http, WAIT_SECONDS_MAX) as conn:
+                conn.sendall(request)
+                assert arrived.acquire(timeout=WAIT_SECONDS_MAX), "the replica receives the request"
+                if b"/stream" in request:
+                    assert conn.recv(65536).startswith(b"HTTP/1.1 200 ")
+            assert freed.acquire(timeout=WAIT_SECONDS_MAX), f"the replica is freed {when}"
         until(lambda: balancer.metric("balancer_in_flight") == 0, "nothing is in flight any more")
 
 
 def test_without_replicas_the_answer_is_503_at_once():
     nobody = f"127.0.0.1:{free_ports(1)[0]}"
+    # A request that was queued would wait for longer than the client does.
+    patient = ["--queue-timeout", "1h"]
 
-    def check(balancer, why):
-        times = []
+    def check(balancer):
         until(lambda: balancer.ask("GET", "/healthz", port=balancer.admin)[0] == 503, "/healthz fails")
         for method in ["GET", "POST"] * (ASKED // 2):
-            began = time.monotonic()
             status, body = balancer.ask(method, "/home", "x" if method == "POST" else None)
-            times.append(time.monotonic() - began)
             assert status == 503 and '"status":"failure"' in body, (status, body)
-        print(f"    {why}: 503 after {milliseconds(times)} ms")
-        assert min(times) < SECONDS_FAR_OFF, times
 
-    with Balancer("--replica-address", nobody) as balancer:
-        check(balancer, "an address without a listener")
-    with Balancer("--replicas", "1") as balancer:
+    with Balancer("--replica-address", nobody, *patient) as balancer:
+        check(balancer)
+    with Balancer("--replicas", "1", *patient) as balancer:
         balancer.settled(1)
         status, body = balancer.json("DELETE", "/rm", {"n": 1})
         assert status == 200 and body["message"]["N"] == 0, body
-        check(balancer, "the last one removed")
-
-
-def milliseconds(times):
-    return f"{1000 * min(times):.1f} to {1000 * max(times):.1f}"
+        check(balancer)

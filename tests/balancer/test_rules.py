@@ -2,55 +2,20 @@
 
 import concurrent.futures
 import contextlib
-import http.server
 import json
 import os
 import pathlib
 import subprocess
-import tempfile
-import threading
 
-import requests
 from support.certificates import Authority
 from support.programs import BALANCER
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-from balancer.applications import NODE_MODULES
-from balancer.server import Balancer
+from balancer.configuration import application, configured, get, mirror
 
-SOCKET_IO = pathlib.Path(__file__).resolve().with_name("_socket_io.js")
+SOCKET_IO = pathlib.Path(__file__).resolve().with_name("socket_io.js")
 HTML = "text/html,application/xhtml+xml,*/*;q=0.8"
-
-
-class Mirror(http.server.BaseHTTPRequestHandler):
-    """Responds with the request's headers."""
-
-    def do_GET(self):
-        self.send_response(200)
-        self.end_headers()
-        self.wfile.write(json.dumps(dict(self.headers)).encode())
-
-    def log_message(self, *_):
-        pass
-
-
-@contextlib.contextmanager
-def mirror():
-    """Runs a replica, and yields the line that adds it to a balancer's configuration."""
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Mirror) as server:
-        server.socket.listen(128)
-        threading.Thread(target=server.serve_forever, args=[0.02], daemon=True).start()
-        yield f'replica-address = "127.0.0.1:{server.server_port}"\n'
-        server.shutdown()
-
-
-@contextlib.contextmanager
-def configured(text, *options):
-    with tempfile.TemporaryDirectory() as name:
-        folder = pathlib.Path(name)
-        (folder / "balancer.toml").write_text(text)
-        with Balancer("--config", "balancer.toml", "--state-directory", "state", *options, folder=folder) as balancer:
-            yield balancer
 
 
 def reload(balancer, text):
@@ -58,19 +23,12 @@ def reload(balancer, text):
     return balancer.ask("POST", "/reload", port=balancer.admin)[0]
 
 
-def get(balancer, path="/", **headers):
-    return requests.get(balancer.site + path, headers=headers, allow_redirects=False, timeout=60)
-
-
-def application(balancer, name):
-    return balancer.json("GET", f"/apps/{name}", port=balancer.admin)[1]
-
-
-def test_all_socket_io_sessions_complete_only_with_the_cookie():
+def test_all_socket_io_sessions_complete_only_with_the_cookie(node_packages):
     def sessions(count):
-        return json.loads(subprocess.check_output(["node", SOCKET_IO, balancer.site, str(count)], timeout=120))
+        return json.loads(
+            subprocess.check_output(["node", SOCKET_IO, balancer.site, str(count)], timeout=2 * WAIT_SECONDS_MAX)
+        )
 
-    os.environ["NODE_PATH"] = str(NODE_MODULES)
     text = f"[app.chat]\nreplica-command = \"node '{SOCKET_IO}'\"\n"
     with configured(text + 'key = "cookie"') as balancer:
         until(lambda: application(balancer, "chat")["healthy"] == 3, "three healthy replicas")
@@ -145,7 +103,8 @@ def test_a_reload_turns_a_redirect_into_an_application():
 def test_rules_apply_to_http2_over_tls():
     def curl(path, *options):
         url = f"https://{balancer.keys['tls']}{path}"
-        return subprocess.check_output(["curl", "-si", "--cacert", authority.cert, *options, url], text=True)
+        command = ["curl", "-si", "--cacert", authority.cert, *options, url]
+        return subprocess.check_output(command, text=True, timeout=WAIT_SECONDS_MAX)
 
     authority = Authority()
     text = 'key = "cookie"\ncookie-same-site = "none"\nrate-limit = "2/d"\nredirect = "/old new.example:1"'
@@ -192,7 +151,14 @@ def test_a_confirmed_reload_is_in_effect_on_every_core():
             assert {balancer.ask("GET", "/")[0] for _ in range(3)} == {status}
 
 
-def test_check_reports_invalid_rules_with_their_line():
+def check(folder, text):
+    file = folder / "balancer.toml"
+    file.write_text(text)
+    command = [BALANCER, "check", file]
+    return subprocess.run(command, capture_output=True, text=True, check=False, timeout=WAIT_SECONDS_MAX)
+
+
+def test_check_reports_invalid_rules_with_their_line(tmp_path):
     cases = {
         'rate-limit = "100"': "such as 10/s",
         'rate-limit = "0/s"': "such as 10/s",
@@ -213,16 +179,13 @@ def test_check_reports_invalid_rules_with_their_line():
         'error-page = "."': "regular file",
         'maintenance-page = "missing.html"': "No such file",
     }
-    with tempfile.TemporaryDirectory() as name:
-        file = pathlib.Path(name, "balancer.toml")
-        for line, expected in cases.items():
-            for section in ["", "[app.shop]"]:
-                file.write_text(f'{section}\nreplica-command = "sleep 60"\n{line}\n')
-                done = subprocess.run([BALANCER, "check", file], capture_output=True, text=True, check=False)
-                assert done.returncode == 2 and expected in done.stderr and "line 3" in done.stderr, (line, done)
+    for line, expected in cases.items():
+        for section in ["", "[app.shop]"]:
+            done = check(tmp_path, f'{section}\nreplica-command = "sleep 60"\n{line}\n')
+            assert done.returncode == 2 and expected in done.stderr and "line 3" in done.stderr, (line, done)
 
 
-def test_check_compares_redirects_with_routes():
+def test_check_compares_redirects_with_routes(tmp_path):
     text = """
         replica-command = "sleep 60"
         redirect = "www.shop.example shop.example"
@@ -241,9 +204,6 @@ def test_check_compares_redirects_with_routes():
         "/old https://shop.example/new": None,
         "a.shop.example https://shop.example": None,
     }
-    with tempfile.TemporaryDirectory() as name:
-        file = pathlib.Path(name, "balancer.toml")
-        for rule, error in cases.items():
-            file.write_text(f'{text}redirect = "{rule}"')
-            done = subprocess.run([BALANCER, "check", file], capture_output=True, text=True, check=False)
-            assert done.returncode == (2 if error else 0) and (error or "") in done.stderr, (rule, done)
+    for rule, error in cases.items():
+        done = check(tmp_path, f'{text}redirect = "{rule}"')
+        assert done.returncode == (2 if error else 0) and (error or "") in done.stderr, (rule, done)

@@ -1,7 +1,7 @@
 """Serves Flask, Express and nginx with one configuration file, and visits them with Chromium over HTTPS and HTTP/2.
 
 The certificates come from Pebble, a test ACME server. Chromium verifies them against a trust store that the test
-creates. If a directory is given as the second argument, a screenshot is saved there.
+creates.
 
 By default, the balancer starts with certificates that are due for renewal, and Pebble is paused until clients are
 sending requests. With `--full`, the balancer starts without certificates and gets them from Pebble. They are valid for
@@ -9,24 +9,24 @@ one minute, and the test waits for their renewal.
 """
 
 import collections
-import contextlib
-import os
 import signal
 import subprocess
-import sys
 import tempfile
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
 from support.browser import Browser
 from support.certificates import EC, openssl
-from support.processes import stop
 from support.waiting import until
+from support.web_servers import start_server
 
-from balancer.acme import Site, get, is_listening, isolate
-from balancer.applications import NGINX, applications
+from balancer.acme import Site, get
+from balancer.applications import NGINX
+
+pytestmark = pytest.mark.usefixtures("example_hosts")
 
 CONFIG = """
 listen = "0.0.0.0"
@@ -91,7 +91,6 @@ ECHO = "new Promise((resolve) => { socket.onmessage = (event) => resolve(event.d
 
 PATHS = {"shop.example": "/api/url", "www.shop.example": "/", "blog.example": "/"}
 DAY_SECONDS = 86400
-IS_FULL = "--full" in sys.argv
 
 OPENSSL_CA = """
 [old]
@@ -106,21 +105,17 @@ commonName = supplied
 """
 
 
-@contextlib.contextmanager
-def three_applications():
-    """Creates the applications' files, runs nginx, and yields the balancer's configuration."""
-    with applications() as folder, contextlib.chdir(folder):
-        (folder / "shop/current").mkdir(parents=True)
-        (folder / "shop/current/app.py").write_text(FLASK)
-        (folder / "shop/env").write_text('SHOP_NAME="The apple shop"\n')
-        (folder / "server.js").write_text(EXPRESS)
-        (folder / "blog.conf").write_text(NGINX.replace("PORT", "2368"))
-        nginx = subprocess.Popen(["nginx", "-p", ".", "-c", "blog.conf"])
-        try:
-            until(lambda: is_listening(2368), "nginx should listen")
-            yield CONFIG.replace("/srv", str(folder))
-        finally:
-            stop(nginx)
+@pytest.fixture
+def config(applications, monkeypatch):
+    """Creates the applications' files, runs nginx, and returns the balancer's configuration."""
+    monkeypatch.chdir(applications)
+    Path("shop/current").mkdir(parents=True)
+    Path("shop/current/app.py").write_text(FLASK)
+    Path("shop/env").write_text('SHOP_NAME="The apple shop"\n')
+    Path("server.js").write_text(EXPRESS)
+    Path("blog.conf").write_text(NGINX.replace("PORT", "2368"))
+    start_server(["nginx", "-p", ".", "-c", "blog.conf"], 2368)
+    return CONFIG.replace("/srv", str(applications))
 
 
 def store_old_certificates(site):
@@ -138,9 +133,9 @@ def store_old_certificates(site):
         (hosts / f"{host}.pem").write_bytes(Path("key").read_bytes() + certificate)
 
 
-def trust_in_chromium(site, *roots):
+def trust_in_chromium(monkeypatch, site, *roots):
     """Puts the certificates `roots` into an NSS database in a new `HOME`, so that the next Chromium trusts them."""
-    os.environ["HOME"] = tempfile.mkdtemp(dir=site.folder)
+    monkeypatch.setenv("HOME", tempfile.mkdtemp(dir=site.folder))
     database = Path.home() / ".pki/nssdb"
     database.mkdir(parents=True)
     certutil = ["certutil", "-d", f"sql:{database}"]
@@ -167,7 +162,7 @@ def request_until(done, site, host, counts):
         counts[serial] += 1
 
 
-def renew_under_load(site, pebble):
+def renew_under_load(site, pebble, full):
     done = threading.Event()
     counts = {host: collections.Counter() for host in PATHS}
     with ThreadPoolExecutor(len(PATHS)) as pool:
@@ -175,43 +170,35 @@ def renew_under_load(site, pebble):
         try:
             until(lambda: all(counts.values()), "each host should answer with its old certificate")
             pebble.send_signal(signal.SIGCONT)
-            if IS_FULL:
+            if full:
                 time.sleep(max(0, site.certificates()["shop.example"]["next_attempt_at"] - time.time()))
             until(lambda: all(len(each) > 1 for each in counts.values()), site.certificates)
         finally:
             done.set()
             for client in clients:
                 client.result()
-    print(f"  {sum(each.total() for each in counts.values())} requests on new connections, none failed")
 
 
-def test_three_sites_in_chromium_through_a_renewal():
-    with three_applications() as config:
-        site = Site(f'state-directory = "state"\n{config}')
-        with site.pebble(lifetime_seconds=60 if IS_FULL else DAY_SECONDS) as pebble:
-            trust_in_chromium(site, site.root, Path(site.ca.cert).read_text())
-            if not IS_FULL:
-                store_old_certificates(site)
-                pebble.send_signal(signal.SIGSTOP)
-            with site.balancer():
-                site.wait_for("valid", *PATHS)
-                with Browser("--no-proxy-server") as browser:
-                    visit(browser, "shop.example", "The apple shop")
-                    assert browser.value(BROWSER_LOAD)
-                    renew_under_load(site, pebble)
-                    [first], [second], [api] = browser.value("isDone = true; load")
-                    assert first == second and first.startswith("200 "), "the cookie should keep one replica"
-                    assert api == "200 Express sees https://shop.example"
-                    assert browser.value(ECHO) == "still open"
-                trust_in_chromium(site, site.root)
-                with Browser("--no-proxy-server") as browser:
-                    visit(browser, "blog.example", "hello from a file")
-                    visit(browser, "www.shop.example", "Flask sees https://www.shop.example/")
-                    visit(browser, "shop.example", "Express sees https://shop.example")
-                    browser.picture("sites.png")
-
-
-if __name__ == "__main__":
-    isolate()
-    sys.argv[1:] = [os.path.abspath(word) for word in sys.argv[1:] if word != "--full"]
-    run(sys.modules[__name__])
+def test_three_sites_in_chromium_through_a_renewal(config, monkeypatch, full):
+    site = Site(f'state-directory = "state"\n{config}')
+    with site.pebble(lifetime_seconds=60 if full else DAY_SECONDS) as pebble:
+        trust_in_chromium(monkeypatch, site, site.root, Path(site.ca.cert).read_text())
+        if not full:
+            store_old_certificates(site)
+            pebble.send_signal(signal.SIGSTOP)
+        with site.balancer():
+            site.wait_for("valid", *PATHS)
+            with Browser("--no-proxy-server") as browser:
+                visit(browser, "shop.example", "The apple shop")
+                assert browser.value(BROWSER_LOAD)
+                renew_under_load(site, pebble, full)
+                [first], [second], [api] = browser.value("isDone = true; load")
+                assert first == second and first.startswith("200 "), "the cookie should keep one replica"
+                assert api == "200 Express sees https://shop.example"
+                assert browser.value(ECHO) == "still open"
+            trust_in_chromium(monkeypatch, site, site.root)
+            with Browser("--no-proxy-server") as browser:
+                visit(browser, "blog.example", "hello from a file")
+                visit(browser, "www.shop.example", "Flask sees https://www.shop.example/")
+                visit(browser, "shop.example", "Express sees https://shop.example")
+                browser.picture("sites.png")

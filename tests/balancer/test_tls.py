@@ -1,7 +1,4 @@
-"""Tests TLS between clients and the balancer, and between the balancer and its replicas.
-
-If a directory is given as the second argument, a screenshot of the page is saved there.
-"""
+"""Tests TLS between clients and the balancer, and between the balancer and its replicas."""
 
 import http.client
 import http.server
@@ -14,13 +11,13 @@ import subprocess
 import threading
 from contextlib import contextmanager
 
+import pytest
 import requests
 from support.browser import Browser
 from support.certificates import Authority
 from support.ports import address
-from support.process_tree import alive
-from support.processes import first_line
 from support.programs import BALANCER
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 from websockets.sync.client import connect
 from websockets.sync.server import serve
@@ -35,7 +32,7 @@ TLS = SERVER.server_options()
 
 
 def ask(url, method="GET", **options):
-    return requests.request(method, url, verify=CA.cert, timeout=60, **options)
+    return requests.request(method, url, verify=CA.cert, timeout=WAIT_SECONDS_MAX, **options)
 
 
 class Mirror(http.server.BaseHTTPRequestHandler):
@@ -68,10 +65,11 @@ def replica_context():
 @contextmanager
 def running(server):
     threading.Thread(target=server.serve_forever, daemon=True).start()
-    try:
-        yield server.socket.getsockname()[1]
-    finally:
-        server.shutdown()
+    with server:
+        try:
+            yield server.socket.getsockname()[1]
+        finally:
+            server.shutdown()
 
 
 def mirror(context=None):
@@ -98,7 +96,7 @@ def test_replicas_learn_the_true_scheme():
             assert ask(f"{scheme}://{balancer.keys['admin']}/healthz").text == "ok\n"
         for version in ["--http1.0", "--http1.1", "--http2"]:
             curl = ["curl", "-sS", version, "--cacert", CA.cert, f"https://{balancer.keys['tls']}/"]
-            assert json.loads(subprocess.check_output(curl))["X-Forwarded-Proto"] == "https"
+            assert json.loads(subprocess.check_output(curl, timeout=WAIT_SECONDS_MAX))["X-Forwarded-Proto"] == "https"
 
 
 def test_replicas_are_verified_and_may_require_a_client_certificate():
@@ -130,11 +128,11 @@ def test_websockets_pass_through_tls_on_both_sides():
     with (
         running(serve(echo, "127.0.0.1", 0, ssl=replica_context())) as port,
         Balancer(*TLS, "--tls-ca", CA.cert, "--replica-address", f"https://localhost:{port}") as balancer,
-        connect(f"wss://{balancer.keys['tls']}/", ssl=CA.threaded_context(), open_timeout=60) as client,
+        connect(f"wss://{balancer.keys['tls']}/", ssl=CA.threaded_context(), open_timeout=WAIT_SECONDS_MAX) as client,
     ):
         for message in ["hello", os.urandom(300_000)]:
             client.send(message)
-            assert client.recv(timeout=60) == message
+            assert client.recv(timeout=WAIT_SECONDS_MAX) == message
 
 
 def test_a_reload_adds_a_certificate_and_refuses_bad_changes():
@@ -144,7 +142,7 @@ def test_a_reload_adds_a_certificate_and_refuses_bad_changes():
             write_config(*pairs)
             response = ask(f"https://{balancer.keys['admin']}/reload", "POST")
             assert response.status_code == status, response.text
-            plain = socket.create_connection(balancer.http, timeout=60)
+            plain = socket.create_connection(balancer.http, timeout=WAIT_SECONDS_MAX)
             with CA.context().wrap_socket(plain, server_hostname="shop.example") as client:
                 assert client.getpeercert()["subjectAltName"] == (("DNS", "shop.example"),)
 
@@ -158,34 +156,37 @@ def test_check_reads_the_certificates():
         (SERVER, "replica-address = ['https://127.0.0.1', '127.0.0.1:80']", 2, "all replicas use TLS"),
     ]:
         done = subprocess.run(
-            [BALANCER, "check", write_config(pair, more=more)], check=False, capture_output=True, text=True
+            [BALANCER, "check", write_config(pair, more=more)],
+            check=False,
+            capture_output=True,
+            text=True,
+            timeout=WAIT_SECONDS_MAX,
         )
         assert done.returncode == status and text in done.stdout + done.stderr, done
 
 
-def test_a_hot_upgrade_keeps_tls():
-    for options, control_status in [(["--tls-port", "0"], 200), (["--tls-client-ca", CA.cert], 307)]:
-        with Balancer(*TLS, *options, "--replicas", "1", "--drain-timeout", "60s") as balancer:
-            at = balancer.keys["tls"]
-            # This request is incomplete during the upgrade, so the old process must finish it.
-            old = http.client.HTTPSConnection(*address(at), context=CA.context(CLIENT), timeout=60)
-            old.request("POST", "/add", headers={"Content-Type": "application/json", "Content-Length": "7"})
-            assert ask(f"https://{at}/home", cert=CLIENT).ok
-            balancer.process.send_signal(signal.SIGUSR2)
-            line = first_line(balancer.process)
-            pid = int(line.rsplit("pid=", 1)[1])
-            try:
-                assert f" tls={at} " in line, line
-                old.send(b'{"n":1}')
-                response = old.getresponse()
-                assert response.status == control_status, response.read()
-                assert response.getheader("Location") == ("/add" if control_status == 307 else None)
-                old.close()
-                assert balancer.process.wait(timeout=60) == 0
-                assert ask(f"https://{at}/home", cert=CLIENT).ok
-            finally:
-                os.kill(pid, signal.SIGTERM)
-                until(lambda pid=pid: not alive([pid]), "the new process exits")
+@pytest.mark.parametrize(
+    ("options", "control_status"),
+    [(["--tls-port", "0"], 200), (CA.client_ca_options(), 307)],
+    ids=["own port", "client certificates"],
+)
+def test_a_hot_upgrade_keeps_tls(options, control_status):
+    with Balancer(*TLS, *options, "--replicas", "1", "--drain-timeout", "60s") as balancer:
+        at = balancer.keys["tls"]
+        # This request is incomplete during the upgrade, so the old process must finish it.
+        old = http.client.HTTPSConnection(*address(at), context=CA.context(CLIENT), timeout=WAIT_SECONDS_MAX)
+        old.request("POST", "/add", headers={"Content-Type": "application/json", "Content-Length": "7"})
+        assert ask(f"https://{at}/home", cert=CLIENT).ok
+        balancer.process.send_signal(signal.SIGUSR2)
+        line = balancer.await_successor()
+        assert f" tls={at} " in line, line
+        old.send(b'{"n":1}')
+        response = old.getresponse()
+        assert response.status == control_status, response.read()
+        assert response.getheader("Location") == ("/add" if control_status == 307 else None)
+        old.close()
+        assert balancer.process.wait(timeout=WAIT_SECONDS_MAX) == 0
+        assert ask(f"https://{at}/home", cert=CLIENT).ok
 
 
 def test_the_page_works_over_https():

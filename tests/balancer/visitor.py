@@ -1,21 +1,23 @@
-"""Checks every route of an application from _applications.py, using common client libraries.
+"""Checks every route of an application from applications.py, using common client libraries.
 
 Each function takes the site's URL without a trailing slash. HTTPS requests trust the certificate given to `Visitor`.
 """
 
 import hashlib
-import itertools
-import time
 
 import requests
 from requests.adapters import HTTPAdapter
+from support.timeouts import WAIT_SECONDS_MAX
 from websockets.sync.client import connect
 
-from balancer.applications import BIG, STATIC_SITES, WITH_WEBSOCKETS
+from balancer.applications import STATIC_SITES, WITH_WEBSOCKETS
 
-BIG_HASH = hashlib.blake2b(BIG).hexdigest()
-WAIT_SECONDS_MAX = 60
 EVENTS = 3
+
+
+def big_body(is_huge):
+    """Returns a body that exceeds the socket buffers. A huge one also exceeds the limit on the balancer's memory."""
+    return bytes(range(256)) * (400_000 if is_huge else 40_000)
 
 
 class FromAddress(HTTPAdapter):
@@ -63,22 +65,19 @@ def logs_in(visitor, site):
     return known
 
 
-def uploads(visitor, site):
-    answer = visitor.post(f"{site}/upload", data=BIG, headers={"Content-Type": "application/octet-stream"})
-    assert answer.text == BIG_HASH, (answer.status_code, answer.text[:200])
+def uploads(visitor, site, big):
+    answer = visitor.post(f"{site}/upload", data=big, headers={"Content-Type": "application/octet-stream"})
+    assert answer.text == hashlib.blake2b(big).hexdigest(), (answer.status_code, answer.text[:200])
 
 
 def receives_events(visitor, site):
-    """Checks that events arrive while the response is still open. Returns the milliseconds between them."""
-    times = []
+    """Checks that events arrive while the response is still open."""
     with visitor.get(f"{site}/events", stream=True) as answer:
         assert answer.headers["Content-Type"].startswith("text/event-stream"), answer.headers
         lines = (line for line in answer.iter_lines(chunk_size=1) if line)
         for number in range(EVENTS):
             line = next(lines)
             assert line == b"data: %d" % number, line
-            times.append(time.monotonic())
-    return [round((after - before) * 1000) for before, after in itertools.pairwise(times)]
 
 
 def echoes_over_websocket(site, context=None):
@@ -90,39 +89,39 @@ def echoes_over_websocket(site, context=None):
             assert socket.recv(timeout=WAIT_SECONDS_MAX) == message
 
 
-def reads_files(visitor, site):
+def reads_files(visitor, site, big):
     """Checks directory redirects, conditional requests and a large download."""
     moved = visitor.get(f"{site}/folder", allow_redirects=False)
     assert (moved.status_code, moved.headers["Location"]) == (301, "/folder/"), moved.headers
     assert "from a folder" in visitor.get(f"{site}/folder").text
     head = visitor.head(f"{site}/big")
-    assert int(head.headers["Content-Length"]) == len(BIG), head.headers
+    assert int(head.headers["Content-Length"]) == len(big), head.headers
     again = visitor.get(f"{site}/big", headers={"If-Modified-Since": head.headers["Last-Modified"]})
     assert (again.status_code, again.content) == (304, b""), again.status_code
     whole = visitor.get(f"{site}/big")
-    assert whole.content == BIG, (whole.status_code, len(whole.content))
+    is_intact = whole.content == big  # pytest would take minutes to describe a difference
+    assert is_intact, (whole.status_code, len(whole.content))
 
 
-def reads_ranges(visitor, site):
-    for asked, expected in {"100-299": BIG[100:300], "-50": BIG[-50:]}.items():
+def reads_ranges(visitor, site, big):
+    for asked, expected in {"100-299": big[100:300], "-50": big[-50:]}.items():
         part = visitor.get(f"{site}/big", headers={"Range": f"bytes={asked}"})
         assert (part.status_code, part.content) == (206, expected), (part.status_code, part.headers)
     several = visitor.get(f"{site}/big", headers={"Range": "bytes=0-9,100-109"})
     assert several.headers["Content-Type"].startswith("multipart/byteranges"), several.headers
-    assert visitor.get(f"{site}/big", headers={"Range": f"bytes={len(BIG)}-"}).status_code == 416
+    assert visitor.get(f"{site}/big", headers={"Range": f"bytes={len(big)}-"}).status_code == 416
 
 
-def check_application(visitor, site, name):
-    """Checks every feature of the application `name`, and returns a short summary."""
+def check_application(visitor, site, name, big):
+    """Checks every feature of the application `name`. A static site must have `big` as its file /big."""
     greets(visitor, site)
     if name in STATIC_SITES:
-        reads_files(visitor, site)
+        reads_files(visitor, site, big)
         if name == "nginx":
-            reads_ranges(visitor, site)
-        return "files"
+            reads_ranges(visitor, site, big)
+        return
     logs_in(visitor, site)
-    uploads(visitor, site)
-    between = receives_events(visitor, site)
+    uploads(visitor, site, big)
+    receives_events(visitor, site)
     if name in WITH_WEBSOCKETS:
         echoes_over_websocket(site)
-    return f"events after {between} ms"

@@ -1,15 +1,14 @@
 """The small system of the face's tests (runtime/web/examples/stand.rs) as a process of one's own.
 
-A script says `with Stand() as stand:` and talks to `stand.address`; `Stand("patient")` has bounds that a busy machine
-does not reach. It is built beside the dht.
+A test says `with Stand() as stand:` and talks to `stand.address`; `Stand("patient")` has bounds that a busy machine
+does not reach.
 """
 
-import pathlib
 import subprocess
 
 from support.ports import address
-from support.processes import first_line, stop
-from support.programs import DHT
+from support.processes import Process, first_line, stop
+from support.programs import EXAMPLES
 
 
 class Stand:
@@ -19,8 +18,7 @@ class Stand:
         self.words = words
 
     def __enter__(self):
-        program = pathlib.Path(DHT).parent / "examples" / "stand"
-        self.process = subprocess.Popen([str(program), *self.words], stdout=subprocess.PIPE, text=True)
+        self.process = Process([EXAMPLES / "stand", *self.words], stdout=subprocess.PIPE, text=True)
         line = first_line(self.process)
         self.address = address(line)
         self.page = f"http://{line}"

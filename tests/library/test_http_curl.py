@@ -5,15 +5,14 @@ import tempfile
 
 from dht.server import Server
 from library.stand import Stand
-
-WAIT_SECONDS_MAX = "30"
+from support.timeouts import WAIT_SECONDS_MAX
 
 
 def curl(*words, data=None):
     """What curl says; it must end with status 0."""
-    command = ["curl", "--silent", "--show-error", "--max-time", WAIT_SECONDS_MAX, *words]
+    command = ["curl", "--silent", "--show-error", *words]
     try:
-        done = subprocess.run(command, input=data, capture_output=True)
+        done = subprocess.run(command, input=data, capture_output=True, timeout=WAIT_SECONDS_MAX)
     except FileNotFoundError:
         raise AssertionError("curl is missing here; apt-get install curl") from None
     assert done.returncode == 0, f"{words}: {done.returncode} {done.stderr.decode()}"

@@ -9,8 +9,7 @@ import requests
 
 from dht.server import Server
 from library.stand import Stand
-
-WAIT_SECONDS_MAX = 30
+from support.timeouts import WAIT_SECONDS_MAX
 
 
 def get(session, address, **more):

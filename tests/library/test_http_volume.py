@@ -7,13 +7,13 @@ import time
 
 from support.processes import resident
 from library.stand import Stand
+from support.timeouts import WAIT_SECONDS_MAX
 
 BODY = 1 << 30
 # Sent at once, and the size of a chunk: large enough that Python is not what is waited for.
 PART = 1 << 20
 # What a process may hold more than before.
 GROWN_MAX = 64 << 20
-WAIT_SECONDS_MAX = 60
 # How long the stand takes nothing of a body; longer than every time that it gives a client to bring one.
 STALL_MS = 2500
 # Parts of /big, of ten thousand bytes each, that are a gibibyte and a little.
@@ -60,7 +60,6 @@ class Watch:
             assert self.wrong is None, f"who behaves is served: {self.wrong!r}"
             assert self.served > 3, f"it was looked at {self.served} times"
             assert self.grown < GROWN_MAX, f"{self.grown >> 20} MiB more for a gibibyte that passes"
-            print(f"    {self.grown / (1 << 20):.1f} MiB more at most, others served {self.served} times")
 
 
 def connected(stand):

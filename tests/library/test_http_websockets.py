@@ -1,12 +1,12 @@
 """Python's websockets: texts, bytes, pings, fragments, limits and the closing handshake."""
 
+import contextlib
 
 from websockets.exceptions import ConnectionClosed, InvalidStatus
 from websockets.sync.client import connect
 
 from library.stand import Stand
-
-WAIT_SECONDS_MAX = 30
+from support.timeouts import WAIT_SECONDS_MAX
 
 
 def talk(stand, **more):
@@ -18,7 +18,7 @@ def heard(socket):
 
 
 def test_what_is_said_comes_back():
-    with Stand() as stand, talk(stand) as socket:
+    with Stand("patient") as stand, talk(stand) as socket:
         for text in ["hello", "", "€ and ä", "x" * 1000]:
             socket.send(text)
             assert heard(socket) == text
@@ -27,13 +27,13 @@ def test_what_is_said_comes_back():
 
 
 def test_fragments_are_one_message():
-    with Stand() as stand, talk(stand) as socket:
+    with Stand("patient") as stand, talk(stand) as socket:
         socket.send(["he", "ll", "o"])
         assert heard(socket) == "hello"
 
 
 def test_pings_are_answered():
-    with Stand() as stand, talk(stand) as socket:
+    with Stand("patient") as stand, talk(stand) as socket:
         assert socket.ping(b"are you there").wait(WAIT_SECONDS_MAX)
 
 
@@ -49,7 +49,7 @@ def test_who_is_there_is_not_cut_for_being_silent():
 
 
 def test_compression_is_declined():
-    with Stand() as stand, connect(f"{stand.socket}/socket", open_timeout=WAIT_SECONDS_MAX) as socket:
+    with Stand("patient") as stand, connect(f"{stand.socket}/socket", open_timeout=WAIT_SECONDS_MAX) as socket:
         socket.send("plain")
         assert heard(socket) == "plain"
 
@@ -74,14 +74,13 @@ def test_closes_say_why():
 
 
 def test_a_server_that_ends_says_so():
-    with Stand() as stand:
-        socket = talk(stand)
+    with Stand("patient") as stand, talk(stand) as socket:
         stand.process.terminate()
         assert closed(socket) == 1001
 
 
 def test_handshakes_that_are_refused():
-    with Stand() as stand:
+    with Stand("patient") as stand:
         for address, more, status in [
             ("/shy", {}, 403),
             ("/socket", {"origin": "http://elsewhere"}, 403),
@@ -97,10 +96,8 @@ def test_handshakes_that_are_refused():
 
 
 def test_many_sockets_at_once():
-    with Stand("patient") as stand:
-        sockets = [talk(stand) for _ in range(100)]
+    with Stand("patient") as stand, contextlib.ExitStack() as stack:
+        sockets = [stack.enter_context(talk(stand)) for _ in range(100)]
         for number, socket in enumerate(sockets):
             socket.send(str(number))
         assert [heard(socket) for socket in sockets] == [str(number) for number in range(100)]
-        for socket in sockets:
-            socket.close()

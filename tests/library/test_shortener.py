@@ -6,26 +6,25 @@ import json
 import queue
 import socket
 import subprocess
-import tempfile
 import threading
 
 import requests
 from support.ports import claim
-from support.processes import stop
-from support.programs import DHT
+from support.processes import Process, stop
+from support.programs import EXAMPLES
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
+SHORTENER = EXAMPLES / "shortener"
 LINK = {"url": "https://example.com/ä b", "password": "secret"}
 
 
 @contextlib.contextmanager
 def shortener(directory, *webhook):
     address = f"127.0.0.1:{claim()}"
-    with subprocess.Popen([DHT, directory, address, *webhook], stderr=subprocess.PIPE, text=True) as process:
-        try:
-            assert any("runs on" in line for line in process.stderr), "the program did not start"
-            yield process, f"http://{address}"
-        finally:
-            process.kill()
+    with Process([SHORTENER, directory, address, *webhook]) as process:
+        until(lambda: "runs on" in process.logged(), "the program to start")
+        yield process, f"http://{address}"
 
 
 @contextlib.contextmanager
@@ -45,16 +44,16 @@ def webhook():
 
 
 def send(method, url, **options):
-    return requests.request(method, url, allow_redirects=False, timeout=120, **options)
+    return requests.request(method, url, allow_redirects=False, timeout=WAIT_SECONDS_MAX, **options)
 
 
-def test_link_is_announced_survives_a_kill_and_needs_its_password():
-    with tempfile.TemporaryDirectory() as directory, webhook() as (hook, calls):
-        with shortener(directory, hook) as (_, base):
+def test_link_is_announced_survives_a_kill_and_needs_its_password(tmp_path):
+    with webhook() as (hook, calls):
+        with shortener(tmp_path, hook) as (_, base):
             created = send("POST", f"{base}/links", json=LINK)
             assert created.status_code == 201, created.text
-            assert calls.get(timeout=30) == created.json()
-        with shortener(directory) as (process, base):
+            assert calls.get(timeout=WAIT_SECONDS_MAX) == created.json()
+        with shortener(tmp_path) as (process, base):
             link = base + created.headers["Location"]
             assert send("GET", link).headers["Location"] == "https://example.com/%C3%A4%20b"
             assert send("DELETE", link, headers={"Password": "wrong"}).status_code == 403
@@ -63,30 +62,27 @@ def test_link_is_announced_survives_a_kill_and_needs_its_password():
             stop(process)
 
 
-def test_failed_webhook_is_logged_and_does_not_fail_the_request():
-    with (
-        tempfile.TemporaryDirectory() as directory,
-        shortener(directory, f"http://127.0.0.1:{claim()}") as (process, base),
-    ):
+def test_failed_webhook_is_logged_and_does_not_fail_the_request(tmp_path):
+    with shortener(tmp_path, f"http://127.0.0.1:{claim()}") as (process, base):
         assert send("POST", f"{base}/links", json=LINK).status_code == 201
         stop(process)
-        assert "a spawned task failed" in process.stderr.read()
+        assert "a spawned task failed" in process.logged()
 
 
-def test_pipelined_requests_are_answered_after_a_half_close():
+def test_pipelined_requests_are_answered_after_a_half_close(tmp_path):
     body = json.dumps(LINK)
     slow = f"POST /links HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n{body}"
     with (
-        tempfile.TemporaryDirectory() as directory,
-        shortener(directory) as (_, base),
-        socket.create_connection(base.removeprefix("http://").split(":"), timeout=60) as client,
+        shortener(tmp_path) as (_, base),
+        socket.create_connection(base.removeprefix("http://").split(":"), timeout=WAIT_SECONDS_MAX) as client,
     ):
         client.sendall((slow + "".join(f"GET /{n} HTTP/1.1\r\nHost: localhost\r\n\r\n" for n in range(500))).encode())
         client.shutdown(socket.SHUT_WR)
         assert client.makefile().read().count("HTTP/1.1 404") == 500
 
 
-def test_invalid_address_is_named():
-    with tempfile.TemporaryDirectory() as directory:
-        ended = subprocess.run([DHT, directory, "8080"], capture_output=True, text=True, timeout=60, check=False)
+def test_invalid_address_is_named(tmp_path):
+    ended = subprocess.run(
+        [SHORTENER, tmp_path, "8080"], capture_output=True, text=True, timeout=WAIT_SECONDS_MAX, check=False
+    )
     assert ended.returncode == 3 and "cannot listen at `8080`" in ended.stderr, ended

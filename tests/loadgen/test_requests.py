@@ -9,10 +9,14 @@ import subprocess
 import tempfile
 import threading
 
+import pytest
+from support.processes import Process
 from support.programs import LOADGEN
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-WAIT_SECONDS_MAX = 60
+pytestmark = pytest.mark.quick
+
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
 # loadgen does not send the headers that curl adds by default, so this command turns them off.
 CURL = ["curl", "-q", "-sS", "--globoff", "--noproxy", "*", "-H", "User-Agent:", "-H", "Accept:", "-H", "Content-Type:"]
@@ -98,8 +102,7 @@ def test_an_ipv6_address_keeps_its_brackets():
     try:
         server = Server("::1")
     except OSError:
-        print("      skipped: this machine has no IPv6 loopback address")
-        return
+        pytest.skip("needs an IPv6 loopback address")
     with server:
         server.compare(f"{server.url}/a", "-L", responses=[redirect(302, f"{server.url}/b")])
 
@@ -175,7 +178,7 @@ def test_a_trial_without_measured_requests_does_not_meet_the_objective():
     with Server() as server:
         server.requests, server.responses = [], []
         command = [LOADGEN, "saturate", server.url, "-c", "1", "--start", "100", "--warm-up", "100s"]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        with Process(command, stdout=subprocess.PIPE, text=True) as process:
             until(lambda: len(server.requests) > 3, "the warm-up has begun")
             process.terminate()
             table, _ = process.communicate(timeout=WAIT_SECONDS_MAX)

@@ -2,21 +2,19 @@
 
 import json
 import subprocess
-from pathlib import Path
 
-from dht.tls import WAIT_SECONDS_MAX, TlsServer
+from dht.tls import TlsServer
 from support.certificates import Authority
 from support.programs import LOADGEN
+from support.timeouts import WAIT_SECONDS_MAX
 
 AUTHORITY = Authority()
-CLIENT = ["--tls-ca", AUTHORITY.cert, *AUTHORITY.issue("client").client_options()]
+CLIENT = [*AUTHORITY.trust_options(), *AUTHORITY.issue("client").client_options()]
 SMALL = ["--requests", 200, "--connections", 4, "--keys", 100, "--timeout", "30s", "--json"]
 
 
 def dht():
-    server = TlsServer(*AUTHORITY.issue("server").server_options(), "--tls-client-ca", AUTHORITY.cert)
-    server.command[0] = Path(LOADGEN).with_name("dht")
-    return server
+    return TlsServer(*AUTHORITY.issue("server").server_options(), *AUTHORITY.client_ca_options())
 
 
 def loadgen(*words):
@@ -56,7 +54,7 @@ def test_refused_certificate_ends_the_run_with_the_reason():
         for options, reason in [
             ([], "not issued by a trusted"),
             ([*CLIENT, "--tls-server-name", "other.test"], "does not have other.test"),
-            (["--tls-ca", AUTHORITY.cert], "requires a client certificate"),
+            (AUTHORITY.trust_options(), "requires a client certificate"),
         ]:
             result = loadgen("run", target, *SMALL, *options)
             assert result.returncode == 1 and reason in result.stderr, result

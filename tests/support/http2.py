@@ -1,13 +1,10 @@
-"""HTTP/2 peers for tests: a connection that sends raw frames, and replicas that the test drives step by step."""
+"""An HTTP/2 connection that sends raw frames."""
 
-import contextlib
-import selectors
 import socket
 import struct
 from collections import namedtuple
 
 import hpack
-from balancer.server import PATIENCE_SECONDS, Balancer
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 DATA, HEADERS, _, RST_STREAM, SETTINGS, _, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = range(10)
@@ -86,65 +83,3 @@ class Connection:
     def goaway(self):
         """Returns the last stream and the error code of the next GOAWAY."""
         return struct.unpack(">II", self.expect(GOAWAY).payload[:8])
-
-
-def connect(balancer):
-    client = Connection(socket.create_connection(balancer.http, PATIENCE_SECONDS))
-    client.socket.sendall(PREFACE + frame(SETTINGS, 0, 0))
-    client.expect(SETTINGS)
-    return contextlib.closing(client)
-
-
-def read_until(connection, end=b"\r\n\r\n"):
-    received = b""
-    while not received.endswith(end):
-        byte = connection.recv(1)
-        assert byte, f"the connection was closed after {received}"
-        received += byte
-    return received.decode().lower()
-
-
-class ManualReplica:
-    def __init__(self):
-        self.listener = socket.create_server(("127.0.0.1", 0), backlog=1024)
-        self.selector = selectors.DefaultSelector()
-        self.selector.register(self.listener, selectors.EVENT_READ)
-
-    def accept(self):
-        """Returns the next connection on which data arrives. Health checks send no data, so they are skipped."""
-        while events := self.selector.select(PATIENCE_SECONDS):
-            ready = events[0][0].fileobj
-            if ready is self.listener:
-                self.selector.register(ready.accept()[0], selectors.EVENT_READ)
-                continue
-            self.selector.unregister(ready)
-            ready.settimeout(PATIENCE_SECONDS)
-            with contextlib.suppress(ConnectionError):
-                if ready.recv(1, socket.MSG_PEEK):
-                    return ready
-            ready.close()
-        raise TimeoutError("the replica received no request")
-
-    def accept_http2(self, streams_max=100):
-        peer = Connection(self.accept())
-        assert peer.reader.read(len(PREFACE)) == PREFACE
-        peer.send(SETTINGS, 0, 0, struct.pack(">HI", MAX_CONCURRENT_STREAMS, streams_max))
-        return peer
-
-    def respond(self, status=200, rest="Content-Length: 0\r\n\r\n", after=b"\r\n\r\n"):
-        """Answers one HTTP/1.1 request, and returns the request in lower case."""
-        with self.accept() as connection:
-            request = read_until(connection, after)
-            connection.sendall(f"HTTP/1.1 {status} X\r\nConnection: close\r\n{rest}".encode())
-        return request
-
-
-@contextlib.contextmanager
-def proxied(*options):
-    """Yields a client, a balancer and its replica."""
-    replica = ManualReplica()
-    address = f"127.0.0.1:{replica.listener.getsockname()[1]}"
-    with replica.listener, Balancer("--replica-address", address, "--connect-timeout", "30s", *options) as balancer:
-        balancer.settled(1)
-        with connect(balancer) as client:
-            yield client, balancer, replica

@@ -2,20 +2,18 @@
 
 import contextlib
 import re
-import resource
 import socket
 import ssl
 import struct
 from pathlib import Path
 
 from support import http2 as h2
+from support.timeouts import WAIT_SECONDS_MAX
 
 FILLER = bytes(16384)
 WINDOW_MAX = 2**31 - 1
 INITIAL_WINDOW_SIZE = 4
 WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
-
-resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
 
 
 def peak_mib(process):
@@ -35,7 +33,7 @@ def small_socket(segment_size=None):
 
 def connect(address, tls=None, segment_size=None):
     connection = small_socket(segment_size)
-    connection.settimeout(60)
+    connection.settimeout(WAIT_SECONDS_MAX)
     connection.connect(address)
     return tls.wrap_socket(connection, server_hostname="localhost") if tls else connection
 

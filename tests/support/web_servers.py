@@ -1,22 +1,19 @@
 """Runs common web servers on free ports, and counts the requests in their access logs.
 
-`with WebServer("gunicorn sync") as server:` provides `server.url` and, after the load, `server.answered()`. The servers
+`WebServer("gunicorn sync", folder)` provides `url` and, after the load, `answered()`. The servers
 handle connections differently. Some close the connection after each response, nginx closes it after a thousand
 responses, and the server named "until close" ends each body by closing the connection.
 """
 
-import contextlib
 import os
-import pathlib
 import shutil
 import socket
-import subprocess
 import sys
-import tempfile
-import time
 
-from support.ports import free_ports
+from support.ports import claim
+from support.processes import Process
 from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
 HELLO = """
 def wsgi(environ, start_response):
@@ -77,50 +74,36 @@ COMMANDS = {
 }
 
 
+def is_listening(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def start_server(command, port, **options):
+    """Starts a `Process`, and returns it once it listens on the port."""
+    # Debian installs nginx in /usr/sbin.
+    program = shutil.which(command[0], path=f"{os.environ['PATH']}:/usr/sbin") or command[0]
+    process = Process([program, *command[1:]], **options)
+    until(lambda: process.poll() is not None or is_listening(port), f"{program} to listen")
+    assert process.poll() is None, f"{program} has exited"
+    return process
+
+
 class WebServer:
-    """Runs the server that has this name in COMMANDS."""
+    """Starts the server that has this name in COMMANDS. Its files are written to `folder`."""
 
-    def __init__(self, name):
-        self.name = name
-
-    def __enter__(self):
-        with contextlib.ExitStack() as started:
-            self.folder = pathlib.Path(started.enter_context(tempfile.TemporaryDirectory()))
-            self.folder.chmod(0o755)  # nginx's workers run as the user `nobody`
-            self.port = free_ports(1)[0]
-            files = {"hello.py": HELLO, "hello.js": NODE, "until_close.py": UNTIL_CLOSE, "nginx.conf": NGINX}
-            for name, text in {**files, "index.html": "hello\n"}.items():
-                (self.folder / name).write_text(text.replace("PORT", str(self.port)))
-            command = [word.replace("PORT", str(self.port)) for word in COMMANDS[self.name]]
-            command[0] = shutil.which(command[0], path=f"{os.environ['PATH']}:/usr/sbin") or command[0]
-            self.log = started.enter_context((self.folder / "access.log").open("a"))
-            self.process = subprocess.Popen(command, cwd=self.folder, stdout=self.log, stderr=self.log)
-            started.callback(self.stop)
-            self.wait_until_ready()
-            self.url = f"http://127.0.0.1:{self.port}/"
-            self.started = started.pop_all()
-        return self
-
-    def __exit__(self, kind, value, trace):
-        self.started.close()
-
-    def wait_until_ready(self):
-        end = time.monotonic() + WAIT_SECONDS_MAX
-        while time.monotonic() < end and self.process.poll() is None:
-            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self.port), 1):
-                return
-            time.sleep(0.05)
-        raise AssertionError(f"{self.name} does not serve: {(self.folder / 'access.log').read_text()[-1000:]}")
-
-    def stop(self):
-        self.process.terminate()
-        try:
-            self.process.wait(WAIT_SECONDS_MAX)
-        except subprocess.TimeoutExpired:
-            self.process.kill()
-            self.process.wait()
+    def __init__(self, name, folder):
+        folder.chmod(0o755)  # nginx's workers run as the user `nobody`
+        port = claim()
+        files = {"hello.py": HELLO, "hello.js": NODE, "until_close.py": UNTIL_CLOSE, "nginx.conf": NGINX}
+        for file, text in {**files, "index.html": "hello\n"}.items():
+            (folder / file).write_text(text.replace("PORT", str(port)))
+        command = [word.replace("PORT", str(port)) for word in COMMANDS[name]]
+        self.process = start_server(command, port, cwd=folder, log=folder / "access.log")
+        self.url = f"http://127.0.0.1:{port}/"
 
     def answered(self):
-        """Returns the number of successful requests in the access log."""
-        lines = (self.folder / "access.log").read_text().splitlines()
-        return sum('"GET /' in line and '" 200' in line for line in lines)
+        """Stops the server, which flushes its access log, and returns the number of successful requests in the log."""
+        self.process.terminate()
+        self.process.wait(WAIT_SECONDS_MAX)
+        return sum('"GET /' in line and '" 200' in line for line in self.process.logged().splitlines())

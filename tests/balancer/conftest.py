@@ -1,0 +1,56 @@
+"""The fixtures of the balancer's tests."""
+
+import os
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import pytest
+
+pytest.register_assert_rewrite(
+    *(f"balancer.{name}" for name in ["acme", "engine", "manual_replica", "releases", "server", "visitor"])
+)
+
+from support.installs import node_modules
+from support.programs import ROOT
+
+from balancer import origin
+from balancer.acme import HOSTS
+from balancer.applications import FILES
+
+
+@pytest.fixture(autouse=True)
+def close_origins():
+    yield
+    while origin.listening:
+        origin.listening.pop().close()
+
+
+@pytest.fixture
+def node_packages(monkeypatch):
+    monkeypatch.setenv("NODE_PATH", str(node_modules(ROOT / "tests/dht/node")))
+
+
+@pytest.fixture
+def applications(monkeypatch, node_packages):
+    """A directory with the files of applications.py, in which its COMMANDS can be run."""
+    # Set PATH as `source bin/activate` would. Debian installs nginx in /usr/sbin.
+    monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}:{os.environ['PATH']}:/usr/sbin")
+    # nginx's workers run as the user `nobody`, who cannot read `tmp_path`.
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as temporary:
+        folder = Path(temporary)
+        folder.chmod(0o755)
+        for name, text in FILES.items():
+            (folder / name).parent.mkdir(parents=True, exist_ok=True)
+            (folder / name).write_text(text)
+        yield folder
+
+
+@pytest.fixture(scope="module")
+def example_hosts(own_network, tmp_path_factory):
+    """Runs the module in a network of its own, where /etc/hosts has the names in HOSTS."""
+    hosts = tmp_path_factory.mktemp("etc") / "hosts"
+    hosts.write_text(HOSTS)
+    hosts.chmod(0o644)
+    subprocess.run(["mount", "--bind", hosts, "/etc/hosts"], check=True)
