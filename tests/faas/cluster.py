@@ -6,22 +6,14 @@ import json
 import os
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 from support.ports import claim
-from support.processes import first_line
+from support.processes import Process, first_line
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
-WAIT_SECONDS_MAX = 120
-
-
-def until(condition, what):
-    """Waits until `condition` returns a true value, and returns that value."""
-    deadline = time.monotonic() + WAIT_SECONDS_MAX
-    while not (value := condition()):
-        assert time.monotonic() < deadline, f"waited {WAIT_SECONDS_MAX} s for {what}"
-        time.sleep(0.02)
-    return value
+from faas.pythons import environment
 
 
 def fetch(address, path):
@@ -35,21 +27,19 @@ def fetch(address, path):
     return None
 
 
-class Process(contextlib.AbstractContextManager):
+class Member(contextlib.AbstractContextManager):
     """A program that logs to `<name>.log` in `folder`. `keys` has the fields of the READY line printed at startup."""
 
     def __init__(self, folder, name, *command, **variables):
         self.name = name
         self.log = Path(folder, f"{name}.log")
-        self.command = [str(word) for word in command]
-        inherited = {name: value for name, value in os.environ.items() if not name.startswith("RINGWISE_")}
+        self.command = command
         # A killed process leaves its temporary files behind, so put them into `folder`, which is deleted later.
-        self.env = {**inherited, "TMPDIR": str(folder), **variables}
+        self.env = environment(TMPDIR=str(folder), **variables)
         self.start()
 
     def start(self):
-        with self.log.open("a") as log:
-            self.process = subprocess.Popen(self.command, env=self.env, stdout=subprocess.PIPE, stderr=log, text=True)
+        self.process = Process(self.command, self.log, env=self.env, stdout=subprocess.PIPE, text=True)
         words = first_line(self.process).split()
         assert words[:1] == ["READY"], f"{self.name} did not start:\n{self.log.read_text()}"
         self.keys = dict(word.split("=", 1) for word in words[2:])
@@ -101,12 +91,13 @@ class Cluster(contextlib.ExitStack):
         cores = sorted(os.sched_getaffinity(0))
         if action == "serve":
             options += ("--cores", cores[len(self.processes) % len(cores)])
-        self.processes.append(self.enter_context(Process(self.folder, name, self.programs / program, action, *options)))
+        self.processes.append(self.enter_context(Member(self.folder, name, self.programs / program, action, *options)))
         return self.processes[-1]
 
     def wait_for_nodes(self):
         status = [self.programs / "dht", "cluster", "status", "--server", listed(self.nodes, "resp")]
-        done = subprocess.run([*status, "--wait", f"{WAIT_SECONDS_MAX}s"], capture_output=True, text=True, check=False)
+        status += ["--wait", f"{WAIT_SECONDS_MAX}s"]
+        done = subprocess.run(status, capture_output=True, text=True, timeout=2 * WAIT_SECONDS_MAX, check=False)
         assert done.returncode == 0, done.stdout + done.stderr
 
     def wait_until_whole(self):

@@ -2,21 +2,17 @@
 
 import os
 import pickle
-import select
 import signal
 import socket
 import struct
-import subprocess
-import sys
-import threading
 import time
 import uuid
+
+from faas.pythons import environment
+from support.processes import Process
 from support.programs import FAAS
+from support.timeouts import WAIT_SECONDS_MAX
 
-# Workers run the first python3 of PATH: let it be this one, which has dill.
-os.environ["PATH"] = os.path.dirname(sys.executable) + os.pathsep + os.environ.get("PATH", "")
-
-WAIT_SECONDS_MAX = 30
 OPENING = b"RWFW" + struct.pack("<HH", 1, 0)
 REGISTRATION, REQUEST_TASK, NEW_TASK, NO_TASK, RESULT_READY, ACK, HEARTBEAT, CANCEL = range(1, 9)
 COMPLETED, FAILED, RETURNED = 0, 1, 2
@@ -79,10 +75,16 @@ class Dispatcher:
         self.listener.listen(16)
         self.listener.settimeout(WAIT_SECONDS_MAX)
         self.address = "tcp://127.0.0.1:%d" % self.listener.getsockname()[1]
+        self.accepted = []
 
-    def worker(self, heartbeat_ms=500):
+    def worker(self, heartbeat_ms=1000 * WAIT_SECONDS_MAX):
         conn, _ = self.listener.accept()
+        self.accepted.append(conn)
         return Connection(conn, heartbeat_ms)
+
+    def close(self):
+        for each in [self.listener, *self.accepted]:
+            each.close()
 
 
 class Connection:
@@ -213,29 +215,14 @@ class Raw(bytes):
 class Worker:
     """A real `faas worker`, started as its operator would; `words` are the ones behind `worker`."""
 
-    def __init__(self, address, *words, program=None, slots=2, mode="--pull", env=None):
-        command = [program or FAAS, "worker", mode, str(slots), address, *words]
-        env = {**os.environ, **(env or {})}
-        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env=env)
-        self.said = []
-        self.listener = threading.Thread(target=self.listen, daemon=True)
-        self.listener.start()
-
-    def listen(self):
-        for line in self.process.stderr:
-            self.said.append(line.rstrip())
+    def __init__(self, address, *words, slots=2, mode="--pull", env=None):
+        command = [FAAS, "worker", mode, str(slots), address, *words]
+        self.process = Process(command, env=environment(**env or {}))
 
     def __enter__(self):
         return self
 
     def __exit__(self, kind, *_):
-        if self.process.poll() is None:
-            self.process.send_signal(signal.SIGTERM)
-        try:
-            status = self.process.wait(WAIT_SECONDS_MAX)
-        except subprocess.TimeoutExpired:
-            self.process.kill()
-            raise AssertionError("SIGTERM did not end it") from None
-        if kind is not None:
-            print("    the worker said:", *self.said[-12:], sep="\n      ")
-        assert kind is not None or status in (0, -signal.SIGKILL), (status, self.said[-5:])
+        if kind is None:
+            self.process.terminate()
+            assert self.process.wait(WAIT_SECONDS_MAX) in (0, -signal.SIGKILL)

@@ -15,10 +15,13 @@ import traceback
 from pathlib import Path
 
 import ringwise
+from support.programs import ROOT
+from support.waiting import until
 
-from faas.cluster import WAIT_SECONDS_MAX, Cluster, connected_workers, until
+from faas.cluster import Cluster, connected_workers
 
-ROOT = Path(__file__).resolve().parents[2]
+# The limit for a wait whose length depends on the number of tasks.
+STAGE_SECONDS_MAX = 120
 GROUP = "scenario"
 STAGE_TASKS_MIN = 500
 
@@ -51,7 +54,7 @@ def kill_during_stage(cluster, kill, stage_tasks, mapping):
         tasks = cluster.tasks()
         return tasks["running"] > 0 and tasks["completed"] >= (kill + 0.25) * stage_tasks and tasks
 
-    tasks = until(in_full_flow, "tasks to complete")
+    tasks = until(in_full_flow, "tasks to complete", STAGE_SECONDS_MAX)
     victim.kill()
     name = f"{victim.name} (leader)" if victim in cluster.nodes else victim.name
     print(f"{kill + 1:>4}  {name:<15} {tasks['completed']:>9,} {tasks['running']:>8,}")
@@ -85,7 +88,7 @@ def check(cluster, count, results):
     assert [result[0] for result in results] == [number * number for number in range(count)], "a result is wrong"
     for service in cluster.services:
         with ringwise.Client(service.keys["http"]) as client:
-            stored = list(client.group(GROUP).results(timeout=WAIT_SECONDS_MAX))
+            stored = list(client.group(GROUP).results(timeout=STAGE_SECONDS_MAX))
         assert stored == results, f"{service.name} has other results than map returned"
     tasks = cluster.tasks()
     expected = {"accepted": count, "completed": count, "failed": 0, "queued": 0, "running": 0}
@@ -107,7 +110,7 @@ def run_scenario(cluster, count, kills):
     for kill in range(kills):
         kill_during_stage(cluster, kill, stage_tasks, mapping)
         (brakes / str(kill + 1)).unlink()
-    results = mapping.result(WAIT_SECONDS_MAX + stage_tasks / 100)
+    results = mapping.result(STAGE_SECONDS_MAX + stage_tasks / 100)
     repeated = sum(attempt > 1 for _, attempt, _ in results)
     print(f"map took {time.monotonic() - began:.0f} s, and {repeated:,} tasks needed more than one attempt.")
     check(cluster, count, results)

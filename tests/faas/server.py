@@ -2,30 +2,24 @@
 
 import base64
 import codecs
-import os
 import subprocess
-import sys
 import tempfile
-import time
 
 import dill
 import requests
 
-from faas.stores import replace_store
+from faas.pickling import dumps
+from faas.pythons import environment
 from faas.worker import Worker
 from support.ports import address
-from support.processes import ready, stop
+from support.processes import Process, ready, stop
 from support.programs import FAAS
-
-# Workers run the first python3 of PATH: let it be this one, which has dill.
-os.environ["PATH"] = os.path.dirname(sys.executable) + os.pathsep + os.environ.get("PATH", "")
-
-WAIT_SECONDS_MAX = 60
+from support.timeouts import WAIT_SECONDS_MAX
 
 
 def pickled(value, lines=False):
     """A value as clients send it: base64 of a dill pickle, in one line or in lines of 76 columns."""
-    data = dill.dumps(value)
+    data = dumps(value)
     return codecs.encode(data, "base64").decode() if lines else base64.b64encode(data).decode()
 
 
@@ -36,25 +30,30 @@ def unpickled(text):
 class Faas:
     """One running `faas serve`. Workers of the tests join with `worker()`."""
 
-    def __init__(self, *options, mode="push", store="memory", program=None):
-        store = replace_store(store, program or FAAS)
-        self.command = [program or FAAS, "serve", "--port", "0", "--mode", mode, "--store", store, *options]
+    def __init__(self, *options, mode="push", store="memory", **variables):
+        self.command = [FAAS, "serve", "--port", "0"]
+        self.command += ["--mode", mode] if mode else []
+        self.command += ["--store", store] if store else []
+        self.command += options
+        self.env = environment(**variables)
         self.mode, self.process, self.workers = mode, None, []
         self.http = requests.Session()
+        # Otherwise, every request searches the environment for proxies and reads ~/.netrc.
+        self.http.trust_env = False
 
     def __enter__(self):
         return self.start()
 
     def start(self):
-        self.process = subprocess.Popen(self.command, stdout=subprocess.PIPE, text=True)
-        keys = ready(self.process, "faas")
+        self.process = Process(self.command, env=self.env, stdout=subprocess.PIPE, text=True)
+        keys = self.keys = ready(self.process, "faas")
         self.base = f"http://{keys['http']}"
-        at = keys["dispatch"]
-        self.dispatch = at.removeprefix("unix:") if at.startswith("unix:") else address(at)
+        if at := keys.get("dispatch"):
+            self.dispatch = at.removeprefix("unix:") if at.startswith("unix:") else address(at)
         return self
 
     def worker(self, **how):
-        self.workers.append(Worker(self.dispatch, mode=self.mode, **how))
+        self.workers.append(Worker(self.dispatch, mode=self.mode or "push", **how))
         return self.workers[-1]
 
     def stop(self):
@@ -62,6 +61,7 @@ class Faas:
             worker.stop()
         self.workers = []
         stop(self.process)
+        self.http.close()
 
     def kill(self):
         self.process.kill()
@@ -103,17 +103,6 @@ class Faas:
 
     def call(self, function, *arguments, **named):
         return self.result(self.execute(function, *arguments, **named))
-
-
-def eventually(holds, seconds=WAIT_SECONDS_MAX):
-    """Waits until something holds; gives it."""
-    until = time.monotonic() + seconds
-    while time.monotonic() < until:
-        found = holds()
-        if found:
-            return found
-        time.sleep(0.01)
-    raise AssertionError("it never came to be")
 
 
 def sum_of(faas, name):

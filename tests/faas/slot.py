@@ -13,13 +13,15 @@ import sys
 import tempfile
 import uuid
 
+from support.processes import Process
+from support.timeouts import WAIT_SECONDS_MAX
+
 FOLDER = pathlib.Path(__file__).parents[2] / "systems/faas/src/python"
 RUST = (FOLDER.parent / "python.rs").read_text()
 MODULES = re.findall(r'^    module!\("(\w+)"\)', RUST, re.M)
 SOURCE = (FOLDER / "__init__.py").read_text()
 SOURCE += "".join(f"\f{name}\n" + (FOLDER / f"{name}.py").read_text() for name in MODULES)
 BOOTSTRAP = re.search(r'BOOTSTRAP: &str =\s*r#"(.*)"#;', RUST)[1]
-WAIT_SECONDS_MAX = 30
 MIB = 1024 * 1024
 
 CONFIG = {
@@ -82,21 +84,28 @@ class Zygote:
         command, env = [python, "-c", BOOTSTRAP], {**os.environ, "RINGWISE_SLOT": SOURCE}
         groups = None if user is None else []
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
-        self.process = subprocess.Popen(command, user=user, group=user, extra_groups=groups, cwd="/", env=env, **pipes)
+        self.process = Process(command, user=user, group=user, extra_groups=groups, cwd="/", env=env, **pipes)
         self.held, self.launches = b"", 0
         self.tell(json.dumps(config))
         said = self.line()
-        assert said.startswith("ready "), said
+        if not said.startswith("ready "):
+            self.close()
+            raise AssertionError(said)
         self.facts = json.loads(said[6:])
 
     def __enter__(self):
         return self
 
     def __exit__(self, *_):
+        assert self.close() == 0
+
+    def close(self):
         self.process.stdin.close()
-        assert self.process.wait(WAIT_SECONDS_MAX) == 0
+        status = self.process.wait(WAIT_SECONDS_MAX)
+        self.process.stdout.close()
         self.listener.close()
-        subprocess.run(["rm", "-rf", self.directory], check=True)
+        subprocess.run(["rm", "-rf", self.directory], check=True, timeout=WAIT_SECONDS_MAX)
+        return status
 
     def tell(self, line):
         self.process.stdin.write(line.encode() + b"\n")

@@ -1,51 +1,36 @@
-"""Lets the tests of faas run with the store that is selected by RINGWISE_FAAS_STORE: `log`, `redis` or `dht`.
+"""Provides empty stores of each kind, as values for `faas serve --store`."""
 
-With `redis` or `dht`, all tests of a process share one server, and each service gets its own key prefix. Set
-RINGWISE_REDIS to use another program instead of redis-server. `dht` must be in the same directory as `faas`.
-"""
-
-import atexit
 import contextlib
-import functools
-import os
 import tempfile
 import uuid
-from pathlib import Path
 
+from support.programs import DHT
 from support.redis_server import Redis
 
-from faas.cluster import Process
+from faas.cluster import Member
 
-STORES = ("log", "redis", "dht")
-STORE = os.environ.get("RINGWISE_FAAS_STORE")
-assert not STORE or STORE in STORES, f"RINGWISE_FAAS_STORE must be one of {STORES}"
-IS_SHARED = STORE in ("redis", "dht")
-
-resources = contextlib.ExitStack()
-atexit.register(resources.close)
+KINDS = ("memory", "log", "redis", "dht")
 
 
-def new_folder():
-    return resources.enter_context(tempfile.TemporaryDirectory(prefix="ringwise-store-"))
+class Stores(contextlib.ExitStack):
+    """Stores of one kind. With `redis` and `dht`, they share the server at `url` and differ in their key prefix."""
 
+    def __init__(self, kind: str) -> None:
+        super().__init__()
+        self.kind = kind
+        self.url = None
+        if kind == "redis":
+            self.url = "redis://{}:{}".format(*self.enter_context(Redis()).resp)
+        elif kind == "dht":
+            dht = self.enter_context(Member(self.new_folder(), "dht", DHT, "serve", "--port", 0))
+            self.url = f"redis://{dht.keys['resp']}"
 
-@functools.cache
-def server_address(faas):
-    if STORE == "redis":
-        return "{}:{}".format(*resources.enter_context(Redis(os.environ.get("RINGWISE_REDIS"))).resp)
-    dht = Process(new_folder(), "dht", Path(faas).with_name("dht"), "serve", "--port", 0)
-    return resources.enter_context(dht).keys["resp"]
+    def new_folder(self) -> str:
+        return self.enter_context(tempfile.TemporaryDirectory(prefix="ringwise-store-"))
 
+    def new(self) -> str:
+        return "memory" if self.kind == "memory" else self.new_durable()
 
-def replace_store(store, faas):
-    """Returns the value of `--store` to use instead of `store`, for the program `faas`.
-
-    `memory` is replaced by a new, empty store. `log:DIR` is replaced by a store that depends only on DIR, so a service
-    that restarts with the same DIR finds its data again. Other values are returned unchanged.
-    """
-    if STORE == "log" and store == "memory":
-        return f"log:{new_folder()}"
-    if IS_SHARED and (store == "memory" or store.startswith("log:")):
-        prefix = uuid.uuid4() if store == "memory" else uuid.uuid5(uuid.NAMESPACE_URL, store)
-        return f"redis://{server_address(faas)}?prefix={prefix}"
-    return store
+    def new_durable(self) -> str:
+        """Returns a store that outlives its service. The log store stands in for `memory`."""
+        return f"{self.url}?prefix={uuid.uuid4()}" if self.url else f"log:{self.new_folder()}"

@@ -1,20 +1,24 @@
-"""kill -9 of everything that faas is made of, under load: every task that was accepted ends exactly once.
+"""kill -9 of everything that faas is made of, under load: every task that was accepted ends exactly once."""
 
-How often each is killed stands in RINGWISE_KILLS; a few times where nobody says.
-"""
-
+import concurrent.futures
 import os
 import random
 import signal
 import threading
 import time
 
+import pytest
 import requests
 
-from faas.server import WAIT_SECONDS_MAX, Faas, eventually, pickled, scratch, unpickled
-from support.process_tree import children
+from faas.server import Faas, pickled, unpickled
+from support.process_tree import alive, children
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
-KILLS = int(os.environ.get("RINGWISE_KILLS", "3"))
+
+@pytest.fixture
+def kills(full):
+    return 100 if full else 3
 
 
 def double(x):
@@ -30,12 +34,12 @@ class Load:
     def __init__(self, faas, function, threads=4):
         self.faas, self.function = faas, function
         self.accepted, self.lock, self.stopped = {}, threading.Lock(), threading.Event()
-        self.threads = [threading.Thread(target=self.submit, args=(n,), daemon=True) for n in range(threads)]
-        for thread in self.threads:
-            thread.start()
+        self.pool = concurrent.futures.ThreadPoolExecutor(threads)
+        self.threads = [self.pool.submit(self.submit, n) for n in range(threads)]
 
     def submit(self, number):
         http, count = requests.Session(), 0
+        http.trust_env = False
         while not self.stopped.is_set():
             count += 1
             argument = number * 1_000_000 + count
@@ -52,8 +56,9 @@ class Load:
 
     def stop(self):
         self.stopped.set()
+        self.pool.shutdown()
         for thread in self.threads:
-            thread.join()
+            thread.result()
 
     def judge(self):
         """Every task has its one result, now and when it is asked again."""
@@ -66,65 +71,67 @@ class Load:
             first[task] = body["result"]
         for task, result in first.items():
             assert self.faas.get(f"/result/{task}").json()["result"] == result
-        return len(first)
 
 
 def ended(faas):
     return faas.get("/").json()["tasks"]["completed"]
 
 
-def began_again(faas, killed_at):
-    """Seconds from a kill to some tasks that end after it."""
+def began_again(faas):
     before = ended(faas)
-    eventually(lambda: ended(faas) > before + 5)
-    return time.monotonic() - killed_at
+    until(lambda: ended(faas) > before + 5, "tasks to end after the kill")
 
 
-def test_the_service_is_killed():
-    with scratch() as folder:
-        # Each start has another port; who submits asks where the service is each time.
-        faas = Faas("--workers", "2", mode="local", store=f"log:{folder}").start()
-        load = Load(faas, faas.register(double))
-        slowest = 0.0
-        for _ in range(KILLS):
-            before = len(load.accepted)
-            eventually(lambda: len(load.accepted) > before + 50)
-            time.sleep(random.random() * 0.1)
-            faas.kill()
-            began = time.monotonic()
-            faas.start()
-            slowest = max(slowest, began_again(faas, began))
-        load.stop()
-        print(f"  {load.judge()} tasks over {KILLS} kills of the service; work went on within {slowest:.2f} s")
-        faas.stop()
+@pytest.fixture
+def faas(request, tmp_path):
+    with Faas("--workers", "2", *getattr(request, "param", ()), mode="local", store=f"log:{tmp_path}") as faas:
+        yield faas
 
 
-def test_a_worker_is_killed():
-    with scratch() as folder, Faas("--workers", "2", "--max-attempts", "1000", mode="local", store=f"log:{folder}") as faas:
-        load = Load(faas, faas.register(double))
-        slowest = 0.0
-        for _ in range(KILLS):
-            before = ended(faas)
-            eventually(lambda: ended(faas) > before + 20)
-            workers = [each["pid"] for each in faas.get("/workers").json()["workers"]]
-            os.kill(random.choice(workers), signal.SIGKILL)
-            slowest = max(slowest, began_again(faas, time.monotonic()))
-        load.stop()
-        print(f"  {load.judge()} tasks over {KILLS} kills of a worker; work went on within {slowest:.2f} s")
+@pytest.fixture
+def load(faas):
+    load = Load(faas, faas.register(double))
+    yield load
+    load.stop()
 
 
-def test_a_slot_is_killed():
-    with scratch() as folder, Faas("--workers", "2", "--max-attempts", "1000", mode="local", store=f"log:{folder}") as faas:
-        load = Load(faas, faas.register(double))
-        killed, slowest = 0, 0.0
-        for _ in range(KILLS):
-            before = ended(faas)
-            eventually(lambda: ended(faas) > before + 20)
-            slots = [pid for pid, name in children(faas.process.pid) if name.startswith("ringwise-faas: slot ")]
-            if slots:
-                os.kill(random.choice(slots), signal.SIGKILL)
-                slowest = max(slowest, began_again(faas, time.monotonic()))
-                killed += 1
-        load.stop()
-        print(f"  {load.judge()} tasks over {killed} kills of a slot; work went on within {slowest:.2f} s")
-        assert killed, "there are slots to be killed"
+many_attempts = pytest.mark.parametrize("faas", [("--max-attempts", "1000")], indirect=True, ids=["many attempts"])
+
+
+def test_the_service_is_killed(faas, load, kills):
+    # Each start has another port; who submits asks where the service is each time.
+    for _ in range(kills):
+        before = len(load.accepted)
+        until(lambda: len(load.accepted) > before + 50)
+        time.sleep(random.random() * 0.1)
+        faas.kill()
+        faas.start()
+        began_again(faas)
+    load.stop()
+    load.judge()
+
+
+@many_attempts
+def test_a_worker_is_killed(faas, load, kills):
+    for _ in range(kills):
+        before = ended(faas)
+        until(lambda: ended(faas) > before + 20)
+        workers = until(lambda: alive(each["pid"] for each in faas.get("/workers").json()["workers"]))
+        os.kill(random.choice(workers), signal.SIGKILL)
+        began_again(faas)
+    load.stop()
+    load.judge()
+
+
+@many_attempts
+def test_a_slot_is_killed(faas, load, kills):
+    def slots():
+        return [pid for pid, name in children(faas.process.pid) if name.startswith("ringwise-faas: slot ")]
+
+    for _ in range(kills):
+        before = ended(faas)
+        until(lambda: ended(faas) > before + 20)
+        os.kill(random.choice(until(slots, "a slot to kill")), signal.SIGKILL)
+        began_again(faas)
+    load.stop()
+    load.judge()

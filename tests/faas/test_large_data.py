@@ -8,57 +8,15 @@ import base64
 import contextlib
 import hashlib
 import http.client
-import pathlib
 import pickle
-import socket
-import tempfile
-import threading
-import time
+
+from support.processes import resident
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
 from faas.dispatcher import Worker
-from faas.server import Faas, eventually
-
-MB = 1_000_000
-WAIT_SECONDS = 60
-
-
-class Relay:
-    """Forwards connections to the service at `address`.
-
-    `sent` counts the bytes that the service sends, and `returned` counts the bytes that the service receives.
-    """
-
-    def __init__(self, address, bytes_per_second=None):
-        self.address, self.rate = address, bytes_per_second
-        self.sent = self.returned = 0
-        self.listener = socket.create_server(("127.0.0.1", 0))
-        self.url = f"tcp://127.0.0.1:{self.listener.getsockname()[1]}"
-
-    def __enter__(self):
-        threading.Thread(target=self.accept, daemon=True).start()
-        return self
-
-    def __exit__(self, *_):
-        self.listener.close()
-
-    def accept(self):
-        with contextlib.suppress(OSError):
-            while True:
-                worker, service = self.listener.accept()[0], socket.create_connection(self.address)
-                for way in ((service, worker, "sent"), (worker, service, "returned")):
-                    threading.Thread(target=self.carry, args=way, daemon=True).start()
-
-    def carry(self, source, target, counter):
-        with contextlib.suppress(OSError):
-            while data := source.recv(65536):
-                setattr(self, counter, getattr(self, counter) + len(data))
-                target.sendall(data)
-                if self.rate:
-                    time.sleep(len(data) / self.rate)
-        for each in (source, target):
-            with contextlib.suppress(OSError):
-                each.shutdown(socket.SHUT_RDWR)
-            each.close()  # Otherwise a peer that is still sending would block.
+from faas.relay import MB, Relay
+from faas.server import Faas
 
 
 @contextlib.contextmanager
@@ -74,7 +32,7 @@ def served(*options, bytes_per_second=None, slots=1):
 
 def put(faas, data, name=None):
     name = name or hashlib.sha256(data).hexdigest()
-    answer = faas.http.put(f"{faas.base}/data/{name}", data=data, timeout=WAIT_SECONDS)
+    answer = faas.http.put(f"{faas.base}/data/{name}", data=data, timeout=WAIT_SECONDS_MAX)
     return name, answer.status_code
 
 
@@ -88,13 +46,12 @@ def pickled_bytes(data):
 
 
 def test_a_long_task_over_a_slow_link_runs_once():
-    with served(bytes_per_second=5 * MB) as (faas, relay):
+    with served(bytes_per_second=5 * MB) as (faas, _):
         for called, argument, expected in ((len, bytes(16 * MB), 16 * MB), (bytes, 16 * MB, bytes(16 * MB))):
             task = faas.execute(faas.register(called), argument)
             assert faas.result(task) == ("COMPLETED", expected)
             attempts = faas.get(f"/status/{task}").json()["attempts"]
             assert attempts == 1, f"{called.__name__} was started {attempts} times"
-        print(f"    {relay.sent / MB:.1f} MB to the worker, {relay.returned / MB:.1f} MB back")
 
 
 def test_an_array_travels_once_to_a_worker():
@@ -118,7 +75,6 @@ def test_an_array_travels_once_to_a_worker():
             tasks.append(answer.json()["task_id"])
         for number, task in enumerate(tasks):
             assert faas.result(task) == ("COMPLETED", (number, len(array), b"last"))
-        print(f"    {relay.sent / MB:.1f} MB to the worker for 20 tasks with {len(array) / MB:.0f} MB each")
         assert len(array) < relay.sent < 1.05 * len(array)
 
 
@@ -140,24 +96,17 @@ def test_data_is_stored_once_by_its_hash():
         assert (answer.status_code, answer.json().get("missing")) == (409, [unknown]), answer.text
 
 
-def resident_mb(faas):
-    status = pathlib.Path(f"/proc/{faas.process.pid}/status").read_text()
-    return int(status.split("VmRSS:")[1].split()[0]) // 1000
-
-
-def test_large_results_go_to_disk_and_outlive_a_kill():
+def test_large_results_go_to_disk_and_outlive_a_kill(tmp_path):
     def filled(number):
         return bytes([number]) * 8_000_000
 
     options = ("--workers", "1", "--bytes-max", "20mb", "--data-memory-max", "0")
-    with tempfile.TemporaryDirectory() as data, Faas("--data", data, *options, mode="local", store="log") as faas:
-        function, tasks, before = faas.register(filled), [], resident_mb(faas)
+    with Faas("--data", tmp_path, *options, mode="local", store="log") as faas:
+        function, tasks, before = faas.register(filled), [], resident(faas.process)
         for number in range(40):
             tasks.append(faas.execute(function, number))
-            eventually(lambda: len(list(pathlib.Path(data).glob("blobs/" + "?" * 64))) == len(tasks))
-        grown = resident_mb(faas) - before
-        print(f"    320 MB of unfetched results: {grown} MB more are resident")
-        assert grown < 200
+            until(lambda: len(list(tmp_path.glob("blobs/" + "?" * 64))) == len(tasks))
+        assert resident(faas.process) - before < 200 * MB, "320 MB of unfetched results should be on disk"
         faas.kill()
         faas.start()
         # By now, the first result is in a snapshot and the last one is in the log.
@@ -168,12 +117,10 @@ def test_large_results_go_to_disk_and_outlive_a_kill():
 def test_oversized_data_is_refused_before_it_is_sent():
     with Faas(mode="pull") as faas:
         host = faas.base.removeprefix("http://")
-        connection = http.client.HTTPConnection(host, timeout=WAIT_SECONDS)
-        begun = time.monotonic()
+        connection = http.client.HTTPConnection(host, timeout=WAIT_SECONDS_MAX)
         connection.putrequest("PUT", f"/data/{'0' * 64}")
         connection.putheader("Content-Length", str(300 * MB))
         connection.endheaders()
         answer = connection.getresponse()
         assert answer.status == 413, answer.status
-        print(f"    refused after {(time.monotonic() - begun) * 1000:.0f} ms")
         connection.close()

@@ -1,57 +1,54 @@
 """Tests nested tasks (tasks that submit tasks), task inputs, environment variables and live output, with real workers.
 
-Usage: faas_nested.py PATH-OF-FAAS [--full]
-
---full also tests the limits on the nesting depth and on the number of waiting tasks, which takes hundreds of processes.
+The tests of the limits on the nesting depth and on the number of waiting tasks take hundreds of processes, so they are
+marked `extended`.
 """
 
 import asyncio
 import base64
 import concurrent.futures
-import contextlib
 import importlib
 import io
 import os
 import pickle
 import subprocess
 import sys
-import tempfile
 import time
 from pathlib import Path
-from unittest import TestCase
 
-from support.tls_programs import AUTHORITY, CLIENT, DIAL, MUTUAL, TOKEN, Program, Secrets
-
-from faas.server import WAIT_SECONDS_MAX, Faas, eventually
-
-SOURCE = Path(__file__).resolve().parents[2] / "systems/faas/client/src"
-sys.path.insert(0, str(SOURCE))
+import pytest
 from ringwise import Client, ServiceError
+from support.ports import claim
+from support.programs import ROOT
+from support.timeouts import WAIT_SECONDS_MAX
+from support.tls_programs import AUTHORITY, CLIENT, DIAL, MUTUAL, TOKEN, Program, Secrets
+from support.waiting import until
 
-raises = TestCase().assertRaisesRegex
+from faas.pickling import by_value
+from faas.server import Faas
 
 
-@contextlib.contextmanager
-def one_slot():
+@pytest.fixture
+def faas():
     with Faas("--workers", "1", mode="local") as faas:
-        yield faas, Client(faas.base)
+        yield faas
+
+
+@pytest.fixture
+def client(faas):
+    with Client(faas.base) as client:
+        yield client
+        client.cancel_all()
 
 
 def result(future):
     return future.result(WAIT_SECONDS_MAX)
 
 
+@by_value
 def wait_for(path):
     while not os.path.exists(path):
         time.sleep(0.01)
-
-
-@contextlib.contextmanager
-def gates():
-    """Yields a directory in which the test creates the files that tasks wait for."""
-    with tempfile.TemporaryDirectory() as folder:
-        os.chmod(folder, 0o755)
-        yield Path(folder)
 
 
 def fibonacci(client):
@@ -77,61 +74,60 @@ def slots_of(faas):
     return count(faas.process.pid)
 
 
-def test_every_way_of_waiting_works_with_one_slot():
-    with one_slot() as (faas, client):
-        double = client.function(lambda value: 2 * value)
+def test_every_way_of_waiting_works_with_one_slot(faas, client):
+    double = client.function(lambda value: 2 * value)
+    unreachable = f"https://127.0.0.1:{claim()}"
 
-        def new_client():
-            import ringwise
+    def new_client():
+        import ringwise
 
-            with ringwise.Client() as own:
-                return own.submit(double, 3).result()
+        with ringwise.Client() as own:
+            return own.submit(double, 3).result()
 
-        async def awaits():
-            return sum(await asyncio.gather(double.submit(1), double.submit(2)))
+    async def awaits():
+        return sum(await asyncio.gather(double.submit(1), double.submit(2)))
 
-        def in_process_pool():
-            with concurrent.futures.ProcessPoolExecutor(1) as pool:
-                return pool.submit(lambda: double.submit(3).result()).result()
+    def in_process_pool():
+        with concurrent.futures.ProcessPoolExecutor(1) as pool:
+            return pool.submit(lambda: double.submit(3).result()).result()
 
-        def polls():
-            future = double.submit(3)
-            while not future.done():
-                time.sleep(0.001)
-            return future.result()
+    def polls():
+        future = double.submit(3)
+        while not future.done():
+            time.sleep(0.001)
+        return future.result()
 
-        for function in [
-            lambda: double(3),
-            lambda: double.submit(double.submit(1.5)).result(),
-            lambda: sum(client.map(double, range(3), chunksize=2, name="inner")),
-            lambda: Client("https://unreachable.invalid").submit(abs, -6).result(),
-            lambda: concurrent.futures.wait([double.submit(3)]).done.pop().result(),
-            lambda: next(concurrent.futures.as_completed([double.submit(3)])).result(),
-            lambda: len(double.submit(bytes(3 << 20)).result()) >> 20,
-            new_client,
-            awaits,
-            in_process_pool,
-            polls,
-        ]:
-            assert result(client.submit(function)) == 6, function.__code__
-        assert result(client.future(result(client.submit(lambda: double.submit(4).task_id)))) == 8
-        with raises(TypeError, "NoneType"):
-            result(client.submit(lambda: double.submit(None).result()))
-        with raises(ServiceError, "GET /groups is not available within a task"):
-            result(client.submit(lambda: client.groups()))
-        modules = [f"ringwise.{file.stem}" for file in SOURCE.glob("ringwise/[a-z]*.py")]
-        assert result(client.submit(lambda: all(map(importlib.import_module, modules))))
-        # After many quick calls, the worker sends its slot more tasks before the current one ends. fib(5), which waits
-        # for nested tasks, must still finish.
-        assert sum(fibonacci(client).map([1] * 100 + [5] + [1] * 100, timeout=WAIT_SECONDS_MAX)) == 205
-        eventually(lambda: slots_of(faas) == 1)
+    for function in [
+        lambda: double(3),
+        lambda: double.submit(double.submit(1.5)).result(),
+        lambda: sum(client.map(double, range(3), chunksize=2, name="inner")),
+        lambda: Client(unreachable).submit(abs, -6).result(),
+        lambda: concurrent.futures.wait([double.submit(3)]).done.pop().result(),
+        lambda: next(concurrent.futures.as_completed([double.submit(3)])).result(),
+        lambda: len(double.submit(bytes(3 << 20)).result()) >> 20,
+        new_client,
+        awaits,
+        in_process_pool,
+        polls,
+    ]:
+        assert result(client.submit(function)) == 6, function.__code__
+    assert result(client.future(result(client.submit(lambda: double.submit(4).task_id)))) == 8
+    with pytest.raises(TypeError, match="NoneType"):
+        result(client.submit(lambda: double.submit(None).result()))
+    with pytest.raises(ServiceError, match="GET /groups is not available within a task"):
+        result(client.submit(lambda: client.groups()))
+    modules = [f"ringwise.{file.stem}" for file in ROOT.glob("systems/faas/client/src/ringwise/[a-z]*.py")]
+    assert result(client.submit(lambda: all(map(importlib.import_module, modules))))
+    # After many quick calls, the worker sends its slot more tasks before the current one ends. fib(5), which waits
+    # for nested tasks, must still finish.
+    assert sum(fibonacci(client).map([1] * 100 + [5] + [1] * 100, timeout=WAIT_SECONDS_MAX)) == 205
+    until(lambda: slots_of(faas) == 1)
 
 
 def test_remote_workers_relay_with_tls_and_tokens():
     tls = {"tls_ca": AUTHORITY.cert, "tls_client_cert": CLIENT.cert, "tls_client_key": CLIENT.key}
     serve = ["faas", "serve", "--port", 0, "--store", "memory", "--mode", "pull", *MUTUAL]
-    with Secrets() as secrets, Program(*serve, *secrets.auth) as faas:
-        client = Client(faas.url("http"), TOKEN, **tls)
+    with Secrets() as secrets, Program(*serve, *secrets.auth) as faas, Client(faas.url("http"), TOKEN, **tls) as client:
         options = ["--python", sys.executable, 1, faas.url("dispatch", "tls"), *DIAL, *secrets.auth]
         for mode in ["--pull", "--push"]:
             with Program("worker", "worker", mode, *options):
@@ -139,57 +135,54 @@ def test_remote_workers_relay_with_tls_and_tokens():
                 assert TOKEN not in result(client.submit(lambda: repr((vars(client._service), os.environ))))
 
 
-def test_cancelling_a_task_cancels_its_descendants():
-    with one_slot() as (faas, client):
+def test_cancelling_a_task_cancels_its_descendants(faas, client):
 
-        @client.function(timeout=600)
-        def chain(depth):
-            return chain.submit(depth - 1).result() if depth else time.sleep(600)
+    @client.function(timeout=600)
+    def chain(depth):
+        return chain.submit(depth - 1).result() if depth else time.sleep(600)
 
-        def states():
-            return [task["state"] for task in faas.get("/tasks").json()["tasks"]]
+    def states():
+        return [task["state"] for task in faas.get("/tasks").json()["tasks"]]
 
-        root = chain.submit(2)
-        eventually(lambda: states() == ["running"] * 3)
-        root.cancel()
-        eventually(lambda: states() == ["cancelled"] * 3)
+    root = chain.submit(2)
+    until(lambda: states() == ["running"] * 3)
+    root.cancel()
+    until(lambda: states() == ["cancelled"] * 3)
 
 
-def test_variables_reach_only_their_function():
+def test_variables_reach_only_their_function(client):
     def colours():
         cached = vars(os).setdefault("colour", os.getenv("COLOUR"))  # Like a module that caches COLOUR on import.
         return cached, subprocess.getoutput("echo $COLOUR")
 
-    with one_slot() as (_, client):
-        for colour in [None, "red", None, "grün=1", "red", *"abcdefghij", None]:
-            function = client.function(colours, env=colour and {"COLOUR": colour})
-            assert result(function.submit()) == (colour, colour or "")
+    for colour in [None, "red", None, "grün=1", "red", *"abcdefghij", None]:
+        function = client.function(colours, env=colour and {"COLOUR": colour})
+        assert result(function.submit()) == (colour, colour or "")
 
 
-def test_a_rest_client_refers_to_inputs_by_persistent_id():
+def test_a_rest_client_refers_to_inputs_by_persistent_id(faas):
     class Pickler(pickle.Pickler):
         def persistent_id(self, value):
             return ("ringwise.input", int(value.imag)) if isinstance(value, complex) else None
 
-    with one_slot() as (faas, _):
-        make, lengths = faas.register(bytes), faas.register(lambda values: [len(each) for each in values])
-        inputs = [faas.execute(make, 3), faas.execute(make, 2 << 20)]
+    make, lengths = faas.register(bytes), faas.register(lambda values: [len(each) for each in values])
+    inputs = [faas.execute(make, 3), faas.execute(make, 2 << 20)]
 
-        def call(*references):
-            file = io.BytesIO()
-            Pickler(file).dump(((references,), {}))
-            body = {"function_id": lengths, "payload": base64.b64encode(file.getvalue()).decode(), "inputs": inputs}
-            return faas.result(faas.post("/execute_function", json=body).json()["task_id"])[1]
+    def call(*references):
+        file = io.BytesIO()
+        Pickler(file).dump(((references,), {}))
+        body = {"function_id": lengths, "payload": base64.b64encode(file.getvalue()).decode(), "inputs": inputs}
+        return faas.result(faas.post("/execute_function", json=body).json()["task_id"])[1]
 
-        assert call(1j, 0j, 1j) == [2 << 20, 3, 2 << 20]
-        assert "input 2, but the task has 2 inputs" in str(call(2j))
+    assert call(1j, 0j, 1j) == [2 << 20, 3, 2 << 20]
+    assert "input 2, but the task has 2 inputs" in str(call(2j))
 
 
 class Follower:
     def __init__(self, faas, future):
         self.faas, self.path = faas, f"/output/{future.task_id}"
         self.position = {"offset": 0, "attempt": 0}
-        eventually(lambda: faas.get(self.path).ok)
+        until(lambda: faas.get(self.path).ok)
 
     def until(self, end):
         text = ""
@@ -201,7 +194,7 @@ class Follower:
         return text
 
 
-def test_output_can_be_followed():
+def test_output_can_be_followed(faas, client, public_path):
     lines = "".join(f"line {number}\n" for number in range(5000))
 
     def talks(folder):
@@ -221,48 +214,46 @@ def test_output_can_be_followed():
         wait_for(folder / f"attempt {attempt}")
         raise ValueError
 
-    with one_slot() as (faas, client), gates() as folder:
-        future = client.submit(talks, folder)
-        follower = Follower(faas, future)
-        assert follower.until("price: ") == "first\nchild\nprice: "
-        (folder / "1").touch()
-        assert follower.until("\n") == "€\n"
-        (folder / "2").touch()
-        flood = follower.until("flood\n")
-        assert "bytes left out" in flood and "\ufffd" not in flood
-        (folder / "3").touch()
-        result(future)
-        assert follower.until("last") == lines + "last"
-        assert Follower(faas, future).until("last").startswith("first\n")
-        assert Follower(faas, client.submit(print, "short")).until("\n") == "short\n"
-        assert faas.get(follower.path + "?offset=-1").status_code == 422
-        assert faas.get("/output/" + "0" * 32).status_code == 404
+    folder = public_path
+    future = client.submit(talks, folder)
+    follower = Follower(faas, future)
+    assert follower.until("price: ") == "first\nchild\nprice: "
+    (folder / "1").touch()
+    assert follower.until("\n") == "€\n"
+    (folder / "2").touch()
+    flood = follower.until("flood\n")
+    assert "bytes left out" in flood and "\ufffd" not in flood
+    (folder / "3").touch()
+    result(future)
+    assert follower.until("last") == lines + "last"
+    assert Follower(faas, future).until("last").startswith("first\n")
+    assert Follower(faas, client.submit(print, "short")).until("\n") == "short\n"
+    assert faas.get(follower.path + "?offset=-1").status_code == 422
+    assert faas.get("/output/" + "0" * 32).status_code == 404
 
-        future = client.function(retried, retries=1).submit(folder)
-        follower = Follower(faas, future)
-        for attempt in ["attempt 1", "attempt 2"]:
-            assert follower.until("\n") == attempt + "\n"
-            (folder / attempt).touch()
-        assert type(future.exception(WAIT_SECONDS_MAX)) is ValueError
+    future = client.function(retried, retries=1).submit(folder)
+    follower = Follower(faas, future)
+    for attempt in ["attempt 1", "attempt 2"]:
+        assert follower.until("\n") == attempt + "\n"
+        (folder / attempt).touch()
+    assert type(future.exception(WAIT_SECONDS_MAX)) is ValueError
 
 
-if "--full" in sys.argv:
+@pytest.mark.extended
+def test_wide_and_deep_nesting_stays_within_the_limits(client):
+    assert sum(fibonacci(client).map([2] * 1500)) == 1500
 
-    def test_wide_and_deep_nesting_stays_within_the_limits():
-        with one_slot() as (_, client):
-            assert sum(fibonacci(client).map([2] * 1500)) == 1500
+    @client.function(timeout=600)
+    def endless():
+        return endless.submit().result()
 
-            @client.function(timeout=600)
-            def endless():
-                return endless.submit().result()
+    with pytest.raises(RecursionError, match="depth of 200"):
+        endless.submit().result()
 
-            with raises(RecursionError, "depth of 200"):
-                endless.submit().result()
 
-    def test_a_worker_full_of_waiting_tasks_fails_one():
-        with one_slot() as (_, client):
-            never = client.function(abs, queue="nowhere")
-            parent = client.function(lambda: never.submit(1).result(), timeout=600)
-            with raises(RuntimeError, "256 waiting tasks"):
-                next(concurrent.futures.as_completed([parent.submit() for _ in range(257)])).result()
-            client.cancel_all()
+@pytest.mark.extended
+def test_a_worker_full_of_waiting_tasks_fails_one(client):
+    never = client.function(abs, queue="nowhere")
+    parent = client.function(lambda: never.submit(1).result(), timeout=600)
+    with pytest.raises(RuntimeError, match="256 waiting tasks"):
+        next(concurrent.futures.as_completed([parent.submit() for _ in range(257)])).result()

@@ -1,30 +1,28 @@
-"""Tests the page of faas in Chromium.
-
-If a directory is given as the second argument, screenshots at the widths of a laptop and a phone are saved there.
-"""
+"""Tests the page of faas in Chromium."""
 
 import json
 import os
-import pathlib
-import sys
 import tempfile
 import time
+from contextlib import ExitStack
 
+from ringwise import Client
 from support.browser import Browser, check_layout, click, shows
+from support.timeouts import WAIT_SECONDS_MAX
 
 from faas.page import is_red
+from faas.pickling import by_value
 from faas.server import Faas
-
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "systems/faas/client/src"))
-from ringwise import Client
 
 GROUP = "prices & <b>more</b>"
 
 
+@by_value
 def parse_price(text):
     return float(text)
 
 
+@by_value
 def train(gate):
     print("<b>epoch 1</b>")
     while os.path.exists(gate):
@@ -81,11 +79,12 @@ def check_running_task(browser, gate):
 
 def test_the_page_finds_and_explains_tasks():
     service = Faas("--workers", "2", "--label", "ssd", mode="local")
-    with service as faas, Browser() as browser, tempfile.NamedTemporaryFile() as gate:
-        client = Client(faas.base)
+    with service as faas, Browser() as browser, tempfile.NamedTemporaryFile() as gate, ExitStack() as stack:
+        client = stack.enter_context(Client(faas.base))
+        stack.callback(client.cancel_all)
         client.map(parse_price, ["1.5", "n/a", "3"], name=GROUP)
         total = client.submit(sum, client.group(GROUP).futures)
-        assert isinstance(total.exception(60), ValueError)
+        assert isinstance(total.exception(WAIT_SECONDS_MAX), ValueError)
         client.function(train, timeout=600).submit(gate.name)
         stuck = client.function(abs, queue="gpu", env={"KEY": "secret"}, concurrency=2).submit(1)
         client.flush()

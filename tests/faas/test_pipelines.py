@@ -1,68 +1,32 @@
 """Tests client-chosen task IDs, groups, pipelines, function settings and list filters through the REST API of faas.
 
-The tests use real workers, and pass with every store. With --full, the long chain and the wide fan-in have 100,000 tasks.
+The tests use real workers. With --full, the long chain and the wide fan-in have 100,000 tasks.
 """
 
-import base64
 import concurrent.futures
-import contextlib
-import io
 import itertools
 import os
-import pickle
-import subprocess
-import sys
 import urllib.parse
 import uuid
 from collections.abc import Callable, Iterator
-from typing import Any
 
-import requests
-from support.programs import FAAS
+import pytest
+from support.waiting import until
 
-from faas.server import WAIT_SECONDS_MAX, Faas, eventually, pickled, scratch, unpickled
+from faas.calls import Call, Json, post, result, submit, value, worker
+from faas.server import Faas, pickled, unpickled
+from faas.stores import Stores
 
-MANY = 100_000 if "--full" in sys.argv else 2000
-BATCH_MAX = 10_000
 HOUR = 3600
 
-Json = dict[str, Any]
 
-
-class Call(dict[str, Any]):
-    """The request body that submits one task, with a new task ID.
-
-    If an argument is itself a `Call`, that call becomes an input: the new task waits for it and receives its result.
-    """
-
-    def __init__(self, function: str, *arguments: object, **fields: object) -> None:
-        inputs: list[str] = []
-
-        class Pickler(pickle.Pickler):
-            def persistent_id(self, value: object) -> tuple[str, int] | None:
-                if not isinstance(value, Call):
-                    return None
-                inputs.append(value.id)
-                return "ringwise.input", len(inputs) - 1
-
-        file = io.BytesIO()
-        Pickler(file).dump((arguments, {}))
-        payload = base64.b64encode(file.getvalue()).decode()
-        super().__init__(function_id=function, payload=payload, task_id=str(uuid.uuid4()), inputs=inputs)
-        self.update(fields)
-        self.id: str = self["task_id"]
-
-
-@contextlib.contextmanager
-def worker(faas: Faas, *options: str, slots: int = 2) -> Iterator[None]:
-    at = faas.dispatch
-    address = f"unix:{at}" if isinstance(at, str) else f"tcp://{at[0]}:{at[1]}"
-    command = [FAAS, "worker", "--push", str(slots), address, *options]
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
-        try:
-            yield
-        finally:
-            process.terminate()
+@pytest.fixture(autouse=True)
+def two_cores() -> Iterator[None]:
+    """With its built-in store, faas divides limits such as --tasks-max among its cores. The tests assume at most two."""
+    cores = os.sched_getaffinity(0)
+    os.sched_setaffinity(0, sorted(cores)[:2])
+    yield
+    os.sched_setaffinity(0, cores)
 
 
 def register(faas: Faas, function: Callable[..., object], **settings: object) -> str:
@@ -72,31 +36,8 @@ def register(faas: Faas, function: Callable[..., object], **settings: object) ->
     return str(response.json()["function_id"])
 
 
-def post(faas: Faas, *calls: Json) -> requests.Response:
-    """Sends a batch on a new connection, which any core may accept."""
-    return requests.post(faas.base + "/execute_functions", json={"tasks": calls}, timeout=WAIT_SECONDS_MAX)
-
-
-def submit(faas: Faas, *calls: Call) -> None:
-    for start in range(0, len(calls), BATCH_MAX):
-        batch = calls[start : start + BATCH_MAX]
-        response = post(faas, *batch)
-        assert response.status_code == 201, response.text
-        assert response.json()["task_ids"] == [call.id for call in batch]
-
-
 def status(faas: Faas, call: Call) -> Json:
     return dict(faas.get(f"/status/{call.id}").json())
-
-
-def result(faas: Faas, call: Call) -> Json:
-    return dict(faas.get(f"/result/{call.id}?wait={WAIT_SECONDS_MAX}").json())
-
-
-def value(faas: Faas, call: Call) -> Any:
-    body = result(faas, call)
-    assert body.get("status") == "COMPLETED", body
-    return unpickled(body["result"])
 
 
 def is_evicted(faas: Faas, call: Call) -> bool:
@@ -123,8 +64,8 @@ def interval() -> tuple[float, float]:
     return start, time.monotonic()
 
 
-def test_a_call_with_a_known_id_changes_nothing() -> None:
-    with Faas() as faas, worker(faas):
+def test_a_call_with_a_known_id_changes_nothing(stores: Stores) -> None:
+    with Faas(store=stores.new()) as faas, worker(faas):
         assert {"task_id", "inputs", "groups", "routing"} <= set(faas.get("/").json()["features"])
         f = register(faas, add)
         calls = [Call(f, n, task_id=str(uuid.UUID(int=n))) for n in range(40)]
@@ -141,8 +82,8 @@ def test_a_call_with_a_known_id_changes_nothing() -> None:
         assert faas.get("/tasks").json()["count"] == 44
 
 
-def test_a_refused_batch_leaves_no_task() -> None:
-    with Faas("--tasks-max", "100") as faas:
+def test_a_refused_batch_leaves_no_task(stores: Stores) -> None:
+    with Faas("--tasks-max", "100", store=stores.new()) as faas:
         f = register(faas, add)
         good = [Call(f) for _ in range(20)]
         later = Call(f)
@@ -161,7 +102,7 @@ def test_a_refused_batch_leaves_no_task() -> None:
         submit(faas, *good)
 
 
-def test_invalid_fields_are_named() -> None:
+def test_invalid_fields_are_named(stores: Stores) -> None:
     calls: Json = {"task_id": ["x", 7], "inputs": ["x", ["x"]], "group": ["", "g" * 256, 7], "group_index": [-1, 2**60]}
     calls["inputs"].append([str(uuid.uuid4()), str(uuid.uuid4())] * 5)
     settings: Json = {
@@ -169,7 +110,7 @@ def test_invalid_fields_are_named() -> None:
         "concurrency": [0, 1.5, "2"],
         "env": [[], {"A": 1}, {"A=B": ""}, {"A": "\0"}, {"A": "x" * 70_000}],
     }
-    with Faas() as faas:
+    with Faas(store=stores.new()) as faas:
         for path, valid, fields in (
             ("/execute_function", Call(register(faas, add)), calls),
             ("/register_function", {"name": "add", "payload": pickled(add)}, settings),
@@ -183,8 +124,8 @@ def test_invalid_fields_are_named() -> None:
         assert faas.get("/groups/g?offset=-1").status_code == 422
 
 
-def test_a_pipeline_and_its_group_survive_a_kill() -> None:
-    with scratch() as folder, Faas(store=f"log:{folder}") as faas:
+def test_a_pipeline_and_its_group_survive_a_kill(stores: Stores) -> None:
+    with Faas(store=stores.new_durable()) as faas:
         f, same = register(faas, add), register(faas, echo)
         top = Call(f, 1)
         left, right = Call(f, top, 10), Call(f, top, top)
@@ -203,8 +144,8 @@ def test_a_pipeline_and_its_group_survive_a_kill() -> None:
             assert "waiting_for" not in status(faas, bottom)
 
 
-def test_large_results_are_passed_on_and_can_be_deferred() -> None:
-    with scratch() as folder, Faas(store=f"log:{folder}") as faas, worker(faas):
+def test_large_results_are_passed_on_and_can_be_deferred(stores: Stores) -> None:
+    with Faas(store=stores.new_durable()) as faas, worker(faas):
         make, measure = register(faas, lambda n: "x" * n), register(faas, lambda *texts: [len(t) for t in texts])
         sizes = [1, 50_000, 3_000_000]
         texts = [Call(make, size) for size in sizes]
@@ -217,8 +158,8 @@ def test_large_results_are_passed_on_and_can_be_deferred() -> None:
             assert len(value(faas, text)) == size
 
 
-def test_a_failure_propagates_with_its_cause() -> None:
-    with Faas() as faas, worker(faas):
+def test_a_failure_propagates_with_its_cause(stores: Stores) -> None:
+    with Faas(store=stores.new()) as faas, worker(faas):
         f = register(faas, add)
         root, slow = Call(register(faas, fails)), Call(f, delay_s=HOUR)
         child = Call(f, slow, root, retries=3)
@@ -254,24 +195,25 @@ def test_a_failure_propagates_with_its_cause() -> None:
         assert (row["function"], row["group"], row["error"]) == ("add", "g", result(faas, grandchild)["error"])
 
 
-def test_long_chains_and_wide_fan_ins_end() -> None:
-    with Faas() as faas, worker(faas):
+def test_long_chains_and_wide_fan_ins_end(stores: Stores, full: bool) -> None:
+    count = 100_000 if full else 2000
+    with Faas(store=stores.new()) as faas, worker(faas):
         f = register(faas, add)
         chain = [Call(f, delay_s=HOUR)]
-        for _ in range(MANY):
+        for _ in range(count):
             chain.append(Call(f, chain[-1]))
         submit(faas, *chain)
         faas.delete(f"/task/{chain[0].id}")
         found = result(faas, chain[-1])
         assert found["cause"] == chain[0].id and "cancelled" in found["error"], found
-        parts = [Call(f, n) for n in range(MANY)]
+        parts = [Call(f, n) for n in range(count)]
         total = Call(f, *parts)
         submit(faas, *parts, total)
-        assert value(faas, total) == sum(range(MANY))
+        assert value(faas, total) == sum(range(count))
 
 
-def test_an_input_is_kept_until_its_dependent_has_ended() -> None:
-    with Faas("--results-max", "20") as faas, worker(faas):
+def test_an_input_is_kept_until_its_dependent_has_ended(stores: Stores) -> None:
+    with Faas("--results-max", "20", store=stores.new()) as faas, worker(faas):
         f = register(faas, add)
 
         def churn() -> bool:
@@ -283,29 +225,29 @@ def test_an_input_is_kept_until_its_dependent_has_ended() -> None:
         submit(faas, pinned, dependent)
         assert value(faas, pinned) == 5
         submit(faas, unpinned)
-        eventually(lambda: churn() and is_evicted(faas, unpinned))
+        until(lambda: churn() and is_evicted(faas, unpinned))
         assert value(faas, pinned) == 5
         assert status(faas, dependent)["state"] == "delayed"
         faas.delete(f"/task/{dependent.id}")
-        eventually(lambda: churn() and is_evicted(faas, pinned))
+        until(lambda: churn() and is_evicted(faas, pinned))
 
 
-def test_new_results_survive_a_store_that_is_full_of_inputs_and_unread_results() -> None:
-    with Faas("--results-max", "128") as faas, worker(faas):
+def test_new_results_survive_a_store_that_is_full_of_inputs_and_unread_results(stores: Stores) -> None:
+    with Faas("--results-max", "128", store=stores.new()) as faas, worker(faas):
         f = register(faas, add)
         inputs = [Call(f) for _ in range(150)]
         submit(faas, *inputs, Call(f, *inputs, delay_s=HOUR), *(Call(f) for _ in range(200)))
-        eventually(lambda: faas.get("/").json()["tasks"]["completed"] == 350)
+        until(lambda: faas.get("/").json()["tasks"]["completed"] == 350)
         first, second = Call(f, 1), Call(f, 2)
         for call, expected in ((first, 1), (second, 2), (Call(f, first, second), 3)):
             submit(faas, call)
             assert value(faas, call) == expected
 
 
-def test_groups_are_ordered_paged_and_forgotten() -> None:
+def test_groups_are_ordered_paged_and_forgotten(stores: Stores) -> None:
     name = 'sweep/1 + 50% "å"?'
     path = "/groups/" + urllib.parse.quote(name, safe="")
-    with Faas() as faas:
+    with Faas(store=stores.new()) as faas:
         f = register(faas, add)
         calls = [Call(f, group=name, group_index=n, group_size=31, group_chunksize=5) for n in range(20)]
         calls += [Call(f, group=name) for _ in range(10)]
@@ -329,8 +271,8 @@ def test_groups_are_ordered_paged_and_forgotten() -> None:
         assert (found["task_ids"], found["size"], found["counts"]["completed"]) == ([fresh.id], None, 1)
 
 
-def test_functions_with_the_same_name_share_a_concurrency_limit() -> None:
-    with Faas() as faas, worker(faas), worker(faas):
+def test_functions_with_the_same_name_share_a_concurrency_limit(stores: Stores) -> None:
+    with Faas(store=stores.new()) as faas, worker(faas), worker(faas):
         functions = [register(faas, interval, concurrency=2, env={"COPY": copy}) for copy in "12"]
         assert functions[0] != functions[1]
         # Tasks that no worker can take do not count towards the limit.
@@ -343,16 +285,16 @@ def test_functions_with_the_same_name_share_a_concurrency_limit() -> None:
         sleeps = register(faas, lambda seconds: __import__("time").sleep(seconds), concurrency=1)
         first, second, unlimited = Call(sleeps, HOUR), Call(sleeps, 0), Call(register(faas, add))
         submit(faas, first)
-        eventually(lambda: status(faas, first)["status"] == "RUNNING")
+        until(lambda: status(faas, first)["status"] == "RUNNING")
         submit(faas, second, unlimited)
         assert value(faas, unlimited) == 0
-        eventually(lambda: "concurrency limit" in status(faas, second).get("missing", ""))
+        until(lambda: "concurrency limit" in status(faas, second).get("missing", ""))
         faas.delete(f"/task/{first.id}")
         assert value(faas, second) is None
 
 
-def test_settings_survive_a_kill_and_values_stay_hidden() -> None:
-    with scratch() as folder, Faas(store=f"log:{folder}") as faas:
+def test_settings_survive_a_kill_and_values_stay_hidden(stores: Stores) -> None:
+    with Faas(store=stores.new_durable()) as faas:
         f = register(faas, lambda: __import__("os").environ["KEY"], queue="gpu", env={"KEY": "secret"}, concurrency=3)
         faas.kill()
         faas.start()
@@ -362,14 +304,6 @@ def test_settings_survive_a_kill_and_values_stay_hidden() -> None:
         call = Call(f)
         submit(faas, call)
         with worker(faas, slots=1):
-            eventually(lambda: "gpu" in status(faas, call).get("missing", ""))
+            until(lambda: "gpu" in status(faas, call).get("missing", ""))
             with worker(faas, "--label", "gpu", slots=1):
                 assert value(faas, call) == "secret"
-
-
-if __name__ == "__main__":
-    # With its built-in store, faas divides limits such as --tasks-max among its cores. The tests assume at most two
-    # cores.
-    os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[:2])
-    sys.argv = [argument for argument in sys.argv if argument != "--full"]
-    run(sys.modules[__name__])

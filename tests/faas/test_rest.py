@@ -8,10 +8,14 @@ import time
 import uuid
 
 import dill
+import pytest
 import requests
 
-from faas.server import WAIT_SECONDS_MAX, Faas, eventually, pickled, scratch, sum_of, unpickled
+from faas.server import Faas, pickled, sum_of, unpickled
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
+STORES = ("memory", "redis", "dht")
 MISSING = "00000000-0000-4000-8000-000000000000"
 
 
@@ -28,6 +32,8 @@ def fails(words):
 
 
 def sleeps(seconds):
+    import time
+
     time.sleep(seconds)
     return seconds
 
@@ -37,41 +43,41 @@ def uuid4(text):
     return text
 
 
-def test_a_task_goes_its_way():
-    for mode in ("push", "pull"):
-        with Faas(mode=mode) as faas:
-            faas.worker()
-            answer = faas.post("/register_function", json={"name": "double", "payload": pickled(double)})
-            assert answer.status_code == 201 and list(answer.json()) == ["function_id"]
-            function = uuid4(answer.json()["function_id"])
-            body = {"function_id": function, "payload": "gASVCQAAAAAAAABLAoWUfZSGlC4="}
-            answer = faas.post("/execute_function", json=body)
-            assert answer.status_code == 201 and list(answer.json()) == ["task_id"]
-            task = uuid4(answer.json()["task_id"])
-            assert faas.result(task) == ("COMPLETED", 4)
-            status = faas.get(f"/status/{task}").json()
-            assert status["task_id"] == task and status["status"] == "COMPLETED" and status["attempts"] == 1
-            assert set(status["breakdown"]) == {"queued", "dispatched", "started", "run", "stored"}, status
-            answer = faas.get(f"/result/{task}")
-            assert answer.status_code == 200 and set(answer.json()) == {"task_id", "status", "result"}
-            assert faas.call(faas.register(adder(40), lines=True), 2) == ("COMPLETED", 42)
-            state, raised = faas.call(faas.register(fails), "no such colour")
-            assert state == "FAILED" and isinstance(raised, ValueError) and raised.args == ("no such colour",)
+@pytest.mark.parametrize("mode", ["push", "pull"])
+def test_a_task_goes_its_way(stores, mode):
+    with Faas(mode=mode, store=stores.new()) as faas:
+        faas.worker()
+        answer = faas.post("/register_function", json={"name": "double", "payload": pickled(double)})
+        assert answer.status_code == 201 and list(answer.json()) == ["function_id"]
+        function = uuid4(answer.json()["function_id"])
+        body = {"function_id": function, "payload": "gASVCQAAAAAAAABLAoWUfZSGlC4="}
+        answer = faas.post("/execute_function", json=body)
+        assert answer.status_code == 201 and list(answer.json()) == ["task_id"]
+        task = uuid4(answer.json()["task_id"])
+        assert faas.result(task) == ("COMPLETED", 4)
+        status = faas.get(f"/status/{task}").json()
+        assert status["task_id"] == task and status["status"] == "COMPLETED" and status["attempts"] == 1
+        assert set(status["breakdown"]) == {"queued", "dispatched", "started", "run", "stored"}, status
+        answer = faas.get(f"/result/{task}")
+        assert answer.status_code == 200 and set(answer.json()) == {"task_id", "status", "result"}
+        assert faas.call(faas.register(adder(40), lines=True), 2) == ("COMPLETED", 42)
+        state, raised = faas.call(faas.register(fails), "no such colour")
+        assert state == "FAILED" and isinstance(raised, ValueError) and raised.args == ("no such colour",)
 
 
-def test_states_while_it_waits_and_runs():
-    with Faas() as faas:
+def test_states_while_it_waits_and_runs(stores):
+    with Faas(store=stores.new()) as faas:
         function = faas.register(sleeps)
-        task = faas.execute(function, 0.5)
+        task = faas.execute(function, 0.01)
         body = faas.get(f"/result/{task}").json()
         assert body == {"task_id": task, "status": "QUEUED", "result": ""}, body
         assert faas.get(f"/status/{task}").json()["status"] == "QUEUED"
         given = []
         worker = faas.worker(run=lambda *call: given.append(call))
-        eventually(lambda: given and faas.get(f"/status/{task}").json()["status"] == "RUNNING")
+        until(lambda: given and faas.get(f"/status/{task}").json()["status"] == "RUNNING")
         assert faas.get(f"/result/{task}").json()["result"] == ""
         worker.call(*given[0])
-        assert faas.result(task) == ("COMPLETED", 0.5)
+        assert faas.result(task) == ("COMPLETED", 0.01)
 
 
 def refused(answer, status, *details):
@@ -84,9 +90,9 @@ def refused(answer, status, *details):
     assert found == list(details), found
 
 
-def test_what_is_wrong_is_told():
+def test_what_is_wrong_is_told(stores):
     required = ("field required", "value_error.missing")
-    with Faas() as faas:
+    with Faas(store=stores.new()) as faas:
         good = faas.register(double)
         for path in ("/status/", "/result/"):
             refused(faas.get(path + MISSING), 404)
@@ -138,8 +144,8 @@ def test_what_is_wrong_is_told():
         assert good
 
 
-def test_a_slash_at_the_end_and_who_we_are():
-    with Faas() as faas:
+def test_a_slash_at_the_end_and_who_we_are(stores):
+    with Faas(store=stores.new()) as faas:
         faas.worker()
         answer = faas.post("/register_function/", json={"name": "f", "payload": pickled(double)})
         assert answer.status_code == 201
@@ -147,7 +153,7 @@ def test_a_slash_at_the_end_and_who_we_are():
         task = faas.post("/execute_function/", json={"function_id": function, "payload": pickled(((1,), {}))}).json()["task_id"]
         assert faas.result(task) == ("COMPLETED", 2)
         assert faas.get(f"/status/{task}/").status_code == 200
-        eventually(lambda: faas.get("/").json()["workers"])
+        until(lambda: faas.get("/").json()["workers"])
         about = faas.get("/").json()
         assert about["name"] == "faas" and about["version"] and about["functions"] == 1
         assert about["tasks"]["accepted"] == 1 and about["workers"] == 1
@@ -159,8 +165,8 @@ def test_a_slash_at_the_end_and_who_we_are():
         assert answer.status_code == 201
 
 
-def test_profiles_and_single_wishes():
-    with Faas("--profile", "lax") as faas:
+def test_profiles_and_single_wishes(stores):
+    with Faas("--profile", "lax", store=stores.new()) as faas:
         faas.worker()
         answer = faas.post("/register_function", json={"name": "f", "payload": "anything"})
         assert answer.status_code == 200, answer.text
@@ -169,7 +175,7 @@ def test_profiles_and_single_wishes():
         assert faas.post("/register_function", json={"name": "f"}).status_code == 422
         assert faas.get(f"/status/{MISSING}").status_code == 404
     wishes = ("--created-status", "202", "--unknown-status", "400", "--pending-status", "425")
-    with Faas(*wishes, "--completed-word", "COMPLETE", "--failure-as", "string") as faas:
+    with Faas(*wishes, "--completed-word", "COMPLETE", "--failure-as", "string", store=stores.new()) as faas:
         answer = faas.post("/register_function", json={"name": "f", "payload": pickled(double)})
         assert answer.status_code == 202
         function = answer.json()["function_id"]
@@ -186,24 +192,8 @@ def test_profiles_and_single_wishes():
         assert body["status"] == "FAILED" and "TypeError" in unpickled(body["result"])
 
 
-def test_many_at_once_and_much_at_once():
-    with Faas() as faas, concurrent.futures.ThreadPoolExecutor(50) as pool:
-        for _ in range(3):
-            faas.worker(slots=2, window=8)
-        function = faas.register(double)
-        tasks = list(pool.map(lambda n: (n, faas.execute(function, n)), range(200)))
-        assert all(faas.result(task) == ("COMPLETED", 2 * n) for n, task in tasks)
-        large = os.urandom(20 * 1024 * 1024)
-        task = faas.execute(faas.register(len), large)
-        assert faas.result(task) == ("COMPLETED", len(large))
-        task = faas.execute(faas.register(bytes), large)
-        assert faas.result(task) == ("COMPLETED", large)
-        body = json.dumps({"function_id": function, "payload": "A" * (50 * 1024 * 1024)})
-        assert faas.post("/execute_function", data=body).status_code == 413
-
-
-def test_a_batch():
-    with Faas() as faas:
+def test_a_batch(stores):
+    with Faas(store=stores.new()) as faas:
         faas.worker(window=64)
         function = faas.register(double)
         calls = [{"function_id": function, "payload": pickled(((n,), {}))} for n in range(1000)]
@@ -211,7 +201,9 @@ def test_a_batch():
         assert answer.status_code == 201
         tasks = answer.json()["task_ids"]
         assert len(set(map(uuid4, tasks))) == 1000
-        assert [faas.result(task)[1] for task in tasks] == [2 * n for n in range(1000)]
+        until(lambda: faas.get("/").json()["tasks"]["completed"] == 1000)
+        rows = faas.post("/results", json={"task_ids": tasks}).json()["results"]
+        assert {row["task_id"]: unpickled(row["result"]) for row in rows} == {task: 2 * n for n, task in enumerate(tasks)}
         answer = faas.post("/execute_functions", json={"tasks": [calls[0], {"function_id": MISSING, "payload": ""}]})
         refused(answer, 404)
         refused(
@@ -221,8 +213,8 @@ def test_a_batch():
         )
 
 
-def test_an_idempotency_key_is_one_task():
-    with Faas() as faas, concurrent.futures.ThreadPoolExecutor(20) as pool:
+def test_an_idempotency_key_is_one_task(stores):
+    with Faas(store=stores.new()) as faas, concurrent.futures.ThreadPoolExecutor(20) as pool:
         worker = faas.worker()
         function = faas.register(double)
         key = {"Idempotency-Key": "order 7"}
@@ -232,8 +224,8 @@ def test_an_idempotency_key_is_one_task():
         assert faas.execute(function, 21, headers={"Idempotency-Key": "order 8"})
 
 
-def test_a_key_waits_as_no_key_does():
-    with Faas() as faas, concurrent.futures.ThreadPoolExecutor(10) as pool:
+def test_a_key_waits_as_no_key_does(stores):
+    with Faas(store=stores.new()) as faas, concurrent.futures.ThreadPoolExecutor(10) as pool:
         function = faas.register(double)
         body = {"function_id": function, "payload": pickled(((21,), {}))}
 
@@ -247,7 +239,7 @@ def test_a_key_waits_as_no_key_does():
         assert answer.json()["status"] == "QUEUED" and time.monotonic() - began >= 0.3, answer.text
         # Several keys, so that with several cores some are another core's; the first is of a task that exists.
         asked = [pool.submit(ask, 30, f"order {n}") for n in range(10)]
-        eventually(lambda: sum_of(faas, "faas_waiting") == 10)
+        until(lambda: sum_of(faas, "faas_waiting") == 10)
         faas.worker()
         told = [answer.result() for answer in asked]
         assert all(answer.status_code == 200 and unpickled(answer.json()["result"]) == 42 for answer in told)
@@ -256,8 +248,8 @@ def test_a_key_waits_as_no_key_does():
         assert len(faas.workers[0].ran) == 10
 
 
-def test_long_polls():
-    with Faas() as faas:
+def test_long_polls(stores):
+    with Faas(store=stores.new()) as faas:
         function = faas.register(sleeps)
         task = faas.execute(function, 0)
         began = time.monotonic()
@@ -267,13 +259,13 @@ def test_long_polls():
             asked = [
                 pool.submit(requests.get, f"{faas.base}/result/{task}?wait=30", timeout=WAIT_SECONDS_MAX) for _ in range(50)
             ]
-            eventually(lambda: sum_of(faas, "faas_waiting") == 50)
+            until(lambda: sum_of(faas, "faas_waiting") == 50)
             faas.worker()
             assert all(answer.result().json()["status"] == "COMPLETED" for answer in asked)
 
 
-def test_a_task_is_cancelled():
-    with Faas() as faas:
+def test_a_task_is_cancelled(stores):
+    with Faas(store=stores.new()) as faas:
         function = faas.register(sleeps)
         waiting = faas.execute(function, 9)
         assert faas.delete(f"/task/{waiting}").json() == {"task_id": waiting, "status": "FAILED"}
@@ -283,17 +275,17 @@ def test_a_task_is_cancelled():
         refused(faas.delete(f"/task/{MISSING}"), 404)
         worker = faas.worker(run=lambda *task: None)
         running = faas.execute(function, 9)
-        eventually(lambda: faas.get(f"/status/{running}").json()["status"] == "RUNNING")
+        until(lambda: faas.get(f"/status/{running}").json()["status"] == "RUNNING")
         assert faas.delete(f"/task/{running}").status_code == 200
-        eventually(lambda: worker.cancelled == [(uuid.UUID(running).bytes, 1)])
+        until(lambda: worker.cancelled == [(uuid.UUID(running).bytes, 1)])
         assert faas.result(running)[0] == "FAILED"
         worker.report(uuid.UUID(running).bytes, 1, result=b"too late")
-        eventually(lambda: worker.acks)
+        until(lambda: worker.acks)
         assert faas.result(running)[0] == "FAILED"
 
 
-def test_lists():
-    with Faas() as faas:
+def test_lists(stores):
+    with Faas(store=stores.new()) as faas:
         function = faas.register(sleeps, name='a "name"')
         tasks = [faas.execute(function, 0) for _ in range(5)]
         listed = faas.get("/tasks?state=QUEUED").json()
@@ -307,7 +299,7 @@ def test_lists():
             refused(faas.get(f"/tasks?limit={limit}"), 422, whole)
         assert faas.get("/workers").json() == {"workers": []}
         faas.worker()
-        [worker] = eventually(lambda: faas.get("/workers").json()["workers"])
+        [worker] = until(lambda: faas.get("/workers").json()["workers"])
         assert (worker["slots"], worker["python"], worker["pid"]) == (1, "3.11.0", os.getpid())
         assert faas.get("/functions").json()["functions"][0]["name"] == 'a "name"'
         for task in tasks:
@@ -315,14 +307,14 @@ def test_lists():
         assert faas.get("/tasks?state=COMPLETED").json()["count"] == 5
 
 
-def test_lost_workers_cost_attempts_and_then_the_task():
-    with Faas("--max-attempts", "2") as faas:
+def test_lost_workers_cost_attempts_and_then_the_task(stores):
+    with Faas("--max-attempts", "2", store=stores.new()) as faas:
         function = faas.register(double)
         task = faas.execute(function, 1)
         for attempt in (1, 2):
             worker = faas.worker(run=lambda worker, *task: worker.stop())
-            eventually(lambda: faas.get(f"/status/{task}").json()["attempts"] == attempt)
-            worker.thread.join(10)
+            until(lambda: faas.get(f"/status/{task}").json()["attempts"] == attempt)
+            worker.thread.join(WAIT_SECONDS_MAX)
         state, raised = faas.result(task)
         assert state == "FAILED" and "2 attempts" in str(raised), raised
         assert faas.get("/tasks?state=DEAD").json()["count"] == 1
@@ -333,49 +325,48 @@ def test_lost_workers_cost_attempts_and_then_the_task():
         refused(faas.post(f"/task/{task}/retry"), 409)
 
 
-def test_a_silent_worker_is_lost_and_what_it_says_late_does_not_count():
-    for mode in ("push", "pull"):
-        with Faas("--heartbeat-timeout", "600ms", mode=mode) as faas:
-            silent = faas.worker(run=lambda *task: None)
-            silent.beats = False
-            function = faas.register(double)
-            task = faas.execute(function, 21)
-            eventually(lambda: faas.get(f"/status/{task}").json()["attempts"] == 1)
-            began = time.monotonic()
-            faas.worker()
-            assert faas.result(task) == ("COMPLETED", 42)
-            assert time.monotonic() - began < 30
-            assert faas.get(f"/status/{task}").json()["attempts"] == 2
+@pytest.mark.parametrize("mode", ["push", "pull"])
+def test_a_silent_worker_is_lost_and_what_it_says_late_does_not_count(stores, mode):
+    with Faas("--heartbeat-timeout", "2s", mode=mode, store=stores.new()) as faas:
+        silent = faas.worker(run=lambda *task: None)
+        function = faas.register(double)
+        task = faas.execute(function, 21)
+        until(lambda: faas.get(f"/status/{task}").json()["attempts"] == 1)
+        silent.beats = False
+        faas.worker()
+        # The wait ends before the default heartbeat timeout of 30 s would.
+        assert faas.result(task, seconds=29) == ("COMPLETED", 42)
+        assert faas.get(f"/status/{task}").json()["attempts"] == 2
 
 
-def test_bounds_are_told():
-    with Faas("--tasks-max", "4", "--cores", "0") as faas:
+def test_bounds_are_told(stores):
+    with Faas("--tasks-max", "4", "--cores", min(os.sched_getaffinity(0)), store=stores.new()) as faas:
         function = faas.register(sleeps)
         for _ in range(4):
             faas.execute(function, 0)
         answer = faas.post("/execute_function", json={"function_id": function, "payload": pickled(((), {}))})
         refused(answer, 429)
         assert answer.headers["Retry-After"] == "1"
-    with Faas("--functions-max", "1") as faas:
+    with Faas("--functions-max", "1", store=stores.new()) as faas:
         faas.register(double)
         new = {"name": "f", "payload": pickled(double)}
         assert faas.post("/register_function", json=new).status_code == 429
-        eventually(lambda: faas.post("/register_function", json=new).status_code == 201)
+        until(lambda: faas.post("/register_function", json=new).status_code == 201)
         assert faas.get("/").json()["functions"] == 1
-    with Faas("--result-ttl", "300ms") as faas:
+    with Faas("--result-ttl", "300ms", store=stores.new()) as faas:
         faas.worker()
         task = faas.execute(faas.register(double), 1)
-        eventually(lambda: faas.get(f"/result/{task}").status_code == 404)
+        until(lambda: faas.get(f"/result/{task}").status_code == 404)
 
 
-def test_bad_bytes_at_the_workers_door_cost_nobody_else_anything():
+def test_bad_bytes_at_the_workers_door_cost_nobody_else_anything(stores):
     import socket
 
-    with Faas() as faas:
+    with Faas(store=stores.new()) as faas:
         for bytes_ in (b"GET / HTTP/1.1\r\n\r\n", b"RWFW\x09\x00\x00\x00", b"RWFW\x01\x00\x00\x00" + b"\xff" * 64):
             talk = socket.create_connection(faas.dispatch)
             talk.sendall(bytes_)
-            talk.settimeout(10)
+            talk.settimeout(WAIT_SECONDS_MAX)
             heard = b""
             while True:
                 more = talk.recv(4096)
@@ -388,12 +379,12 @@ def test_bad_bytes_at_the_workers_door_cost_nobody_else_anything():
         assert faas.call(faas.register(double), 1) == ("COMPLETED", 2)
 
 
-def test_curl_does_it_too():
-    with Faas() as faas:
+def test_curl_does_it_too(stores):
+    with Faas(store=stores.new()) as faas:
         faas.worker()
 
         def curl(*words):
-            return json.loads(subprocess.run(["curl", "-sS", *words], check=True, capture_output=True, text=True).stdout)
+            return json.loads(subprocess.check_output(["curl", "-sS", *words], timeout=WAIT_SECONDS_MAX))
 
         body = json.dumps({"name": "double", "payload": pickled(double)})
         function = curl(f"{faas.base}/register_function", "-d", body)["function_id"]
@@ -402,42 +393,42 @@ def test_curl_does_it_too():
         assert unpickled(curl(f"{faas.base}/result/{task}?wait=30")["result"]) == 4
 
 
-def test_what_is_kept_outlives_a_kill():
-    with scratch() as folder:
-        faas = Faas(store=f"log:{folder}").start()
-        function = faas.register(double)
-        faas.worker()
-        done = faas.execute(function, 1, headers={"Idempotency-Key": "one"})
-        assert faas.result(done) == ("COMPLETED", 2)
-        faas.workers.pop().stop()
-        waiting = [faas.execute(function, n) for n in range(50)]
-        faas.kill()
-        with Faas(store=f"log:{folder}") as again:
-            assert again.result(done) == ("COMPLETED", 2)
-            assert again.get(f"/status/{waiting[0]}").json()["status"] == "QUEUED"
-            assert again.execute(function, 1, headers={"Idempotency-Key": "one"}) == done
-            again.worker()
-            assert [again.result(task)[1] for task in waiting] == [2 * n for n in range(50)]
+def test_what_is_kept_outlives_a_kill(stores):
+    store = stores.new_durable()
+    faas = Faas(store=store).start()
+    function = faas.register(double)
+    faas.worker()
+    done = faas.execute(function, 1, headers={"Idempotency-Key": "one"})
+    assert faas.result(done) == ("COMPLETED", 2)
+    faas.workers.pop().stop()
+    waiting = [faas.execute(function, n) for n in range(50)]
+    faas.kill()
+    with Faas(store=store) as again:
+        assert again.result(done) == ("COMPLETED", 2)
+        assert again.get(f"/status/{waiting[0]}").json()["status"] == "QUEUED"
+        assert again.execute(function, 1, headers={"Idempotency-Key": "one"}) == done
+        again.worker()
+        assert [again.result(task)[1] for task in waiting] == [2 * n for n in range(50)]
 
 
-def test_an_attempt_that_a_kill_ended_is_not_taken_for_the_next():
-    with scratch() as folder:
-        faas = Faas(store=f"log:{folder}").start()
-        task, given = faas.execute(faas.register(double), 1), []
-        before = faas.worker(run=lambda worker, *task: given.append(task[:2]))
-        eventually(lambda: given)
-        faas.kill()
-        with Faas(store=f"log:{folder}") as again:
-            after = again.worker(run=lambda worker, *task: given.append(task[:2]))
-            eventually(lambda: len(given) == 2)
-            assert given == [(uuid.UUID(task).bytes, 1), (uuid.UUID(task).bytes, 2)], given
-            ours, after.session = after.session, before.session
-            after.report(*given[1], result=b"of a session that is over")
-            eventually(lambda: after.acks)
-            assert again.get(f"/status/{task}").json()["status"] == "RUNNING"
-            after.session = ours
-            after.report(*given[0], result=b"of an attempt that is over")
-            eventually(lambda: len(after.acks) == 2)
-            assert again.get(f"/status/{task}").json()["status"] == "RUNNING"
-            after.report(*given[1], result=dill.dumps(2))
-            assert again.result(task) == ("COMPLETED", 2)
+def test_an_attempt_that_a_kill_ended_is_not_taken_for_the_next(stores):
+    store = stores.new_durable()
+    faas = Faas(store=store).start()
+    task, given = faas.execute(faas.register(double), 1), []
+    before = faas.worker(run=lambda worker, *task: given.append(task[:2]))
+    until(lambda: given)
+    faas.kill()
+    with Faas(store=store) as again:
+        after = again.worker(run=lambda worker, *task: given.append(task[:2]))
+        until(lambda: len(given) == 2)
+        assert given == [(uuid.UUID(task).bytes, 1), (uuid.UUID(task).bytes, 2)], given
+        ours, after.session = after.session, before.session
+        after.report(*given[1], result=b"of a session that is over")
+        until(lambda: after.acks)
+        assert again.get(f"/status/{task}").json()["status"] == "RUNNING"
+        after.session = ours
+        after.report(*given[0], result=b"of an attempt that is over")
+        until(lambda: len(after.acks) == 2)
+        assert again.get(f"/status/{task}").json()["status"] == "RUNNING"
+        after.report(*given[1], result=dill.dumps(2))
+        assert again.result(task) == ("COMPLETED", 2)

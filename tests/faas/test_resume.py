@@ -6,24 +6,24 @@ connections therefore shows how often tasks were really started. `--full` adds a
 
 import contextlib
 import os
-import pathlib
 import signal
 import socket
 import subprocess
-import sys
 import time
 
+import pytest
 from redis import Redis as RedisClient
+from ringwise import Client
 from support.ports import free_ports
 from support.processes import freeze
+from support.programs import FAAS
 from support.redis_server import Redis
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
 from faas.dispatcher import Worker
-from faas.server import WAIT_SECONDS_MAX, Faas, eventually, pickled, scratch
-
-sys.path.insert(0, str(pathlib.Path(__file__).parents[2] / "systems/faas/client/src"))
-from ringwise import Client
-from support.programs import FAAS
+from faas.pickling import by_value
+from faas.server import Faas, pickled, scratch
 
 LARGE = 8_000_000
 
@@ -51,17 +51,8 @@ class Rig(contextlib.ExitStack):
         The drain timeout is so long that the test fails if a shutdown waits for a running task.
         """
         http, dispatch = map(str, free_ports(2))
-        options = [
-            "--dispatch-port",
-            dispatch,
-            "--max-attempts",
-            "1",
-            "--drain-timeout",
-            "10m",
-            "--task-timeout",
-            "10m",
-        ]
-        faas = Faas(*options, "--log-level", "error", store=store or f"log:{self.enter_context(scratch())}")
+        limits = ["--max-attempts", "1", "--drain-timeout", "10m", "--task-timeout", "10m"]
+        faas = Faas("--dispatch-port", dispatch, *limits, store=store or f"log:{self.enter_context(scratch())}")
         faas.command[faas.command.index("--port") + 1] = http
         self.callback(faas.start().kill)
         return faas
@@ -98,12 +89,12 @@ def finish(connection):
     assert connection.recv(1) == b""
 
 
-def test_tasks_and_results_survive_kill_and_sigterm():
+def test_tasks_and_results_survive_kill_and_sigterm(full):
     with Rig() as rig:
         faas = rig.service()
         rig.worker(dispatch(faas), slots=4)
         client = Client(faas.base)
-        with_data = client.function(timeout=600)(gated).submit(rig.port, LARGE)
+        with_data = client.function(timeout=600)(by_value(gated)).submit(rig.port, LARGE)
         with_data_gate = rig.started()
         unread, unread_gate = rig.start_task(faas)
         large, large_gate = rig.start_task(faas, LARGE)
@@ -114,7 +105,7 @@ def test_tasks_and_results_survive_kill_and_sigterm():
         faas.kill()
         finish(large_gate)
         finish(with_data_gate)
-        if "--full" in sys.argv:
+        if full:
             time.sleep(180)
         faas.command += ["--cores", str(min(os.sched_getaffinity(0)))]
         faas.start()
@@ -126,27 +117,27 @@ def test_tasks_and_results_survive_kill_and_sigterm():
         faas.stop()
         del faas.command[-2:]
         faas.start()
-        eventually(lambda: [worker["tasks"] for worker in workers(faas)] == [1])
+        until(lambda: [worker["tasks"] for worker in workers(faas)] == [1])
         finish(long_gate)
         assert faas.result(long) == ("COMPLETED", b"x")
         assert faas.get(f"/status/{long}").json()["attempts"] == 1
         rig.assert_no_other_start()
 
 
-def test_worker_stops_tasks_that_were_cancelled_or_forgotten():
-    for store, status in [(None, 200), ("memory", 404)]:
-        with Rig() as rig:
-            faas = rig.service(store)
-            worker = rig.worker(dispatch(faas), slots=1, mode="--push")
-            task, gate = rig.start_task(faas)
-            freeze(worker.process)
-            faas.kill()
-            assert faas.start().delete(f"/task/{task}").status_code == status
-            worker.process.send_signal(signal.SIGCONT)
-            assert gate.recv(1) == b"", "the task's process should be killed"
-            assert faas.call(faas.register(abs), -2) == ("COMPLETED", 2)
-            faas.stop()
-            rig.assert_no_other_start()
+@pytest.mark.parametrize(("store", "status"), [(None, 200), ("memory", 404)], ids=["cancelled", "forgotten"])
+def test_worker_stops_tasks_that_were_cancelled_or_forgotten(store, status):
+    with Rig() as rig:
+        faas = rig.service(store)
+        worker = rig.worker(dispatch(faas), slots=1, mode="--push")
+        task, gate = rig.start_task(faas)
+        freeze(worker.process)
+        faas.kill()
+        assert faas.start().delete(f"/task/{task}").status_code == status
+        worker.process.send_signal(signal.SIGCONT)
+        assert gate.recv(1) == b"", "the task's process should be killed"
+        assert faas.call(faas.register(abs), -2) == ("COMPLETED", 2)
+        faas.stop()
+        rig.assert_no_other_start()
 
 
 def test_task_follows_its_worker_between_services_on_one_redis():
@@ -172,7 +163,7 @@ def test_task_follows_its_worker_between_services_on_one_redis():
 
 def test_worker_leaves_a_service_that_has_lost_the_store():
     with Redis() as redis, Rig() as rig:
-        admin = RedisClient(*redis.resp)
+        admin = rig.enter_context(RedisClient(*redis.resp))
         admin.execute_command("ACL SETUSER first on >secret ~* &* +@all")
         first = rig.service("redis://first:secret@{}:{}".format(*redis.resp))
         second = rig.service("redis://{}:{}".format(*redis.resp))

@@ -1,11 +1,11 @@
 """The Python side of a worker by itself: what user code may do to its process, and what becomes of others."""
 
 import contextlib
-import ctypes
 import importlib.util
 import os
 import pathlib
 import pickle
+import socket
 import subprocess
 import sys
 import tempfile
@@ -13,25 +13,21 @@ import time
 
 import cloudpickle
 import dill
+import pytest
 
+from faas.pickling import by_value, code
+from faas.pythons import installed
 from faas.slot import FOLDER, MIB, Died, Zygote
+from support.process_tree import alive, cpu_ticks, descendants
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until, until_steady
 
 RAISED, FUNCTION, ARGUMENTS, RESULT, OUTPUT = 1, 2, 3, 4, 8
 READS_DATA = 8
-
-
-def add(a, b):
-    return a + b
-
-
-def code(function):
-    """Pickled by value, as a client's own program pickles what it defines."""
-    return dill.dumps(function, recurse=True)
-
-
 ADD = code(lambda a, b: a + b)
 
 
+@by_value
 def square(n):
     return n * n
 
@@ -43,14 +39,6 @@ def failed(report, kind, *words):
     error = pickle.loads(report.result)
     assert isinstance(error, BaseException), error
     return error
-
-
-def is_running(pid):
-    try:
-        with open(f"/proc/{pid}/stat") as file:
-            return file.read().rsplit(")", 1)[1].split()[0] != "Z"
-    except FileNotFoundError:
-        return False
 
 
 def test_values_come_back():
@@ -321,28 +309,12 @@ def test_an_endless_function_ends_when_it_is_killed_with_all_it_started():
         before = descendants(zygote.process.pid)
         path = os.path.join(place, "begun")
         slot.send(code(endless), pickle.dumps(((path,), {})))
-        while not os.path.exists(path):
-            time.sleep(0.01)
+        until(lambda: os.path.exists(path), "the function to begin")
         started = set(descendants(zygote.process.pid)) - set(before)
         assert len(started) == 3, started
         slot.kill()
-        wait_for(lambda: not any(is_running(pid) for pid in started), "all it started is gone")
+        until(lambda: not alive(started), "all it started is gone")
         assert other.is_well(ADD)
-
-
-def descendants(pid):
-    found = []
-    for task in pathlib.Path(f"/proc/{pid}/task").iterdir():
-        for child in (task / "children").read_text().split():
-            found += [int(child), *descendants(int(child))]
-    return found
-
-
-def wait_for(holds, what):
-    until = time.monotonic() + 30
-    while not holds():
-        assert time.monotonic() < until, what
-        time.sleep(0.01)
 
 
 def test_a_fork_bomb_is_bounded_and_ends_with_its_slot():
@@ -472,7 +444,7 @@ def test_the_next_task_finds_the_slot_as_the_first_did():
         open("a/b/c", "w").write("x")
         os.symlink("/etc", "etc")
         os.chdir("a")
-        signal.setitimer(signal.ITIMER_REAL, 0.05)
+        signal.setitimer(signal.ITIMER_REAL, 600)
         sys.setrecursionlimit(60)
         sys.stdout.close()
         sys.stdout = None
@@ -480,18 +452,17 @@ def test_the_next_task_finds_the_slot_as_the_first_did():
 
     def look():
         import os
+        import signal
         import sys
-        import time
 
-        time.sleep(0.1)
         print("heard")
-        return os.listdir("."), sys.getrecursionlimit() > 60
+        return os.listdir("."), sys.getrecursionlimit() > 60, signal.getitimer(signal.ITIMER_REAL)
 
     with Zygote() as zygote:
         slot = zygote.slot()
         assert slot.run(code(litter)).value() == 1
         report = slot.run(code(look))
-        assert report.value() == ([], True) and report.printed == "heard\n"
+        assert report.value() == ([], True, (0, 0)) and report.printed == "heard\n"
         assert os.path.exists("/etc/passwd")
 
 
@@ -515,7 +486,7 @@ def test_what_a_task_changes_is_put_back():
             os.chdir("/")
             os.umask(0)
             signal.signal(signal.SIGUSR1, signal.SIG_IGN)
-            signal.alarm(1)
+            signal.alarm(600)
         elif what == "lists":
             sys.path.insert(0, "/nowhere")
             sys.argv = ["x"]
@@ -572,9 +543,8 @@ def test_coroutines_are_awaited_and_generators_come_as_lists():
         assert [slot.run(code(each), 3).value() for each in (later, some, few)] == [3, [0, 1, 2], [0, 1, 2]]
 
 
+@pytest.mark.root
 def test_a_mounted_folder_can_be_read_and_nothing_beside_it():
-    if os.getuid() != 0:
-        return
     with tempfile.TemporaryDirectory() as place:
         for name in ("open", "closed"):
             os.mkdir(os.path.join(place, name))
@@ -613,15 +583,15 @@ def test_a_task_knows_its_id_and_attempt():
         assert name.replace("-", "") == task.hex() and attempt == "3"
 
 
-def test_jails_hold_where_they_are_said_to():
-    def look():
+def test_jails_hold_where_they_are_said_to(public_path):
+    def look(address, path):
         import os
         import socket
 
         found = {"user": os.getuid(), "groups": os.getgroups(), "here": os.listdir(".")}
         found["no new privileges"] = "NoNewPrivs:\t1" in open("/proc/thread-self/status").read()
         try:
-            socket.create_connection(("127.0.0.1", 1), timeout=1)
+            socket.create_connection(address, timeout=1)
         except OSError as error:
             found["network"] = error.errno
         try:
@@ -630,7 +600,7 @@ def test_jails_hold_where_they_are_said_to():
         except OSError as error:
             found["kill"] = type(error).__name__
         try:
-            open("/etc/ringwise-was-here", "w")
+            open(path, "w")
             found["write"] = "may"
         except OSError:
             found["write"] = "may not"
@@ -641,65 +611,58 @@ def test_jails_hold_where_they_are_said_to():
             found["root"] = "may not"
         return found
 
-    with Zygote() as zygote:
+    with Zygote() as zygote, socket.create_server(("127.0.0.1", 0)) as listener:
         slot, other = zygote.slot(), zygote.slot()
-        jails, found = zygote.facts["jails"], slot.run(code(look)).value()
-        print("   ", zygote.facts)
+        task = code(look), listener.getsockname(), str(public_path / "file")
+        jails, found = zygote.facts["jails"], slot.run(*task).value()
         assert found["no new privileges"] and found["here"] == []
         if os.getuid() == 0:
             assert "own-user" in jails, zygote.facts
         if "own-user" in jails:
             assert found["user"] != 0 and found["groups"] == [] and found["kill"] == "PermissionError"
-            assert found["user"] != other.run(code(look)).value()["user"]
+            assert found["user"] != other.run(*task).value()["user"]
             assert found["write"] == "may not" and found["root"] == "may not"
         if "no-network" in jails:
             assert found["network"] == 101, "the network is unreachable"
 
 
-def test_what_is_hidden_cannot_be_read():
+@pytest.mark.parametrize(
+    ("python", "user"),
+    [
+        pytest.param(sys.executable, None, id="this Python"),
+        pytest.param("/usr/bin/python3", None, id="system Python", marks=pytest.mark.root),
+        pytest.param("/usr/bin/python3", 65534, id="system Python as nobody", marks=pytest.mark.root),
+    ],
+)
+def test_what_is_hidden_cannot_be_read(python, user):
     """It is open to every user here, so that nothing but the hiding closes it."""
+    with tempfile.TemporaryDirectory() as place, contextlib.ExitStack() as stack:
+        os.chmod(place, 0o755)
+        tokens, data = pathlib.Path(place, "tokens"), pathlib.Path(place, "data")
+        tokens.write_text("sesame")
+        data.mkdir()
+        (data / "core-0.log").write_text("kept")
+        zygote = stack.enter_context(Zygote(python, user, hidden=[str(tokens), str(data)]))
+        assert "no-secrets" in zygote.facts["jails"], zygote.facts
+        slot = zygote.slot()
 
-    def check(python, user=None):
-        with tempfile.TemporaryDirectory() as place, contextlib.ExitStack() as stack:
-            os.chmod(place, 0o755)
-            tokens, data = pathlib.Path(place, "tokens"), pathlib.Path(place, "data")
-            tokens.write_text("sesame")
-            data.mkdir()
-            (data / "core-0.log").write_text("kept")
-            zygote = stack.enter_context(Zygote(python, user, hidden=[str(tokens), str(data)]))
-            assert "no-secrets" in zygote.facts["jails"], zygote.facts
-            slot = zygote.slot()
+        def found(expression):
+            report = slot.run(code(eval), expression)
+            return report.value() if report.outcome == 0 else None
 
-            def found(expression):
-                report = slot.run(code(eval), expression)
-                return report.value() if report.outcome == 0 else None
-
-            assert not found(f"open({str(tokens)!r}).read()")
-            assert not found(f"__import__('os').listdir({str(data)!r})")
-            assert not found(f"open('/proc/{zygote.process.pid}/environ', 'rb').read()")
-            assert not found(f"open('/proc/{zygote.process.pid}/root{tokens}').read()")
-            assert found("open('/etc/passwd').read()"), "what everybody may read is there"
-
-    check(sys.executable)
-    if os.getuid() == 0 and os.path.exists("/usr/bin/python3"):
-        check("/usr/bin/python3")
-        check("/usr/bin/python3", user=65534)
+        assert not found(f"open({str(tokens)!r}).read()")
+        assert not found(f"__import__('os').listdir({str(data)!r})")
+        assert not found(f"open('/proc/{zygote.process.pid}/environ', 'rb').read()")
+        assert not found(f"open('/proc/{zygote.process.pid}/root{tokens}').read()")
+        assert found("open('/etc/passwd').read()"), "what everybody may read is there"
 
 
 def test_an_operator_who_names_what_is_not_there_is_told():
-    try:
+    with pytest.raises(AssertionError, match="--preload nowhere_at_all"):
         Zygote(preload=["nowhere_at_all"])
-        raise AssertionError("it began")
-    except AssertionError as error:
-        assert "--preload nowhere_at_all" in str(error), error
 
 
 def test_who_waits_takes_no_processor():
-    def ticks(pid):
-        with open(f"/proc/{pid}/stat") as file:
-            fields = file.read().rsplit(")", 1)[1].split()
-        return int(fields[11]) + int(fields[12])
-
     def switches(pid):
         text = pathlib.Path(f"/proc/{pid}/status").read_text()
         return sum(int(line.split()[1]) for line in text.splitlines() if "ctxt_switches" in line)
@@ -707,11 +670,11 @@ def test_who_waits_takes_no_processor():
     with Zygote() as zygote:
         slots = [zygote.slot() for _ in range(4)]
         assert all(slot.is_well(ADD) for slot in slots)
-        time.sleep(0.2)
         pids = [zygote.process.pid, *descendants(zygote.process.pid)]
-        before = [(ticks(pid), switches(pid)) for pid in pids]
+        until_steady(lambda: [switches(pid) for pid in pids])
+        before = [(cpu_ticks(pid), switches(pid)) for pid in pids]
         time.sleep(2)
-        assert [(ticks(pid), switches(pid)) for pid in pids] == before
+        assert [(cpu_ticks(pid), switches(pid)) for pid in pids] == before
 
 
 def test_a_large_result_stays_until_the_worker_has_taken_it():
@@ -783,15 +746,10 @@ def test_every_python_knows_its_own_code():
         fields[6] = bytes(len(fields[6]))
         assert names["OURS"] not in (names["other_maker"](fields) or "nothing").split(" or ")
         print("known")"""
-    source, tried = (FOLDER / "versions.py").read_text(), []
-    for version in ("3.8", "3.9", "3.10", "3.11", "3.12", "3.13", "3.14"):
-        command, env = [f"python{version}", "-c"], {**os.environ, "PYENV_VERSION": version}
-        with contextlib.suppress(FileNotFoundError):
-            if subprocess.run([*command, "pass"], env=env, stderr=subprocess.DEVNULL).returncode == 0:
-                done = subprocess.run([*command, program], env=env, input=source, capture_output=True, text=True)
-                assert done.stdout == "known\n", (version, done.stderr)
-                tried.append(version)
-    print("    tried with", *tried)
+    source = (FOLDER / "versions.py").read_text()
+    for python in installed():
+        done = subprocess.run([python, "-c", program], input=source, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
+        assert done.stdout == "known\n", (python, done.stderr)
 
 
 def test_what_a_program_prints_stays_with_its_task():
@@ -948,7 +906,7 @@ def test_processes_that_are_spawned_get_queues_and_an_initializer():
             return found, pool.apply(lambda: multiprocessing.n)
 
     with Zygote() as zygote:
-        report = zygote.slot().run(cloudpickle.dumps(spawn))
+        report = zygote.slot().run(cloudpickle.dumps(by_value(spawn)))
         assert report.outcome == 0 and report.value() == (2, 3), (report.words, report.printed)
 
 
@@ -964,7 +922,7 @@ def test_processes_get_by_value_what_has_no_name():
 
     with Zygote() as zygote:
         slot = zygote.slot()
-        task = slot.send(cloudpickle.dumps(pools), cloudpickle.dumps(((lambda n: n * n, [2, 3]), {})))
+        task = slot.send(cloudpickle.dumps(by_value(pools)), cloudpickle.dumps(((by_value(lambda n: n * n), [2, 3]), {})))
         report = slot.report()
         assert report.task == task and report.value() == [[4, 9, 3, 4]] * 2, report.words
 

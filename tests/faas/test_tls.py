@@ -1,15 +1,15 @@
-"""Tests TLS for the REST API, workers and Python client of faas, and checks that functions cannot read keys.
-
-Usage: faas_tls.py PATH-OF-FAAS
-"""
+"""Tests TLS for the REST API, workers and Python client of faas, and checks that functions cannot read keys."""
 
 import os
 import sys
 from pathlib import Path
-from unittest import TestCase, mock
+from unittest import mock
 
+import pytest
+from ringwise import Client, TlsError, TokenError
 from support.certificates import openssl
 from support.ports import free_ports
+from support.timeouts import WAIT_SECONDS_MAX
 from support.tls_programs import (
     AUTHORITY,
     CLIENT,
@@ -19,18 +19,17 @@ from support.tls_programs import (
     SERVER,
     TOKEN,
     TRUST,
-    WAIT_SECONDS_MAX,
     Program,
     Secrets,
     check_requires_certificate,
     get,
 )
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "systems/faas/client/src"))
-from ringwise import Client, TlsError, TokenError
+from faas.pickling import by_value
 
-SETTINGS = {"tls_ca": AUTHORITY.cert, "tls_client_cert": CLIENT.cert, "tls_client_key": CLIENT.key}
-raises = TestCase().assertRaisesRegex
+
+def settings():
+    return {"tls_ca": AUTHORITY.cert, "tls_client_cert": CLIENT.cert, "tls_client_key": CLIENT.key}
 
 
 def serve(*options, port=0):
@@ -47,6 +46,7 @@ def call(client, function, *args):
     return client.submit(function, *args).result(WAIT_SECONDS_MAX)
 
 
+@by_value
 def readable(paths):
     found = []
     for path in paths:
@@ -70,9 +70,9 @@ def test_local_workers_run_behind_client_certificates_and_cannot_read_the_key():
         options = [*secrets.auth, *secrets.pair.server_options(), "--tls-client-ca", AUTHORITY.cert]
         with serve(*options, "--mount", secrets.folder) as faas:
             check_requires_certificate(faas.url("http"))
-            with raises(TokenError, "requires a token"):
-                Client(faas.url("http"), **SETTINGS).service()
-            variables = {f"RINGWISE_{name.upper()}": value for name, value in SETTINGS.items()}
+            with pytest.raises(TokenError, match="requires a token"):
+                Client(faas.url("http"), **settings()).service()
+            variables = {f"RINGWISE_{name.upper()}": value for name, value in settings().items()}
             with mock.patch.dict(os.environ, variables, RINGWISE_TLS_SERVER_NAME="localhost"):
                 client = Client(faas.keys["http"], TOKEN)
             check_keys_are_hidden(client, secrets)
@@ -93,7 +93,7 @@ def test_remote_workers_need_a_certificate_and_hide_its_key():
         with worker(address, *TRUST, *secrets.pair.client_options(), "--mount", secrets.folder) as renewed:
             renewed.wait_for_log("TLS with the service failed")
             secrets.renew(CLIENT)
-            client = Client(faas.url("http"), **SETTINGS)
+            client = Client(faas.url("http"), **settings())
             large = os.urandom(5_000_000)
             assert call(client, lambda data: data[::-1], large) == large[::-1]
             check_keys_are_hidden(client, secrets)
@@ -101,11 +101,11 @@ def test_remote_workers_need_a_certificate_and_hide_its_key():
 
 def test_a_second_port_lets_plain_and_tls_workers_join():
     with serve("--mode", "pull", "--tls-port", 0, *SERVER.server_options()) as faas:
-        for options, client in [([], Client(faas.keys["http"])), (DIAL, Client(faas.url("tls"), **SETTINGS))]:
+        for options, client in [([], Client(faas.keys["http"])), (DIAL, Client(faas.url("tls"), **settings()))]:
             with worker(faas.url("dispatch", "tcp"), *options):
                 assert call(client, pow, 2, 5) == 32
-        with raises(TlsError, "does not use TLS"):
-            Client(faas.url("http"), **SETTINGS).service()
+        with pytest.raises(TlsError, match="does not use TLS"):
+            Client(faas.url("http"), **settings()).service()
 
 
 def test_a_key_among_other_files_causes_a_warning():
@@ -115,8 +115,8 @@ def test_a_key_among_other_files_causes_a_warning():
             faas.wait_for_log("after a renewal replaces it")
 
 
-def test_the_client_explains_wrong_settings():
-    encrypted = AUTHORITY.folder / "encrypted.key"
+def test_the_client_explains_wrong_settings(tmp_path):
+    encrypted = tmp_path / "encrypted.key"
     openssl("pkey", "-in", CLIENT.key, "-aes128", "-passout", "pass:secret", "-out", encrypted)
     with serve("--mode", "pull", *MUTUAL) as faas:
         for changes, why in [
@@ -128,19 +128,19 @@ def test_the_client_explains_wrong_settings():
             ({"tls_client_key": FOREIGN.key}, "cannot load the client certificate"),
             ({"tls_client_key": encrypted}, "is encrypted"),
         ]:
-            with raises(TlsError, why):
-                call(Client(faas.url("http"), **(SETTINGS | changes)), abs, -1)
-        with raises(TlsError, "requires TLS"):
+            with pytest.raises(TlsError, match=why):
+                call(Client(faas.url("http"), **(settings() | changes)), abs, -1)
+        with pytest.raises(TlsError, match="requires TLS"):
             call(Client(faas.keys["http"]), abs, -1)
-        with raises(ValueError, "https://"):
-            Client(faas.url("http", "http"), **SETTINGS)
+        with pytest.raises(ValueError, match="https://"):
+            Client(faas.url("http", "http"), **settings())
 
 
 def test_the_client_survives_a_restart_but_not_an_untrusted_certificate():
     (port,) = free_ports(1)
-    client = Client(f"https://localhost:{port}", **SETTINGS)
+    client = Client(f"https://localhost:{port}", **settings())
     for _ in range(2):
         with serve(*MUTUAL, port=port):
             assert call(client, abs, -1) == 1
-    with serve(*FOREIGN.server_options(), port=port), raises(TlsError, "certificate was refused"):
+    with serve(*FOREIGN.server_options(), port=port), pytest.raises(TlsError, match="certificate was refused"):
         call(client, abs, -1)

@@ -8,27 +8,30 @@ import pathlib
 import signal
 import subprocess
 import sys
-import time
+import tempfile
 
-import dill
+import pytest
 import requests
 
 from faas.dispatcher import Worker
-from faas.server import Faas, eventually, pickled, scratch, sum_of, unpickled
 from faas.nasty import close, eat, endless, fork, leave, speak
+from faas.pickling import code
+from faas.server import Faas, pickled, sum_of
 from support.programs import FAAS
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
-MODES = ("local", "pull", "push")
-WAIT_SECONDS = 60
+pytestmark = pytest.mark.quick
+in_each_mode = pytest.mark.parametrize("mode", ["local", "pull", "push"])
 
 
 class Whole:
     """A service and its workers; a client of it."""
 
-    def __init__(self, mode, slots=2, words=(), options=()):
+    def __init__(self, stores, mode, slots=2, words=(), options=()):
         self.mode, self.slots, self.words, self.worker = mode, slots, words, None
         local = ["--workers", str(slots), *words] if mode == "local" else []
-        self.faas = Faas(*local, *options, mode=mode)
+        self.faas = Faas(*local, *options, mode=mode, store=stores.new())
 
     def __enter__(self):
         self.faas.start()
@@ -46,12 +49,12 @@ class Whole:
         self.faas.stop()
 
     def post(self, path, body):
-        answer = self.faas.http.post(self.faas.base + path, json=body, timeout=WAIT_SECONDS)
+        answer = self.faas.http.post(self.faas.base + path, json=body, timeout=WAIT_SECONDS_MAX)
         assert answer.status_code == 201, answer.text
         return answer.json()
 
     def register(self, function):
-        payload = pickled_by_value(function)
+        payload = base64.b64encode(code(function)).decode()
         return self.post("/register_function", {"name": "f", "payload": payload})["function_id"]
 
     def execute(self, function, *args, **more):
@@ -59,41 +62,18 @@ class Whole:
         return self.post("/execute_function", body)["task_id"]
 
     def result(self, task):
-        until = time.monotonic() + WAIT_SECONDS
-        while True:
-            answer = self.faas.http.get(f"{self.faas.base}/result/{task}?wait=10", timeout=WAIT_SECONDS).json()
-            if answer["status"] in ("COMPLETED", "FAILED"):
-                return answer["status"], unpickled(answer["result"])
-            assert time.monotonic() < until, answer
+        return self.faas.result(task)
 
     def call(self, function, *args, **more):
         return self.result(self.execute(function, *args, **more))
 
 
-def pickled_by_value(function):
-    return base64.b64encode(dill.dumps(function, recurse=True)).decode()
-
-
-def in_each_mode(test):
-    def tests():
-        for mode in MODES:
-            try:
-                test(mode)
-            except BaseException:
-                print(f"    in mode {mode}:")
-                raise
-
-    tests.__name__ = test.__name__
-    tests.__code__ = tests.__code__.replace(co_firstlineno=test.__code__.co_firstlineno)
-    return tests
-
-
 @in_each_mode
-def test_a_user_gets_values_and_exceptions(mode):
+def test_a_user_gets_values_and_exceptions(mode, stores):
     def fail(what):
         raise ValueError(what)
 
-    with Whole(mode) as whole:
+    with Whole(stores, mode) as whole:
         add = whole.register(lambda a, b: a + b)
         assert whole.call(add, 1, 2) == ("COMPLETED", 3)
         state, error = whole.call(whole.register(fail), "no such colour")
@@ -114,22 +94,31 @@ def test_a_user_gets_values_and_exceptions(mode):
         assert whole.result(task) == ("COMPLETED", (task, "1"))
 
 
-def test_who_waits_for_what_runs_is_told_when_the_service_ends():
-    with Whole("local", slots=1, options=("--drain-timeout", "50s")) as whole:
-        sleeps = whole.register(lambda seconds: __import__("time").sleep(seconds) or "slept")
-        assert whole.call(sleeps, 0) == ("COMPLETED", "slept")
-        tasks = [whole.execute(sleeps, 3) for _ in range(8)]
+def test_who_waits_for_what_runs_is_told_when_the_service_ends(stores):
+    def sleep(gate, seconds):
+        import time
+
+        while os.path.exists(gate):
+            time.sleep(0.01)
+        time.sleep(seconds)
+        return "slept"
+
+    # The drain and the long polls last so long that a request times out if it has to wait for their end.
+    with Whole(stores, "local", slots=1, options=("--drain-timeout", "10m")) as whole, tempfile.NamedTemporaryFile() as gate:
+        sleeps = whole.register(sleep)
+        assert whole.call(sleeps, "", 0) == ("COMPLETED", "slept")
+        tasks = [whole.execute(sleeps, gate.name, 3) for _ in range(8)]
         with concurrent.futures.ThreadPoolExecutor(len(tasks)) as pool:
-            asked = [pool.submit(requests.get, f"{whole.faas.base}/result/{task}?wait=30") for task in tasks]
-            eventually(lambda: sum_of(whole.faas, "faas_waiting") == len(tasks))
-            eventually(lambda: "RUNNING" in [state(whole.faas, task) for task in tasks])
-            began = time.monotonic()
+            urls = [f"{whole.faas.base}/result/{task}?wait=600" for task in tasks]
+            asked = [pool.submit(requests.get, url, timeout=WAIT_SECONDS_MAX) for url in urls]
+            until(lambda: sum_of(whole.faas, "faas_waiting") == len(tasks))
+            until(lambda: "RUNNING" in [state(whole.faas, task) for task in tasks])
             whole.faas.process.send_signal(signal.SIGTERM)
-            states = [answer.result(timeout=WAIT_SECONDS).json()["status"] for answer in asked]
-            took = time.monotonic() - began
+            gate.close()
+            states = [answer.result().json()["status"] for answer in asked]
         # What a worker had taken and not begun goes back, and nobody waits for it until the drain is over.
-        assert set(states) == {"COMPLETED", "QUEUED"} and took < 40, (states, took)
-        assert whole.faas.process.wait(timeout=WAIT_SECONDS) == 0
+        assert set(states) == {"COMPLETED", "QUEUED"}
+        assert whole.faas.process.wait(timeout=WAIT_SECONDS_MAX) == 0
 
 
 def state(faas, task):
@@ -137,53 +126,54 @@ def state(faas, task):
 
 
 @in_each_mode
-def test_functions_of_a_module_come_by_reference(mode):
-    with scratch() as place:
-        pathlib.Path(place, "of_this_test.py").write_text("def triple(n):\n    return 3 * n\n")
-        sys.path.insert(0, place)
-        payload = pickled(importlib.import_module("of_this_test").triple)
-        sys.path.remove(place)
-        assert len(base64.b64decode(payload)) < 100, "a name, not code"
-        for words, state, said in (("--pythonpath", place), "COMPLETED", "42"), ((), "FAILED", "--pythonpath"):
-            with Whole(mode, words=words) as whole:
-                function = whole.post("/register_function", {"name": "triple", "payload": payload})["function_id"]
-                found, value = whole.call(function, 14)
-                assert found == state and said in str(value), (found, value)
-
-
-def test_only_who_shows_a_token_is_served():
-    with scratch() as folder:
-        tokens, wrong = pathlib.Path(folder, "tokens"), pathlib.Path(folder, "wrong")
-        tokens.write_text("first\n\n  second  \n")
-        wrong.write_text("secon\n")
-        for mode in MODES:
-            words = () if mode == "local" else ("--auth-file", str(tokens))
-            with Whole(mode, words=words, options=("--auth-file", str(tokens))) as whole:
-                http, base = whole.faas.http, whole.faas.base
-                for shown in (None, "", "Bearer", "Bearer secon", "Basic second"):
-                    http.headers["Authorization"] = shown
-                    for path in ("/", "/workers", "/tasks", "/result/00000000-0000-4000-8000-000000000000"):
-                        answer = http.get(base + path)
-                        assert (answer.status_code, answer.headers["WWW-Authenticate"]) == (401, "Bearer"), (shown, path)
-                    assert http.post(base + "/register_function", json={"name": "f", "payload": ""}).status_code == 401
-                    assert http.get(base + "/healthz").status_code == 200
-                http.headers["Authorization"] = "Bearer second"
-                if mode != "local":
-                    host, port = whole.faas.dispatch
-                    for other in (("--auth-file", str(wrong)), ()):
-                        with Worker(f"tcp://{host}:{port}", *other, mode=f"--{mode}") as stranger:
-                            eventually(lambda: any("refuses this worker" in line for line in stranger.said))
-                            assert "--auth-file" in " ".join(stranger.said) and "second" not in " ".join(stranger.said)
-                    assert len(eventually(lambda: http.get(base + "/workers").json()["workers"])) == 1
-                assert whole.call(whole.register(lambda n: n + 1), 1) == ("COMPLETED", 2)
-        none = subprocess.run(
-            [FAAS, "serve", "--port", "0", "--store", "memory", "--auth-file", os.devnull], capture_output=True, text=True
-        )
-        assert none.returncode == 2 and "the file contains no tokens" in none.stderr, none
+def test_functions_of_a_module_come_by_reference(mode, stores, tmp_path, monkeypatch):
+    place = str(tmp_path)
+    pathlib.Path(place, "of_this_test.py").write_text("def triple(n):\n    return 3 * n\n")
+    monkeypatch.syspath_prepend(place)
+    payload = pickled(importlib.import_module("of_this_test").triple)
+    del sys.modules["of_this_test"]
+    assert len(base64.b64decode(payload)) < 100, "a name, not code"
+    for words, state, said in (("--pythonpath", place), "COMPLETED", "42"), ((), "FAILED", "--pythonpath"):
+        with Whole(stores, mode, words=words) as whole:
+            function = whole.post("/register_function", {"name": "triple", "payload": payload})["function_id"]
+            found, value = whole.call(function, 14)
+            assert found == state and said in str(value), (found, value)
 
 
 @in_each_mode
-def test_nasty_functions_fail_with_a_reason_and_others_are_unharmed(mode):
+def test_only_who_shows_a_token_is_served(stores, mode, tmp_path):
+    tokens, wrong = tmp_path / "tokens", tmp_path / "wrong"
+    tokens.write_text("first\n\n  second  \n")
+    wrong.write_text("secon\n")
+    words = () if mode == "local" else ("--auth-file", str(tokens))
+    with Whole(stores, mode, words=words, options=("--auth-file", str(tokens))) as whole:
+        http, base = whole.faas.http, whole.faas.base
+        for shown in (None, "", "Bearer", "Bearer secon", "Basic second"):
+            http.headers["Authorization"] = shown
+            for path in ("/", "/workers", "/tasks", "/result/00000000-0000-4000-8000-000000000000"):
+                answer = http.get(base + path)
+                assert (answer.status_code, answer.headers["WWW-Authenticate"]) == (401, "Bearer"), (shown, path)
+            assert http.post(base + "/register_function", json={"name": "f", "payload": ""}).status_code == 401
+            assert http.get(base + "/healthz").status_code == 200
+        http.headers["Authorization"] = "Bearer second"
+        if mode != "local":
+            host, port = whole.faas.dispatch
+            for other in (("--auth-file", str(wrong)), ()):
+                with Worker(f"tcp://{host}:{port}", *other, mode=f"--{mode}") as stranger:
+                    until(lambda: "refuses this worker" in stranger.process.logged())
+                    assert "--auth-file" in stranger.process.logged() and "second" not in stranger.process.logged()
+            assert len(until(lambda: http.get(base + "/workers").json()["workers"])) == 1
+        assert whole.call(whole.register(lambda n: n + 1), 1) == ("COMPLETED", 2)
+
+
+def test_an_empty_token_file_is_refused():
+    command = [FAAS, "serve", "--port", "0", "--store", "memory", "--auth-file", os.devnull]
+    none = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
+    assert none.returncode == 2 and "the file contains no tokens" in none.stderr, none
+
+
+@in_each_mode
+def test_nasty_functions_fail_with_a_reason_and_others_are_unharmed(mode, stores):
     def of_names_here():
         return sys._getframe()
 
@@ -196,7 +186,9 @@ def test_nasty_functions_fail_with_a_reason_and_others_are_unharmed(mode):
 
         return deeper()
 
-    with Whole(mode) as whole:
+    # A low limit on memory, because filling the default one takes seconds.
+    words = ("--worker-args", "--slot-memory-mib 300") if mode == "local" else ("--slot-memory-mib", "300")
+    with Whole(stores, mode, words=words) as whole:
         add = whole.register(lambda a, b: a + b)
         for function, kind, words in (
             (leave, RuntimeError, "exit status 7"),

@@ -1,8 +1,8 @@
 """A real `faas worker` with real Python slots, against a dispatcher that is spoken by hand."""
 
+import contextlib
 import os
 import pathlib
-import pickle
 import signal
 import subprocess
 import sys
@@ -10,28 +10,25 @@ import tempfile
 import threading
 import time
 
-import dill
+import pytest
 
 from faas.dispatcher import (
-    CANCELLED, DIED, FUNCTION, NEEDS_FUNCTION, OUTPUT, RAISED, RETURNED, SLOT_LOST, TIMED_OUT,
-    Dispatcher, Raw, Worker,
+    CANCELLED, DIED, NEEDS_FUNCTION, OUTPUT, RAISED, RETURNED, SLOT_LOST, TIMED_OUT, Dispatcher, Worker,
 )
 from faas.nasty import close, eat, endless, fork, leave, speak
+from faas.pickling import by_value, code
+from faas.pythons import environment
+from support.process_tree import alive, children, cpu_ticks, descendants
 from support.programs import FAAS
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until, until_steady
 
 MIB = 1024 * 1024
-KILLS = int(os.environ.get("RINGWISE_KILLS", "5"))
-
-
-def code(function):
-    return dill.dumps(function, recurse=True)
-
-
 ADD = code(lambda a, b: a + b)
 SLEEP = code(lambda seconds: __import__("time").sleep(seconds))
-PID = code(lambda: __import__("os").getpid())
 
 
+@by_value
 def wait_until_removed(path):
     import os
     import time
@@ -40,57 +37,29 @@ def wait_until_removed(path):
         time.sleep(0.01)
 
 
-def descendants(pid):
-    found = []
-    try:
-        for task in pathlib.Path(f"/proc/{pid}/task").iterdir():
-            for child in (task / "children").read_text().split():
-                found += [int(child), *descendants(int(child))]
-    except (FileNotFoundError, ProcessLookupError):
-        pass
-    return found
-
-
-def command(pid):
-    try:
-        return pathlib.Path(f"/proc/{pid}/cmdline").read_bytes().decode(errors="replace")
-    except (FileNotFoundError, ProcessLookupError):
-        return ""
+def hold(path):
+    """Creates a file, and runs until the test removes it."""
+    open(path, "w").close()
+    wait_until_removed(path)
 
 
 def pythons(worker):
-    return [pid for pid in descendants(worker.process.pid) if command(pid).startswith("ringwise-faas: ")]
+    return [pid for pid, command in children(worker.process.pid) if command.startswith("ringwise-faas: ")]
 
 
-def is_running(pid):
-    try:
-        return pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0] != "Z"
-    except (FileNotFoundError, ProcessLookupError):
-        return False
+@pytest.fixture
+def dispatcher():
+    with contextlib.closing(Dispatcher()) as dispatcher:
+        yield dispatcher
 
 
-def wait_for(holds, what):
-    until = time.monotonic() + 30
-    while not holds():
-        assert time.monotonic() < until, what
-        time.sleep(0.01)
+@pytest.fixture
+def kills(full):
+    return 100 if full else 5
 
 
-def both(test):
-    """A test for a worker that asks and for one that is sent."""
-
-    def tests():
-        for mode in ("--pull", "--push"):
-            test(mode)
-
-    tests.__name__ = test.__name__
-    tests.__code__ = tests.__code__.replace(co_firstlineno=test.__code__.co_firstlineno)
-    return tests
-
-
-@both
-def test_tasks_are_run_and_reported(mode):
-    dispatcher = Dispatcher()
+@pytest.mark.parametrize("mode", ["--pull", "--push"])
+def test_tasks_are_run_and_reported(mode, dispatcher):
     with Worker(dispatcher.address, mode=mode) as worker:
         conn = dispatcher.worker()
         assert (conn.slots, conn.pid, conn.mode) == (2, worker.process.pid, 1 if mode == "--pull" else 2)
@@ -100,13 +69,14 @@ def test_tasks_are_run_and_reported(mode):
         big = os.urandom(20 * MIB)
         report = conn.run(code(lambda data: data[::-1]), big)
         assert report.value() == big[::-1]
+        begun = time.monotonic()
         report = conn.run(SLEEP, 0.2)
-        assert 200_000 <= report.ran_us < 2_000_000 and report.started_us < 2_000_000
+        took_us = (time.monotonic() - begun) * 1e6
+        assert 200_000 <= report.ran_us <= took_us and report.started_us <= took_us
         assert isinstance(conn.run(code(lambda: 1 / 0)).failed(RAISED, "division"), ZeroDivisionError)
 
 
-def test_a_worker_that_asks_is_never_asked_for_more_than_it_has_room_for():
-    dispatcher = Dispatcher()
+def test_a_worker_that_asks_is_never_asked_for_more_than_it_has_room_for(dispatcher):
     with Worker(dispatcher.address):
         conn = dispatcher.worker()
         conn.wait_for(lambda: conn.asked == 2)
@@ -119,8 +89,7 @@ def test_a_worker_that_asks_is_never_asked_for_more_than_it_has_room_for():
         conn.wait_for(lambda: conn.asked > 2)
 
 
-def test_what_waits_behind_long_tasks_goes_back():
-    dispatcher = Dispatcher()
+def test_what_waits_behind_long_tasks_goes_back(dispatcher):
     with Worker(dispatcher.address), tempfile.NamedTemporaryFile() as gate:
         conn = dispatcher.worker()
         long = (code(wait_until_removed), gate.name)
@@ -131,8 +100,7 @@ def test_what_waits_behind_long_tasks_goes_back():
         assert [conn.report(task).outcome for task in tasks[:2]] == [0, 0]
 
 
-def test_a_function_that_was_never_sent_is_asked_for():
-    dispatcher = Dispatcher()
+def test_a_function_that_was_never_sent_is_asked_for(dispatcher):
     with Worker(dispatcher.address):
         conn = dispatcher.worker()
         conn.known[ADD] = os.urandom(16)
@@ -142,7 +110,7 @@ def test_a_function_that_was_never_sent_is_asked_for():
         assert conn.run(ADD, 1, 2).value() == 3
 
 
-def test_nasty_functions_fail_with_a_reason_and_others_are_unharmed():
+def test_nasty_functions_fail_with_a_reason_and_others_are_unharmed(dispatcher):
     def crash():
         import ctypes
 
@@ -177,7 +145,6 @@ def test_nasty_functions_fail_with_a_reason_and_others_are_unharmed():
         while True:
             pass
 
-    dispatcher = Dispatcher()
     with Worker(dispatcher.address, slots=2) as worker:
         conn = dispatcher.worker()
         for function, kind, words, timeout_s in (
@@ -198,15 +165,12 @@ def test_nasty_functions_fail_with_a_reason_and_others_are_unharmed():
             for n, task in enumerate(others):
                 if reports[task].outcome != RETURNED:
                     assert reports[task].value() == n + 1
-            report = conn.report(nasty)
-            error = report.failed(kind, words)
-            print(f"    {function.__name__}: {report.words[:100]!r} ({type(error).__name__})")
+            conn.report(nasty).failed(kind, words)
         assert conn.run(ADD, 1, 2).value() == 3
-        wait_for(lambda: len(set(pythons(worker))) <= 5, "a zygote, and two processes a slot")
+        until(lambda: len(set(pythons(worker))) <= 5, "a zygote, and two processes a slot")
 
 
-def test_a_task_is_cancelled_while_it_runs_and_while_it_waits():
-    dispatcher = Dispatcher()
+def test_a_task_is_cancelled_while_it_runs_and_while_it_waits(dispatcher):
     with Worker(dispatcher.address, slots=1):
         conn = dispatcher.worker()
         first, second = conn.give((SLEEP, 100), (SLEEP, 100))
@@ -219,36 +183,26 @@ def test_a_task_is_cancelled_while_it_runs_and_while_it_waits():
         assert conn.run(ADD, 1, 2).value() == 3
 
 
-def test_a_slot_that_is_killed_gives_its_task_back_and_work_goes_on():
-    dispatcher = Dispatcher()
+def test_a_slot_that_is_killed_gives_its_task_back_and_work_goes_on(dispatcher, kills, public_path):
+    public_path.chmod(0o777)
+    files = [public_path / "first", public_path / "second"]
     with Worker(dispatcher.address, slots=2) as worker:
         conn = dispatcher.worker()
-        conn.run(ADD, 1, 2)
-        done = lost = 0
-        longest = 0.0
-        for round in range(KILLS):
-            tasks = conn.give((SLEEP, 0.3), (SLEEP, 0.3))
-            time.sleep(0.05)
+        for round in range(kills):
+            tasks = conn.give(*[(code(hold), str(file)) for file in files])
+            until(lambda: all(file.exists() for file in files) and len(pythons(worker)) == 5, "both tasks to run")
             # Not the zygote, which is the first: a slot, or the first process of its namespace.
             victims = pythons(worker)[1:]
             os.kill(victims[round % len(victims)], signal.SIGKILL)
-            begun = time.monotonic()
-            for task in tasks:
-                report = conn.report(task)
-                done += report.outcome == 0
-                lost += (report.outcome, report.kind) == (RETURNED, SLOT_LOST)
-            # On a busy machine the task may have been done before the kill, which then meets the next one.
-            report = conn.run(ADD, round, 1)
-            while (report.outcome, report.kind) == (RETURNED, SLOT_LOST):
-                report = conn.run(ADD, round, 1)
-            assert report.value() == round + 1
-            longest = max(longest, time.monotonic() - begun)
-        assert done + lost == 2 * KILLS and lost >= KILLS // 2, (done, lost)
-        print(f"    {KILLS} kills: {done} done, {lost} given back, {longest * 1000:.0f} ms at most until work went on")
+            conn.wait_for(lambda: conn.reports)
+            for file in files:
+                file.unlink()
+            reports = [conn.report(task) for task in tasks]
+            assert sorted((report.outcome, report.kind) for report in reports) == [(0, 0), (RETURNED, SLOT_LOST)]
+            assert conn.run(ADD, round, 1).value() == round + 1
 
 
-def test_a_zygote_that_is_killed_is_replaced():
-    dispatcher = Dispatcher()
+def test_a_zygote_that_is_killed_is_replaced(dispatcher):
     with Worker(dispatcher.address, slots=2) as worker:
         conn = dispatcher.worker()
         (task,) = conn.give((SLEEP, 100))
@@ -257,13 +211,12 @@ def test_a_zygote_that_is_killed_is_replaced():
         os.kill(before[0], signal.SIGKILL)
         report = conn.report(task)
         assert (report.outcome, report.kind) == (RETURNED, SLOT_LOST)
-        wait_for(lambda: not any(is_running(pid) for pid in before), "its slots went with it")
+        until(lambda: not alive(before), "its slots went with it")
         assert conn.run(ADD, 1, 2).value() == 3
 
 
-def test_a_worker_that_is_killed_leaves_nobody():
-    dispatcher = Dispatcher()
-    for _ in range(KILLS):
+def test_a_worker_that_is_killed_leaves_nobody(dispatcher, kills):
+    for _ in range(kills):
         with Worker(dispatcher.address, slots=2) as worker:
             conn = dispatcher.worker()
             conn.run(ADD, 1, 2)
@@ -279,15 +232,14 @@ def test_a_worker_that_is_killed_leaves_nobody():
                 time.sleep(1000)
 
             conn.give((code(stray),), (SLEEP, 100))
-            wait_for(lambda: len(pythons(worker)) >= 7, "it forked")
+            until(lambda: len(pythons(worker)) >= 7, "it forked")
             all_of_it = descendants(worker.process.pid)
             worker.process.kill()
-            wait_for(lambda: not any(is_running(pid) for pid in all_of_it), "nobody is left")
+            until(lambda: not alive(all_of_it), "nobody is left")
             conn.close()
 
 
-def test_what_is_left_of_a_session_is_not_said_in_the_next():
-    dispatcher = Dispatcher()
+def test_what_is_left_of_a_session_is_not_said_in_the_next(dispatcher):
     with Worker(dispatcher.address, slots=2):
         conn = dispatcher.worker()
         conn.acks = False
@@ -302,22 +254,18 @@ def test_what_is_left_of_a_session_is_not_said_in_the_next():
         assert not conn.reports, ("the lease of each had ended", slow)
 
 
-def test_a_worker_without_its_service_ends_what_it_runs_and_comes_back():
-    dispatcher = Dispatcher()
-    with Worker(dispatcher.address, slots=1) as worker:
+def test_a_worker_without_its_service_ends_what_it_runs_and_comes_back(dispatcher, public_path):
+    public_path.chmod(0o777)
+    with Worker(dispatcher.address, slots=1):
         conn = dispatcher.worker()
-        (task,) = conn.give((SLEEP, 100))
-        wait_for(lambda: len(pythons(worker)) >= 3, "it runs")
-        time.sleep(0.1)
+        conn.give((code(hold), str(public_path / "runs")), timeout_s=600)
+        until((public_path / "runs").exists, "the task to run")
         conn.close()
-        begun = time.monotonic()
         conn = dispatcher.worker()
         assert conn.run(ADD, 1, 2).value() == 3
-        print(f"    {(time.monotonic() - begun) * 1000:.0f} ms until work went on")
 
 
-def test_a_service_that_is_silent_is_left():
-    dispatcher = Dispatcher()
+def test_a_service_that_is_silent_is_left(dispatcher):
     with Worker(dispatcher.address, slots=1):
         conn = dispatcher.worker(heartbeat_ms=50)
         conn.give((SLEEP, 100))
@@ -326,9 +274,8 @@ def test_a_service_that_is_silent_is_left():
         assert again.run(ADD, 1, 2).value() == 3
 
 
-def test_sigterm_lets_running_tasks_finish():
-    dispatcher = Dispatcher()
-    place = tempfile.mkdtemp()
+def test_sigterm_lets_running_tasks_finish(dispatcher, public_path):
+    place = str(public_path)
     with Worker(dispatcher.address, slots=1, env={"TMPDIR": place}) as worker, tempfile.NamedTemporaryFile() as gate:
         conn = dispatcher.worker()
         assert conn.run(ADD, 1, 2).value() == 3
@@ -342,44 +289,40 @@ def test_sigterm_lets_running_tasks_finish():
         time.sleep(0.3)  # A worker that stops its tasks too early does so now.
         gate.close()
         assert conn.report(task).value() is None
-        assert worker.process.wait(30) == 0
-        os.rmdir(place)  # Fails if the worker left something there.
+        assert worker.process.wait(WAIT_SECONDS_MAX) == 0
+        assert os.listdir(place) == []
 
 
-def test_an_operator_is_told_what_is_wrong():
+def test_an_operator_is_told_what_is_wrong(dispatcher):
     def refused(words, status, *sentences):
-        ended = subprocess.run([FAAS, "worker", *words], capture_output=True, text=True, timeout=30)
+        command = [FAAS, "worker", *words]
+        ended = subprocess.run(command, env=environment(), capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
         assert ended.returncode == status, (words, ended)
         for sentence in sentences:
             assert sentence in ended.stderr, (words, ended.stderr)
 
-    refused(["--pull", "--push"], 2, "cannot be used with")
-    refused(["--pull", "0"], 2)
+    refused(["--pull", "--push", "1", dispatcher.address], 2, "cannot be used with")
+    refused(["--pull", "0", dispatcher.address], 2)
     refused(["--pull", "1", "localhost"], 2, "tcp://HOST:PORT")
-    refused(["--python", "/nowhere/python3"], 3, "cannot start --python /nowhere/python3")
-    refused(["--preload", "nowhere_at_all"], 3, "nowhere_at_all")
+    refused(["1", dispatcher.address, "--python", "/nowhere/python3"], 3, "cannot start --python /nowhere/python3")
+    refused(["1", dispatcher.address, "--preload", "nowhere_at_all"], 3, "nowhere_at_all")
     with tempfile.TemporaryDirectory() as place:
         old = os.path.join(place, "python")
         pathlib.Path(old).write_text("#!/bin/sh\necho 'Python 2.7.18 is too old' >&2\nexit 1\n")
         os.chmod(old, 0o755)
-        refused(["--python", old], 3, "cannot run slots: Python 2.7.18 is too old")
+        refused(["1", dispatcher.address, "--python", old], 3, "cannot run slots: Python 2.7.18 is too old")
 
 
-def test_who_waits_takes_no_processor():
-    def spent(pid):
-        fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
-        return int(fields[11]) + int(fields[12])
-
-    dispatcher = Dispatcher()
+def test_who_waits_takes_no_processor(dispatcher):
     with Worker(dispatcher.address, slots=4) as worker:
-        conn = dispatcher.worker()
+        conn = dispatcher.worker(heartbeat_ms=500)
         threading.Thread(target=lambda: serve(conn), daemon=True).start()
-        time.sleep(1)
+        until(lambda: len(pythons(worker)) == 9, "a zygote, and two processes a slot")
         pids = [worker.process.pid, *descendants(worker.process.pid)]
-        before = {pid: spent(pid) for pid in pids}
+        until_steady(lambda: [cpu_ticks(pid) for pid in pids])
+        before = {pid: cpu_ticks(pid) for pid in pids}
         time.sleep(5)
-        used = {command(pid)[:20].replace("\0", " "): spent(pid) - before[pid] for pid in pids}
-        print(f"    ticks of 10 ms in 5 s: {sum(used.values())} over {len(pids)} processes")
+        used = {pid: cpu_ticks(pid) - before[pid] for pid in pids}
         assert sum(used.values()) <= 5, used
 
 

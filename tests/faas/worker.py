@@ -12,6 +12,8 @@ import threading
 import time
 import uuid
 
+from support.timeouts import WAIT_SECONDS_MAX
+
 OPENING = b"RWFW" + struct.pack("<HH", 1, 0)
 REGISTRATION, REQUEST_TASK, NEW_TASK, NO_TASK, RESULT_READY, ACK, HEARTBEAT, CANCEL = range(1, 9)
 
@@ -48,7 +50,7 @@ class Worker:
             self.ask(slots + window)
         self.thread = threading.Thread(target=self.listen, daemon=True)
         self.thread.start()
-        assert self.registered.wait(10), "the registration is not acknowledged"
+        assert self.registered.wait(WAIT_SECONDS_MAX), "the registration is not acknowledged"
 
     def send(self, data):
         with self.lock:
@@ -91,7 +93,7 @@ class Worker:
 
     def beat(self, seconds):
         try:
-            while True:
+            while self.socket.fileno() >= 0:
                 time.sleep(seconds)
                 if self.beats:
                     self.send(frame(HEARTBEAT, struct.pack("<IIB", 0, 0, 0)))

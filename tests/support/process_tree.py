@@ -19,6 +19,11 @@ def status_fields(pid: int) -> list[str]:
     return read(pid, "stat").rpartition(")")[2].split()
 
 
+def cpu_ticks(pid: int) -> int:
+    """Returns the CPU time of the process, in clock ticks."""
+    return sum(map(int, status_fields(pid)[11:13]))
+
+
 def command_of(pid: int) -> list[str]:
     return read(pid, "cmdline").split("\0")
 

@@ -4,6 +4,8 @@ Every process that runs in the background is a `Process`. It is killed at the en
 a failed test leaves nothing running. Each test and each test module has a scope.
 """
 
+from __future__ import annotations
+
 import contextlib
 import os
 import signal
@@ -20,7 +22,7 @@ from support.timeouts import WAIT_SECONDS_MAX
 LOG_LINES_MAX = 40
 
 # The processes of all open scopes, in the order in which they started.
-started: list["Process"] = []
+started: list[Process] = []
 
 
 class Process(subprocess.Popen):

@@ -21,8 +21,8 @@ AUTHORITY = Authority()
 SERVER = AUTHORITY.issue("server", names="DNS:localhost")
 CLIENT = AUTHORITY.issue("client")
 FOREIGN = AUTHORITY.self_signed("foreign")
-MUTUAL = [*SERVER.server_options(), "--tls-client-ca", AUTHORITY.cert]
-TRUST = ["--tls-ca", AUTHORITY.cert]
+MUTUAL = [*SERVER.server_options(), *AUTHORITY.client_ca_options()]
+TRUST = AUTHORITY.trust_options()
 DIAL = [*TRUST, *CLIENT.client_options()]
 
 

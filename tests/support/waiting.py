@@ -1,5 +1,7 @@
 """Waits for a condition. Tests use this module instead of sleeping or polling by themselves."""
 
+from __future__ import annotations
+
 import time
 from collections.abc import Callable
 from typing import TypeVar
@@ -35,3 +37,14 @@ def until(
             raise AssertionError(f"waited {seconds_max} s for {what() if callable(what) else what}") from last_error
         time.sleep(pause)
         pause = min(2 * pause, POLL_SECONDS_MAX)
+
+
+def until_steady(sample: Callable[[], object], seconds: float = 0.5) -> None:
+    """Waits until two samples that are taken `seconds` apart are equal."""
+
+    def is_steady() -> bool:
+        before = sample()
+        time.sleep(seconds)
+        return sample() == before
+
+    until(is_steady, "a steady state")

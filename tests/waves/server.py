@@ -8,16 +8,16 @@ import json
 import os
 import signal
 import subprocess
-import time
 import urllib.request
 
 from websockets.sync.client import connect
 
 from support.ports import addresses
-from support.processes import ready, stop
+from support.process_tree import alive, command_of, descendants
+from support.processes import Process, ready, stop
 from support.programs import WAVES
-
-WAIT_SECONDS_MAX = 30
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
 
 class Waves:
@@ -25,20 +25,20 @@ class Waves:
         self.options = options
 
     def __enter__(self):
-        command = [WAVES, "up", "--port", "0", "--log-level", "error", *self.options]
-        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, start_new_session=True)
+        command = [WAVES, "up", "--port", "0", *self.options]
+        self.process = Process(command, stdout=subprocess.PIPE, text=True, start_new_session=True)
         keys = ready(self.process, "waves")
         self.keys = keys
         self.at = keys["http"]
         self.ports = [port for _, port in addresses(keys["units"])]
         # Its keeper and its units, if it has any.
-        self.owned = [pid for pid in everybody() if self.process.pid in ancestors(pid)]
+        self.owned = descendants(self.process.pid)
         return self
 
     def __exit__(self, kind, value, trace):
         if self.process.poll() is None:
             stop(self.process)
-        within(lambda: not any(map(is_alive, self.owned)), "no process is left behind")
+        until(lambda: not alive(self.owned), "no process is left behind")
 
     def get(self, path, port=None):
         return self.ask("GET", path, port)
@@ -57,47 +57,9 @@ class Waves:
         return [self.get("/specs", port)["load"] for port in self.ports]
 
 
-def ancestors(pid):
-    """The parents of a process, up to the first."""
-    found, at = [], int(pid)
-    while at > 1:
-        try:
-            at = int(open(f"/proc/{at}/stat").read().rsplit(")", 1)[1].split()[1])
-        except OSError:
-            break
-        found.append(at)
-    return found
-
-
 def units_of(pid):
     """The processes of units below this one."""
-    return [child for child in everybody() if pid in ancestors(child) and is_unit(child)]
-
-
-def everybody():
-    return [int(name) for name in os.listdir("/proc") if name.isdigit()]
-
-
-def is_unit(pid):
-    try:
-        return open(f"/proc/{pid}/cmdline").read().split("\0")[1:2] == ["unit"]
-    except OSError:
-        return False
-
-
-def is_alive(pid):
-    try:
-        return open(f"/proc/{pid}/stat").read().rsplit(")", 1)[1].split()[0] not in "ZX"
-    except OSError:
-        return False
-
-
-def within(holds, what):
-    """Waits until it holds."""
-    end = time.monotonic() + WAIT_SECONDS_MAX
-    while not holds():
-        assert time.monotonic() < end, what
-        time.sleep(0.02)
+    return [child for child in descendants(pid) if command_of(child)[1:2] == ["unit"]]
 
 
 def names(tree):

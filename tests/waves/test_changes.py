@@ -8,12 +8,19 @@ from contextlib import closing
 from http.client import HTTPConnection
 from urllib.request import urlopen
 
+import pytest
 from support.ports import address, free_ports
 from support.processes import stop
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
-from waves.server import WAIT_SECONDS_MAX, Waves, names, units_of, within
+from waves.server import Waves, names, units_of
 
-NETWORK = ["--units", "3", "--processes", "--balancer", "none", "--edge-timeout", "20s"]
+
+@pytest.fixture
+def net():
+    with Waves("--units", "3", "--processes", "--balancer", "none", "--edge-timeout", "20s") as net:
+        yield net
 
 
 def post_together(net, paths):
@@ -31,7 +38,7 @@ def expect_units(net, count):
     net.get("/state")
     reached = names(net.get("/echo"))
     assert len(reached) == count, reached
-    within(lambda: len(units_of(net.process.pid)) == count, "each unit has one process")
+    until(lambda: len(units_of(net.process.pid)) == count, "each unit has one process")
 
 
 def has_running_wave(port):
@@ -39,44 +46,39 @@ def has_running_wave(port):
         return re.search(r"^waves_under_way\S* 1$", page.read().decode(), re.MULTILINE)
 
 
-def test_a_unit_can_be_revived_as_soon_as_it_is_killed():
-    with Waves(*NETWORK) as net:
-        for port in net.ports:
-            for action in ["kill", "revive"]:
-                assert net.ask("POST", f"/{action}?unit={port}") == {"status": "ok"}
-            expect_units(net, 3)
+def test_a_unit_can_be_revived_as_soon_as_it_is_killed(net):
+    for port in net.ports:
+        for action in ["kill", "revive"]:
+            assert net.ask("POST", f"/{action}?unit={port}") == {"status": "ok"}
+        expect_units(net, 3)
 
 
-def test_the_waves_of_a_revived_unit_reach_the_units_that_saw_its_earlier_waves():
-    with Waves(*NETWORK) as net:
-        for _ in range(3):
-            expect_units(net, 3)
-            post_together(net, [f"/kill?unit={net.ports[0]}", f"/revive?unit={net.ports[0]}"])
+def test_the_waves_of_a_revived_unit_reach_the_units_that_saw_its_earlier_waves(net):
+    for _ in range(3):
+        expect_units(net, 3)
+        post_together(net, [f"/kill?unit={net.ports[0]}", f"/revive?unit={net.ports[0]}"])
 
 
-def test_pipelined_kills_and_revivals_apply_in_order():
-    with Waves(*NETWORK) as net:
-        for seed in range(5):
-            print(f"    seed {seed}")
-            ports = net.ports * 4
-            random.Random(seed).shuffle(ports)
-            # The requests for each unit alternate, and the last one revives it.
-            actions = ["revive" if ports[:index].count(port) % 2 else "kill" for index, port in enumerate(ports)]
-            post_together(net, [f"/{action}?unit={port}" for action, port in zip(actions, ports, strict=True)])
-            expect_units(net, 3)
+def test_pipelined_kills_and_revivals_apply_in_order(net):
+    for seed in range(5):
+        ports = net.ports * 4
+        random.Random(seed).shuffle(ports)
+        # The requests for each unit alternate, and the last one revives it.
+        actions = ["revive" if ports[:index].count(port) % 2 else "kill" for index, port in enumerate(ports)]
+        post_together(net, [f"/{action}?unit={port}" for action, port in zip(actions, ports, strict=True)])
+        expect_units(net, 3)
 
 
-def test_units_that_are_added_together_each_get_a_process():
-    with Waves(*NETWORK) as net:
-        post_together(net, [f"/units?port={port}&name=new-{port}" for port in free_ports(2)])
-        expect_units(net, 5)
+def test_units_that_are_added_together_each_get_a_process(net):
+    post_together(net, [f"/units?port={port}&name=new-{port}" for port in free_ports(2)])
+    expect_units(net, 5)
 
 
-def test_a_request_that_waits_for_a_unit_is_answered_during_shutdown():
-    with Waves(*NETWORK) as net, closing(HTTPConnection(net.at, timeout=WAIT_SECONDS_MAX)) as client:
+def test_a_request_that_waits_for_a_unit_is_answered_during_shutdown(net):
+    with closing(HTTPConnection(net.at, timeout=WAIT_SECONDS_MAX)) as client:
         net.ask("POST", f"/kill?unit={net.ports[2]}")
         # The wave waits for the dead unit until the edge timeout.
         client.request("GET", "/echo")
-        within(lambda: has_running_wave(net.ports[0]), "the wave starts")
+        until(lambda: has_running_wave(net.ports[0]), "the wave starts")
         stop(net.process)
         assert json.load(client.getresponse())["status"] == "error"

@@ -3,20 +3,18 @@
 The test runs the echo algorithm on a network of eight units (its nodes), and steps forwards and backwards through its
 messages with buttons and keys. The page's URL must reopen the same step, and a saved file must play after the service
 has stopped. No element may overlap another or be clipped on a phone, a laptop or a wide screen, in either theme.
-
-An optional second argument names a directory for screenshots.
 """
 
 import json
-import os
 import pathlib
 import subprocess
-import sys
-import tempfile
 
+import pytest
 from support.browser import Browser
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
-from waves.server import Waves, within
+from waves.server import Waves
 
 UNITS = 8
 # The network is a tree, and each link carries two messages.
@@ -85,144 +83,157 @@ def eight():
     return Waves("--units", str(UNITS), "--balancer", "none", "--edge-timeout", "10s")
 
 
+@pytest.fixture
+def net():
+    with eight() as net:
+        yield net
+
+
+@pytest.fixture(scope="module")
+def chromium():
+    with Browser() as browser:
+        yield browser
+
+
+@pytest.fixture
+def browser(chromium):
+    """The module's browser, on an empty page of the default size and theme."""
+    chromium.ask("Emulation.clearDeviceMetricsOverride")
+    chromium.ask("Emulation.setEmulatedMedia", features=[])
+    chromium.wrong.clear()
+    yield chromium
+    chromium.ask("Page.navigate", url="about:blank")
+
+
 def test_the_unit_tests_of_the_page():
-    subprocess.run(["node", "--test", *map(str, sorted(PAGE.glob("*.test.js")))], check=True, stdout=sys.stderr)
+    subprocess.run(["node", "--test", *sorted(PAGE.glob("*.test.js"))], check=True, timeout=WAIT_SECONDS_MAX)
 
 
-def test_an_echo_can_be_stepped_through():
-    with eight() as net, Browser() as browser:
-        screen(browser, 1280)
+def test_an_echo_can_be_stepped_through(net, browser):
+    screen(browser, 1280)
+    run_echo(browser, net)
+    assert int(browser.value("document.getElementById('scrub').max")) == MESSAGES
+    narration, trees = [], []
+    for step in range(MESSAGES + 1):
+        click(browser, "next") if step % 2 else press(browser, "ArrowRight")
+        assert text(browser, "when") == f"step {step} of {MESSAGES}", text(browser, "when")
+        narration.append(text(browser, "now"))
+        trees.append(browser.value("document.querySelectorAll('.link.tree').length"))
+    assert "starts the echo" in narration[0] and "becomes its parent" in narration[1], narration
+    assert f"decides: {UNITS} units took part" in narration[-1], narration
+    assert trees[0] == 0 and trees[-1] == UNITS - 1 and trees == sorted(trees), trees
+    for step in reversed(range(MESSAGES)):
+        click(browser, "back") if step % 2 else press(browser, "ArrowLeft")
+        assert (text(browser, "when"), text(browser, "now")) == (f"step {step} of {MESSAGES}", narration[step])
+    browser.value("document.querySelectorAll('#net circle.unit')[1].dispatchEvent(new Event('click'))")
+    assert "has not heard" in text(browser, "unit-knows"), text(browser, "unit-knows")
+    browser.value("{const s = document.getElementById('scrub'); s.value = s.max; s.dispatchEvent(new Event('input'))}")
+    assert "has answered" in text(browser, "unit-knows"), text(browser, "unit-knows")
+    browser.value("{const s = document.getElementById('speed'); s.value = s.max; s.dispatchEvent(new Event('input'))}")
+    browser.key("s")
+    browser.until(
+        f"document.getElementById('when').textContent === 'step {MESSAGES} of {MESSAGES}'", "it plays to the end"
+    )
+    click(browser, "live")
+    assert text(browser, "when").startswith("live"), text(browser, "when")
+    browser.value("{const s = document.getElementById('which'); s.focus(); s.dispatchEvent(new Event('change'))}")
+    browser.until(f"document.getElementById('when').textContent === 'step 0 of {MESSAGES}'", "it begins again")
+    press(browser, "ArrowRight")
+    assert text(browser, "when") == f"step 1 of {MESSAGES}", "the arrow key should not select another wave"
+    browser.value("document.getElementById('which').focus()")
+    press(browser, "ArrowUp")
+    browser.until("document.getElementById('when').textContent.startsWith('live')", "a key chooses everything")
+    press(browser, "ArrowDown")
+    browser.until(
+        f"document.getElementById('when').textContent === 'step 0 of {MESSAGES}'", "the next key selects the echo"
+    )
+    press(browser, "Enter")
+    press(browser, "ArrowRight")
+    assert text(browser, "when") == f"step 1 of {MESSAGES}", "after Enter, an arrow key should change the step"
+    assert browser.wrong == [], browser.wrong
+
+
+def test_finn_shows_both_sets(net, browser):
+    screen(browser, 1280)
+    open_page(browser, net)
+    click(browser, "finn")
+    browser.until("document.getElementById('which').value !== ''", "the wave can be stepped through")
+    press(browser, "ArrowLeft")
+    knows = browser.value("[...document.querySelectorAll('#unit-knows dd')].map(each => each.textContent)")
+    assert knows[2] == knows[3] and len(knows[2].split(", ")) == UNITS, knows
+    assert browser.wrong == [], browser.wrong
+
+
+def test_a_url_restores_the_step_and_a_saved_file_plays_offline(browser, tmp_path):
+    screen(browser, 1280)
+    with eight() as net:
         run_echo(browser, net)
-        assert int(browser.value("document.getElementById('scrub').max")) == MESSAGES
-        narration, trees = [], []
-        for step in range(MESSAGES + 1):
-            click(browser, "next") if step % 2 else press(browser, "ArrowRight")
-            assert text(browser, "when") == f"step {step} of {MESSAGES}", text(browser, "when")
-            narration.append(text(browser, "now"))
-            trees.append(browser.value("document.querySelectorAll('.link.tree').length"))
-        assert "starts the echo" in narration[0] and "becomes its parent" in narration[1], narration
-        assert f"decides: {UNITS} units took part" in narration[-1], narration
-        assert trees[0] == 0 and trees[-1] == UNITS - 1 and trees == sorted(trees), trees
-        for step in reversed(range(MESSAGES)):
-            click(browser, "back") if step % 2 else press(browser, "ArrowLeft")
-            assert (text(browser, "when"), text(browser, "now")) == (f"step {step} of {MESSAGES}", narration[step])
-        browser.value("document.querySelectorAll('#net circle.unit')[1].dispatchEvent(new Event('click'))")
-        assert "has not heard" in text(browser, "unit-knows"), text(browser, "unit-knows")
-        browser.value(
-            "{const s = document.getElementById('scrub'); s.value = s.max; s.dispatchEvent(new Event('input'))}"
-        )
-        assert "has answered" in text(browser, "unit-knows"), text(browser, "unit-knows")
-        browser.value(
-            "{const s = document.getElementById('speed'); s.value = s.max; s.dispatchEvent(new Event('input'))}"
-        )
-        browser.key("s")
-        browser.until(
-            f"document.getElementById('when').textContent === 'step {MESSAGES} of {MESSAGES}'", "it plays to the end"
-        )
-        click(browser, "live")
-        assert text(browser, "when").startswith("live"), text(browser, "when")
-        browser.value("{const s = document.getElementById('which'); s.focus(); s.dispatchEvent(new Event('change'))}")
-        browser.until(f"document.getElementById('when').textContent === 'step 0 of {MESSAGES}'", "it begins again")
-        press(browser, "ArrowRight")
-        assert text(browser, "when") == f"step 1 of {MESSAGES}", "the arrow key should not select another wave"
-        browser.value("document.getElementById('which').focus()")
-        press(browser, "ArrowUp")
-        browser.until("document.getElementById('when').textContent.startsWith('live')", "a key chooses everything")
-        press(browser, "ArrowDown")
-        browser.until(
-            f"document.getElementById('when').textContent === 'step 0 of {MESSAGES}'", "the next key selects the echo"
-        )
-        press(browser, "Enter")
-        press(browser, "ArrowRight")
-        assert text(browser, "when") == f"step 1 of {MESSAGES}", "after Enter, an arrow key should change the step"
-        assert browser.wrong == [], browser.wrong
-
-
-def test_finn_shows_both_sets():
-    with eight() as net, Browser() as browser:
-        screen(browser, 1280)
-        open_page(browser, net)
-        click(browser, "finn")
-        browser.until("document.getElementById('which').value !== ''", "the wave can be stepped through")
-        press(browser, "ArrowLeft")
-        knows = browser.value("[...document.querySelectorAll('#unit-knows dd')].map(each => each.textContent)")
-        assert knows[2] == knows[3] and len(knows[2].split(", ")) == UNITS, knows
-        assert browser.wrong == [], browser.wrong
-
-
-def test_a_url_restores_the_step_and_a_saved_file_plays_offline():
-    with tempfile.TemporaryDirectory() as folder, Browser() as browser:
-        screen(browser, 1280)
-        with eight() as net:
-            run_echo(browser, net)
-            for _ in range(6):
-                click(browser, "next")
-            narration = text(browser, "now")
-            browser.until("location.search.includes('at=5')", "the URL contains the step")
-            open_page(browser, net, browser.value("location.href"))
-            browser.until(f"document.getElementById('when').textContent === 'step 5 of {MESSAGES}'", "the step opens")
-            assert text(browser, "now") == narration
-            browser.ask("Page.setDownloadBehavior", behavior="allow", downloadPath=folder)
-            click(browser, "save")
-            within(lambda: any(name.endswith(".html") for name in os.listdir(folder)), "the wave is saved")
-            assert browser.wrong == [], browser.wrong
-            browser.ask("Page.navigate", url="about:blank")
-        [saved] = pathlib.Path(folder).glob("*.html")
-        open_page(browser, None, saved.as_uri())
-        assert text(browser, "now") == narration
-        click(browser, "back")
-        assert text(browser, "when") == f"step 4 of {MESSAGES}"
-        browser.key("l")
-        assert text(browser, "when") == f"step 4 of {MESSAGES}", "a saved file should have no live view"
-        browser.picture("saved.png")
-        assert browser.value(FAULTS) == []
-        assert browser.wrong == [], browser.wrong
-
-
-def test_a_recorded_wave_shows_its_original_network_after_the_network_changes():
-    with eight() as net, Browser() as browser:
-        run_echo(browser, net)
-        click(browser, "back")
+        for _ in range(6):
+            click(browser, "next")
         narration = text(browser, "now")
-        browser.until(f"location.search.includes('at={MESSAGES}')", "the URL contains the step")
-        address = browser.value("location.href")
-        browser.value("document.querySelectorAll('#net circle.unit')[1].dispatchEvent(new Event('click'))")
-        click(browser, "kill")
-        browser.until("document.querySelector('.unit.dead') !== null", "the killed unit is shown as dead")
-        net.ask("POST", "/units")
-        # The URL's fragment contains the wave's messages. Without the fragment, the page must fetch them from the
-        # service.
-        for each in [address, address.partition("#")[0]]:
-            open_page(browser, net, each)
-            browser.until("document.getElementById('when').textContent.startsWith('step')", "the step opens")
-            assert text(browser, "now") == narration
-            units = browser.value("[...document.querySelectorAll('.unit')].map(each => each.getAttribute('class'))")
-            assert units == ["unit done"] * UNITS, units
+        browser.until("location.search.includes('at=5')", "the URL contains the step")
+        open_page(browser, net, browser.value("location.href"))
+        browser.until(f"document.getElementById('when').textContent === 'step 5 of {MESSAGES}'", "the step opens")
+        assert text(browser, "now") == narration
+        browser.ask("Page.setDownloadBehavior", behavior="allow", downloadPath=str(tmp_path))
+        click(browser, "save")
+        until(lambda: any(tmp_path.glob("*.html")), "the wave is saved")
         assert browser.wrong == [], browser.wrong
+        browser.ask("Page.navigate", url="about:blank")
+    [saved] = tmp_path.glob("*.html")
+    open_page(browser, None, saved.as_uri())
+    assert text(browser, "now") == narration
+    click(browser, "back")
+    assert text(browser, "when") == f"step 4 of {MESSAGES}"
+    browser.key("l")
+    assert text(browser, "when") == f"step 4 of {MESSAGES}", "a saved file should have no live view"
+    browser.picture("saved.png")
+    assert browser.value(FAULTS) == []
+    assert browser.wrong == [], browser.wrong
 
 
-def test_dropping_a_file_on_the_page_loads_it_as_the_network():
+def test_a_recorded_wave_shows_its_original_network_after_the_network_changes(net, browser):
+    run_echo(browser, net)
+    click(browser, "back")
+    narration = text(browser, "now")
+    browser.until(f"location.search.includes('at={MESSAGES}')", "the URL contains the step")
+    address = browser.value("location.href")
+    browser.value("document.querySelectorAll('#net circle.unit')[1].dispatchEvent(new Event('click'))")
+    click(browser, "kill")
+    browser.until("document.querySelector('.unit.dead') !== null", "the killed unit is shown as dead")
+    net.ask("POST", "/units")
+    # The URL's fragment contains the wave's messages. Without the fragment, the page must fetch them from the
+    # service.
+    for each in [address, address.partition("#")[0]]:
+        open_page(browser, net, each)
+        browser.until("document.getElementById('when').textContent.startsWith('step')", "the step opens")
+        assert text(browser, "now") == narration
+        units = browser.value("[...document.querySelectorAll('.unit')].map(each => each.getAttribute('class'))")
+        assert units == ["unit done"] * UNITS, units
+    assert browser.wrong == [], browser.wrong
+
+
+def test_dropping_a_file_on_the_page_loads_it_as_the_network(net, browser):
     name = "Zürich_" + "Halle_3_" * 7
     tree = json.dumps({"name": name, "children": [{"name": "<b>below"}]}, ensure_ascii=False)
     drop = """{const all = new DataTransfer(); all.items.add(new File([new Uint8Array(%r)], 'two.json'));
       document.body.dispatchEvent(new DragEvent('drop', { dataTransfer: all, bubbles: true, cancelable: true }))}"""
-    with eight() as net, Browser() as browser:
-        screen(browser, 390)
-        open_page(browser, net)
-        browser.value(drop % list(tree.encode("latin-1")))
-        browser.until("document.getElementById('trouble').textContent.includes('two.json')", "the page shows the error")
-        browser.value(drop % list(tree.encode("utf-16")))
-        browser.until("document.querySelectorAll('#net circle.unit').length === 2", "the network has two units")
-        run_echo(browser, net)
-        click(browser, "next")
-        assert text(browser, "now").startswith(f"{name} starts the echo and asks <b>below"), text(browser, "now")
-        assert browser.value(FAULTS) == [], browser.value(FAULTS)
+    screen(browser, 390)
+    open_page(browser, net)
+    browser.value(drop % list(tree.encode("latin-1")))
+    browser.until("document.getElementById('trouble').textContent.includes('two.json')", "the page shows the error")
+    browser.value(drop % list(tree.encode("utf-16")))
+    browser.until("document.querySelectorAll('#net circle.unit').length === 2", "the network has two units")
+    run_echo(browser, net)
+    click(browser, "next")
+    assert text(browser, "now").startswith(f"{name} starts the echo and asks <b>below"), text(browser, "now")
+    assert browser.value(FAULTS) == [], browser.value(FAULTS)
 
 
-def test_units_of_a_large_ring_do_not_overlap_and_an_overlong_wave_is_reported():
+def test_units_of_a_large_ring_do_not_overlap_and_an_overlong_wave_is_reported(browser):
     covered = """[...document.querySelectorAll('circle.unit')].map(each => ['cx', 'cy', 'r'].map(name => Number(each.getAttribute(name))))
       .filter(([x, y, r], at, all) => at > 0 && Math.hypot(x - all[at - 1][0], y - all[at - 1][1]) < 2 * r).length"""
-    with Waves("--family", "ring", "--units", "100", "--balancer", "none") as net, Browser() as browser:
+    with Waves("--family", "ring", "--units", "100", "--balancer", "none") as net:
         screen(browser, 390)
         run_echo(browser, net)
         assert browser.value(covered) == 0
@@ -231,37 +242,35 @@ def test_units_of_a_large_ring_do_not_overlap_and_an_overlong_wave_is_reported()
         assert browser.value("document.getElementById('which').value") == "", "Next would go through the echo"
 
 
-def test_the_picture_and_its_controls_are_visible_without_scrolling():
+def test_the_picture_and_its_controls_are_visible_without_scrolling(net, browser):
     hidden = """%s.filter(id => {
       const box = document.getElementById(id).getBoundingClientRect();
       const covers = y => document.getElementById(id).contains(document.elementFromPoint(box.left + box.width / 2, y));
       return !covers(box.top + 2) || !covers(box.bottom - 2);
     })"""
     controls = ["echo", "back", "play", "next"]
-    with eight() as net, Browser() as browser:
-        for width, height, visible in [
-            (1366, 768, [*controls, "net", "now", "kill"]),
-            (1280, 600, [*controls, "net", "now"]),
-            (1024, 700, [*controls, "net", "now"]),
-            (390, 740, [*controls, "net"]),
-            (360, 560, controls),
-        ]:
-            screen(browser, width, height=height)
+    for width, height, visible in [
+        (1366, 768, [*controls, "net", "now", "kill"]),
+        (1280, 600, [*controls, "net", "now"]),
+        (1024, 700, [*controls, "net", "now"]),
+        (390, 740, [*controls, "net"]),
+        (360, 560, controls),
+    ]:
+        screen(browser, width, height=height)
+        run_echo(browser, net)
+        for _ in range(3):
+            assert browser.value(hidden % visible) == [], (width, height, browser.value(hidden % visible))
+            click(browser, "next")
+        browser.picture(f"window-{width}x{height}.png")
+
+
+def test_nothing_overlaps_or_is_cut_off(net, browser):
+    for width in [390, 1280, 1920]:
+        for light in ["light", "dark"]:
+            screen(browser, width, light)
             run_echo(browser, net)
-            for _ in range(3):
-                assert browser.value(hidden % visible) == [], (width, height, browser.value(hidden % visible))
-                click(browser, "next")
-            browser.picture(f"window-{width}x{height}.png")
-
-
-def test_nothing_overlaps_or_is_cut_off():
-    with eight() as net, Browser() as browser:
-        for width in [390, 1280, 1920]:
-            for light in ["light", "dark"]:
-                screen(browser, width, light)
-                run_echo(browser, net)
-                for moment, times in [("live", 0), ("step", 6)]:
-                    for _ in range(times):
-                        click(browser, "next")
-                    browser.picture(f"{moment}-{width}-{light}.png")
-                    assert browser.value(FAULTS) == [], (width, light, moment, browser.value(FAULTS))
+            for moment, times in [("live", 0), ("step", 6)]:
+                for _ in range(times):
+                    click(browser, "next")
+                browser.picture(f"{moment}-{width}-{light}.png")
+                assert browser.value(FAULTS) == [], (width, light, moment, browser.value(FAULTS))

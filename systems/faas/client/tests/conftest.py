@@ -1,7 +1,7 @@
 """Fixtures that run a real service, whose workers use the same Python as the tests.
 
-The environment variable RINGWISE_FAAS must hold the path of the `faas` program. In the Ringwise repository,
-RINGWISE_FAAS_STORE can select the store of all services: `log`, `redis` or `dht`.
+The environment variable RINGWISE_FAAS must hold the path of the `faas` program. RINGWISE_FAAS_STORE selects the store
+of all services: `memory` (the default), `log`, or the URL of a Redis or dht server, such as redis://127.0.0.1:6379.
 """
 
 import os
@@ -9,22 +9,25 @@ import subprocess
 import sys
 import tempfile
 import textwrap
+import uuid
 
 import older_service
 import pytest
 import ringwise
 
 PROGRAM = os.environ.get("RINGWISE_FAAS")
+STORE = os.environ.get("RINGWISE_FAAS_STORE") or "memory"
 
 
-def with_selected_store(command):
-    if not os.environ.get("RINGWISE_FAAS_STORE"):
-        return command
-    sys.path.append(os.path.join(os.path.dirname(__file__), "../../../../scripts/clients"))
-    from _faas_stores import replace_store
+def selected_store(store, folder):
+    """Returns the value of `--store` to use instead of `store`. A store that is not shared may use `folder`.
 
-    at = command.index("--store") + 1
-    return [*command[:at], replace_store(command[at], PROGRAM), *command[at + 1 :]]
+    `memory` is replaced by a new, empty store. `log:DIR` is replaced by a store that depends only on DIR, so a service
+    that restarts with the same DIR finds its data again.
+    """
+    if "://" in STORE:
+        return f"{STORE}?prefix={uuid.uuid4() if store == 'memory' else uuid.uuid5(uuid.NAMESPACE_URL, store)}"
+    return f"log:{folder}" if (STORE, store) == ("log", "memory") else store
 
 
 class Service:
@@ -32,7 +35,10 @@ class Service:
 
     def __init__(self, *options, port=0, workers=2):
         command = [PROGRAM, "serve", "--port", str(port), "--workers", str(workers)]
-        command = with_selected_store([*command, "--python", sys.executable, *options])
+        command += ["--python", sys.executable, *options]
+        self.folder = tempfile.TemporaryDirectory(prefix="ringwise-store-")
+        at = command.index("--store") + 1
+        command[at] = selected_store(command[at], self.folder.name)
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
         line = self.process.stdout.readline()
         assert line.startswith("READY"), line
@@ -44,6 +50,7 @@ class Service:
         getattr(self.process, how)()
         self.process.wait(30)
         self.process.stdout.close()
+        self.folder.cleanup()
 
 
 @pytest.fixture

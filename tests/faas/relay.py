@@ -1,0 +1,48 @@
+"""A TCP relay that counts bytes and can limit the bandwidth."""
+
+import contextlib
+import socket
+import threading
+import time
+
+MB = 1_000_000
+
+
+class Relay:
+    """Forwards connections to the service at `address`.
+
+    `sent` counts the bytes that the service sends, and `returned` counts the bytes that the service receives.
+    """
+
+    def __init__(self, address, bytes_per_second=None):
+        self.address, self.rate = address, bytes_per_second
+        self.sent = self.returned = 0
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.url = f"tcp://127.0.0.1:{self.listener.getsockname()[1]}"
+
+    def __enter__(self):
+        threading.Thread(target=self.accept, daemon=True).start()
+        return self
+
+    def __exit__(self, *_):
+        self.listener.shutdown(socket.SHUT_RDWR)
+        self.listener.close()
+
+    def accept(self):
+        with contextlib.suppress(OSError):
+            while True:
+                worker, service = self.listener.accept()[0], socket.create_connection(self.address)
+                for way in ((service, worker, "sent"), (worker, service, "returned")):
+                    threading.Thread(target=self.carry, args=way, daemon=True).start()
+
+    def carry(self, source, target, counter):
+        with contextlib.suppress(OSError):
+            while data := source.recv(65536):
+                setattr(self, counter, getattr(self, counter) + len(data))
+                target.sendall(data)
+                if self.rate:
+                    time.sleep(len(data) / self.rate)
+        for each in (source, target):
+            with contextlib.suppress(OSError):
+                each.shutdown(socket.SHUT_RDWR)
+            each.close()  # Otherwise a peer that is still sending would block.
