@@ -32,7 +32,7 @@ class Nodes(Cluster):
     def __init__(self):
         super().__init__()
         self.hosts = {node: own_host() for node in FOUNDERS}
-        self.relay = Relay()
+        self.relay = self.enter_context(Relay())
         for host in self.hosts.values():
             self.relay.forward((host, RELAY_PORT), (host, LINK_PORT))
 

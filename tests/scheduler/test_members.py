@@ -41,6 +41,7 @@ def test_every_disk_can_be_replaced_in_turn():
             nodes.start(node)
             nodes.wait_for_members(*FOUNDERS, at=node)
             assert_has(nodes, node, jobs)
+        until(lambda: nodes.run("nodes", at=1).count("alive") == len(FOUNDERS), "the table of nodes")
 
 
 def test_changed_members_are_refused_but_changed_addresses_are_accepted():
