@@ -36,6 +36,10 @@ class Nodes(Cluster):
         for host in self.hosts.values():
             self.relay.forward((host, RELAY_PORT), (host, LINK_PORT))
 
+    def __exit__(self, *failure):
+        super().__exit__(*failure)
+        self.relay.close()
+
     def launch(self, node, program, *words):
         if node in self.processes:
             self.kill(node)

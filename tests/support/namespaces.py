@@ -81,11 +81,6 @@ def network(machines: Iterable[int]) -> Iterator[None]:
         yield
 
 
-def set_plugged(machine: int, is_plugged: bool) -> None:
-    """Connects a machine to the bridge, or cuts it off from everything. Its network interface stays up either way."""
-    ip(f"link set out{machine} {'master bridge' if is_plugged else 'nomaster'}")
-
-
 def drop_packets(machine: int, senders: Iterable[int]) -> None:
     """Makes a machine silently drop all packets from `senders`. This replaces the machine's earlier rules."""
     rules = "".join(f"-A INPUT -s {host(sender)} -j DROP\n" for sender in senders)

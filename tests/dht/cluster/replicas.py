@@ -21,6 +21,7 @@ from typing import Any, Self
 from support.namespaces import host, inside
 from support.ports import address, own_host
 from support.processes import Process
+from support.programs import LOADGEN
 from support.resp import Wire, decoded
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
@@ -42,15 +43,12 @@ class Processes:
     """Servers with a directory and a log each. They are killed on exit; their logs are kept if the block fails."""
 
     def __enter__(self) -> Self:
-        # Without a handler, SIGTERM would end the caller at once and leave the servers running.
-        self.earlier_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
         self.folder = Path(tempfile.mkdtemp(prefix="ringwise-replicas-"))
         self.processes: dict[Node, Process] = {}
         self.log_offsets: dict[Node, int] = {}
         return self
 
     def __exit__(self, failure: type[BaseException] | None, *_: object) -> None:
-        signal.signal(signal.SIGTERM, self.earlier_handler)
         for name in list(self.processes):
             self.kill(name)
         if failure is None:
@@ -265,14 +263,10 @@ class Cluster(Processes):
         until(lambda: b"blocked_clients:%d\r" % count in self.ask(node, "INFO", "clients"), f"{count} blocked clients")
 
 
-def default_loadgen(dht: str) -> str:
-    return str(Path(dht).with_name("loadgen"))
-
-
 @contextlib.contextmanager
-def appending(loadgen: str, endpoints: Iterable[str], options: str) -> Iterator[dict]:
+def appending(endpoints: Iterable[str], options: str) -> Iterator[dict]:
     """Runs `loadgen append` during the block, and then fills the yielded dictionary with its report."""
-    command = [loadgen, "append", "redis://" + ",".join(endpoints), "--json", *options.split()]
+    command = [LOADGEN, "append", "redis://" + ",".join(endpoints), "--json", *options.split()]
     with Process(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         line = process.stderr.readline()
         assert "running" in line, line

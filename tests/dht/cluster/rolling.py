@@ -3,7 +3,6 @@
 import contextlib
 from collections.abc import Iterator
 
-from support.programs import LOADGEN
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
@@ -18,7 +17,7 @@ ENTRIES_MIN = 30
 @contextlib.contextmanager
 def under_load(cluster: Cluster) -> Iterator[None]:
     """Applies load during the block. Then checks the history and the data of all nodes, and stops the nodes."""
-    with appending(LOADGEN, map(cluster.endpoint, cluster.members), LOAD) as report:
+    with appending(map(cluster.endpoint, cluster.members), LOAD) as report:
         await_load(cluster)
         yield
     check_report(report)

@@ -7,7 +7,6 @@ from collections.abc import Iterable
 from typing import Self
 
 from support.resp import Wire, decoded, encoded
-from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
 from dht.cluster.replicas import PORT, Cluster, Node, ask
@@ -86,14 +85,14 @@ class ShardedCluster(Cluster):
 
         until(are_healthy, "all shards to be healthy")
 
-    def await_end(self, plan: dict, seconds_max: float = WAIT_SECONDS_MAX) -> dict:
+    def await_end(self, plan: dict) -> dict:
         """Waits until the operation that carries out `plan` has ended, and returns the operation's final status."""
 
         def ended() -> dict | None:
             last = self.sharding("STATUS")["last_operation"]
             return last if last and last["id"] >= (plan["id"] or 0) else None
 
-        return until(ended, f"the end of {plan}", seconds_max)
+        return until(ended, f"the end of {plan}")
 
     def await_agreement(self) -> None:
         """Waits until the running nodes have the same slot map, and each sees all leaders and all other nodes."""

@@ -11,7 +11,7 @@ import contextlib
 
 import pytest
 from support.namespaces import host, network
-from support.programs import DHT, LOADGEN
+from support.programs import DHT
 from support.timeouts import WAIT_SECONDS_MAX
 
 from dht.cluster.faults import MACHINES, OPTIONS, Campaign, check_nodes, check_report, choose_seed
@@ -43,7 +43,7 @@ def test_the_history_is_strictly_serializable_under_faults(full):
         campaign = Campaign(cluster, seed, counts["joins"])
         endpoints = [f"{host(machine)}:6379" for machine in MACHINES]
         options = f"--connections 15 --rate 300 --seed {seed} --final-timeout {WAIT_SECONDS_MAX}s"
-        with appending(LOADGEN, endpoints, f"{options} --history {cluster.folder}/history.txt") as report:
+        with appending(endpoints, f"{options} --history {cluster.folder}/history.txt") as report:
             campaign.run(counts)
         check_report(report)
         check_nodes(cluster)
