@@ -76,7 +76,11 @@ def test_no_job_is_lost_in_the_cut_over() -> None:
 
     def run_phase() -> None:
         goal = len(jobs) + JOBS_PER_PHASE
-        until(lambda: (len(jobs) > goal and has_result(goal)) or (producer.done() and producer.result()))
+        until(
+            lambda: (len(jobs) > goal and has_result(goal)) or (producer.done() and producer.result()),
+            "the jobs of a phase",
+            WAIT_SECONDS_MAX + JOBS_PER_PHASE,
+        )
 
     with scope(), Redis(os.environ["REDIS"], repl_diskless_sync_delay=0) as redis, ThreadPoolExecutor() as pool:
         name.target = redis.resp
