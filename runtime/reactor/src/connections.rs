@@ -25,7 +25,7 @@ mod tls_layer;
 use crate::io_uring::{Op, Tag};
 use crate::tls::Stream;
 pub(crate) use budget::{Budget, SharedTotal};
-use connection::{Connection, State};
+use connection::{Attempt, Connection, State};
 pub(crate) use connection::{Kind, Owner};
 pub(crate) use handshake_queue::Handshakes;
 pub(crate) use input_buffer::InputBuffer;
@@ -44,7 +44,7 @@ const SPARE_BUFFER_BYTES_MAX: usize = 64 * 1024;
 pub(crate) struct Connections {
     table: Slab<Connection>,
     /// Connect requests that the kernel has not completed.
-    attempts: Slab<dial::Attempt>,
+    attempts: Slab<Attempt>,
     /// Connections to flush at the end of the turn.
     pub(crate) dirty: Vec<ConnId>,
     /// Connections whose receive request ended because no buffer was free.

@@ -3,11 +3,11 @@
 
 use crate::blob_store::BlobStore;
 use crate::cluster::Links;
-use crate::config::Limits;
 use crate::connections::{Budget, Connections, Handshakes};
 use crate::cores::channels::CoreChannels;
 use crate::io_uring::Ring;
 use crate::lifecycle::CoreLifecycle;
+use crate::limits::Limits;
 use crate::listeners::Listeners;
 use crate::metrics::{Collections, Counters};
 use crate::stall_detector::StallDetector;

@@ -18,6 +18,7 @@ mod files;
 mod hot_upgrade;
 mod io_uring;
 mod lifecycle;
+mod limits;
 mod listeners;
 mod metrics;
 mod missing_settings;
@@ -38,13 +39,14 @@ pub mod wal;
 mod work;
 
 pub use cluster::ClusterConfig;
-pub use config::{Limits, MetricsHook, ReloadFn, RuntimeConfig};
+pub use config::{MetricsHook, ReloadFn, RuntimeConfig};
 pub use cores::cgroup;
 pub use cores::pinning::{allowed_cores, core_count, default_cores, has_cpu_quota, wake_without_preempting};
 pub use files::create_private_folder;
 pub use hot_upgrade::{PROTOCOL, UpgradeHandover};
 pub use lifecycle::fatal::{self, ExitError};
 pub use lifecycle::signals::{reclaim_signals, shutdown_requested, terminate, wait_for_shutdown};
+pub use limits::Limits;
 pub use listeners::{AddressLimit, ListenAddresses, PortPolicy, TlsMode};
 pub use metrics::collector::MetricsCollector;
 #[doc(hidden)]

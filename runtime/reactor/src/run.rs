@@ -3,7 +3,7 @@
 
 use crate::blob_store::BlobStore;
 use crate::cluster::{ClusterConfig, Links};
-use crate::config::{Limits, RuntimeConfig};
+use crate::config::RuntimeConfig;
 use crate::connections::{Budget, Connections, Handshakes, SharedTotal, descriptor_table};
 use crate::context::CoreContext;
 use crate::cores::channels::{CoreChannels, CoreHandles, Inbox};
@@ -19,6 +19,7 @@ use crate::lifecycle::fatal::{ExitError, STATUS_BUG};
 use crate::lifecycle::main_thread::{MainThread, Outcome};
 use crate::lifecycle::restart::Restarter;
 use crate::lifecycle::signals;
+use crate::limits::Limits;
 use crate::listeners::{ListenAddresses, Listeners};
 use crate::metrics::{Collections, Counters};
 use crate::stall_detector::{StallDetector, StallWarnings};

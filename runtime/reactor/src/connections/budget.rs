@@ -10,7 +10,7 @@
 //! the whole budget. Without a budget from the service, nothing is slowed down, the limit is higher, and stalled clients have
 //! a lower limit of their own.
 
-use crate::config::Limits;
+use crate::limits::Limits;
 use machine::{BufferPressure, Instant, Metrics};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

@@ -8,8 +8,18 @@ use super::tls_layer::{Handshake, TlsLayer};
 use crate::listeners::policy::AddressPermit;
 use machine::address_race::AddressRace;
 use machine::id::Key;
-use machine::{Closing, Instant, Progress};
+use machine::{Closing, ConnId, Instant, Progress};
+use socket2::SockAddr;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+
+/// A connect request to one address. It lives until the kernel completes it.
+pub(super) struct Attempt {
+    pub(super) conn: ConnId,
+    pub(super) socket: OwnedFd,
+    /// Boxed, because the kernel reads it through a pointer.
+    pub(super) to: Box<SockAddr>,
+    pub(super) has_rx_timestamps: bool,
+}
 
 /// The recipient of a connection's events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

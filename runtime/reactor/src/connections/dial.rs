@@ -4,7 +4,7 @@
 //! A dial to a host name can have several attempts in flight, each with its own socket. The connection takes the socket
 //! of the first attempt that succeeds, and the others are cancelled.
 
-use super::connection::{Connection, Delivery, Kind, Owner, State};
+use super::connection::{Attempt, Connection, Delivery, Kind, Owner, State};
 use super::socket::{disconnect_reason, new_client_socket};
 use super::tls_layer::Handshake;
 use crate::context::{CoreContext, PendingEvent};
@@ -21,15 +21,6 @@ use socket2::SockAddr;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::os::fd::{AsRawFd as _, OwnedFd};
-
-/// A connect request to one address. It lives until the kernel completes it.
-pub(super) struct Attempt {
-    conn: ConnId,
-    socket: OwnedFd,
-    /// Boxed, because the kernel reads it through a pointer.
-    to: Box<SockAddr>,
-    has_rx_timestamps: bool,
-}
 
 fn attempt_tag(attempt: Key) -> Tag {
     Tag::new(Op::Connect, attempt.index, attempt.generation)

@@ -7,8 +7,8 @@
 //! limit is reached.
 
 use super::pinning::pin_this_thread;
-use crate::config::Limits;
 use crate::io_uring::{LOCKED_BYTES, ReceiveBuffers, Ring};
+use crate::limits::Limits;
 use glommio::{GlommioError, LocalExecutor, LocalExecutorBuilder, Placement};
 use std::collections::BTreeSet;
 use std::io;

@@ -3,8 +3,8 @@
 //! to all of the user's processes together.
 
 use super::{Finding, MEMLOCK_A_CORE};
-use crate::config::Limits;
 use crate::cores::executor::{CoreThreads, Executor, LOCKED_PER_CORE, Refusal};
+use crate::limits::Limits;
 use wire::advice::option_or_api;
 
 /// The default limit on locked memory on most systems, in bytes.
