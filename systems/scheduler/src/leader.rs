@@ -12,17 +12,19 @@ mod placement;
 mod reservation;
 #[cfg(test)]
 mod tests;
+mod worker_status;
 
 pub(crate) use placement::{Candidate, exclude_leader, waiting_reason};
 
 use crate::job::{Demand, Job, JobId, JobState, Size};
-use crate::lease::{Confirmations, LEASE, WorkerStatus};
+use crate::lease::{Confirmations, LEASE};
 use crate::message::Heartbeat;
 use crate::state_machine::{Change, JobStore, Origin};
 use core::time::Duration;
 use machine::{Instant, Now, Rng};
 use reservation::{HeldJob, RESERVE_AFTER, Reservations};
 use std::collections::{BTreeMap, BTreeSet};
+use worker_status::WorkerStatus;
 
 /// The maximum number of uncommitted assignments. At this limit, the leader assigns no more jobs until some assignments have been
 /// committed. The number is large enough for a batch of assignments to fill one disk write.

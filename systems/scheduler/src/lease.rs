@@ -2,7 +2,7 @@
 //!
 //! The lease makes it safe to reassign a job. The worker measures its timeout from when it *sent* its last acknowledged heartbeat
 //! ([`OwnLease`]). When the timeout expires, the worker's process supervisor stops the programs. The leader measures the same timeout from
-//! when the last heartbeat *arrived* ([`WorkerStatus`]), and also waits for the job's grace period (the time from SIGTERM to SIGKILL) and a
+//! when the last heartbeat *arrived* (`WorkerStatus`), and also waits for the job's grace period (the time from SIGTERM to SIGKILL) and a
 //! margin. Provided that the two clocks' rates differ by less than 5 %, the programs therefore stop before the leader reassigns their jobs,
 //! however long messages take.
 //!
@@ -10,7 +10,6 @@
 //! would not know of the extension. An acknowledgement therefore states how long ago a majority last confirmed the leader's term
 //! ([`Confirmations`]), and the worker shortens the lease accordingly.
 
-use crate::message::Heartbeat;
 use core::time::Duration;
 use machine::Instant;
 use serde::{Deserialize, Serialize};
@@ -22,7 +21,7 @@ pub(crate) const LEASE: Duration = Duration::from_millis(1500);
 
 /// The minimum and default time for which a worker keeps running its programs without an acknowledgement from the leader. It is long enough
 /// for a new leader to be elected.
-const STOP_AFTER: Duration = Duration::from_millis(1000);
+pub(crate) const STOP_AFTER: Duration = Duration::from_millis(1000);
 
 /// If a majority confirmed the leader's term at most this long ago, the worker gets a full lease. If the confirmation is older, the lease
 /// is shortened by the excess. The value is half of the margin between `STOP_AFTER` and `LEASE`.
@@ -77,29 +76,6 @@ impl Confirmations {
         let mut times: Vec<_> = voters.map(|node| self.asked_at.get(&node).copied()).collect();
         times.sort_unstable();
         times.iter().nth_back(times.len() / 2).copied().flatten().max(self.unneeded_at)
-    }
-}
-
-/// The leader's view of a worker.
-#[derive(Clone, Debug)]
-pub(crate) struct WorkerStatus {
-    pub(crate) heartbeat_at: Instant,
-    pub(crate) heartbeat: Heartbeat,
-    /// Whether the worker's death has been logged.
-    pub(crate) is_reported_dead: bool,
-}
-
-impl WorkerStatus {
-    /// Creates the status of a worker whose heartbeat has just arrived.
-    pub(crate) fn new(now: Instant, heartbeat: Heartbeat) -> Self {
-        Self { heartbeat_at: now, heartbeat, is_reported_dead: false }
-    }
-
-    /// Whether the worker may be given a job. Its last heartbeat must be recent and must report some CPU capacity. The age limit is long
-    /// enough for idle workers, which send heartbeats less often. A worker whose disk is full reports no capacity.
-    pub(crate) fn is_available(&self, now: Instant) -> bool {
-        let is_live = now.since(self.heartbeat_at) < STOP_AFTER;
-        is_live && self.heartbeat.resources.cpu_milli > 0
     }
 }
 
