@@ -4,12 +4,13 @@
 //! [bounded loads](bounded_load) send the request to another replica. A [`CoreView`] performs both steps on one core's copy of the
 //! replica table, without communicating with other cores.
 
+mod affinity;
 mod bounded_load;
 mod choice;
 mod core_view;
 pub mod hash_ring;
 mod key;
-mod key_owners;
+pub(crate) mod key_owners;
 mod maglev;
 
 pub use bounded_load::{FULL_WEIGHT, Load, mean_bound};

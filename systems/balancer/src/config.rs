@@ -9,7 +9,7 @@ pub use versions::{Application, History};
 pub(crate) use versions::{Canary, Scale, Version, WHOLE_SHARE};
 
 use crate::access_log::{AccessLogConfig, LogSink};
-use crate::balancing::Algorithm;
+use crate::balancing::key_owners::Algorithm;
 use crate::https::Https;
 use crate::rules::Rules;
 use machine::{Address, Signal};

@@ -6,11 +6,7 @@
 //! goes to the active version or to a canary, and it selects another replica if the client's replica is unavailable.
 
 use super::headers::HeadEditor;
-use crate::balancing::{CoreView, Key, ReplicaView, Rotation};
-use crate::config::Driver;
-use crate::replica_id::ReplicaIndex;
 use machine::Rng;
-use state::hash::hash64;
 use wire::http::{Fields, check_field, tokens};
 
 /// The length of a cookie's value, which consists of two 64-bit numbers in hexadecimal.
@@ -97,9 +93,9 @@ fn make_private(head: &mut HeadEditor<'_>) {
 /// The value of an affinity cookie.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Affinity {
-    id: u64,
+    pub(crate) id: u64,
     /// The hash of the id and the replica's name or address, or 0 for a new client.
-    replica: u64,
+    pub(crate) replica: u64,
 }
 
 impl Affinity {
@@ -110,30 +106,5 @@ impl Affinity {
     pub(crate) fn parse(value: &str) -> Option<Self> {
         let number = u128::from_str_radix(value, 16).ok()?;
         (value.len() == VALUE_LENGTH).then_some(Self { id: (number >> 64) as u64, replica: number as u64 })
-    }
-
-    pub(crate) fn key(self) -> Key {
-        Key::of_text(&self.id.to_le_bytes())
-    }
-
-    /// Returns a cookie with the same id that points to `replica`. The cookie identifies a process or container by its
-    /// name, which survives restarts. It identifies a static replica by its address, because that replica's name depends on
-    /// the order of the addresses in the configuration.
-    pub(crate) fn moved_to(self, replica: &ReplicaView, driver: &Driver) -> Self {
-        let identity =
-            if matches!(driver, Driver::Static(_)) { &replica.address_text } else { &replica.name };
-        Self { replica: hash64(identity.as_bytes(), self.id), ..self }
-    }
-
-    pub(crate) fn is_for(self, replica: &ReplicaView) -> bool {
-        [&replica.name, &replica.address_text]
-            .iter()
-            .any(|identity| hash64(identity.as_bytes(), self.id) == self.replica)
-    }
-
-    /// Returns the client's replica if it is in rotation.
-    pub(crate) fn replica_in(self, view: &CoreView) -> Option<ReplicaIndex> {
-        let found = view.replicas().find(|replica| replica.rotation == Rotation::In && self.is_for(replica));
-        found.map(|replica| replica.instance.index)
     }
 }
