@@ -120,6 +120,22 @@ mod tests {
     }
 
     #[test]
+    fn cycle_through_a_parent_and_its_child_is_found() {
+        let files = "//- a/src/lib.rs\nmod b; mod c;
+//- a/src/b.rs\nuse crate::c::C; pub struct B;
+//- a/src/c.rs\nmod d; pub struct C(d::D);
+//- a/src/c/d.rs\nuse crate::b::B; pub struct D;";
+        check(files, &["b.rs -> c.rs -> c/d.rs -> b.rs (b.rs:1, c.rs:1, c/d.rs:1)"]);
+        // Using a name that the parent re-exports from another child is an import of the parent too.
+        let files = "//- a/src/lib.rs\nmod b; mod c;
+//- a/src/b.rs\nuse crate::c::E; pub struct B;
+//- a/src/c.rs\nmod d; mod e; pub use d::D; pub use e::E;
+//- a/src/c/d.rs\nuse crate::b::B; pub struct D;
+//- a/src/c/e.rs\npub struct E;";
+        check(files, &["b.rs -> c.rs -> c/d.rs -> b.rs (b.rs:1, c.rs:1, c/d.rs:1)"]);
+    }
+
+    #[test]
     fn message_gives_the_location_and_advice() {
         let sources = source::fixture(
             "//- a/src/lib.rs\nmod b; mod c;\n//- a/src/b.rs\nuse crate::c;\n//- a/src/c.rs\nuse crate::b;",

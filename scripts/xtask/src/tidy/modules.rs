@@ -2,8 +2,9 @@
 //!
 //! The files of a crate are found by following `mod` declarations from the crate root, as the compiler does. Test modules
 //! are skipped. A Rust path may lead through several files, but only the last file counts as imported. For example, `crate::a::b::C`
-//! imports `a/b.rs`, but not `a.rs`. Using a re-exported name counts as an import of the file that declares the name. Dependencies that
-//! arise only through macros or traits are not detected. A path that resolves to no file is assumed to belong to another crate.
+//! imports `a/b.rs`, but not `a.rs`. Using a re-exported name counts as an import of both the file that the path names and the file that
+//! declares the name. Dependencies that arise only through macros or traits are not detected. A path that resolves to no file is assumed to
+//! belong to another crate.
 
 use super::source::{self, Source, Sources, Token};
 
@@ -18,8 +19,8 @@ pub(super) struct Crate<'a> {
     pub(super) imports: Vec<Import>,
 }
 
-/// Records that the file `from` imports the file `to`. Imports between a module and its ancestors or descendants are not
-/// recorded.
+/// Records that the file `from` imports the file `to`. Neither file is the crate root, and `to` is not an ancestor of
+/// `from`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Import {
     pub(super) from: usize,
@@ -73,9 +74,12 @@ impl<'a> Crate<'a> {
         new.add(sources, root, folder.to_owned(), 0);
         for from in 0..new.modules.len() {
             for path in &new.modules[from].content.paths {
-                let to = new.resolve(from, &path.parts, HOPS_MAX);
-                if let Some(to) = to.filter(|to| new.is_checked(from, *to)) {
-                    new.imports.push(Import { from, to, at: path.at });
+                let named = new.resolve(from, &path.parts, 0);
+                let declaring = new.resolve(from, &path.parts, HOPS_MAX).filter(|to| Some(*to) != named);
+                for to in named.into_iter().chain(declaring) {
+                    if new.is_checked(from, to) {
+                        new.imports.push(Import { from, to, at: path.at });
+                    }
                 }
             }
         }
@@ -119,10 +123,12 @@ impl<'a> Crate<'a> {
         self.modules.len()
     }
 
-    /// Returns whether an import is subject to the rules. Imports between a module and its ancestors or descendants
-    /// are exempt. So are imports of `released.rs`, because that file re-exports items from the whole crate.
+    /// Returns whether an import is subject to the rules. A module may use the items of its ancestors, so those imports
+    /// are exempt. A module's imports of its descendants count, because a cycle can enter a directory through its parent
+    /// file and leave it through a child. The crate root and `released.rs` re-export items from the whole crate, so they
+    /// are exempt too.
     fn is_checked(&self, from: usize, to: usize) -> bool {
-        !self.is_within(from, to) && !self.is_within(to, from) && self.name(to) != "released.rs"
+        from != 0 && !self.is_within(from, to) && self.name(to) != "released.rs"
     }
 
     fn is_within(&self, mut module: usize, ancestor: usize) -> bool {
