@@ -2,7 +2,7 @@
 //! must have exactly one result.
 #![no_main]
 
-#[path = "../../systems/balancer/tests/partial_input/test_context.rs"]
+#[path = "../../systems/balancer/tests/integration/test_context.rs"]
 mod test_context;
 
 use balancer::ReplicaInstance;

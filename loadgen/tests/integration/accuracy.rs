@@ -2,15 +2,13 @@
 //! minimal client measures the round trip at the same time. The tests compare loadgen's times with those of the server
 //! and of that client. Background load on the machine delays all three alike, so it does not make the tests fail.
 
-mod support;
-
+use crate::support::{self, MACHINE, run_json, signal, take_command, temporary_path};
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use support::{run_json, signal, take_command, temporary_path};
 
 type Replies = Arc<Mutex<Vec<WrittenReply>>>;
 
@@ -100,9 +98,6 @@ fn loadgen(target: SocketAddr, options: &str, name: &str) -> (serde_json::Value,
     (json, shortest)
 }
 
-/// Tests that measure time run one at a time.
-static ALONE: Mutex<()> = Mutex::new(());
-
 /// Each connection of the reference client sends at least this many requests, even if the machine stalls. Without stalls, they take
 /// just under five seconds.
 const REFERENCE_REQUESTS_MIN: usize = 48;
@@ -147,7 +142,7 @@ fn request_times(target: SocketAddr, interval: Duration, stop: &AtomicBool) -> V
 /// measured. Each client sends about two hundred requests.
 #[test]
 fn a_known_response_time_is_measured_within_two_percent() {
-    let _alone = ALONE.lock();
+    let _alone = MACHINE.write();
     for (name, span) in [("short", Duration::from_millis(5)), ("long", Duration::from_millis(40))] {
         let (target, written) = serve(Delay::Fixed(span));
         // Use as many connections as loadgen, at a slightly lower rate so that the two clients do not fall into step.
@@ -171,7 +166,7 @@ fn a_known_response_time_is_measured_within_two_percent() {
 /// connection sees only one slow reply per stall, which is too few to affect the p99.
 #[test]
 fn an_open_loop_measures_a_stall_that_a_closed_loop_misses() {
-    let _alone = ALONE.lock();
+    let _alone = MACHINE.write();
     let (period, silent) = (Duration::from_secs(2), Duration::from_millis(200));
     let (target, written) = serve(Delay::Stalls { period, silent });
     // The run ends during a stall. With `--duration`, the requests that are still waiting for a connection would never be sent.
@@ -217,7 +212,7 @@ fn redis_benchmark(target: SocketAddr) -> u64 {
 /// The generator is suspended for 60 ms of every 300 ms.
 #[test]
 fn a_machine_that_stalls_makes_a_run_invalid() {
-    let _alone = ALONE.lock();
+    let _alone = MACHINE.write();
     let (target, _) = serve(Delay::Fixed(Duration::ZERO));
     let out = temporary_path("suspended");
     let line = format!("run resp://{target} --no-preload --mix get=1 --strict -c 4 --rate 200 -d 4s --out");
@@ -238,6 +233,7 @@ fn a_machine_that_stalls_makes_a_run_invalid() {
 
 #[test]
 fn a_scenario_fails_when_a_fail_if_condition_is_true() {
+    let _shared = MACHINE.read();
     let (target, _) = serve(Delay::Fixed(Duration::ZERO));
     let options = "--rate 100 --duration 300ms --no-preload --fail-if requests<1G";
     let line = format!("scenario scenarios/too-much.toml --target resp://{target} -- {options}");
@@ -247,6 +243,7 @@ fn a_scenario_fails_when_a_fail_if_condition_is_true() {
 
 #[test]
 fn a_sweep_ends_at_the_first_interrupt_in_any_run() {
+    let _shared = MACHINE.read();
     let (target, _) = serve(Delay::Fixed(Duration::ZERO));
     let options = "--connections 1,2,3,4,5,6,7,8 --duration 300ms --no-preload --keys 1";
     let mut sweep = support::loadgen(&format!("sweep resp://{target} {options}"));

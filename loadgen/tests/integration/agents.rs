@@ -1,14 +1,12 @@
 //! Checks that several agents generate the same operations, connections and rate as one process with the same number of cores. An *agent*
 //! is a `loadgen agent` process, which generates a share of the load for the *coordinator*, `loadgen run --agents`.
 
-mod support;
-
+use crate::support::{MACHINE, loadgen, run_json, serve_replies, signal, temporary_path};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use support::{loadgen, run_json, serve_replies, signal, temporary_path};
 
 /// Starts a server that stores nothing. Returns its address and the list of keys requested from it.
 fn serve() -> (SocketAddr, Arc<Mutex<Vec<String>>>) {
@@ -70,6 +68,7 @@ fn run(name: &str, options: &str) -> (serde_json::Value, Vec<String>) {
 
 #[test]
 fn agents_match_one_process_with_the_same_number_of_cores() {
+    let _shared = MACHINE.read();
     let (single, single_keys) = run("single", "--cores 0,1");
     let agents = [Agent::start(""), Agent::start("")];
     let both = format!("--agents {},{}", agents[0].address, agents[1].address);
@@ -85,6 +84,7 @@ fn agents_match_one_process_with_the_same_number_of_cores() {
 
 #[test]
 fn agent_with_a_key_refuses_a_wrong_or_missing_key() {
+    let _shared = MACHINE.read();
     let (key, other) = (temporary_path("key"), temporary_path("other-key"));
     std::fs::write(&key, "a key of more than sixteen bytes").unwrap();
     std::fs::write(&other, "another key of as many bytes....").unwrap();
@@ -130,6 +130,7 @@ fn start_run(agent: &Agent) -> (Child, Arc<Mutex<Vec<String>>>) {
 
 #[test]
 fn agents_stop_a_run_when_its_coordinator_exits() {
+    let _shared = MACHINE.read();
     let agent = Agent::start("");
     let (mut coordinator, _) = start_run(&agent);
     signal(&coordinator, "-TERM");
@@ -141,6 +142,7 @@ fn agents_stop_a_run_when_its_coordinator_exits() {
 
 #[test]
 fn stopping_an_agent_stops_its_run() {
+    let _shared = MACHINE.read();
     Agent::start("").stop("-TERM");
     for signal in ["-TERM", "-INT"] {
         let mut agent = Agent::start("");

@@ -1,14 +1,12 @@
 //! Runs `loadgen append` against scripted servers that fail over, with and without losing data.
 
-mod support;
-
+use crate::support::{MACHINE, loadgen, serve, serve_replies, signal, take_command, temporary_path};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::SocketAddr;
 use std::process::{Output, Stdio};
 use std::sync::{Arc, Mutex};
-use support::{loadgen, serve, serve_replies, signal, take_command, temporary_path};
 
 /// The failover happens after this many transactions. The first node is the master before the failover, and the second
 /// node after it.
@@ -112,6 +110,7 @@ fn report(output: &Output, status: i32) -> Value {
 
 #[test]
 fn failover_without_loss_passes() {
+    let _shared = MACHINE.read();
     for (old_master, error) in
         [(OldMaster::Closes, "closed"), (OldMaster::Hangs, "timeout"), (OldMaster::Refuses, "READONLY")]
     {
@@ -128,6 +127,7 @@ fn failover_without_loss_passes() {
 
 #[test]
 fn losses_behind_a_sentinel_are_counted_and_saved() {
+    let _shared = MACHINE.read();
     let store = Arc::new(Mutex::new(Store { is_lossy: true, ..Store::default() }));
     let nodes = serve_pair(&store, OldMaster::Closes);
     let watched = store.clone();
@@ -153,6 +153,7 @@ fn losses_behind_a_sentinel_are_counted_and_saved() {
 
 #[test]
 fn signal_ends_the_load_and_starts_the_check() {
+    let _shared = MACHINE.read();
     let store = SharedStore::default();
     let [first, second] = serve_pair(&store, OldMaster::Refuses);
     let mut command = loadgen(&format!("append redis://{first},{second} --rate 2k --timeout 60s --json"));
@@ -168,6 +169,7 @@ fn signal_ends_the_load_and_starts_the_check() {
 
 #[test]
 fn run_without_service_is_incomplete() {
+    let _shared = MACHINE.read();
     let server = serve_replies(|_| "-CLUSTERDOWN There is no leader.\r\n".to_owned());
     let line = format!("append redis://{server} -n 20 --final-timeout 0s --outage 0s --timeout 60s --json");
     let report = report(&loadgen(&line).output().unwrap(), 1);

@@ -1,15 +1,13 @@
 //! Checks that loadgen detects a server that serves stale reads or loses acknowledged writes. Also checks that loadgen
 //! reports nothing for a correct server.
 
-mod support;
-
+use crate::support::{self, MACHINE, run_json, serve_replies, temporary_path};
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
 use std::process::Output;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use support::{run_json, serve_replies, temporary_path};
 
 type Values = BTreeMap<String, String>;
 
@@ -86,6 +84,7 @@ fn check(name: &str, store: &SharedStore) -> (String, Option<i32>) {
 
 #[test]
 fn a_server_that_answers_from_an_old_copy_is_not_linearizable() {
+    let _shared = MACHINE.read();
     let right = SharedStore::default();
     let (output, status) = check("right", &right);
     assert!(output.ends_with("\nLINEARIZABLE\n") && status == Some(0), "{status:?} {output}");
@@ -108,6 +107,7 @@ fn a_server_that_answers_from_an_old_copy_is_not_linearizable() {
 /// UDP address of `--events`. That option makes loadgen read back every key and count the lost writes.
 #[test]
 fn lost_acknowledged_writes_are_counted() {
+    let _shared = MACHINE.read();
     for forgets in [false, true] {
         let out = temporary_path(if forgets { "forgets" } else { "remembers" });
         let free = UdpSocket::bind("127.0.0.1:0").unwrap();

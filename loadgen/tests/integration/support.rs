@@ -1,14 +1,15 @@
 //! Test helpers that run loadgen and a RESP server with scripted replies.
 
-#![allow(dead_code, reason = "each test file uses only some of the helpers")]
-
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
-use std::sync::Arc;
+use std::sync::{Arc, RwLock};
 use wire::Outcome;
 use wire::resp::{Limits, Reader};
+
+/// A test that measures time locks this for writing, so that it runs alone. The other tests lock it for reading.
+pub(crate) static MACHINE: RwLock<()> = RwLock::new(());
 
 /// Returns a loadgen command with the whitespace-separated arguments in `line`.
 pub(crate) fn loadgen(line: &str) -> Command {

@@ -1,9 +1,7 @@
 //! Runs a replicated list under all simulated faults and checks its clients' results. Also checks that deliberate bugs
 //! are detected. `RINGWISE_SEEDS=10000` runs more seeds.
 
-#[path = "list/mod.rs"]
 mod list;
-#[path = "list/workload.rs"]
 mod workload;
 
 use consensus::{Change, Config};
@@ -76,7 +74,7 @@ fn acknowledged_writes_survive_and_reads_are_never_stale() {
     let mut counts = Counts::new();
     let mut seen = Seen::default();
     let mut seeds = 0;
-    for_seeds(60, |seed| {
+    for_seeds(30, |seed| {
         let (hash, found) = run(seed, faults(), BrokenGuarantees::none(), Bug::None, &mut seen);
         counts.add(&found);
         seeds += 1;

@@ -1,6 +1,7 @@
 //! Tests that a dial (an outgoing connection attempt) tries every address of a host name. The test runs itself again in a mount namespace,
 //! with a hosts file of its own.
 
+use crate::run_alone;
 use machine::{Address, ConnId, Context, Dial, DisconnectReason, Input, Service};
 use reactor::RuntimeConfig;
 use socket2::{Domain, Socket, Type};
@@ -66,6 +67,7 @@ impl Service for Dialler {
 
 #[test]
 fn dial_tries_every_address_of_a_host_name() {
+    let _alone = run_alone();
     if std::env::var_os(IN_NAMESPACE).is_some() {
         return dial_names();
     }
@@ -75,10 +77,11 @@ fn dial_tries_every_address_of_a_host_name() {
     let hosts = concat!(env!("CARGO_TARGET_TMPDIR"), "/dials-hosts");
     std::fs::write(hosts, HOSTS).unwrap();
     let mut command = Command::new("unshare");
-    command.args(["-rm", "sh", "-c", r#"mount --bind "$0" /etc/hosts && exec "$1""#, hosts]);
+    command.args(["-rm", "sh", "-c", r#"mount --bind "$0" /etc/hosts && exec "$1" dials::"#, hosts]);
     // Without RESOLV_MULTI, the C library may return only the first matching line.
     command.arg(std::env::current_exe().unwrap()).env(IN_NAMESPACE, "1").env("RESOLV_MULTI", "on");
-    assert!(command.status().unwrap().success());
+    let output = command.output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
 }
 
 fn dial_names() {

@@ -1,5 +1,6 @@
 //! Tests that a core sleeps while its clients are idle, even if they have shut down the write side of their connections.
 
+use crate::{run_alone, start_server};
 use machine::{Address, ConnId, Context, Input, Service};
 use reactor::RuntimeConfig;
 use std::io::{Read as _, Write as _};
@@ -44,15 +45,13 @@ impl Service for Writer {
 
 #[test]
 fn idle_half_closed_client_lets_the_core_sleep() {
+    let _alone = run_alone();
     let mut config = RuntimeConfig::new("writer", SocketAddr::from(([127, 0, 0, 1], 0)));
     config.config = config.listen.reserve(config.config).unwrap();
     config.cores = reactor::allowed_cores()[..1].to_vec();
     config.limits.output_max = 2 * BYTES;
     let (at, metrics) = (config.config, config.metrics.clone());
-    let (ready, is_ready) = std::sync::mpsc::channel();
-    config.on_ready = Box::new(move || ready.send(()).unwrap());
-    let server = std::thread::spawn(move || reactor::run::<Writer>(config).map(drop));
-    is_ready.recv_timeout(Duration::from_secs(10)).unwrap();
+    let server = start_server(config, |config| reactor::run::<Writer>(config).map(drop));
 
     for request in [b"w", b"p"] {
         let mut stream = TcpStream::connect(at).unwrap();

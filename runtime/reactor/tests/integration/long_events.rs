@@ -1,6 +1,7 @@
 //! Tests an event handler that runs for a long time. The heartbeats of `send_when_stalled` must be sent while the handler runs. If input
 //! arrives meanwhile, `cx.now()` must have advanced by the time that input is delivered.
 
+use crate::run_alone;
 use machine::{Address, ConnId, Context, Dial, Input, Instant, Opened, Service, TimerId};
 use reactor::RuntimeConfig;
 use std::io::{Read as _, Write as _};
@@ -73,6 +74,7 @@ impl Service for Stalling {
 
 #[test]
 fn a_long_event_sends_heartbeats_and_later_input_has_a_later_time() {
+    let _alone = run_alone();
     let mut config = RuntimeConfig::new("stalling", Arc::new(TcpListener::bind("127.0.0.1:0").unwrap()));
     config.cores = vec![reactor::allowed_cores()[0]];
     config.pinned = false;

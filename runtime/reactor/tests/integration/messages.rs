@@ -1,5 +1,6 @@
 //! End-to-end tests with real cores and sockets: messages between cores, large values, and waking a sleeping core.
 
+use crate::{run_alone, start_server};
 use machine::{Address, ConnId, Context, CoreId, Input, Peer, Service};
 use reactor::RuntimeConfig;
 use rkyv::{Archive, Serialize};
@@ -81,6 +82,7 @@ fn line(stream: &mut TcpStream) -> String {
 
 #[test]
 fn messages_visit_every_core_and_large_values_are_echoed_intact() {
+    let _alone = run_alone();
     let server = Running::start();
     let cores = reactor::allowed_cores().len();
 
@@ -125,10 +127,7 @@ impl Running {
         let mut config = RuntimeConfig::new("hopper", SocketAddr::from(([127, 0, 0, 1], 0)));
         config.config = config.listen.reserve(config.config).unwrap();
         let at = config.config;
-        let (ready, is_ready) = std::sync::mpsc::channel();
-        config.on_ready = Box::new(move || ready.send(()).unwrap());
-        let thread = std::thread::spawn(move || reactor::run::<Hopper>(config).unwrap().len());
-        is_ready.recv_timeout(Duration::from_secs(10)).unwrap();
+        let thread = start_server(config, |config| reactor::run::<Hopper>(config).unwrap().len());
         Self { at, thread }
     }
 
@@ -146,6 +145,7 @@ impl Running {
 
 #[test]
 fn input_after_a_large_value_is_delivered_without_further_input() {
+    let _alone = run_alone();
     let server = Running::start();
     let mut stream = server.connect();
     let value = vec![b'v'; 100_000];
@@ -164,6 +164,7 @@ fn input_after_a_large_value_is_delivered_without_further_input() {
 
 #[test]
 fn half_closed_client_receives_the_last_reply() {
+    let _alone = run_alone();
     let server = Running::start();
     for _ in 0..100 {
         let mut stream = server.connect();
@@ -199,6 +200,7 @@ fn median_after_silence(mut ask: impl FnMut()) -> Duration {
 /// between cores would take about 30 ms.
 #[test]
 fn sleeping_core_is_woken_promptly_by_another_core() {
+    let _alone = run_alone();
     let server = Running::start();
     let mut stream = server.connect();
     stream.set_nodelay(true).unwrap();
@@ -220,6 +222,7 @@ fn sleeping_core_is_woken_promptly_by_another_core() {
 
 #[test]
 fn reserving_a_port_that_is_in_use_fails() {
+    let _alone = run_alone();
     let free = reactor::ListenAddresses::default().reserve(SocketAddr::from(([127, 0, 0, 1], 0)));
     assert_ne!(free.unwrap().port(), 0);
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

@@ -1,5 +1,6 @@
 //! Tests host name lookups through the system's resolver.
 
+use crate::run_alone;
 use machine::{ConnId, Context, Input, Service, Ticket};
 use reactor::RuntimeConfig;
 use std::collections::BTreeMap;
@@ -38,6 +39,7 @@ impl Service for Asker {
 
 #[test]
 fn lookup_returns_addresses_or_an_error() {
+    let _alone = run_alone();
     let mut config = RuntimeConfig::new("names", ());
     config.cores = reactor::allowed_cores()[..1].to_vec();
     let services = reactor::run::<Asker>(config).unwrap();

@@ -1,5 +1,6 @@
 //! A slow event must be reported to the service, counted as a stall, and logged.
 
+use crate::{run_alone, start_server};
 use machine::{Address, ConnId, Context, DisconnectReason, Event, EventTiming, Input, Service};
 use reactor::RuntimeConfig;
 use std::io::{Read as _, Write as _};
@@ -62,15 +63,13 @@ static WARNINGS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 #[test]
 fn slow_event_is_timed_counted_and_logged() {
+    let _alone = run_alone();
     let mut config = RuntimeConfig::new("worker", SocketAddr::from(([127, 0, 0, 1], 0)));
     config.config = config.listen.reserve(config.config).unwrap();
     config.cores = reactor::allowed_cores()[..1].to_vec();
     config.warn = |sentence| WARNINGS.lock().unwrap().push(sentence.to_owned());
     let (at, metrics) = (config.config, config.metrics.clone());
-    let (ready, is_ready) = std::sync::mpsc::channel();
-    config.on_ready = Box::new(move || ready.send(()).unwrap());
-    let server = std::thread::spawn(move || reactor::run::<Worker>(config).unwrap());
-    is_ready.recv_timeout(Duration::from_secs(10)).unwrap();
+    let server = start_server(config, |config| reactor::run::<Worker>(config).unwrap());
 
     let mut stream = TcpStream::connect(at).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();

@@ -1,14 +1,12 @@
-//! Tests the thread pool for blocking work on real cores. All tests of this file share the process's pool.
+//! Tests the thread pool for blocking work on real cores.
 
+use crate::{run_alone, start_server};
 use machine::{ConnId, Context, Input, Instant, Metrics, Parcel, Service, Ticket, WORK_PENDING_MAX, Work};
 use reactor::{ExitError, RuntimeConfig};
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 use std::time::Duration;
-
-/// Serializes the tests, because one of them occupies all threads of the pool.
-static ALONE: Mutex<()> = Mutex::new(());
 
 type Job = fn() -> String;
 
@@ -36,7 +34,6 @@ impl Service for OneJob {
 }
 
 fn run_on_two_cores(job: Job) -> Result<Vec<Option<String>>, ExitError> {
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let mut config = RuntimeConfig::new("work", job);
     config.cores = vec![reactor::allowed_cores()[0]; 2];
     Ok(reactor::run::<OneJob>(config)?.into_iter().map(|service| service.0).collect())
@@ -44,6 +41,7 @@ fn run_on_two_cores(job: Job) -> Result<Vec<Option<String>>, ExitError> {
 
 #[test]
 fn work_has_a_large_stack_and_all_cpus() {
+    let _alone = run_alone();
     let results = run_on_two_cores(|| {
         std::hint::black_box(&mut [0u8; 3 << 20]);
         format!("{:?}", reactor::allowed_cores())
@@ -53,6 +51,7 @@ fn work_has_a_large_stack_and_all_cpus() {
 
 #[test]
 fn work_has_a_lower_priority_than_the_cores() {
+    let _alone = run_alone();
     fn nice() -> i32 {
         // SAFETY: `nice` has no preconditions.
         unsafe { libc::nice(0) }
@@ -66,6 +65,7 @@ fn work_has_a_lower_priority_than_the_cores() {
 
 #[test]
 fn panic_in_work_fails_the_program() {
+    let _alone = run_alone();
     let error = run_on_two_cores(|| panic!("the work is broken")).unwrap_err();
     assert_eq!(error.status, reactor::fatal::STATUS_BUG);
     assert!(error.sentence.contains("the work is broken"), "{error}");
@@ -74,11 +74,12 @@ fn panic_in_work_fails_the_program() {
 /// This test runs itself in a new process, because a signal affects the whole process.
 #[test]
 fn endless_work_does_not_prevent_the_exit() {
+    let _alone = run_alone();
     if std::env::var_os("ENDLESS_WORK").is_some() {
         return shut_down_during_endless_work();
     }
     let mut program = std::process::Command::new(std::env::current_exe().unwrap());
-    program.args(["--exact", "endless_work_does_not_prevent_the_exit"]).env("ENDLESS_WORK", "1");
+    program.args(["--exact", "work::endless_work_does_not_prevent_the_exit"]).env("ENDLESS_WORK", "1");
     // The threads of the test harness must not receive the signal.
     let block_sigterm = || {
         // SAFETY: the set is initialised before use, and all calls are async-signal-safe.
@@ -159,7 +160,7 @@ impl Service for Flood {
 
 #[test]
 fn core_with_too_much_work_holds_input_until_work_is_done() {
-    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let _alone = run_alone();
     let gate = Arc::new(RwLock::new(()));
     let closed_gate = gate.write().unwrap();
     let mut config = RuntimeConfig::new("work", (SocketAddr::from(([127, 0, 0, 1], 0)), gate.clone()));
@@ -167,10 +168,7 @@ fn core_with_too_much_work_holds_input_until_work_is_done() {
     config.config.0 = at;
     config.cores = reactor::allowed_cores()[..1].to_vec();
     let metrics = config.metrics.clone();
-    let (ready, is_ready) = std::sync::mpsc::channel();
-    config.on_ready = Box::new(move || ready.send(()).unwrap());
-    let server = std::thread::spawn(move || reactor::run::<Flood>(config).unwrap());
-    is_ready.recv().unwrap();
+    let server = start_server(config, |config| reactor::run::<Flood>(config).unwrap());
 
     let mut client = TcpStream::connect(at).unwrap();
     client.write_all(b"1").unwrap();

@@ -5,43 +5,28 @@
 //! Each node is another run of this binary. The last test partitions network namespaces that are joined by a bridge, so
 //! it needs root and `ip` (Debian: iproute2).
 
-mod node;
+pub(crate) mod node;
 mod processes;
 
-use libtest_mimic::{Arguments, Trial};
+use crate::trial;
+use libtest_mimic::Trial;
 use processes::{Cluster, Network, loopback};
 use std::path::PathBuf;
 use std::time::Duration;
 use wire::link::{self, Hello};
 
-/// The name of the test that partitions network namespaces.
-const IN_NAMESPACES: &str = "a_cut_network_is_noticed_and_links_come_up_again";
-
-fn main() {
-    let words: Vec<String> = std::env::args().collect();
-    if words.get(1).is_some_and(|word| word == "node") {
-        node::run(&words[2..]);
-    }
-    // The namespace test needs root, so it runs only with `cargo test -p reactor --test cluster -- --ignored`.
-    let trial = |name: &str, run: fn()| {
-        let trial = Trial::test(name, move || {
-            run();
-            Ok(())
-        });
-        trial.with_ignored_flag(name == IN_NAMESPACES)
-    };
-    let trials = vec![
-        trial("a_killed_node_is_noticed_at_once_and_linked_again", killed),
-        trial("link_to_a_stopped_node_closes_before_memory_fills", stopped),
-        trial("a_node_that_reads_nothing_for_a_while_keeps_its_links", paused),
-        trial("late_messages_from_an_old_link_are_dropped", outdated),
-        trial("wrong_key_is_refused_with_one_warning", keys),
-        trial("a_node_of_an_older_version_is_named", older),
-        trial("unauthenticated_connections_do_not_disturb_the_cluster", strangers),
-        trial(IN_NAMESPACES, silent),
-    ];
-    let arguments = Arguments { test_threads: Some(1), ..Arguments::from_args() };
-    libtest_mimic::run(&arguments, trials).exit();
+pub(crate) fn trials() -> Vec<Trial> {
+    vec![
+        trial("cluster::a_killed_node_is_noticed_at_once_and_linked_again", killed),
+        trial("cluster::link_to_a_stopped_node_closes_before_memory_fills", stopped),
+        trial("cluster::a_node_that_reads_nothing_for_a_while_keeps_its_links", paused),
+        trial("cluster::late_messages_from_an_old_link_are_dropped", outdated),
+        trial("cluster::wrong_key_is_refused_with_one_warning", keys),
+        trial("cluster::a_node_of_an_older_version_is_named", older),
+        trial("cluster::unauthenticated_connections_do_not_disturb_the_cluster", strangers),
+        // This test needs root, so it runs only with `cargo test -p reactor --test processes -- --ignored`.
+        trial("cluster::a_cut_network_is_noticed_and_links_come_up_again", silent).with_ignored_flag(true),
+    ]
 }
 
 /// Waits until every node is linked to every other node and has received new messages from it.

@@ -5,8 +5,8 @@
 //! The kernel sums locked memory over all of a user's processes. Each case therefore runs in a new process. If the test runs as root, that
 //! process switches to an unused user ID, so that no other process counts against its limit.
 
-use libtest_mimic::{Arguments, Failed, Trial};
-use machine::{ConnId, Context, Input, Service};
+use crate::start::Idle;
+use libtest_mimic::{Failed, Trial};
 use reactor::doctor::{Needs, examine_with_children};
 use reactor::{ExitError, RuntimeConfig};
 use std::process::Command;
@@ -14,24 +14,16 @@ use std::process::Command;
 /// The default limit on most systems.
 const USUAL: u64 = 8 << 20;
 
-fn main() {
-    let words: Vec<String> = std::env::args().collect();
-    if let [_, word, user, limit, cores] = &words[..]
-        && word == "try"
-    {
-        let number = |text: &str| text.parse().expect("the argument is not a number");
-        return try_cores(number(user) as u32, number(limit), number(cores) as usize);
-    }
-    let test = |name: &str, run: fn() -> Result<(), Failed>| Trial::test(name, run);
-    let tests = vec![
-        test("doctor_and_a_start_agree_on_how_many_cores_there_are", || {
+pub(crate) fn trials() -> Vec<Trial> {
+    vec![
+        Trial::test("locked_memory::doctor_and_a_start_agree_on_how_many_cores_there_are", || {
             for cores in [1, 8, 24] {
                 let report = tried(USUAL, cores)?;
                 expect(report.is_none(), &format!("{cores} cores within 8 MiB: {report:?}"))?;
             }
             tried(USUAL, 64).map(drop)
         }),
-        test("suggested_command_fixes_the_limit", || {
+        Trial::test("locked_memory::suggested_command_fixes_the_limit", || {
             // A kernel that does not count io_uring rings as locked memory reports no problem.
             let Some(report) = tried(1 << 20, 40)? else { return Ok(()) };
             let limit =
@@ -41,8 +33,7 @@ fn main() {
             let again = tried(limit, 40)?;
             expect(again.is_none(), &format!("with {limit}: {again:?}"))
         }),
-    ];
-    libtest_mimic::run(&Arguments::from_args(), tests).exit();
+    ]
 }
 
 fn expect(holds: bool, what: &str) -> Result<(), Failed> {
@@ -56,7 +47,7 @@ fn tried(limit: u64, cores: usize) -> Result<Option<String>, Failed> {
     static USERS: AtomicU32 = AtomicU32::new(0);
     let user = 100_000 + std::process::id() % 100_000 * 10 + USERS.fetch_add(1, Ordering::Relaxed);
     let program = std::env::current_exe()?;
-    let words = ["try".to_owned(), user.to_string(), limit.to_string(), cores.to_string()];
+    let words = ["--locked-memory".to_owned(), user.to_string(), limit.to_string(), cores.to_string()];
     let output = Command::new(program).args(words).output()?;
     let report = String::from_utf8_lossy(&output.stdout).into_owned();
     let lines: Vec<&str> = report.lines().collect();
@@ -70,7 +61,7 @@ fn tried(limit: u64, cores: usize) -> Result<Option<String>, Failed> {
 }
 
 /// Prints one line with the doctor's result and one with the result of a real startup.
-fn try_cores(user: u32, limit: u64, cores: usize) {
+pub(crate) fn run(user: u32, limit: u64, cores: usize) {
     let limit = libc::rlimit { rlim_cur: limit, rlim_max: limit };
     // SAFETY: the calls take integers and read one `rlimit`.
     unsafe {
@@ -84,22 +75,8 @@ fn try_cores(user: u32, limit: u64, cores: usize) {
     let lack = findings.into_iter().find(|finding| !finding.ok).map(ExitError::from);
     println!("{}", lack.map_or("enough".to_owned(), |lack| lack.sentence));
 
-    let mut config = RuntimeConfig::new("locked", ());
+    let mut config = RuntimeConfig::new("locked", String::new());
     config.cores = vec![reactor::allowed_cores()[0]; cores];
     config.limits.buffer_bytes = 64;
     println!("{}", reactor::run::<Idle>(config).err().map_or("enough".to_owned(), |error| error.sentence));
-}
-
-struct Idle;
-
-impl Service for Idle {
-    type Config = ();
-    type Message = ();
-
-    fn start((): &(), cx: &mut impl Context<Message = ()>) -> Self {
-        cx.shutdown_complete();
-        Self
-    }
-
-    fn on_bytes(&mut self, _: ConnId, _: &mut Input<'_>, _: &mut impl Context<Message = ()>) {}
 }

@@ -1,6 +1,7 @@
 //! Tests `Context::restart` with a server in a new process.
 
-use libtest_mimic::{Arguments, Trial};
+use crate::trial;
+use libtest_mimic::Trial;
 use machine::{ConnId, Context, Input, Instant, Recovered, Service, StorageEvent};
 use reactor::RuntimeConfig;
 use std::path::PathBuf;
@@ -55,24 +56,14 @@ impl Service for Restarting {
     fn on_bytes(&mut self, _: ConnId, _: &mut Input<'_>, _: &mut impl Context<Message = ()>) {}
 }
 
-fn main() {
-    if let [_, serve, waits_for_shutdown, data] = &std::env::args().collect::<Vec<_>>()[..]
-        && serve == "serve"
-    {
-        return run(waits_for_shutdown == "true", data.into());
-    }
-    let trial = |name: &str, waits_for_shutdown| {
-        Trial::test(name, move || {
-            check(waits_for_shutdown);
-            Ok(())
-        })
-    };
-    let trials =
-        vec![trial("restart_does_not_lose_sigterm", false), trial("restart_during_shutdown_exits", true)];
-    libtest_mimic::run(&Arguments::from_args(), trials).exit();
+pub(crate) fn trials() -> Vec<Trial> {
+    vec![
+        trial("restart::restart_does_not_lose_sigterm", || check(false)),
+        trial("restart::restart_during_shutdown_exits", || check(true)),
+    ]
 }
 
-fn run(waits_for_shutdown: bool, data: PathBuf) {
+pub(crate) fn run(waits_for_shutdown: bool, data: PathBuf) {
     // A watchdog thread fails the test if SIGTERM is lost. The thread starts in `on_ready`, so that it inherits the runtime's signal mask
     // and cannot receive the signal itself.
     let mut config = RuntimeConfig::new("restarting", waits_for_shutdown);
@@ -92,7 +83,7 @@ fn run(waits_for_shutdown: bool, data: PathBuf) {
 fn check(waits_for_shutdown: bool) {
     let data = std::env::temp_dir().join(format!("restart-test-{}-{waits_for_shutdown}", std::process::id()));
     let mut server = Command::new(std::env::current_exe().unwrap());
-    let output = server.args(["serve", &waits_for_shutdown.to_string()]).arg(&data).output().unwrap();
+    let output = server.args(["--restart", &waits_for_shutdown.to_string()]).arg(&data).output().unwrap();
     std::fs::remove_dir_all(data).unwrap();
     assert!(output.status.success(), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stderr).contains("restarting: deposed"), "{output:?}");

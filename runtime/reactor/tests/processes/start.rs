@@ -3,7 +3,8 @@
 //!
 //! Each case runs in a new process, so that it has its own signals and limits.
 
-use libtest_mimic::{Arguments, Trial};
+use crate::trial;
+use libtest_mimic::Trial;
 use machine::{ConnId, Context, Input, Service};
 use reactor::{RuntimeConfig, fatal};
 use std::io::{BufRead as _, BufReader, Read as _};
@@ -17,7 +18,7 @@ const WAIT_MAX: Duration = Duration::from_secs(20);
 const DESCRIPTORS_MAX: u32 = 200;
 
 /// A service that exits immediately. Depending on the configuration, the last core panics or hangs in `start`.
-struct Idle;
+pub(crate) struct Idle;
 
 impl Service for Idle {
     type Config = String;
@@ -42,28 +43,15 @@ impl Service for Idle {
     fn on_bytes(&mut self, _: ConnId, _: &mut Input<'_>, _: &mut impl Context<Message = ()>) {}
 }
 
-fn main() {
-    let words: Vec<String> = std::env::args().collect();
-    if let [_, start, what, data] = &words[..]
-        && start == "start"
-    {
-        run(what, data.into());
-    }
-    let trial = |name: &str, run: fn()| {
-        Trial::test(name, move || {
-            run();
-            Ok(())
-        })
-    };
-    let trials = vec![
-        trial("a_core_that_panics_ends_the_start", panics),
-        trial("start_succeeds_or_fails_cleanly_with_any_descriptor_limit", descriptors),
-        trial("hung_core_does_not_block_termination", hangs),
-    ];
-    libtest_mimic::run(&Arguments::from_args(), trials).exit();
+pub(crate) fn trials() -> Vec<Trial> {
+    vec![
+        trial("start::a_core_that_panics_ends_the_start", panics),
+        trial("start::start_succeeds_or_fails_cleanly_with_any_descriptor_limit", descriptors),
+        trial("start::hung_core_does_not_block_termination", hangs),
+    ]
 }
 
-fn run(what: &str, data: PathBuf) -> ! {
+pub(crate) fn run(what: &str, data: PathBuf) -> ! {
     if let Some(descriptors) = what.strip_prefix("descriptors ") {
         allow_more_descriptors(descriptors.parse().unwrap());
     }
@@ -97,7 +85,7 @@ impl Started {
         let name = what.replace(' ', "-");
         let data = std::env::temp_dir().join(format!("start-test-{}-{name}", std::process::id()));
         let child = Command::new(std::env::current_exe().unwrap())
-            .args(["start", what])
+            .args(["--start", what])
             .arg(&data)
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())

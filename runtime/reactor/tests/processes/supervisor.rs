@@ -1,7 +1,7 @@
 //! Tests the supervisor with real processes. A supervisor must be forked before any thread exists, and one test kills the process that
 //! forked it. Each test therefore runs in a new process of this binary. An environment variable selects the test.
 
-use libtest_mimic::{Arguments, Failed, Trial};
+use libtest_mimic::{Failed, Trial};
 use machine::{ChildEvent, ChildId, Command, CoreId, Limit, PipeKind, Signal};
 use reactor::supervisor::{Isolation, ProcessSupervisor, SupervisorClient};
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 /// The timeout after which a wait counts as hung.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-const PART: &str = "SUPERVISOR_TEST_PART";
+pub(crate) const PART: &str = "SUPERVISOR_TEST_PART";
 const PARTS: &[(&str, fn())] = &[
     ("output_and_exit_status_are_reported", output_and_status),
     ("child_receives_input_and_eof", input_and_end),
@@ -36,21 +36,20 @@ const PARTS: &[(&str, fn())] = &[
     ("children_of_a_killed_supervisor_are_killed_and_reported", supervisor_killed),
 ];
 
-fn main() {
-    if let Ok(part) = std::env::var(PART) {
-        match &part[..] {
-            "to_be_killed" => return to_be_killed(),
-            "write_to_stderr" => return write_to_stderr(),
-            _ => {}
-        }
-        let (_, run) = PARTS.iter().find(|(name, _)| *name == part).expect("unknown test name");
-        return run();
+pub(crate) fn run(part: &str) {
+    match part {
+        "to_be_killed" => to_be_killed(),
+        "write_to_stderr" => write_to_stderr(),
+        _ => PARTS.iter().find(|(name, _)| *name == part).expect("unknown test name").1(),
     }
-    let mut trials: Vec<Trial> =
-        PARTS.iter().map(|(name, _)| Trial::test(*name, move || run_part(name))).collect();
-    trials.push(Trial::test("sigkill_leaves_no_process_behind", killed_leaves_nothing));
-    trials.push(Trial::test("child_inherits_standard_error_only_on_request", standard_error));
-    libtest_mimic::run(&Arguments::from_args(), trials).exit();
+}
+
+pub(crate) fn trials() -> Vec<Trial> {
+    let parts = PARTS.iter().map(|(name, _)| Trial::test(format!("supervisor::{name}"), || run_part(name)));
+    let mut trials: Vec<Trial> = parts.collect();
+    trials.push(Trial::test("supervisor::sigkill_leaves_no_process_behind", killed_leaves_nothing));
+    trials.push(Trial::test("supervisor::child_inherits_standard_error_only_on_request", standard_error));
+    trials
 }
 
 fn this_binary(part: &str) -> std::process::Command {

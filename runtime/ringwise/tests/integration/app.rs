@@ -1,5 +1,4 @@
 //! Tests of `ringwise::app`. See also `tests/library/test_shortener.py`.
-#![cfg(feature = "http")]
 
 mod process;
 mod requests;

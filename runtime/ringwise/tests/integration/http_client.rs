@@ -1,5 +1,4 @@
 //! Simulated tests of the HTTP client, and of `SimHttp`.
-#![cfg(feature = "http")]
 
 use ringwise::http::Method;
 use ringwise::http::client::{

@@ -1,58 +1,52 @@
 //! Tests that services survive a full disk, large bursts of requests and `kill -9`. Most checks run the key-value example from the
 //! persistence guide as a real process. The full disk is a small tmpfs in a mount namespace.
 
-#[path = "../examples/key_value.rs"]
-mod key_value;
-
-mod address;
-
-use libtest_mimic::{Arguments, Trial};
+use crate::key_value;
+use crate::support::{Process, TIMEOUT, own_address, trial, wait_for};
+use libtest_mimic::Trial;
 use ringwise::prelude::*;
 use ringwise::{LogPosition, NodeId, StorageEvent, sim};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::Command;
 
 /// The environment variable that makes this binary run as a server. Its value is `example` or `appender`.
 const AS_SERVER: &str = "FULL_DISK_SERVER";
 /// The environment variable that makes this binary run the test inside the namespace. Its value is the mount point.
 const AS_CLIENT: &str = "FULL_DISK_CLIENT";
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of requests in a burst. It is several times `FANOUT_MAX`, the most messages that a service should send during one event.
 const BURST: usize = 20_000;
 
-fn main() {
+/// Runs the server or the client, and returns true, if a test has started this process as one of them.
+pub(crate) fn run_if_child() -> bool {
     let arguments: Vec<String> = std::env::args().collect();
-    match std::env::var(AS_SERVER).as_deref() {
-        Ok("example") => return key_value::main().unwrap(),
-        Ok(_) => {
-            return Runtime::new(arguments[2].parse().unwrap())
+    match (std::env::var(AS_SERVER).as_deref(), std::env::var_os(AS_CLIENT).map(PathBuf::from)) {
+        (Ok("example"), _) => key_value::main().unwrap(),
+        (Ok(_), _) => {
+            Runtime::new(arguments[2].parse().unwrap())
                 .data(&arguments[1])
                 .run::<DurableLineAppender>()
                 .unwrap();
         }
-        Err(_) => {}
+        (Err(_), Some(disk)) => {
+            fill_and_free(&disk);
+            append_until_blocked(&disk);
+        }
+        (Err(_), None) => return false,
     }
-    if let Some(disk) = std::env::var_os(AS_CLIENT).map(PathBuf::from) {
-        fill_and_free(&disk);
-        return append_until_blocked(&disk);
-    }
+    true
+}
+
+pub(crate) fn trials() -> Vec<Trial> {
     let can_mount =
         Command::new("unshare").args(["-rm", "true"]).status().is_ok_and(|status| status.success());
-    let trial = |name: &str, check: fn()| {
-        Trial::test(name, move || {
-            check();
-            Ok(())
-        })
-    };
-    let trials = vec![
-        trial("services_survive_a_full_tmpfs", on_small_disk).with_ignored_flag(!can_mount),
-        trial("a_service_that_ignores_a_full_disk_survives_in_simulation", ignoring_service),
-        trial("example_survives_kills_and_changing_core_counts", change_core_count)
+    vec![
+        trial("full_disk::services_survive_a_full_tmpfs", on_small_disk).with_ignored_flag(!can_mount),
+        trial("full_disk::a_service_that_ignores_a_full_disk_survives_in_simulation", ignoring_service),
+        trial("full_disk::example_survives_kills_and_changing_core_counts", change_core_count)
             .with_ignored_flag(reactor::default_cores().len() < 2),
-    ];
-    libtest_mimic::run(&Arguments::from_args(), trials).exit();
+    ]
 }
 
 fn on_small_disk() {
@@ -64,7 +58,7 @@ fn on_small_disk() {
     assert!(command.status().unwrap().success());
 }
 
-struct Server(Child, SocketAddr);
+struct Server(Process, SocketAddr);
 
 impl Server {
     /// Starts a service and waits until it listens.
@@ -73,16 +67,14 @@ impl Server {
     }
 
     fn spawn(command: &mut Command, service: &str, data: &Path) -> Self {
-        let at = address::own_address();
-        let mut server =
-            Self(command.arg(data).arg(at.to_string()).env(AS_SERVER, service).spawn().unwrap(), at);
-        let deadline = std::time::Instant::now() + TIMEOUT;
-        while TcpStream::connect(at).is_err() {
-            assert!(server.0.try_wait().unwrap().is_none(), "the server does not start");
-            assert!(std::time::Instant::now() < deadline, "the server did not start listening in time");
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        server
+        let at = own_address();
+        let mut process =
+            Process(command.arg(data).arg(at.to_string()).env(AS_SERVER, service).spawn().unwrap());
+        wait_for(|| {
+            assert!(process.0.try_wait().unwrap().is_none(), "the server does not start");
+            TcpStream::connect(at).ok()
+        });
+        Self(process, at)
     }
 
     fn send(&self, lines: &str) -> BufReader<TcpStream> {
@@ -94,13 +86,6 @@ impl Server {
 
     fn request(&self, line: &str) -> String {
         self.send(line).lines().next().expect("a reply").unwrap()
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
     }
 }
 
@@ -125,11 +110,9 @@ fn change_core_count() {
         }
         let current = format!("era-{:04}-of-{cores}", run + 1);
         let is_earlier = |name: &str| name.starts_with("era-") && name != current;
-        let deadline = std::time::Instant::now() + TIMEOUT;
-        while data.read_dir().unwrap().any(|entry| is_earlier(entry.unwrap().file_name().to_str().unwrap())) {
-            assert!(std::time::Instant::now() < deadline, "the earlier generation was not removed");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let has_earlier =
+            || data.read_dir().unwrap().any(|entry| is_earlier(entry.unwrap().file_name().to_str().unwrap()));
+        wait_for(|| (!has_earlier()).then_some(()));
     }
     std::fs::remove_dir_all(&data).unwrap();
 }
@@ -188,7 +171,7 @@ fn append_until_blocked(disk: &Path) {
         error.expect("the server should have stopped reading before 300 MB").kind(),
         std::io::ErrorKind::WouldBlock
     );
-    assert_eq!(server.0.try_wait().unwrap(), None);
+    assert_eq!(server.0.0.try_wait().unwrap(), None);
 }
 
 /// Appends every line, whatever the state of the disk, and sends a message for each.

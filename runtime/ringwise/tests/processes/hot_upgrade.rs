@@ -1,22 +1,14 @@
 //! Tests hot upgrades of a running service. The test runs its own binary as the server.
-#![allow(
-    clippy::disallowed_methods,
-    reason = "the test starts processes and waits in real time; the service does not"
-)]
 
-mod address;
-
-use address::own_address;
-use libtest_mimic::{Arguments, Trial};
+use crate::support::{Process, TIMEOUT, own_address, trial, wait_for};
+use libtest_mimic::Trial;
 use ringwise::RuntimeConfig;
 use ringwise::prelude::*;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
-/// The timeout of every wait in these tests.
-const TIMEOUT: Duration = Duration::from_secs(30);
 /// The shutdown timeout of the service that never completes its shutdown.
 const SHUTDOWN: Duration = Duration::from_millis(400);
 
@@ -107,7 +99,8 @@ impl Service for NeverExits {
     fn on_shutdown(&mut self, _: ringwise::Instant, _: &mut impl Context<Message = ()>) {}
 }
 
-fn main() {
+/// Runs the server and returns true if a test has started this process as one.
+pub(crate) fn run_if_child() -> bool {
     let arguments: Vec<String> = std::env::args().collect();
     if let [_, mode, at] = &arguments[..]
         && let Ok(at) = at.parse::<SocketAddr>()
@@ -119,22 +112,23 @@ fn main() {
             "drain" => runtime.shutdown_timeout(4 * TIMEOUT).run::<NeverExits>(),
             _ => runtime.shutdown_timeout(SHUTDOWN).with(may_stay).run::<NeverExits>(),
         };
-        return ended.unwrap_or_else(|error| panic!("{error:?}"));
+        ended.unwrap_or_else(|error| panic!("{error:?}"));
+        return true;
     }
-    let trial = |name: &str, check: fn()| {
-        Trial::test(name, move || {
-            check();
-            Ok(())
-        })
-    };
-    let trials = vec![
-        trial("a_new_process_takes_over_listeners_and_state", takes_over),
-        trial("an_upgrade_requested_during_startup_begins_afterwards", upgrades_after_startup),
-        trial("clients_of_the_old_process_may_stay_longer_than_in_a_shutdown", may_stay_longer),
-        trial("only_the_second_signal_interrupts_the_old_process", drains_after_one_signal),
-        trial("a_client_that_connects_just_before_the_old_process_stops_accepting_is_served", serves_last),
-    ];
-    libtest_mimic::run(&Arguments::from_args(), trials).exit();
+    false
+}
+
+pub(crate) fn trials() -> Vec<Trial> {
+    vec![
+        trial("hot_upgrade::a_new_process_takes_over_listeners_and_state", takes_over),
+        trial("hot_upgrade::an_upgrade_requested_during_startup_begins_afterwards", upgrades_after_startup),
+        trial("hot_upgrade::clients_of_the_old_process_may_stay_longer_than_in_a_shutdown", may_stay_longer),
+        trial("hot_upgrade::only_the_second_signal_interrupts_the_old_process", drains_after_one_signal),
+        trial(
+            "hot_upgrade::a_client_that_connects_just_before_the_old_process_stops_accepting_is_served",
+            serves_last,
+        ),
+    ]
 }
 
 fn metrics_address(at: SocketAddr) -> SocketAddr {
@@ -145,22 +139,12 @@ fn may_stay(settings: &mut RuntimeConfig<SocketAddr>) {
     (settings.upgrade_timeout, settings.must_complete) = (Some(Duration::from_secs(3600)), false);
 }
 
-struct Server(Child);
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        // Errors mean that the process has already exited.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// Starts this binary as a server and waits until it responds.
-fn start(mode: &str) -> (Server, SocketAddr) {
+fn start(mode: &str) -> (Process, SocketAddr) {
     let at = own_address();
     let mut command = Command::new(std::env::current_exe().expect("the path of the test binary"));
     command.args([mode, &at.to_string()]).env("TEST_PROCESS", std::process::id().to_string());
-    let server = Server(command.stdin(Stdio::piped()).spawn().expect("the server starts"));
+    let server = Process(command.stdin(Stdio::piped()).spawn().expect("the server starts"));
     wait_for(|| query(at));
     (server, at)
 }
@@ -177,18 +161,6 @@ fn query_on(mut stream: &TcpStream) -> Option<(u32, u32)> {
     BufReader::new(stream).read_line(&mut line).ok()?;
     let (own, predecessor) = line.trim_end().split_once(' ')?;
     Some((own.parse().ok()?, predecessor.parse().ok()?))
-}
-
-#[track_caller]
-fn wait_for<T>(mut found: impl FnMut() -> Option<T>) -> T {
-    let until = Instant::now() + TIMEOUT;
-    loop {
-        if let Some(found) = found() {
-            return found;
-        }
-        assert!(Instant::now() < until, "timed out");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 fn signal(name: &str, process: u32) {

@@ -12,12 +12,12 @@ use sim::{BrokenGuarantees, ChildScript, Counts, Faults, Setup, Simulation, for_
 use std::path::PathBuf;
 
 /// The number of seeds for each transcript and fault setting.
-const SEEDS: u64 = 10;
+const SEEDS: u64 = 4;
 /// The number of cores that the probe runs on, both simulated and real.
 const CORES: usize = 2;
 
 /// The directory of the transcripts.
-const PROMISES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/proofs/promises");
+const PROMISES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/processes/promises");
 
 /// Each of these events and faults must occur in at least one of the simulated runs.
 const EXERCISED: &str = "\

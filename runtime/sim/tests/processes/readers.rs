@@ -1,5 +1,5 @@
 //! Tests what happens on a real socket when the service in `probe.rs` closes a connection whose client reads slowly or not at all.
-//! `tests/closing.rs` covers the simulator.
+//! `tests/integration/closing.rs` covers the simulator.
 
 use crate::real::{DEADLINE, FLUSH, Scratch, Server};
 use crate::trial;

@@ -7,12 +7,15 @@
 )]
 
 mod bounds;
+#[path = "../../../../fuzz/src/corpus_files.rs"]
+mod corpus_files;
 mod other_cores;
 mod real;
 mod refusals;
 mod relay;
 #[path = "../../../wire/tests/wire/http/rows.rs"]
 mod rows;
+mod server_oracle;
 mod slow;
 mod stand;
 mod test_context;
@@ -51,6 +54,9 @@ fn main() {
     {
         trials.push(trial(name.to_owned(), test));
     }
+    trials.push(trial("fuzz_corpus_passes".to_owned(), || {
+        corpus_files::replay("http_server", server_oracle::check)
+    }));
     libtest_mimic::run(&Arguments::from_args(), trials).exit();
 }
 

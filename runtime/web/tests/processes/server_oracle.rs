@@ -1,14 +1,9 @@
 //! Feeds arbitrary bytes in arbitrary pieces to the HTTP server. The server must not panic, must respond in request order, and must keep no
 //! state for a closed connection.
-#![no_main]
 
-#[path = "../../runtime/web/tests/http/test_context.rs"]
-mod test_context;
-
-use libfuzzer_sys::fuzz_target;
+use crate::test_context::TestContext;
 use machine::id::Key;
 use machine::{ConnId, DisconnectReason, Input, Instant};
-use test_context::TestContext;
 use web::{BodyRule, HttpConfig, HttpEvent, HttpServer, Message, Method, RequestId, Response, Route};
 
 const CONN: ConnId = ConnId(Key { index: 0, generation: 1 });
@@ -144,7 +139,8 @@ impl Session {
     }
 }
 
-fuzz_target!(|bytes: &[u8]| {
+/// Checks one input of the fuzz target `http_server`.
+pub(crate) fn check(bytes: &[u8]) {
     let mut whole = Session::new();
     whole.receive(bytes);
     whole.check();
@@ -162,4 +158,4 @@ fuzz_target!(|bytes: &[u8]| {
         session.server.on_read_closed(CONN, &mut session.cx);
     }
     session.check();
-});
+}

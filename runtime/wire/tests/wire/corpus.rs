@@ -2,7 +2,6 @@
 
 use crate::pieces::{Reader, text};
 use machine::{Rng, Seed};
-use std::path::Path;
 use wire::http::{Asked, Limits};
 use wire::{frame, link, resp};
 
@@ -71,19 +70,6 @@ pub(crate) fn tree(reply: &resp::Reply<'_>) -> String {
         resp::Reply::Map(many) => list("map", many),
         resp::Reply::Push(many) => list("push", many),
     }
-}
-
-/// Returns the names and contents of the files in a corpus directory.
-pub(crate) fn files(folder: &str) -> Vec<(String, Vec<u8>)> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(folder);
-    let mut files: Vec<(String, Vec<u8>)> = std::fs::read_dir(&path)
-        .expect("cannot read the corpus directory")
-        .map(|entry| entry.expect("cannot read a corpus entry").path())
-        .map(|path| (path.display().to_string(), std::fs::read(&path).expect("cannot read a corpus file")))
-        .collect();
-    files.sort();
-    assert!(!files.is_empty(), "the corpus of {folder} is empty");
-    files
 }
 
 /// A seeded random number generator.

@@ -1,6 +1,7 @@
 //! Tests that fragmenting the input never causes an error or changes the result, and that no input causes a panic.
 
-use crate::corpus::{KINDS, Kind, Random, files};
+use crate::corpus::{KINDS, Kind, Random};
+use crate::corpus_files::files;
 use crate::pieces::{check_cut, check_cuts, drive};
 use wire::{Outcome, resp};
 

@@ -2,6 +2,7 @@
 
 mod accepted;
 mod body;
+mod body_oracle;
 mod heads;
 mod loops;
 mod refused;
@@ -11,3 +12,8 @@ mod trailers;
 mod writer;
 
 pub(crate) use session::{request_session, response_session};
+
+#[test]
+fn corpus_of_chunked_bodies_passes() {
+    crate::corpus_files::replay("http_body", body_oracle::check);
+}

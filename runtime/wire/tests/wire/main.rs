@@ -1,6 +1,8 @@
 //! Table-driven tests of every reader and writer in the crate, with input split at every position.
 
 mod corpus;
+#[path = "../../../../fuzz/src/corpus_files.rs"]
+mod corpus_files;
 mod cuts;
 mod frame;
 mod http;

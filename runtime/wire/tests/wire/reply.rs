@@ -1,6 +1,7 @@
 //! Tests of parsing RESP replies.
 
-use crate::corpus::{files, reply, tree};
+use crate::corpus::{reply, tree};
+use crate::corpus_files::files;
 use crate::pieces::drive;
 use wire::Outcome;
 use wire::resp::{Replies, ReplyFault, ReplyLimits};

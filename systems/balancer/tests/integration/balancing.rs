@@ -7,7 +7,7 @@ use balancer::balancing::{Algorithm, ChoiceReason, FULL_WEIGHT, Key, KeyOwners, 
 use machine::Seed;
 use std::collections::BTreeMap;
 
-const GOLDEN: &str = include_str!("golden/slots512.json");
+const GOLDEN: &str = include_str!("../golden/slots512.json");
 const KEYS: usize = 100_000;
 
 fn owners(algorithm: Algorithm, members: u16) -> KeyOwners {

@@ -1,8 +1,7 @@
 //! Tests the parsers with input that is split or truncated at every byte offset. The inputs are Docker Engine responses,
 //! heartbeat responses and the bodies of control requests.
 
-mod test_context;
-
+use crate::test_context::TestContext;
 use balancer::ReplicaInstance;
 use balancer::config::{Docker, HealthCheck};
 use balancer::control::{self, ReplicaSelection};
@@ -10,7 +9,6 @@ use balancer::docker::{ContainerEvent, Engine, StopMode};
 use balancer::health::{ProbeResult, Probes};
 use machine::{Address, ConnId, Input, Instant, Signal};
 use std::time::Duration;
-use test_context::TestContext;
 
 const REPLICA: ReplicaInstance = ReplicaInstance::new(0, 7);
 

@@ -15,3 +15,8 @@ fn http2_frames_cannot_smuggle_a_request() {
         check(&input);
     });
 }
+
+#[test]
+fn fuzz_corpus_passes() {
+    crate::corpus_files::replay("balancer_http2", check);
+}

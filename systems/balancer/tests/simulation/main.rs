@@ -2,6 +2,8 @@
 //! again.
 
 mod applications;
+#[path = "../../../../fuzz/src/corpus_files.rs"]
+mod corpus_files;
 mod docker;
 mod forwarding;
 mod hang_up;

@@ -127,3 +127,8 @@ fn with_key(text: &str, key: &Bytes, rest: impl IntoIterator<Item = Bytes>) -> R
 fn deadline_ms(reply: &Reply) -> Option<i64> {
     (reply.number() != -1).then(|| reply.number())
 }
+
+#[test]
+fn fuzz_corpus_passes() {
+    crate::corpus_files::replay("rdb", crate::rdb_oracle::check);
+}

@@ -4,6 +4,8 @@
 mod against_model;
 mod cluster;
 mod concurrent;
+#[path = "../../../../fuzz/src/corpus_files.rs"]
+mod corpus_files;
 mod crashes;
 mod dump;
 mod durability;
@@ -20,6 +22,7 @@ mod nodes;
 mod pipelines;
 mod pubsub;
 mod rdb_files;
+mod rdb_oracle;
 mod replay;
 mod replication;
 mod resp;

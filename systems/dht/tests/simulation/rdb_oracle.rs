@@ -1,13 +1,11 @@
-//! Fuzzes the RDB reader, and the packed encodings in which dht stores the values that it has read.
+//! Checks the RDB reader, and the packed encodings in which dht stores the values that it has read.
 //!
 //! The first byte of the input selects an RDB version, and the next seven bytes select commands. The remaining bytes are parsed both as the
 //! contents of an RDB file and, with the version and a checksum appended, as a payload for RESTORE. If RESTORE accepts the payload, the
 //! selected commands modify the value. The modified value is then dumped and restored, and must be unchanged by that round trip.
-#![no_main]
 
 use dht::import::{Loaded, Loader, RdbReader, RdbRecord};
 use dht::rdb::crc64;
-use libfuzzer_sys::fuzz_target;
 use machine::WallTime;
 
 /// The commands that modify the restored value, separated by semicolons. A command that does not match the value's type fails and
@@ -46,7 +44,7 @@ fn take(loader: &mut Loader) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
     taken
 }
 
-fn check(loader: &mut Loader, choices: &[u8; 8], body: &[u8]) {
+fn check_restore(loader: &mut Loader, choices: &[u8; 8], body: &[u8]) {
     let version: u16 = if choices[0] % 8 == 1 { 80 } else { 13 };
     let mut payload = [body, &version.to_le_bytes()].concat();
     payload.extend(crc64(0, &payload).to_le_bytes());
@@ -71,9 +69,10 @@ thread_local! {
     static LOADER: std::cell::RefCell<Loader> = Loader::new(WallTime::from_millis(1 << 41)).into();
 }
 
-fuzz_target!(|bytes: &[u8]| {
+/// Checks one input of the fuzz target `rdb`.
+pub(crate) fn check(bytes: &[u8]) {
     if let Some((choices, body)) = bytes.split_first_chunk() {
         read_as_file(body);
-        LOADER.with_borrow_mut(|loader| check(loader, choices, body));
+        LOADER.with_borrow_mut(|loader| check_restore(loader, choices, body));
     }
-});
+}

@@ -1,11 +1,10 @@
-//! Fuzzes the pickle scanner. It must not panic or read out of bounds, and it must report an incomplete prefix of a valid pickle as
+//! Checks the pickle scanner. It must not panic or read out of bounds, and it must report an incomplete prefix of a valid pickle as
 //! truncated.
-#![no_main]
 
 use faas::pickle::{PickleError, inspect, inspect_function};
-use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| {
+/// Checks one input of the fuzz target `faas_pickle`.
+pub(crate) fn check(bytes: &[u8]) {
     let seen = inspect(bytes);
     assert_eq!(inspect_function(bytes).is_ok(), seen.is_ok_and(|seen| seen.has_global));
     if seen.is_ok() {
@@ -15,4 +14,4 @@ fuzz_target!(|bytes: &[u8]| {
         let more = [bytes, b"."].concat();
         assert_eq!(inspect(&more), Err(PickleError::TrailingBytes(bytes.len())));
     }
-});
+}

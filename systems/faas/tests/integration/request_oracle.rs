@@ -1,19 +1,17 @@
-//! Fuzzes the request bodies of faas, which must be accepted or refused with a JSON error. Also checks that base64 and
-//! task IDs round-trip.
-#![no_main]
+//! Checks that a request body is accepted or refused with a JSON error, and that base64 and task IDs round-trip.
 
 use faas::api::validation::{self, ValidationError};
 use faas::base64;
-use libfuzzer_sys::fuzz_target;
 
-fn check(wrong: ValidationError) {
+fn check_error(wrong: ValidationError) {
     assert!(wrong.0.starts_with("{\"detail\":[{") && wrong.0.ends_with("}]}"), "{}", wrong.0);
 }
 
-fuzz_target!(|bytes: &[u8]| {
-    validation::register(bytes).map(drop).unwrap_or_else(check);
-    validation::execute(bytes).map(drop).unwrap_or_else(check);
-    validation::batch(bytes, 10).map(drop).unwrap_or_else(check);
+/// Checks one input of the fuzz target `faas_request`.
+pub(crate) fn check(bytes: &[u8]) {
+    validation::register(bytes).map(drop).unwrap_or_else(check_error);
+    validation::execute(bytes).map(drop).unwrap_or_else(check_error);
+    validation::batch(bytes, 10).map(drop).unwrap_or_else(check_error);
     if let Ok(decoded) = base64::decode(bytes) {
         let mut text = Vec::new();
         base64::encode(&decoded, &mut text);
@@ -24,4 +22,4 @@ fuzz_target!(|bytes: &[u8]| {
     {
         assert_eq!(validation::path_id(&id.to_string(), "task_id"), Ok(id));
     }
-});
+}

@@ -129,7 +129,7 @@ impl Service for Sender {
 /// How long a restarted node keeps trying to bind its address, which its killed predecessor may still occupy.
 const RESTART_MAX: Duration = Duration::from_secs(30);
 
-/// Runs one node. The arguments are `node NUMBER LINK_MAX KEY_FILE|- ADDRESS...`.
+/// Runs one node. The arguments are `NUMBER LINK_MAX KEY_FILE|- ADDRESS...`.
 pub(crate) fn run(words: &[String]) -> ! {
     let own: u16 = words[0].parse().expect("invalid node number");
     let at: Vec<SocketAddr> = words[3..].iter().map(|at| at.parse().expect("invalid address")).collect();

@@ -78,7 +78,7 @@ impl Cluster {
                 command
             }
         };
-        command.args(["node", &node.to_string(), &self.link_max.to_string(), &key]);
+        command.args(["--node", &node.to_string(), &self.link_max.to_string(), &key]);
         command.args(self.at.iter().map(ToString::to_string));
         let command = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut process = command.spawn().expect("cannot start the node");

@@ -50,7 +50,7 @@ impl Drop for Server {
 fn run_until(signal: &str) -> String {
     let mut command = Command::new("env");
     command.arg("--ignore-signal=INT").arg(env::current_exe().unwrap());
-    command.args(["process::", "--nocapture"]).env(AS_SERVER, "1").env_remove("RUST_LOG");
+    command.args(["app::process::", "--nocapture"]).env(AS_SERVER, "1").env_remove("RUST_LOG");
     let mut server = Server(command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
     let mut log = BufReader::new(server.0.stderr.take().unwrap()).lines().map_while(|line| line.ok());
     let startup =

@@ -1,6 +1,6 @@
 //! Input, responses and errors.
 
-use crate::{get, send, simulate};
+use super::{get, send, simulate};
 use ringwise::app::{App, ClientRequest, HttpError, Response};
 use ringwise::{CoreId, SimHttp};
 

@@ -1,6 +1,6 @@
 //! Durable tables.
 
-use crate::{Sim, get, send, simulate};
+use super::{Sim, get, send, simulate};
 use ringwise::app::{App, ClientRequest, HttpError, Response, Table};
 use ringwise::sim::{self, Faults};
 use ringwise::{NodeId, SimHttp};

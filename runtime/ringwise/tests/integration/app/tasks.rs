@@ -1,6 +1,6 @@
 //! The scheduling of handlers and other tasks, their limits, and shutdown.
 
-use crate::{Sim, get, simulate};
+use super::{Sim, get, simulate};
 use ringwise::app::{App, ClientRequest, Response};
 use ringwise::{CoreId, SimHttp, sim};
 use std::time::Duration;

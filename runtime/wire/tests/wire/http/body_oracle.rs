@@ -1,7 +1,5 @@
 //! Checks that a chunked body parses the same at every split point, and that its payload and trailers round-trip.
-#![no_main]
 
-use libfuzzer_sys::fuzz_target;
 use wire::http::{Body, Fault, Framing, Limits, chunk};
 
 /// The result of parsing a body.
@@ -40,7 +38,8 @@ fn read(bytes: &[u8], ends: &[usize]) -> ParsedBody {
     parsed
 }
 
-fuzz_target!(|bytes: &[u8]| {
+/// Checks one input of the fuzz target `http_body`.
+pub(crate) fn check(bytes: &[u8]) {
     let bytes = &bytes[..bytes.len().min(300)];
     let whole = read(bytes, &[]);
     for cut in 0..bytes.len() {
@@ -56,4 +55,4 @@ fuzz_target!(|bytes: &[u8]| {
         let found = read(&again, &[]);
         assert_eq!((found.payload, found.trailers, found.end), (whole.payload, whole.trailers, Ok(())));
     }
-});
+}

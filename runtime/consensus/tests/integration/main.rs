@@ -1,0 +1,4 @@
+//! Tests of groups that exchange messages directly, without the simulator.
+
+mod identity;
+mod streamed;

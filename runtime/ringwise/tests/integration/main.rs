@@ -1,0 +1,8 @@
+//! Tests of the library's public interface, most of them in the simulator.
+
+#[cfg(feature = "http")]
+mod app;
+mod durable_map;
+#[cfg(feature = "http")]
+mod http_client;
+mod mistakes;

@@ -1,0 +1,16 @@
+//! Tests that run this program again as a server.
+
+mod full_disk;
+mod hot_upgrade;
+#[path = "../../examples/key_value.rs"]
+mod key_value;
+mod support;
+
+use libtest_mimic::Arguments;
+
+fn main() {
+    if !full_disk::run_if_child() && !hot_upgrade::run_if_child() {
+        let trials = full_disk::trials().into_iter().chain(hot_upgrade::trials());
+        libtest_mimic::run(&Arguments::from_args(), trials.collect()).exit();
+    }
+}
