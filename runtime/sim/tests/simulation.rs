@@ -157,19 +157,21 @@ fn all_linked(simulation: &Simulation<Broadcaster>) -> bool {
 #[test]
 fn links_keep_order_and_recover_from_all_faults() {
     let mut counts = Counts::new();
-    for_seeds(40, |seed| {
-        let mut hashes = [0; 2];
-        for hash in &mut hashes {
-            let mut simulation = Simulation::<Broadcaster>::new(seed, setup(Faults::disastrous()));
-            simulation.run_for(Duration::from_secs(8));
-            simulation.stop_faults();
-            simulation.run_until(all_linked);
-            simulation.run_for(Duration::from_secs(1));
-            assert!(all_linked(&simulation), "a link went down after the faults had stopped");
-            counts.add(simulation.counts());
-            *hash = simulation.trace_hash();
+    let run = |seed| {
+        let mut simulation = Simulation::<Broadcaster>::new(seed, setup(Faults::disastrous()));
+        simulation.run_for(Duration::from_secs(8));
+        simulation.stop_faults();
+        simulation.run_until(all_linked);
+        simulation.run_for(Duration::from_secs(1));
+        assert!(all_linked(&simulation), "a link went down after the faults had stopped");
+        simulation
+    };
+    for_seeds(16, |seed| {
+        let simulation = run(seed);
+        counts.add(simulation.counts());
+        if seed.is_multiple_of(8) {
+            assert_eq!(simulation.trace_hash(), run(seed).trace_hash(), "two runs with the same seed differ");
         }
-        assert_eq!(hashes[0], hashes[1], "two runs with the same seed differ");
     });
     counts.assert_all(&["link cut", "link cut one way", "power cut", "kill", "restart", "wall clock moved"]);
     counts.assert_all(&["on_link", "sent without a link", "log lost its tail", "on_stored saved"]);

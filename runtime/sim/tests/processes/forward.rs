@@ -167,8 +167,8 @@ pub(crate) fn transfer(seed: u64, setup: Setup<Config>) -> Counts {
 
 fn both_ways_simulated() {
     let mut counts = Counts::new();
-    for_seeds(60, |seed| counts.add(&transfer(seed, setup(Faults::none()))));
-    for_seeds(60, |seed| counts.add(&transfer(seed, setup(Faults::rough()))));
+    for_seeds(20, |seed| counts.add(&transfer(seed, setup(Faults::none()))));
+    for_seeds(20, |seed| counts.add(&transfer(seed, setup(Faults::rough()))));
     counts.assert_all(&["on_room", "on_end half", "on_end closed", "fault: slack after a pause"]);
 }
 

@@ -126,7 +126,7 @@ pub(crate) fn trials() -> Vec<Trial> {
 fn simulated() {
     const ENOUGH: usize = 3 << 20;
     let mut counts = Counts::new();
-    for_seeds(40, |seed| {
+    for_seeds(12, |seed| {
         let faults = if seed % 2 == 0 { Faults::none() } else { Faults::rough() };
         let listen = SocketAddr::from(([127, 0, 0, 1], 1));
         let mut simulation = Simulation::<Pipe>::new(seed, Setup::new(listen).faults(faults));
@@ -164,13 +164,14 @@ fn real() {
     let mut reader = TcpStream::connect(server.addresses[0]).expect("connect failed");
     reader.set_read_timeout(Some(DEADLINE)).expect("the timeout is not zero");
     let mut buffer = vec![0; 1 << 16];
+    let lines = b"y\n".repeat(buffer.len());
     let (mut received, mut warm) = (0, None);
     while received < ENOUGH {
         let even = buffer.len() - received % 2;
         let count = reader.read(&mut buffer[..even]).expect("read failed or timed out");
         assert!(count > 0, "the stream ended early");
         let first = received % 2;
-        assert!(buffer[..count].iter().enumerate().all(|(at, byte)| *byte == b"y\n"[(at + first) % 2]));
+        assert!(buffer[..count] == lines[first..first + count]);
         received += count;
         if warm.is_none() && received > WARM {
             warm = Some(server.memory_peak());

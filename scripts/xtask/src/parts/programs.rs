@@ -108,12 +108,17 @@ fn with_seeds(mut run: TestRun, seeds: Option<&str>) -> TestRun {
     run
 }
 
-/// Returns whether `source` contains `word`. For a `main.rs` or `lib.rs`, the files next to it are searched too.
+/// Returns whether `source` contains `word`. For a `main.rs` or `lib.rs`, its whole directory is searched.
 fn contains(source: &Utf8Path, word: &str) -> bool {
     let folder = source.parent().filter(|_| matches!(source.file_name(), Some("main.rs" | "lib.rs")));
-    let beside = folder.into_iter().flat_map(|folder| folder.read_dir_utf8().into_iter().flatten().flatten());
-    let mut files = beside.map(|entry| entry.path().to_owned()).chain([source.to_owned()]);
-    files.any(|file| std::fs::read_to_string(file).is_ok_and(|text| text.contains(word)))
+    has_word(folder.unwrap_or(source), word)
+}
+
+fn has_word(path: &Utf8Path, word: &str) -> bool {
+    match path.read_dir_utf8() {
+        Ok(entries) => entries.flatten().any(|entry| has_word(entry.path(), word)),
+        Err(_) => std::fs::read_to_string(path).is_ok_and(|text| text.contains(word)),
+    }
 }
 
 /// Extracts the name from a package ID of the form `path+file:///FOLDER#NAME@VERSION`. Cargo omits `NAME@` if the

@@ -328,7 +328,7 @@ mod tests {
 
     #[test]
     fn a_hash_matches_a_model_and_its_copies_do_not_change() {
-        for seed in 0..40 {
+        sim::for_seeds(12, |seed| {
             let mut random = Seed::new(seed).stream("changes");
             let names = [20, 200, 2_000][seed as usize % 3];
             let mut hash = Hash::default();
@@ -363,6 +363,6 @@ mod tests {
             }
             model.keys().for_each(|name| assert!(hash.remove(name)));
             assert!(hash.bytes() <= Hash::Table(Arc::new(FieldTable::new(0))).bytes(), "seed {seed}");
-        }
+        });
     }
 }

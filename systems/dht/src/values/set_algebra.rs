@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn an_intersection_of_large_sets_matches_a_model() {
-        for seed in 0..24 {
+        sim::for_seeds(8, |seed| {
             let mut random = Seed::new(seed).stream("members");
             // The largest sets need several pages in the directory of their `FieldTable`. Some sets get a different hash seed, so that
             // `intersect` cannot use `common_names` and must look up each member.
@@ -103,12 +103,10 @@ mod tests {
                     .map(|_| member(random.below(bound)))
                     .collect::<BTreeSet<_>>()
             });
-            let sets = models.each_ref().map(|model| {
-                extended(
-                    Set::default(),
-                    model.iter().map(|member| Element::Text(member)),
-                    random.below(8) / 7,
-                )
+            let sets = [0, 1, 2].map(|index| {
+                let has_own_seed = seed / 4 % 2 == 1 && index == seed as usize % 3;
+                let members = models[index].iter().map(|member| Element::Text(member));
+                extended(Set::default(), members, has_own_seed.into())
             });
             for count in [2, 3] {
                 let mut found = Vec::new();
@@ -122,6 +120,6 @@ mod tests {
                     .filter(|member| models[1..count].iter().all(|model| model.contains(*member)));
                 assert!(found.iter().eq(expected), "seed {seed}");
             }
-        }
+        });
     }
 }

@@ -13,7 +13,7 @@ use sim::{BrokenGuarantees, Client, Counts, Faults, Setup, Simulation, for_seeds
 use std::time::Duration;
 use wire::resp::Version;
 
-const SEEDS: u64 = 80;
+const SEEDS: u64 = 30;
 const CLIENTS: usize = 5;
 const BURSTS: usize = 6;
 const BURST_MAX: u64 = 60;

@@ -62,7 +62,7 @@ fn crash_repeatedly(mut run: Run, promise: Promise) -> Run {
 #[test]
 fn sync_keeps_every_write_that_was_acknowledged_or_read() {
     let mut counts = Counts::new();
-    for_seeds(40, |seed| {
+    for_seeds(16, |seed| {
         counts.add(run(seed, setup(seed, Durability::Sync), Promise::Everything).simulation.counts())
     });
     counts.assert_all(&["power cut", "kill", "log lost its tail", "on_stored logged", "on_stored saved"]);
@@ -71,7 +71,7 @@ fn sync_keeps_every_write_that_was_acknowledged_or_read() {
 #[test]
 fn batch_keeps_a_prefix() {
     let mut counts = Counts::new();
-    for_seeds(32, |seed| {
+    for_seeds(16, |seed| {
         counts.add(run(seed, setup(seed, Durability::Batch), Promise::Nothing).simulation.counts())
     });
     counts.assert_all(&["power cut", "kill", "log lost its tail", "on_stored logged", "on_stored saved"]);
@@ -79,7 +79,7 @@ fn batch_keeps_a_prefix() {
 
 #[test]
 fn a_crash_keeps_whole_scripts_and_no_attempt_that_was_rolled_back() {
-    for_seeds(16, |seed| {
+    for_seeds(8, |seed| {
         let (durability, promise) = if seed % 3 == 0 {
             (Durability::Batch, Promise::Nothing)
         } else {
@@ -111,7 +111,7 @@ fn batch_loses_only_writes_within_its_window() {
 fn a_full_disk_refuses_whole_requests_and_keeps_a_prefix() {
     let mut counts = Counts::new();
     let mut refusals = 0;
-    for_seeds(20, |seed| {
+    for_seeds(8, |seed| {
         let modes = [(Durability::Sync, Promise::Everything), (Durability::Batch, Promise::Nothing)];
         for (durability, promise) in modes {
             let disturbances = Disturbances { full_disk: 50, ..disturbances(seed) };

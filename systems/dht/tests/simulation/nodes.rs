@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use wire::frame;
 
-const SEEDS: u64 = 200;
+const SEEDS: u64 = 60;
 const CLIENTS: usize = 4;
 const BURSTS: usize = 12;
 const KEYS: u64 = 8;

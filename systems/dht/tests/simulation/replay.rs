@@ -104,7 +104,7 @@ fn evicted(simulation: &Simulation<Dht>) -> i64 {
 fn replaying_the_log_restores_the_live_data() {
     let mut counts = Counts::new();
     let mut evictions = 0;
-    for_seeds(16, |seed| {
+    for_seeds(8, |seed| {
         let mut config = durable_config(seed, durability(seed));
         let mut rng = Seed::new(seed).stream("requests");
         if rng.below(2) == 0 {

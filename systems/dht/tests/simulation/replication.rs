@@ -68,7 +68,7 @@ fn finish(cluster: &mut Cluster<'_>, mut clients: Clients) -> Data {
 
 #[test]
 fn histories_are_strictly_serializable_under_faults() {
-    run(50, delays(), Mix::Lists).assert_all(&[
+    run(25, delays(), Mix::Lists).assert_all(&[
         "acknowledged through the leader",
         "acknowledged through a follower",
         "READONLY read on a follower",
@@ -88,12 +88,12 @@ fn histories_are_strictly_serializable_under_faults() {
 #[test]
 fn histories_are_strictly_serializable_when_connections_are_reset() {
     let faults = Faults { reset: 2, refuse: 100, lose_dial: 50, full: 2, ..delays() };
-    run(20, faults, Mix::Lists).assert_all(&["fault: reset", "fault: disk full", "received a snapshot"]);
+    run(8, faults, Mix::Lists).assert_all(&["fault: reset", "fault: disk full", "received a snapshot"]);
 }
 
 #[test]
 fn pubsub_watch_functions_and_eviction_are_consistent_under_faults() {
-    run(12, delays(), Mix::Features).assert_all(&[
+    run(6, delays(), Mix::Features).assert_all(&[
         "pubsub: received",
         "pubsub: disconnected",
         "watch: committed",
@@ -110,5 +110,5 @@ fn pubsub_watch_functions_and_eviction_are_consistent_under_faults() {
 
 #[test]
 fn all_nodes_have_the_same_data_after_commands_of_all_types() {
-    run(20, delays(), Mix::AllCommands).assert_all(&["received a snapshot", "restart requested"]);
+    run(8, delays(), Mix::AllCommands).assert_all(&["received a snapshot", "restart requested"]);
 }

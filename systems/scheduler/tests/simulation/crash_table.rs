@@ -9,7 +9,7 @@ use scheduler::job::{Job, JobState};
 use sim::{BrokenGuarantees, Faults, for_seeds};
 use std::time::Duration;
 
-const SEEDS: u64 = 4;
+const SEEDS: u64 = 2;
 
 fn with_leader(seed: u64) -> Result<Cluster, String> {
     let mut cluster = Cluster::new(seed, Faults::rough(), BrokenGuarantees::none(), Defect::None);

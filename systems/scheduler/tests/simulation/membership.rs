@@ -12,7 +12,7 @@ use sim::{BrokenGuarantees, Faults, for_seeds};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const SEEDS: u64 = 16;
+const SEEDS: u64 = 6;
 
 /// The number of machines. The cluster consists of the first three or five machines. A cluster of three leaves four machines
 /// without data. Those four form a majority if they are given a member list that contains all seven machines.

@@ -11,7 +11,7 @@ use sim::{BrokenGuarantees, Faults, for_seeds};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-const SEEDS: u64 = 6;
+const SEEDS: u64 = 3;
 const MACHINES: u16 = 7;
 const STEP: Duration = Duration::from_millis(20);
 

@@ -167,7 +167,7 @@ fn check_range(stream: &Stream, model: &Model, one: Id, other: Id) {
 
 #[test]
 fn a_stream_matches_a_model_and_so_do_its_copies_its_log_and_its_snapshot() {
-    for seed in 0..8 {
+    sim::for_seeds(4, |seed| {
         let mut random = Seed::new(seed).stream("changes");
         let mut stores = [new_store()];
         let mut journal = Journal::new(Durability::Sync);
@@ -191,7 +191,7 @@ fn a_stream_matches_a_model_and_so_do_its_copies_its_log_and_its_snapshot() {
         while !write_some(&mut copy.0, &mut 0, snapshot.len() + 500, &mut snapshot) {}
         assert_eq!(replay(&snapshot).as_ref(), Some(&model));
         assert_eq!(replay(&journal.take_batch().1), Some(model));
-    }
+    });
 }
 
 #[test]

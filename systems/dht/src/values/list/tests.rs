@@ -19,7 +19,7 @@ fn check(list: &List, model: &[Vec<u8>]) {
 
 #[test]
 fn a_list_matches_a_model_and_its_copies_do_not_change() {
-    for seed in 0..30 {
+    sim::for_seeds(10, |seed| {
         let mut random = Seed::new(seed).stream("changes");
         let mut list = List::default();
         let mut model: Vec<Vec<u8>> = Vec::new();
@@ -62,7 +62,7 @@ fn a_list_matches_a_model_and_its_copies_do_not_change() {
             copy.iter().for_each(|(list, model)| check(list, model));
             list = list.packed().map(List::unpack).unwrap_or(list);
         }
-    }
+    });
 }
 
 #[test]

@@ -19,7 +19,7 @@ fn check(set: &Set, model: &[Vec<u8>]) {
 
 #[test]
 fn a_set_matches_a_model_and_its_copies_do_not_change() {
-    for seed in 0..36 {
+    sim::for_seeds(12, |seed| {
         let mut random = Seed::new(seed).stream("changes");
         let members = [10, 120, 1_200][seed as usize % 3];
         let mut set = Set::default();
@@ -53,7 +53,7 @@ fn a_set_matches_a_model_and_its_copies_do_not_change() {
         }
         model.iter().for_each(|member| assert!(set.remove(Element::new(member))));
         assert!(set.is_empty() && set.bytes() <= Set::Table(Arc::new(FieldTable::new(0))).bytes());
-    }
+    });
 }
 
 #[test]

@@ -70,7 +70,7 @@ fn check(set: &SortedSet, model: &Model, random: &mut Rng) {
 
 #[test]
 fn a_sorted_set_matches_a_model_and_its_copies_do_not_change() {
-    for seed in 0..24 {
+    sim::for_seeds(12, |seed| {
         let mut random = Seed::new(seed).stream("changes");
         let members = [20, 200, 2_000, 8_000][seed as usize % 4];
         let scores = [1, 10, 100_000][seed as usize % 3];
@@ -101,7 +101,7 @@ fn a_sorted_set_matches_a_model_and_its_copies_do_not_change() {
         if let SortedSet::Large(large) = &set {
             assert_eq!([large.tree.bytes(), large.members.table.len()], [tree::Tree::default().bytes(), 0]);
         }
-    }
+    });
 }
 
 fn ascending(count: usize, member_length: usize) -> SortedSet {

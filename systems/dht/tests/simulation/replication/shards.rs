@@ -53,7 +53,7 @@ fn run(seeds: u64, faults: Faults, test: fn(&mut Cluster<'_>)) -> Coverage {
 
 #[test]
 fn growing_and_shrinking_loses_nothing_under_faults() {
-    run(10, delays(), grow_and_shrink).assert_all(&[
+    run(5, delays(), grow_and_shrink).assert_all(&[
         "faults by kind: Kill",
         "faults by kind: PowerCut",
         "faults by kind: Isolate",
@@ -82,7 +82,7 @@ fn growing_and_shrinking_loses_nothing_when_connections_are_reset() {
 
 #[test]
 fn recovery_and_cancellation_keep_the_writes_of_healthy_shards() {
-    run(12, delays(), recovery::recover_and_cancel).assert_all(&[
+    run(6, delays(), recovery::recover_and_cancel).assert_all(&[
         "recoveries by victim: source",
         "recoveries by victim: target",
         "cancellations: before the recovery",

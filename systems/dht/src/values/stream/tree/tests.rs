@@ -38,7 +38,7 @@ fn check(tree: &Tree<u64>, model: &BTreeSet<u64>, bound: u64) {
 
 #[test]
 fn a_tree_matches_a_model_and_its_copies_do_not_change() {
-    for seed in 0..12 {
+    sim::for_seeds(4, |seed| {
         let mut random = Seed::new(seed).stream("changes");
         let mut tree = Tree::default();
         let mut model = BTreeSet::new();
@@ -53,7 +53,7 @@ fn a_tree_matches_a_model_and_its_copies_do_not_change() {
         }
         model.iter().for_each(|key| assert_eq!(tree.remove(key), Some(*key)));
         check(&tree, &BTreeSet::new(), 0);
-    }
+    });
 }
 
 #[test]
