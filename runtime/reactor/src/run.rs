@@ -92,9 +92,8 @@ where
     run_with_setup(config.into(), |_| {})
 }
 
-/// Like [`run()`], but calls `setup` on each core's service right after `Service::start`. Ringwise's own programs use
-/// this to pass extra settings to a service, because adding a field to a configuration type that has been released
-/// would break its users.
+/// Like [`run()`], but calls `setup` on each core's service right after `Service::start`. It remains for existing
+/// programs. To add settings to a released configuration, implement `Service` for every `C: Into<Settings>` instead.
 ///
 /// # Errors
 /// The errors of [`run()`].

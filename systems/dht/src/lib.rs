@@ -63,5 +63,4 @@ pub use message::Message;
 pub use protocol::framed_text;
 #[doc(hidden)]
 pub use replication::joining::TO_JOIN_AGAIN;
-pub use service::Dht;
-pub use service::with_settings::DhtWithSettings;
+pub use service::{Dht, DhtWithSettings};

@@ -42,6 +42,24 @@ pub struct ClientPageConfig {
     pub fail: fn(u8, &str),
 }
 
+/// A [`ClientPageConfig`] with further settings. Run it as `ClientPage<ClientPageSettings>`.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct ClientPageSettings {
+    /// The basic configuration.
+    pub config: ClientPageConfig,
+    /// Replaces [`ClientPageConfig::tokens`], to add read-only tokens or a limit on failed logins.
+    pub tokens: Option<web::Tokens>,
+    /// Whether the page also dials nodes that join later.
+    pub follows_members: bool,
+}
+
+impl From<ClientPageConfig> for ClientPageSettings {
+    fn from(config: ClientPageConfig) -> Self {
+        Self { config, tokens: None, follows_members: true }
+    }
+}
+
 impl ClientPageConfig {
     /// Returns the default configuration for a front end of these nodes.
     #[must_use]

@@ -130,6 +130,9 @@ pub struct Settings {
     pub pid_space: Option<String>,
     /// Returns whether it is certain that no process with this ID is running.
     pub has_exited: fn(u32) -> bool,
+    /// Replaces [`Config::tokens`], to add read-only tokens or a limit on failed logins.
+    #[doc(hidden)]
+    pub tokens: Option<web::Tokens>,
 }
 
 impl From<Config> for Settings {
@@ -148,6 +151,7 @@ impl From<Config> for Settings {
             worker_timeout: Duration::from_secs(1),
             pid_space: None,
             has_exited: |_| false,
+            tokens: None,
         }
     }
 }

@@ -43,6 +43,8 @@ mod worker;
 mod workspace;
 
 pub use api::check_job;
+#[doc(hidden)]
+pub use client::ClientPageSettings;
 pub use client::{ClientPage, ClientPageConfig};
 pub use config::{Config, Member, NodeKind, ProcessHooks, Settings};
 pub use crash_point::CrashPoint;

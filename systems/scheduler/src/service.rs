@@ -71,7 +71,9 @@ impl<C: Clone + Into<Settings> + 'static> Service for Scheduler<C> {
     fn start(config: &C, cx: &mut impl Cx) -> Self {
         let settings: Settings = config.clone().into();
         let node = (cx.core() == CORE).then(|| Box::new(Node::new(&settings, cx.shard(), cx.seed())));
-        Self { node, api: Api::new(&settings.config), config: PhantomData }
+        let mut scheduler = Self { node, api: Api::new(&settings.config), config: PhantomData };
+        settings.tokens.into_iter().for_each(|tokens| scheduler.set_tokens(tokens));
+        scheduler
     }
 
     fn on_recover(&mut self, stored: Recovered<'_>) {

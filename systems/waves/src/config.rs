@@ -55,6 +55,22 @@ pub struct Security {
     pub unit_arguments: Vec<Box<str>>,
 }
 
+/// A configuration with further settings, for `Waves<Secured<Config>>` and `MemberProcess<Secured<MemberConfig>>`.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct Secured<C> {
+    /// The basic configuration.
+    pub config: C,
+    /// The settings for TLS and logins, if there are any.
+    pub security: Option<Security>,
+}
+
+impl<C> From<C> for Secured<C> {
+    fn from(config: C) -> Self {
+        Self { config, security: None }
+    }
+}
+
 impl Security {
     /// Returns the path of the Unix socket of process number `member`, or `None` if `socket_directory` is not set.
     #[must_use]

@@ -34,5 +34,7 @@ mod tasks;
 pub mod topology;
 pub mod wave;
 
+#[doc(hidden)]
+pub use config::Secured;
 pub use config::{Config, Security};
 pub use service::Waves;

@@ -19,13 +19,14 @@ mod processes;
 pub use config::{Key, MemberConfig};
 
 use crate::api::MemberMessage;
-use crate::config::Security;
+use crate::config::{Secured, Security};
 use crate::message::{COORDINATOR, Cx, Message, ReplyTo};
 use crate::service::Waves;
 use crate::topology::{NetworkChange, UnitId};
 use crate::wave::json::JsonCodec;
 use connections::{Connections, Frame};
 use context::MemberContext;
+use core::marker::PhantomData;
 use delivery::{Deliveries, Delivery};
 use machine::{
     ChildEvent, ChildId, ConnId, Context, CoreId, DisconnectReason, Input, Instant, Metrics, Now, Opened,
@@ -43,9 +44,9 @@ pub const PROCESSES_MAX: usize = 60;
 /// The timer for reconnecting to other processes. The `Waves` service uses the timer IDs below this one.
 const REDIAL: TimerId = TimerId(7);
 
-/// One process of a network of units.
+/// One process of a network of units. `M` is the type of its configuration.
 #[derive(Debug)]
-pub struct MemberProcess {
+pub struct MemberProcess<M = MemberConfig> {
     config: MemberConfig,
     waves: Waves,
     connections: Connections,
@@ -59,21 +60,23 @@ pub struct MemberProcess {
     is_shutting_down: bool,
     /// Whether the `Waves` service has completed its shutdown. The process may still be waiting for its child processes to exit.
     is_complete: bool,
+    config_type: PhantomData<fn(M)>,
 }
 
-impl Service for MemberProcess {
-    type Config = MemberConfig;
+impl<M: Clone + Into<Secured<MemberConfig>> + 'static> Service for MemberProcess<M> {
+    type Config = M;
     type Message = Message;
 
-    fn start(config: &MemberConfig, cx: &mut impl Cx) -> Self {
+    fn start(config: &M, cx: &mut impl Cx) -> Self {
+        let Secured { config, security } = config.clone().into();
         let (mut deliveries, mut is_complete) = (Deliveries::new(), false);
         let connections = Connections::new(cx.seed().stream("nonces"), config.config.tokens.first().cloned());
         let shard = shard(config.member, cx);
         let mut member_cx =
             MemberContext { cx, shard, deliveries: &mut deliveries, is_complete: &mut is_complete };
-        Self {
+        let mut process = Self {
             waves: Waves::start(&config.config, &mut member_cx),
-            config: config.clone(),
+            config,
             connections,
             pending_replies: PendingReplies::default(),
             codec: JsonCodec::default(),
@@ -82,7 +85,10 @@ impl Service for MemberProcess {
             redial_at: None,
             is_shutting_down: false,
             is_complete: false,
-        }
+            config_type: PhantomData,
+        };
+        security.iter().for_each(|security| process.secure(security));
+        process
     }
 
     fn on_ready(&mut self, cx: &mut impl Cx) {
@@ -192,7 +198,8 @@ impl Service for MemberProcess {
         self.run(cx, |waves, cx| waves.on_work_done(ticket, result, cx));
     }
 
-    fn on_reload(&mut self, config: &MemberConfig, cx: &mut impl Cx) {
+    fn on_reload(&mut self, config: &M, cx: &mut impl Cx) {
+        let Secured { config, .. } = config.clone().into();
         self.run(cx, |waves, cx| waves.on_reload(&config.config, cx));
     }
 
@@ -221,7 +228,7 @@ fn shard(member: u16, cx: &impl Context) -> ShardInfo {
     ShardInfo { core: CoreId(member), cores: PROCESSES_MAX as u16 + 1, ..cx.shard() }
 }
 
-impl MemberProcess {
+impl<M> MemberProcess<M> {
     /// Applies the settings for TLS and logins. Call it before the first event.
     pub fn secure(&mut self, security: &Security) {
         self.waves.secure(security);

@@ -9,13 +9,14 @@ mod waves;
 
 use crate::api::Api;
 use crate::api::live_events::{self, LiveEvents};
-use crate::config::{Config, Security};
+use crate::config::{Config, Secured, Security};
 use crate::message::{ArchivedMessage, COORDINATOR, Cx, Message, ReplyTo, send_to_unit};
 use crate::topology::partition::Placement;
 use crate::topology::{NetworkChange, NetworkState, UnitId};
 use crate::wave::algorithm::WaveEvent;
 use crate::wave::{Algorithm, Purpose, WaveId};
 use coordinator::Coordinator;
+use core::marker::PhantomData;
 use machine::{
     Blob, ConnId, CoreId, DisconnectReason, Input, Instant, Metrics, Opened, Peer, Service, Ticket, TimerId,
 };
@@ -25,9 +26,9 @@ use timers::Timers;
 use units::LocalUnits;
 use waves::{LocalWaves, proceed};
 
-/// One core of a network of units.
+/// One core of a network of units. `C` is the type of its configuration.
 #[derive(Debug)]
-pub struct Waves {
+pub struct Waves<C = Config> {
     config: Config,
     pub(crate) network: NetworkState,
     units: LocalUnits,
@@ -37,28 +38,33 @@ pub struct Waves {
     pub(crate) api: Api,
     events: LiveEvents,
     timers: Timers,
+    config_type: PhantomData<fn(C)>,
 }
 
-impl Service for Waves {
-    type Config = Config;
+impl<C: Clone + Into<Secured<Config>> + 'static> Service for Waves<C> {
+    type Config = C;
     type Message = Message;
 
-    fn start(config: &Config, cx: &mut impl Cx) -> Self {
+    fn start(config: &C, cx: &mut impl Cx) -> Self {
+        let Secured { config, security } = config.clone().into();
         let (shard, seed) = (cx.shard(), cx.seed());
         let placement =
             if config.is_multiprocess { Placement::ProcessPerUnit } else { Placement::hash_ring(shard) };
         let network = NetworkState::new(config.network.clone(), shard, placement);
-        Self {
+        let mut waves = Self {
             units: LocalUnits::new(&network),
             waves: LocalWaves::new(config.limits, shard.cores),
             transfers: TaskTransfers::new(seed.stream("balance")),
             coordinator: Coordinator::default(),
-            api: Api::new(config, &seed),
+            api: Api::new(&config, &seed),
             events: LiveEvents::default(),
             timers: Timers::default(),
             network,
-            config: config.clone(),
-        }
+            config,
+            config_type: PhantomData,
+        };
+        security.iter().for_each(|security| waves.secure(security));
+        waves
     }
 
     fn on_ready(&mut self, cx: &mut impl Cx) {
@@ -127,7 +133,8 @@ impl Service for Waves {
     }
 
     /// Reloads only the settings and the balancer. The network changes only through requests.
-    fn on_reload(&mut self, config: &Config, cx: &mut impl Cx) {
+    fn on_reload(&mut self, config: &C, cx: &mut impl Cx) {
+        let Secured { config, .. } = config.clone().into();
         (self.config.settings, self.config.balancer) = (config.settings, config.balancer);
         self.after_event(cx);
     }
@@ -145,7 +152,7 @@ impl Service for Waves {
     }
 }
 
-impl Waves {
+impl<C> Waves<C> {
     /// Applies the settings for TLS and logins. Call it before the first event.
     pub fn secure(&mut self, security: &Security) {
         self.api.secure(security);

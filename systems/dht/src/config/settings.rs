@@ -42,6 +42,12 @@ impl FullConfig {
     }
 }
 
+impl From<Config> for FullConfig {
+    fn from(base: Config) -> Self {
+        Self::new(base, Settings::default())
+    }
+}
+
 /// Further settings, which CONFIG SET and a reload can change while the service runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

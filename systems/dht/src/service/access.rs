@@ -5,7 +5,7 @@
 //! the leader's lease changes, and on a timer with growing intervals. The request is refused if the client has waited for too long, or if
 //! the node has been without a leader for too long.
 
-use super::Dht;
+use super::DhtCore;
 use super::dial_queue::DialQueue;
 use super::preamble::Token;
 use crate::clients::pipe::{Phase, Pipe};
@@ -50,7 +50,7 @@ pub(super) struct Access {
     leader_changed_at: Instant,
 }
 
-impl Dht {
+impl DhtCore {
     /// # Panics
     /// Panics if the node is not replicated.
     pub(super) fn view(&self) -> &View {

@@ -5,7 +5,7 @@
 //! durability, the client's writes are durable by then. With `batch` durability, their effects have been sent to the log, so it is enough
 //! to wait until this core's next batch is durable.
 
-use super::Dht;
+use super::DhtCore;
 use crate::clients::session::{Awaited, Session};
 use crate::commands::row::Command;
 use crate::commands::server_command::Acknowledgements;
@@ -27,7 +27,7 @@ pub(super) fn postpone_wait(session: &mut Session, next: &Command, is_replicated
     must_wait
 }
 
-impl Dht {
+impl DhtCore {
     pub(super) fn await_acknowledgements(
         &mut self,
         session: &mut Session,

@@ -1,6 +1,6 @@
 //! The ACL commands that need the connection or the process, and CONFIG SET requirepass. Pool threads read and write the ACL file.
 
-use super::Dht;
+use super::DhtCore;
 use crate::acl::file;
 use crate::acl::user::{DEFAULT, PasswordHash, hexadecimal};
 use crate::clients::session::Session;
@@ -31,7 +31,7 @@ const NO_FILE: &str =
 /// The outcome of the work on the ACL file. After ACL LOAD, it contains the text of the file.
 type FileResult = core::result::Result<Option<String>, String>;
 
-impl Dht {
+impl DhtCore {
     pub(super) fn execute_acl_command(
         &mut self,
         session: &mut Session,

@@ -1,6 +1,6 @@
 //! Starts blocking commands on the client's core, and cleans up after them.
 
-use super::Dht;
+use super::DhtCore;
 use crate::clients::session::Session;
 use crate::commands::request::{self, Request};
 use crate::commands::row::WRITE;
@@ -17,7 +17,7 @@ use state::Slot;
 
 const END_WAIT: usize = id_of("end-wait");
 
-impl Dht {
+impl DhtCore {
     pub(super) fn start_blocking(
         &mut self,
         session: &mut Session,

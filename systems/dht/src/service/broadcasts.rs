@@ -2,7 +2,7 @@
 //! published messages, scripts, functions and ACL users to the other shards. This module also decides which requests must wait until this
 //! shard has received the cluster's ACL users.
 
-use super::Dht;
+use super::DhtCore;
 use crate::broadcast::jobs::Work;
 use crate::broadcast::publications;
 use crate::commands::request::Request;
@@ -24,7 +24,7 @@ const INSTALL: usize = id_of("install-defs");
 const NO_CLIENT: ReplyTo =
     ReplyTo { conn: ConnId::from_bits(u64::MAX), ticket: Ticket(0), format: ReplyFormat::Silent };
 
-impl Dht {
+impl DhtCore {
     pub(super) fn inform_broadcaster(&mut self, event: &ShardEvent, cx: &mut impl DhtContext) {
         let Some(replica) = &mut self.engine.replica else { return };
         let broadcaster = &mut self.broadcaster;

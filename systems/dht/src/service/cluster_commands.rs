@@ -1,6 +1,6 @@
 //! Answers the subcommands of CLUSTER that describe the nodes.
 
-use super::Dht;
+use super::DhtCore;
 use crate::clients::session::Session;
 use crate::cluster::topology::Client;
 use crate::commands::server_command::ClusterQuery;
@@ -9,7 +9,7 @@ use crate::message::DhtContext;
 use crate::protocol::errors::{Error, Result, shown};
 use machine::Piece;
 
-impl Dht {
+impl DhtCore {
     pub(super) fn describe_cluster(
         &mut self,
         session: &mut Session,

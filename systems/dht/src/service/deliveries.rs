@@ -1,7 +1,7 @@
 //! Delivers replies to the clients of this core. The replies come from other cores or from transactions, or were held until the log was
 //! durable.
 
-use super::Dht;
+use super::DhtCore;
 use crate::clients::session::Session;
 use crate::execution::outbox::Shipment;
 use crate::execution::replies::{self, Entry, Kind};
@@ -10,7 +10,7 @@ use crate::message::DhtContext;
 use crate::protocol::buffer::Buffer;
 use machine::CoreId;
 
-impl Dht {
+impl DhtCore {
     pub(super) fn on_shipment(&mut self, from: CoreId, shipment: Shipment, cx: &mut impl DhtContext) {
         let shipment = match shipment {
             Shipment::Export(id, part) => return self.on_export_part(id, part, cx),

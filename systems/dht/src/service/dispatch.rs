@@ -1,6 +1,6 @@
 //! Checks a request, and routes it to whatever executes it.
 
-use super::Dht;
+use super::DhtCore;
 use super::acknowledgements::postpone_wait;
 use super::cluster_commands::explain_administration;
 use super::pubsub::check_subscriber;
@@ -26,7 +26,7 @@ pub(super) struct Parsed<'r> {
     pub(super) command: Option<&'static Command>,
     pub(super) words: &'r [&'r [u8]],
     pub(super) blob: Option<&'r Blob>,
-    /// The result of [`Dht::locate`].
+    /// The result of [`DhtCore::locate`].
     pub(super) key: (Slot, Option<EntryLocation>),
 }
 
@@ -47,7 +47,7 @@ impl<'r> Parsed<'r> {
     }
 }
 
-impl Dht {
+impl DhtCore {
     /// Returns true if the next request must stay in the input for now. The session is then blocked, and the request is read again when
     /// the session is resumed.
     #[inline]

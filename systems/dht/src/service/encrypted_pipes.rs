@@ -6,7 +6,7 @@
 //! The follower then sends a token, which proves that it knows the cluster key. The next byte is 1 if the follower's client uses TLS. The
 //! connection becomes a session that begins with the [preamble](super::preamble).
 
-use super::Dht;
+use super::DhtCore;
 use crate::clients::Port;
 use crate::message::DhtContext;
 use crate::timer::Timer;
@@ -46,7 +46,7 @@ impl OpeningPipes {
     }
 }
 
-impl Dht {
+impl DhtCore {
     /// Passes a pipe from the link port to the core that will serve it.
     pub(super) fn assign_pipe(&mut self, conn: ConnId, from: Address, cx: &mut impl DhtContext) {
         if self.replication.as_ref().is_none_or(|config| config.link_tls == LinkTls::Off) {

@@ -4,7 +4,7 @@
 //! The length of the file is not known in advance, so the reply has the form of Redis's diskless replication: `$EOF:`, a random mark and
 //! CRLF, then the file, and then the mark again. The cores are asked for parts in turn, and only while the connection has room.
 
-use super::Dht;
+use super::DhtCore;
 use crate::clients::session::Session;
 use crate::commands::server_replication::NO_REPLICAS;
 use crate::execution::outbox::{ExportPart, Remaining};
@@ -47,7 +47,7 @@ struct Export {
     blocked: Option<(u64, Instant)>,
 }
 
-impl Dht {
+impl DhtCore {
     pub(super) fn sync(&mut self, session: &mut Session, cx: &mut impl DhtContext) -> Result {
         let options = session.sync_options;
         // `redis-cli --cluster backup` sends SYNC to every master right after CLUSTER NODES, without announcing its options.

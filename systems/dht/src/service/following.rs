@@ -1,7 +1,7 @@
 //! Handles the client commands that control [REPLICAOF](crate::replicaof), and unblocks waiting clients when this node becomes a replica of
 //! a Redis server.
 
-use super::Dht;
+use super::DhtCore;
 use crate::clients::client_info::Purpose;
 use crate::clients::session::Session;
 use crate::commands::request;
@@ -20,7 +20,7 @@ const UNBLOCKED: Error = Error::new(
     "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)",
 );
 
-impl Dht {
+impl DhtCore {
     pub(super) fn change_role(&mut self, session: &mut Session, change: RoleChange) -> Result {
         if matches!(change, RoleChange::Follow(_)) && self.engine.cluster.has_other_nodes() {
             return Err(STATIC_NODES);

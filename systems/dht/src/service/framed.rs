@@ -1,7 +1,7 @@
 //! Reads requests in the framed text protocol. If another static node (see `--nodes`) owns a request's key, the request is forwarded to
 //! that node.
 
-use super::Dht;
+use super::DhtCore;
 use super::dispatch::Parsed;
 use super::reading::consume;
 use crate::acl::user::WORD_MAX;
@@ -25,7 +25,7 @@ const DEL: usize = id_of("del");
 /// The longest frame from an unauthenticated client: a command word, a user name and a password.
 const UNAUTHENTICATED_MAX: usize = 2 * WORD_MAX + 64;
 
-impl Dht {
+impl DhtCore {
     pub(super) fn read_framed_text(
         &mut self,
         session: &mut Session,

@@ -1,11 +1,11 @@
 //! The health checks for load balancers and orchestrators.
 
-use super::Dht;
+use super::DhtCore;
 use crate::message::DhtContext;
 use crate::stats::metrics_server::Probe;
 use web::{RequestId, Response};
 
-impl Dht {
+impl DhtCore {
     /// Responds to `/healthz`, `/healthz/leader` or `/readyz`.
     pub(super) fn respond_health(&mut self, request: RequestId, probe: Probe, cx: &mut impl DhtContext) {
         let (status, text) = match self.health_problem(probe) {

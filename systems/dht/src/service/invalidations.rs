@@ -4,7 +4,7 @@
 //! outstanding replies have a reserved place in the client's output, which keeps that order. The reply to a blocking command, or to an EXEC
 //! with server commands, has no reserved place. While a client waits for such a reply, its invalidations are postponed.
 
-use super::Dht;
+use super::DhtCore;
 use crate::clients::session::Session;
 use crate::clients::tracking::{Mode, Tracking};
 use crate::execution::outbox::{InvalidKeys, TrackingMessage};
@@ -32,7 +32,7 @@ enum Push {
     BrokenRedirect(u64),
 }
 
-impl Dht {
+impl DhtCore {
     pub(super) fn on_tracking_message(
         &mut self,
         from: CoreId,

@@ -1,6 +1,6 @@
 //! Decides which requests CLIENT PAUSE delays. Requests that were read before the pause began are still executed.
 
-use super::Dht;
+use super::DhtCore;
 use crate::clients::session::Session;
 use crate::commands::request;
 use crate::commands::row::{Command, Handler, MAY_REPLICATE, ProgramName};
@@ -11,7 +11,7 @@ use crate::message::DhtContext;
 
 const EXEC: usize = id_of("exec");
 
-impl Dht {
+impl DhtCore {
     /// Begins a pause on this core. If `pause` is `None`, ends the current pause instead.
     pub(super) fn set_pause(&mut self, pause: Option<Pause>, cx: &mut impl DhtContext) {
         match pause {

@@ -3,7 +3,7 @@
 //! A request is checked on the client's core when it is read. EXEC checks queued commands again, and blocked commands are checked again
 //! when the rules of their user change. The commands of a script are checked where the script runs.
 
-use super::Dht;
+use super::DhtCore;
 use crate::acl::denial::{Denial, Reason};
 use crate::acl::failed_logins::LoginSource;
 use crate::acl::log::AclLogEntry;
@@ -24,7 +24,7 @@ const LOG_CORE: CoreId = CoreId(0);
 const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
     configuration is correct?";
 
-impl Dht {
+impl DhtCore {
     /// Logs a session in. After a failure, the session keeps its user. `command` is the command name that the ACL LOG shows for a failure.
     pub(super) fn authenticate(
         &mut self,

@@ -5,7 +5,7 @@
 //! is sent before the leader has accepted the [preamble](super::preamble), which describes the client. A link that fails to open can
 //! therefore always be tried again.
 
-use super::Dht;
+use super::DhtCore;
 use super::encrypted_pipes::UPGRADE;
 use super::preamble::{ACCEPTED, Token};
 use crate::clients::pipe::{Link, Phase, Pipe};
@@ -47,7 +47,7 @@ pub(super) fn continue_handshake(
     Handshake::Accepted
 }
 
-impl Dht {
+impl DhtCore {
     /// Dials the leader. Does nothing if no leader is known, the session already has a link, or the session must wait in the dial queue. A
     /// node that has become the leader may dial itself in order to resend requests.
     pub(super) fn open_pipe(&mut self, session: &mut Session, cx: &mut impl DhtContext) {

@@ -4,7 +4,7 @@
 //! [forwarded](super::shard_requests). If the request was itself forwarded by another node, this node *declines* it instead: it replies
 //! with the owning shard, and the sender tries again there. A request is thus never passed along a chain of nodes.
 
-use super::Dht;
+use super::DhtCore;
 use crate::clients::relay::{Target, WatchState};
 use crate::clients::session::Session;
 use crate::cluster::gathering::Combination;
@@ -34,7 +34,7 @@ pub(super) enum Place {
     SeveralShards(Combination),
 }
 
-impl Dht {
+impl DhtCore {
     /// # Panics
     /// Panics if the node does not present itself as part of a sharded cluster.
     pub(super) fn routes(&self) -> &Routes {

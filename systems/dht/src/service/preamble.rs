@@ -13,7 +13,7 @@
 //! identifies its data directory. That node may not know the shard's current term, so the token of such a pipe does not depend on the term.
 //! Such a token never expires, so it is accepted only together with a password hash.
 
-use super::Dht;
+use super::DhtCore;
 use crate::acl::user::{PasswordHash, User, hexadecimal};
 use crate::clients::pipe::Origin;
 use crate::clients::relay::Settings;
@@ -127,7 +127,7 @@ impl core::fmt::Debug for Token {
     }
 }
 
-impl Dht {
+impl DhtCore {
     fn cluster_key(&self) -> &Key {
         &self.replication.as_ref().expect("only a replicated node has pipes").key
     }

@@ -1,13 +1,13 @@
 //! Publish/subscribe and MONITOR on the client's core: the order of a publisher's messages, and the commands that a subscriber may use.
 
-use super::Dht;
+use super::DhtCore;
 use crate::clients::session::Session;
 use crate::commands::request::{self, Request};
 use crate::commands::row::{Command, Handler, MAY_REPLICATE, NOSCRIPT, PUBSUB, READONLY, WRITE};
 use crate::keyspace::directory::TopicKind;
 use crate::protocol::errors::Result;
 
-impl Dht {
+impl DhtCore {
     /// Returns true, and blocks the session, if its next request could overtake an earlier message or write.
     ///
     /// A message is sent by the core that executes its command, and a pipeline runs on several cores at once. A request that publishes

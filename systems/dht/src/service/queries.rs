@@ -1,6 +1,6 @@
 //! Commands about the cores themselves: each core is asked, and the results become one reply.
 
-use super::Dht;
+use super::DhtCore;
 use crate::acl::log::AclLogEntry;
 use crate::clients::client_info::Purpose;
 use crate::clients::session::Session;
@@ -141,7 +141,7 @@ impl Results {
     }
 }
 
-impl Dht {
+impl DhtCore {
     /// Asks every core, including this one.
     pub(super) fn query_every_core(
         &mut self,

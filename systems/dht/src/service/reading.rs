@@ -4,7 +4,7 @@
 //! is still dispatched and checked against the limits individually. When a client has too many outstanding requests or buffered replies,
 //! reading stops, and the runtime delivers the unread input again once the connection is resumed.
 
-use super::Dht;
+use super::DhtCore;
 use super::dispatch::Parsed;
 use crate::clients::session::Session;
 use crate::commands::row::{Command, ON_FIELD};
@@ -33,7 +33,7 @@ struct ReadAhead {
     key: (Slot, Option<EntryLocation>),
 }
 
-impl Dht {
+impl DhtCore {
     /// Reads as many requests as have arrived and may be read.
     #[inline]
     pub(super) fn read_resp(

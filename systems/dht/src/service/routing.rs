@@ -3,7 +3,7 @@
 //!
 //! A client's requests are in progress either here or on the leader, but never in both places, so its replies keep their order.
 
-use super::Dht;
+use super::DhtCore;
 use super::placement::Place;
 use crate::clients::pipe::{Origin, Phase};
 use crate::clients::relay::{Target, WatchState};
@@ -46,7 +46,7 @@ enum Route {
     Refuse(Error),
 }
 
-impl Dht {
+impl DhtCore {
     /// Routes the request in the first `length` bytes of the input. Returns false if the caller must execute it.
     pub(super) fn divert(
         &mut self,

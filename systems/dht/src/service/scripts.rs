@@ -4,7 +4,7 @@
 //! because the script may use any key. Consecutive scripts share one transaction, so that pipelining them is still faster than sending them
 //! one by one.
 
-use super::Dht;
+use super::DhtCore;
 use crate::clients::session::Session;
 use crate::commands::request::Request;
 use crate::commands::row::{Command, Handler, ProgramName, READONLY};
@@ -24,7 +24,7 @@ pub(super) struct ScriptBatch {
     retry: Option<Retry>,
 }
 
-impl Dht {
+impl DhtCore {
     pub(super) fn start_script(
         &mut self,
         session: &mut Session,

@@ -1,6 +1,6 @@
 //! Lets Sentinel clients find the leader: SENTINEL, its events, and the few commands that such a client may use without a password.
 
-use super::Dht;
+use super::DhtCore;
 use crate::clients::session::Session;
 use crate::commands::needs::is_sentinel_topic;
 use crate::commands::row::Command;
@@ -14,7 +14,7 @@ use crate::protocol::errors::{Error, Result};
 const ANONYMOUS_TOPICS_MAX: usize = 32;
 const ANONYMOUS_TOPIC_BYTES_MAX: usize = 64;
 
-impl Dht {
+impl DhtCore {
     /// Returns this node's view of the cluster, or `None` without replication. The log indexes in the view are not kept up to date.
     pub(super) fn optional_view(&self) -> Option<&View> {
         self.engine.replicated.as_ref().map(|state| &state.view)

@@ -3,7 +3,7 @@
 //!
 //! No request on this port reads or changes data, so none waits for a lease, for a script or for the end of CLIENT PAUSE.
 
-use super::Dht;
+use super::DhtCore;
 use super::dispatch::Parsed;
 use super::pubsub::check_subscriber;
 use crate::clients::session::Session;
@@ -26,7 +26,7 @@ fn is_listed(name: &str, list: &str) -> bool {
     list.split(' ').any(|listed| listed == name)
 }
 
-impl Dht {
+impl DhtCore {
     pub(super) fn sentinel_port(&self) -> Option<SocketAddr> {
         self.replication.as_ref()?.sentinel_port
     }

@@ -1,6 +1,6 @@
 //! Executes connection commands and server commands.
 
-use super::Dht;
+use super::DhtCore;
 use crate::clients::session::Session;
 use crate::commands::args::Args;
 use crate::commands::request::Request;
@@ -16,7 +16,7 @@ use crate::protocol::reply::write_field;
 use crate::stats::replication;
 use wire::resp::{Version, Writer};
 
-impl Dht {
+impl DhtCore {
     pub(super) fn execute_server_request(
         &mut self,
         session: &mut Session,

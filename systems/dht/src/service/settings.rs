@@ -7,7 +7,7 @@
 //! member is known to support them, and from then on admits only such nodes. A node whose admission is still uncommitted at that moment
 //! is not checked, and exits with a request to upgrade it.
 
-use super::Dht;
+use super::DhtCore;
 use crate::clients::pipe::Origin;
 use crate::clients::session::Session;
 use crate::commands::replicaof::in_config_set;
@@ -49,7 +49,7 @@ impl NodeSettings {
     }
 }
 
-impl Dht {
+impl DhtCore {
     /// `words` are the names and values.
     pub(super) fn config_set(
         &mut self,

@@ -1,7 +1,7 @@
 //! Runs a client's [relay](crate::clients::relay): it opens pipes to the leaders of shards, passes replies on, and repeats the requests
 //! that were not executed.
 
-use super::Dht;
+use super::DhtCore;
 use super::pipes::{Handshake, continue_handshake};
 use super::preamble::Token;
 use crate::clients::pipe::Phase;
@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 /// elections. This is the ratio of the two time limits.
 const PATIENCE_FACTOR: u32 = 4;
 
-impl Dht {
+impl DhtCore {
     pub(super) fn forwarding_patience(&self) -> Duration {
         self.patience() * PATIENCE_FACTOR
     }

@@ -1,7 +1,7 @@
 //! Prepares the requests that [another node executes](super::placement), and turns their results into replies. A request that was already
 //! forwarded to this node is not forwarded again. It is *declined*: the reply names the shard that the sender should try.
 
-use super::Dht;
+use super::DhtCore;
 use super::placement::check_forwardable;
 use super::routing::SLOT_IS_MOVING;
 use crate::clients::relay::{Forwarded, Purpose, Target, WatchState};
@@ -23,7 +23,7 @@ use wire::resp::{self, write_request};
 /// stops until all its requests have been answered.
 const KEPT_BYTES_MAX: usize = 512 * 1024;
 
-impl Dht {
+impl DhtCore {
     /// Fails with MOVED if the client must send its request to the target itself.
     pub(super) fn check_redirect(&self, session: &Session, target: Target, now: Instant) -> Result {
         let (Target::Slot(slot), true) = (target, session.routing.is_cluster_client) else { return Ok(()) };

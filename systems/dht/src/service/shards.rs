@@ -1,6 +1,6 @@
 //! Routes the events about other shards, and gives every core the current `Topology`: the shard map and each shard's leader.
 
-use super::Dht;
+use super::DhtCore;
 use super::queries::NOT_REPLICATED;
 use crate::clients::session::Session;
 use crate::execution::outbox::Shipment;
@@ -10,7 +10,7 @@ use crate::replication::shards::ShardEvent;
 use crate::shard_map::topology::Topology;
 use std::sync::Arc;
 
-impl Dht {
+impl DhtCore {
     #[inline]
     pub(super) fn handle_shard_events(&mut self, cx: &mut impl DhtContext) {
         while let Some(event) = self.engine.replica.as_mut().and_then(|replica| replica.next_shard_event()) {

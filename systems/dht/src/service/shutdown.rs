@@ -1,7 +1,7 @@
 //! Shutdown. Requests that were read are answered, every change is written to the log or to a final snapshot, and then the connections are
 //! closed.
 
-use super::Dht;
+use super::DhtCore;
 use crate::config::Durability;
 use crate::log::SEQUENCER;
 use crate::log::snapshots::LAST_SNAPSHOT_LOST;
@@ -32,7 +32,7 @@ impl Shutdown {
     }
 }
 
-impl Dht {
+impl DhtCore {
     pub(super) fn begin_shutdown(&mut self, by: Instant, cx: &mut impl DhtContext) {
         let Shutdown::Running { saves } = self.shutdown else { return };
         self.shutdown = Shutdown::Draining { saves };

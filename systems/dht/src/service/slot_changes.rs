@@ -1,7 +1,7 @@
 //! Keeps a core's `Routes`, its record of the shards and their leaders, up to date. Also handles the requests, blocked commands and
 //! subscriptions whose slots move to another shard.
 
-use super::Dht;
+use super::DhtCore;
 use super::placement::slots_of;
 use crate::clients::relay::Target;
 use crate::clients::session::Session;
@@ -28,7 +28,7 @@ pub(super) struct SlotChanges {
     digest: Option<(u64, i64)>,
 }
 
-impl Dht {
+impl DhtCore {
     /// Must be called after the topology or the view has changed.
     pub(super) fn update_routes(&mut self, cx: &mut impl DhtContext) {
         let Some(topology) = self.engine.topology().cloned() else { return };

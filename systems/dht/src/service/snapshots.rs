@@ -1,6 +1,6 @@
 //! SAVE, BGSAVE and SHUTDOWN on the client's core. The [sequencer](crate::log::snapshots) takes the snapshots.
 
-use super::Dht;
+use super::DhtCore;
 use super::shutdown::Shutdown;
 use crate::clients::session::Session;
 use crate::commands::server_command::SnapshotRequest;
@@ -28,7 +28,7 @@ struct Waiter {
     outcome: Option<RequestOutcome>,
 }
 
-impl Dht {
+impl DhtCore {
     pub(super) fn request_snapshot(
         &mut self,
         session: &mut Session,

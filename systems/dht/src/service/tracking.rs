@@ -1,6 +1,6 @@
 //! CLIENT TRACKING and its related commands, on the client's core.
 
-use super::Dht;
+use super::DhtCore;
 use crate::clients::session::Session;
 use crate::clients::tracking::{Mode, Redirect, Tracking};
 use crate::commands::tracking::{NO_SUCH_CLIENT, TrackingCommand, TrackingOptions};
@@ -11,7 +11,7 @@ use crate::protocol::reply::{Reply, ReplyTo};
 use machine::{ConnId, CoreId};
 use std::collections::BTreeSet;
 
-impl Dht {
+impl DhtCore {
     pub(super) fn execute_tracking_command(
         &mut self,
         session: &mut Session,

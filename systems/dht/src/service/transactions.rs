@@ -3,7 +3,7 @@
 //! EXEC hands the queued data commands to the engine as one transaction. Queued commands about the connection or the server are
 //! carried out here afterwards, in their order, while the reply is put together.
 
-use super::Dht;
+use super::DhtCore;
 use crate::clients::relay::WatchState;
 use crate::clients::session::{Deferred, Multi, Session};
 use crate::commands::request::{Decoded, Request, RequestTracking};
@@ -33,7 +33,7 @@ const QUEUE_BYTES_FIRST: usize = 512;
 /// The maximum number of keys that one client may watch.
 const WATCHED_MAX: usize = 1 << 20;
 
-impl Dht {
+impl DhtCore {
     /// Queues a request if the client has sent MULTI. Returns whether it did.
     pub(super) fn enqueue(
         &mut self,

@@ -5,15 +5,16 @@ mod downloads;
 mod members;
 mod requests;
 
-use super::ClientPageConfig;
 use super::cluster_view::ClusterView;
 use super::failover::{Failover, NodeResponse, OutgoingRequest};
 use super::node_supervisor::NodeSupervisor;
 use super::payload::Payload;
+use super::{ClientPageConfig, ClientPageSettings};
 use crate::config::port;
 use crate::download::Downloads;
 use crate::event_log::EventLog;
 use crate::page::{HTML, LogPage, Update, filtered_jobs};
+use core::marker::PhantomData;
 use core::time::Duration;
 use machine::{
     ChildEvent, ChildId, ConnId, Context, DisconnectReason, Input, Instant, ListenerId, Listening, Metrics,
@@ -54,8 +55,8 @@ enum Purpose {
     RefreshMembers,
 }
 
-/// The client page service. It runs entirely on the first core.
-pub struct ClientPage {
+/// The client page service. It runs entirely on the first core. `C` is the type of its configuration.
+pub struct ClientPage<C = ClientPageConfig> {
     config: ClientPageConfig,
     server: HttpServer<Endpoint>,
     failover: Failover<Purpose>,
@@ -83,9 +84,10 @@ pub struct ClientPage {
     is_ready: bool,
     is_checking_health: bool,
     is_shutting_down: bool,
+    config_type: PhantomData<fn(C)>,
 }
 
-impl ClientPage {
+impl<C> ClientPage<C> {
     /// Replaces the accepted tokens. Use this to add read-only tokens or a limit on failed logins.
     pub fn set_tokens(&mut self, tokens: web::Tokens) {
         self.server.set_tokens(tokens);
@@ -270,13 +272,14 @@ impl ClientPage {
     }
 }
 
-impl Service for ClientPage {
-    type Config = ClientPageConfig;
+impl<C: Clone + Into<ClientPageSettings> + 'static> Service for ClientPage<C> {
+    type Config = C;
     type Message = ();
 
-    fn start(config: &ClientPageConfig, cx: &mut impl Context<Message = ()>) -> Self {
-        Self {
-            server: http_server(config),
+    fn start(config: &C, cx: &mut impl Context<Message = ()>) -> Self {
+        let ClientPageSettings { config, tokens, follows_members } = config.clone().into();
+        let mut page = Self {
+            server: http_server(&config),
             failover: Failover::new(config.nodes.iter().map(|(_, at)| at.clone()).collect()),
             known_nodes: members::KnownNodes::new(config.nodes.clone(), cx.now()),
             supervisor: NodeSupervisor::new(&config.local_nodes, config.restart_after),
@@ -295,8 +298,14 @@ impl Service for ClientPage {
             is_ready: false,
             is_checking_health: false,
             is_shutting_down: false,
-            config: config.clone(),
+            config,
+            config_type: PhantomData,
+        };
+        tokens.into_iter().for_each(|tokens| page.set_tokens(tokens));
+        if !follows_members {
+            page.use_only_configured_nodes();
         }
+        page
     }
 
     fn on_ready(&mut self, cx: &mut impl Context<Message = ()>) {

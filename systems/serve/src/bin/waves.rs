@@ -19,7 +19,7 @@ use waves::topology::file;
 use waves::topology::generator::Family;
 use waves::topology::{Network, UNITS_MAX, UnitSpec, plain_units};
 use waves::wave::WaveLimits;
-use waves::{Config, Security, Waves};
+use waves::{Config, Secured, Security, Waves};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -356,9 +356,9 @@ fn up(args: &Up) -> Result<(), ExitError> {
     if let Some(supervisor) = supervisor {
         return up_multiprocess(args, config, security, at, addresses, supervisor, announce_ready);
     }
-    let mut plan = common.runtime("waves", config, addresses);
+    let mut plan = common.runtime("waves", Secured { config, security: Some(security) }, addresses);
     plan.on_ready = Box::new(announce_ready);
-    reactor::run_with_setup::<Waves>(plan, move |waves| waves.secure(&security)).map(drop)
+    reactor::run::<Waves<Secured<Config>>>(plan).map(drop)
 }
 
 /// Runs the main process of `waves up --processes`, in which each unit is a separate process. The main process is called the
@@ -386,7 +386,7 @@ fn up_multiprocess(
         warn: |line| logs::say(logs::Level::Warn, line),
         config,
     };
-    let mut plan = common.runtime("waves", member, addresses);
+    let mut plan = common.runtime("waves", Secured { config: member, security: Some(security) }, addresses);
     plan.supervisor = Some(supervisor);
     plan.use_one_core(&common.cores(), 0);
     plan.on_ready = Box::new(move || {
@@ -407,7 +407,7 @@ fn up_multiprocess(
             announce_ready();
         });
     });
-    reactor::run_with_setup::<MemberProcess>(plan, move |process| process.secure(&security)).map(drop)
+    reactor::run::<MemberProcess<Secured<MemberConfig>>>(plan).map(drop)
 }
 
 /// Runs one unit, with the configuration that the balancer process writes to this process's standard input.
@@ -425,8 +425,8 @@ fn unit(args: &UnitOptions) -> Result<(), ExitError> {
         ports.bind("--listen", "unit", *at, Guard::Token(!member.config.tokens.is_empty()))?;
         listen_privately(&ports.clone().into_addresses(), &security, member.member, *at)?;
     }
-    let mut plan = RuntimeConfig::new("waves", member);
+    let mut plan = RuntimeConfig::new("waves", Secured { config: member, security: Some(security) });
     plan.listen = ports.into_addresses();
     plan.use_one_core(&[], number);
-    reactor::run_with_setup::<MemberProcess>(plan, move |process| process.secure(&security)).map(drop)
+    reactor::run::<MemberProcess<Secured<MemberConfig>>>(plan).map(drop)
 }

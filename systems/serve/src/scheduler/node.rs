@@ -192,6 +192,7 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     settings.joined = registration.map(|registration| registration.members);
     settings.data_dir = Some(data.clone());
     settings.job_users = job_users;
+    settings.tokens = Some(all_tokens);
     let mut plan = common.runtime("scheduler", settings, addresses);
     plan.node = machine::NodeId(me.id);
     // The replicated log is sequential, so a node runs on one core.
@@ -215,8 +216,7 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
         std::process::id()
     );
     plan.on_ready = Box::new(move || logs::announce(&ready));
-    reactor::run_with_setup::<Scheduler<Settings>>(plan, move |node| node.set_tokens(all_tokens.clone()))
-        .map(drop)
+    reactor::run::<Scheduler<Settings>>(plan).map(drop)
 }
 
 fn settings(args: &NodeOptions, config: Config, key: Option<Key>) -> Settings {

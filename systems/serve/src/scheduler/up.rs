@@ -21,7 +21,7 @@ use node_access::NodeAccess;
 use reactor::{ExitError, ListenAddresses, ProcessSupervisor, allowed_cores, fatal};
 use scheduler::client::NodeSpec;
 use scheduler::members::LINK_OFFSET;
-use scheduler::{ClientPage, ClientPageConfig, NodeKind};
+use scheduler::{ClientPage, ClientPageConfig, ClientPageSettings, NodeKind};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -424,7 +424,8 @@ fn serve(
     }
     let chosen = common.cores();
     let count = if chosen.is_empty() { allowed_cores().len() } else { chosen.len() };
-    let mut plan = common.runtime("scheduler", config, addresses);
+    let settings = ClientPageSettings { config, tokens: Some(tokens), follows_members };
+    let mut plan = common.runtime("scheduler", settings, addresses);
     // The front end needs only one core. It takes the last core, because the nodes take cores from the start of the list.
     plan.use_one_core(&chosen, count.saturating_sub(1));
     plan.supervisor = supervisor;
@@ -435,11 +436,5 @@ fn serve(
     } else {
         plan.on_ready = Box::new(ready);
     }
-    let setup = move |page: &mut ClientPage| {
-        page.set_tokens(tokens.clone());
-        if !follows_members {
-            page.use_only_configured_nodes();
-        }
-    };
-    reactor::run_with_setup::<ClientPage>(plan, setup).map(drop)
+    reactor::run::<ClientPage<ClientPageSettings>>(plan).map(drop)
 }

@@ -24,7 +24,7 @@ pub(super) enum Delivery {
     From(u16, Packet),
 }
 
-impl MemberProcess {
+impl<M> MemberProcess<M> {
     /// Delivers messages until no more are triggered.
     pub(super) fn deliver(&mut self, mut deliveries: Deliveries, cx: &mut impl Cx) {
         loop {

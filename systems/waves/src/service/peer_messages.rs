@@ -12,7 +12,7 @@ use crate::wave::recording::{Recording, Step};
 use core::time::Duration;
 use machine::{CoreId, Instant, Peer};
 
-impl Waves {
+impl<C> Waves<C> {
     pub(super) fn on_peer_message(
         &mut self,
         from: Peer,

@@ -16,7 +16,7 @@ pub(super) enum Piece {
     Chunk,
 }
 
-impl ClientPage {
+impl<C> ClientPage<C> {
     pub(super) fn begin_download(&mut self, request: &Request<'_, Endpoint>, cx: &mut impl Context) {
         match self.downloads.admit(request) {
             Ok(()) => {

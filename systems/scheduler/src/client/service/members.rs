@@ -61,7 +61,7 @@ impl KnownNodes {
     }
 }
 
-impl ClientPage {
+impl<C> ClientPage<C> {
     /// Keeps the page from dialling nodes that join later. Use this if the page lacks the TLS certificates that it would need for those
     /// nodes.
     pub fn use_only_configured_nodes(&mut self) {

@@ -65,7 +65,7 @@ pub(super) fn http_server(config: &ClientPageConfig) -> HttpServer<Endpoint> {
     server
 }
 
-impl ClientPage {
+impl<C> ClientPage<C> {
     pub(super) fn on_request(&mut self, request: &Request<'_, Endpoint>, cx: &mut impl Context) {
         let id = request.id;
         match request.to {

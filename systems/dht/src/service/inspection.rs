@@ -1,0 +1,44 @@
+//! The state of a core that simulations inspect.
+
+use super::Dht;
+use crate::execution::inspection::MoveStage;
+use crate::membership::view::View;
+use core::ops::RangeInclusive;
+use machine::Instant;
+
+impl<C> Dht<C> {
+    /// On core 0 of a replicated node, returns the state of the cluster. Simulations use this to choose the targets of their faults.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn view(&self) -> Option<View> {
+        self.core.engine.replica.as_ref().map(|replica| replica.view())
+    }
+
+    /// For simulations, returns the slots for which this core would admit a write at `now`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn admitted_slots(&self, now: Instant) -> Vec<RangeInclusive<u16>> {
+        self.core.engine.admitted_slots(now).ranges().collect()
+    }
+
+    /// For simulations, returns the stage of the batch of slots that this leader is moving.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn move_stage(&self) -> Option<MoveStage> {
+        self.core.engine.move_stage()
+    }
+
+    /// For simulations, returns the ID of the last rebalance or drain that this node knows to have ended.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn last_operation(&self) -> Option<u64> {
+        Some(self.core.engine.topology()?.map.last_operation.as_ref()?.id)
+    }
+
+    /// For simulations, returns whether this node is receiving the slot of a key.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_importing(&self, key: &[u8]) -> bool {
+        self.core.engine.is_importing(key)
+    }
+}

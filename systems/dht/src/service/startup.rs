@@ -1,0 +1,87 @@
+//! Builds the state of a core from the configuration.
+
+use super::access::Access;
+use super::encrypted_pipes::OpeningPipes;
+use super::exports::Exports;
+use super::invalidations::InvalidationDelivery;
+use super::scripts::ScriptBatch;
+use super::settings::NodeSettings;
+use super::shutdown::Shutdown;
+use super::slot_changes::SlotChanges;
+use super::snapshots::SnapshotRequests;
+use super::{DhtCore, Listeners};
+use crate::acl::log::AclLog;
+use crate::broadcast::Broadcaster;
+use crate::clients::Clients;
+use crate::cluster::node_connections::NodeConnections;
+use crate::config::Config;
+use crate::config::access_control::AccessControl;
+use crate::config::encoding_parameters::EncodingParameters;
+use crate::config::settings::{FullConfig, Settings};
+use crate::config::tls::TlsSetup;
+use crate::execution::Engine;
+use crate::membership::discovery::Announcer;
+use crate::stats::metrics_server;
+use machine::{Instant, Seed, ShardInfo, Slab};
+
+impl DhtCore {
+    pub(super) fn new(config: &Config, shard: ShardInfo, seed: Seed) -> Self {
+        let mut config = config.clone();
+        if !config.nodes.is_empty() {
+            config.limits.databases = 1;
+        }
+        let acl = AccessControl::new(&config.users);
+        let mut engine = Engine::new(&config, shard, seed);
+        engine.configure_users(acl.users.clone(), false);
+        Self {
+            shard,
+            settings: Settings::default(),
+            node_settings: NodeSettings::new(&config),
+            replication: None,
+            access: Access::default(),
+            slot_changes: SlotChanges::default(),
+            opening_pipes: OpeningPipes::default(),
+            acl,
+            acl_log: AclLog::default(),
+            failed_logins: web::FailedLogins::default(),
+            tls: TlsSetup::default(),
+            announcer: Announcer::default(),
+            tls_announcer: Announcer::default(),
+            started_at: Instant::ZERO,
+            listeners: Listeners::default(),
+            unix_socket: Box::default(),
+            encoding: EncodingParameters::default(),
+            clients: Clients::new(shard, &config),
+            engine,
+            nodes: NodeConnections::new(&config),
+            queries: Slab::new(),
+            scripts: ScriptBatch::default(),
+            broadcaster: Broadcaster::default(),
+            invalidations: InvalidationDelivery::default(),
+            snapshots: SnapshotRequests::default(),
+            exports: Exports::default(),
+            metrics_server: metrics_server::new(&config.host_names),
+            shutdown: Shutdown::Running { saves: true },
+            config,
+        }
+    }
+
+    /// Applies the parts of the configuration that [`Config`] has no fields for.
+    pub(super) fn configure(&mut self, config: FullConfig) {
+        self.replication = config.replication;
+        self.node_settings.configured.settings = config.settings.clone();
+        self.restore_node_settings();
+        if let Some(acl) = config.acl {
+            self.engine.configure_users(acl.users.clone(), acl.file.is_some());
+            self.acl = acl;
+        }
+        if let Some(replication) = &mut self.replication {
+            self.engine.enable_replication(replication);
+            replication.tls_address = config.tls.announced.clone();
+        }
+        self.engine.configure_primary(config.settings.replica_of.primary.as_ref());
+        self.nodes.set_tls(&self.config, &config.tls);
+        self.tls = config.tls;
+        self.metrics_server.set_tokens(config.page_tokens);
+    }
+}
