@@ -14,6 +14,7 @@
 pub mod advice;
 pub mod auth;
 pub mod cluster_auth;
+mod duration;
 #[cfg(feature = "protocols")]
 pub mod frame;
 #[cfg(feature = "protocols")]
@@ -31,6 +32,8 @@ pub mod sse;
 #[cfg(feature = "protocols")]
 pub mod websocket;
 
+#[doc(hidden)]
+pub use duration::parse_duration;
 pub use memory_amount::parse_bytes;
 pub use outcome::{BLOB_MIN, Outcome};
 #[doc(hidden)]

@@ -57,18 +57,9 @@ pub fn size(text: &str) -> Result<usize, String> {
     bytes(text)?.try_into().map_err(|_| "it is more than this machine can address".to_owned())
 }
 
-/// Reads a duration such as `10s`, `500ms`, `2m` or `24h`. A number without a unit means seconds.
+/// Reads a duration such as `10s`, `500ms`, `1.5m` or `1h30m`. A number without a unit means seconds.
 pub fn span(text: &str) -> Result<Duration, String> {
-    let digits = text.trim_end_matches(|each: char| each.is_ascii_alphabetic());
-    let number: u64 = digits.parse().map_err(|_| format!("{text:?} is not a time such as 10s or 500ms"))?;
-    match &text[digits.len()..] {
-        "" | "s" => Ok(Duration::from_secs(number)),
-        "ms" => Ok(Duration::from_millis(number)),
-        "us" => Ok(Duration::from_micros(number)),
-        "m" => Ok(Duration::from_secs(number.saturating_mul(60))),
-        "h" => Ok(Duration::from_secs(number.saturating_mul(3600))),
-        unit => Err(format!("{unit:?} is not a unit of time: us, ms, s, m or h")),
-    }
+    wire::parse_duration(text).ok_or_else(|| format!("{text:?} is not a time such as 10s, 500ms or 1h30m"))
 }
 
 /// Reads `127.0.0.1`, `::1`, `[::1]`, or a host name, which is resolved immediately. IPv4 addresses are preferred, so
@@ -197,7 +188,7 @@ mod tests {
         check("500ms", Some(500));
         check("2m", Some(120_000));
         check("24h", Some(86_400_000));
-        for wrong in ["", "s", "-1s", "10d", "1.5s", "ten"] {
+        for wrong in ["", "s", "-1s", "10y", "ten"] {
             check(wrong, None);
         }
     }

@@ -3,7 +3,7 @@
 
 use super::option_values::{delay, network};
 use crate::options::config_text;
-use crate::values::{self, one_of};
+use crate::values::one_of;
 use balancer::config::Network;
 use balancer::rules::{
     AffinityCookie, ErrorPage, HeaderRule, Maintenance, RateLimit, Redirect, Rules, SameSite,
@@ -120,13 +120,10 @@ fn rate(text: &str) -> Result<OrEmpty<(NonZeroU32, Duration)>, String> {
         return Ok(None);
     }
     let parsed = text.split_once('/').and_then(|(count, period)| {
-        let period = match period.trim() {
-            "s" | "sec" | "second" => Duration::from_secs(1),
-            "m" | "min" | "minute" => Duration::from_secs(60),
-            "h" | "hour" => Duration::from_secs(3600),
-            "d" | "day" => Duration::from_secs(24 * 3600),
-            span => values::span(span).ok().filter(|span| !span.is_zero())?,
-        };
+        let period = period.trim();
+        let implied_count = if period.starts_with(char::is_alphabetic) { "1" } else { "" };
+        let period =
+            wire::parse_duration(&format!("{implied_count}{period}")).filter(|span| !span.is_zero())?;
         Some((count.trim().parse().ok()?, period))
     });
     parsed.map(Some).ok_or_else(|| "it must be off or a rate such as 10/s, 100/m, 1000/h or 20/5m".to_owned())
