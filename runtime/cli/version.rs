@@ -1,8 +1,8 @@
-//! Sets the text of `--version`: the package version, followed by the commit if the build runs in a clone of the repository.
-//! `loadgen` uses this build script too.
+//! The build script of every program. It sets the text of `--version`: the package version, followed by the commit if the build runs
+//! in a clone of the repository.
 //!
-//! A new commit rebuilds only the packages that use this script, which is cheap because those packages are the last ones in the
-//! build order.
+//! A new commit rebuilds the packages that use this script. `cli` itself does not use it, so that only the last packages in the build
+//! order are rebuilt.
 
 use std::process::Command;
 

@@ -12,6 +12,7 @@ twice in a new workspace, without our lock file.
 import concurrent.futures
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -20,17 +21,22 @@ import tempfile
 from checks import HERE, ROOT, check, finish
 
 RELEASE = "3780d8d"
+# The last release whose hidden items are public. It is compared as well as RELEASE, whose hidden items are otherwise ignored.
+RELEASE_WITH_HIDDEN_ITEMS = "3780d8d"
 # Both trees need the optional modules of the library. A module that the release's JSON lacks would not be compared.
 FEATURES = "--features=ringwise/raft,ringwise/tls"
-# The crate of the repository's own scripts is not part of a release.
-TOOLS = ("xtask",)
+# The crates that are not compared: our tools, the internal libraries of the programs, and `serve`. That crate consists of re-exports
+# from other crates, which cargo-semver-checks cannot see, so the crate in `names` checks it.
+SKIPPED = re.compile(r"xtask|cli|cli_testing|ringwise_.+|serve")
+# Released structs that are now type aliases, which cargo-semver-checks cannot see either. The crate in `names` checks them too.
+NOW_ALIASES = ("DhtWithSettings",)
 WORK = ROOT / "target/released-api"
 HIDDEN = {"other": "#[doc(hidden)]"}
 # What the cores of a service send each other may change, because no other program can send or receive it.
 MESSAGE_TYPES = ("Message", "ArchivedMessage", "MessageResolver")
 
 
-def document(source, target, into, lints):
+def document(source, target, into, lints, unhide=True):
     """Writes the JSON of each library crate of the workspace `source` into the folder `into`. `lints` has rustdoc's flags."""
     cargo = lambda *words, **options: subprocess.run(["cargo", *words], cwd=source, check=True, **options)
     metadata = json.loads(cargo("metadata", "--no-deps", "--format-version=1", stdout=subprocess.PIPE).stdout)
@@ -44,33 +50,36 @@ def document(source, target, into, lints):
     for package in metadata["packages"]:
         for library in (each for each in package["targets"] if "lib" in each["kind"]):
             crate = json.loads((target / f"doc/{library['name']}.json").read_text())
-            choose_public_items(crate, is_service=package["manifest_path"].split("/")[-3] == "systems")
+            choose_public_items(crate, package["manifest_path"].split("/")[-3] == "systems", unhide)
             (into / f"{library['name']}.json").write_text(json.dumps(crate))
 
 
-def choose_public_items(crate, is_service):
+def choose_public_items(crate, is_service, unhide):
     """Chooses the items to compare. cargo-semver-checks skips items with `#[doc(hidden)]`.
 
-    The old names of renamed items are hidden but must stay compatible, so the attribute is removed from all items. It
-    is then added to a service's message types, which may change.
+    With `unhide`, the attribute is removed from all items, because hidden items such as the old names of renamed items must stay
+    compatible. It is added to a service's message types, which may change.
     """
     for item in crate["index"].values():
-        item["attrs"] = [attribute for attribute in item["attrs"] if attribute != HIDDEN]
+        if unhide:
+            item["attrs"] = [attribute for attribute in item["attrs"] if attribute != HIDDEN]
         if is_service and item["name"] in MESSAGE_TYPES and "enum" in item["inner"]:
             item["attrs"].append(HIDDEN)
 
 
-def document_release():
+def document_release(release):
     """Returns the folder with the release's JSON. It is cached per Rust version, because the JSON format varies."""
     version = subprocess.check_output(["rustc", "--version"], text=True).split()[1]
-    folder = WORK / f"{RELEASE}-{version}"
+    folder = WORK / f"{release}-{version}"
     if not folder.exists():
-        archive = subprocess.run(["git", "archive", RELEASE], cwd=ROOT, check=False, stdout=subprocess.PIPE)
+        archive = subprocess.run(["git", "archive", release], cwd=ROOT, check=False, stdout=subprocess.PIPE)
         if archive.returncode != 0:
-            sys.exit(f"This clone lacks the release {RELEASE}. Run `git fetch --unshallow`, then try again.")
+            sys.exit(f"This clone lacks the release {release}. Run `git fetch --unshallow`, then try again.")
         with tempfile.TemporaryDirectory() as source:
             subprocess.run(["tar", "-x", "-C", source], input=archive.stdout, check=True)
-            document(source, WORK / "build", WORK / "partial", "--cap-lints allow")
+            document(
+                source, WORK / "build", WORK / "partial", "--cap-lints allow", release == RELEASE_WITH_HIDDEN_ITEMS
+            )
         (WORK / "partial").rename(folder)
         shutil.rmtree(WORK / "build")
     return folder
@@ -81,33 +90,36 @@ def compare(tool, released):
     current = WORK / "current" / released.name
     if not current.exists():
         return "the crate was removed"
-    words = [
-        tool,
-        "semver-checks",
-        "--release-type=minor",
-        f"--baseline-rustdoc={released}",
-        f"--current-rustdoc={current}",
-    ]
-    done = subprocess.run(words, check=False, capture_output=True, text=True)
+    crate = json.loads(released.read_text())
+    for item in crate["index"].values():
+        if item["name"] in NOW_ALIASES:
+            item["attrs"].append(HIDDEN)
+    with tempfile.NamedTemporaryFile("w", suffix=".json") as baseline:
+        baseline.write(json.dumps(crate))
+        baseline.flush()
+        words = [tool, "semver-checks", "--release-type=minor"]
+        words += [f"--baseline-rustdoc={baseline.name}", f"--current-rustdoc={current}"]
+        done = subprocess.run(words, check=False, capture_output=True, text=True)
     return done.stdout + done.stderr if done.returncode != 0 else None
 
 
+releases = sorted({RELEASE, RELEASE_WITH_HIDDEN_ITEMS})
 match sys.argv[1:]:
     case ["release"]:
-        document_release()
+        for release in releases:
+            document_release(release)
     case ["current"]:
         lints = "-D warnings -A rustdoc::private_intra_doc_links"
         document(ROOT, ROOT / "target", WORK / "current", lints)
     case ["compare", tool, *crates]:
-        baseline = document_release()
-        released = sorted(file for file in baseline.glob("*.json") if file.stem not in TOOLS)
-        files = [baseline / f"{name}.json" for name in crates] or released
-        assert files, f"{baseline} is empty"
+        files = [file for release in releases for file in sorted(document_release(release).glob("*.json"))]
+        files = [file for file in files if (file.stem in crates if crates else not SKIPPED.fullmatch(file.stem))]
+        assert files, "the release has no such crate"
         if not (WORK / "current").exists():
             sys.exit("Run `rust_api.py current` first.")
         with concurrent.futures.ThreadPoolExecutor(2) as pool:
             for file, report in zip(files, pool.map(lambda file: compare(tool, file), files)):
-                check(f"{RELEASE} API of {file.stem}", report is None, report)
+                check(f"{file.parent.name.partition('-')[0]} API of {file.stem}", report is None, report)
         finish()
     case _:
         sys.exit(__doc__)

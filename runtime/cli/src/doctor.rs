@@ -2,7 +2,7 @@
 
 mod certificates;
 
-use crate::logs::{self, Level};
+use crate::process::logs::{self, Level};
 pub use certificates::Certificates;
 use reactor::ExitError;
 use reactor::doctor::{

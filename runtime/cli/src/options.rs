@@ -6,16 +6,15 @@
 //! unknown key is an error.
 
 mod config_file;
-pub(crate) mod config_text;
+pub mod config_text;
 mod redis_conf;
-#[cfg(feature = "balancer")]
-pub(crate) mod sections;
+pub mod sections;
+pub mod values;
 
-#[cfg(feature = "scheduler")]
-pub(crate) use config_file::suggestion;
+pub use config_file::suggestion;
 
-use crate::values::{self, Cores};
-use crate::{logs, tls_options};
+use crate::process::logs;
+use crate::security::tls_options;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser};
 use config_file::{with_defaults, with_file};
@@ -27,9 +26,7 @@ use std::io::{self, Read as _};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-
-/// The text of `--version`: the version and, if known, the commit.
-pub const VERSION: &str = env!("RINGWISE_VERSION");
+use values::Cores;
 
 /// The options that all programs accept.
 #[derive(Args, Clone, Debug)]
@@ -156,7 +153,7 @@ pub fn run<T: Parser>(name: &'static str, act: impl FnOnce(T) -> Result<(), Exit
 }
 
 /// Like [`run`], but lets `edit` change the command line before it is parsed.
-pub(crate) fn run_edited<T: Parser>(
+pub fn run_edited<T: Parser>(
     name: &'static str,
     edit: fn(&Command, &mut Vec<OsString>),
     act: impl FnOnce(T) -> Result<(), ExitError>,

@@ -1,9 +1,7 @@
 //! Compatibility items for programs written against earlier releases. Do not add new features here.
 
-pub mod http;
-
+use crate::network::ports::{Guard, Ports};
 use crate::options::Common;
-use crate::ports::{Guard, Ports};
 use reactor::ExitError;
 
 impl Common {

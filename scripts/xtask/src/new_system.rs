@@ -1,13 +1,15 @@
-//! Generates the skeleton of a new system, which is a service crate in systems/ together with its binary.
+//! Generates the skeleton of a new system, which is a service crate in systems/ together with its program.
 //!
 //! The result is a small working service: clients use a line protocol over TCP to increment named counters, which are
 //! sharded across the cores. A simulation test is included. The developer can then change one thing at a time and keep
 //! the tests passing.
 //!
-//! The manifests of the workspace and of `serve` must list the new system. They are edited as text to preserve their
-//! comments, and no file is written until both edits have succeeded.
+//! The manifest of the workspace must list the new system. It is edited as text to preserve its comments, and no file is written
+//! until the edit has succeeded.
 
 use std::path::Path;
+
+const MANIFEST: &str = "Cargo.toml";
 
 /// The destination path and the text of each template. `@name@` is replaced by the system's name in both the path and
 /// the text.
@@ -20,19 +22,21 @@ const TEMPLATES: &[(&str, &str)] = &[
     ("systems/@name@/src/counters.rs", include_str!("../templates/counters.rs.template")),
     ("systems/@name@/transcripts/counting.txt", include_str!("../templates/counting.txt.template")),
     ("systems/@name@/tests/simulation.rs", include_str!("../templates/simulation.rs.template")),
-    ("systems/serve/src/bin/@name@.rs", include_str!("../templates/bin.rs.template")),
+    ("systems/@name@/program/Cargo.toml", include_str!("../templates/program.toml.template")),
+    ("systems/@name@/program/clippy.toml", include_str!("../../../runtime/cli/clippy.toml")),
+    ("systems/@name@/program/src/main.rs", include_str!("../templates/main.rs.template")),
 ];
 
 /// Names that are reserved by Rust or already used in this workspace.
 const TAKEN: &str = "abstract as async await become box break const continue core crate do dyn else enum extern false \
                      final fn for gen if impl in let loop macro match mod move mut override priv proc_macro pub ref \
                      return self serve static std struct super test trait true try type typeof unsafe unsized use \
-                     virtual where while yield alloc machine state wire sim reactor loadgen xtask manual";
+                     virtual where while yield alloc machine state wire sim reactor loadgen xtask manual macros";
 
-/// Writes `systems/NAME` and its binary, and adds them to the two manifests.
+/// Writes `systems/NAME` and its program, and adds the system to the root manifest.
 ///
 /// # Errors
-/// Fails without writing anything if the name is invalid or taken, or a manifest cannot be edited. An I/O or rustfmt
+/// Fails without writing anything if the name is invalid or taken, or the manifest cannot be edited. An I/O or rustfmt
 /// error may leave files behind.
 pub(crate) fn write(root: &Path, name: &str) -> Result<(), String> {
     valid(name)?;
@@ -41,10 +45,9 @@ pub(crate) fn write(root: &Path, name: &str) -> Result<(), String> {
     }
     let mut files: Vec<(String, String)> =
         TEMPLATES.iter().map(|(path, text)| (render(path, name), render(text, name))).collect();
-    for (path, edit) in [("Cargo.toml", workspace as Edit), ("systems/serve/Cargo.toml", serve as Edit)] {
-        let text = std::fs::read_to_string(root.join(path)).map_err(|error| format!("{path}: {error}"))?;
-        files.push((path.to_owned(), edit(&text, name).map_err(|why| format!("{path}: {why}"))?));
-    }
+    let manifest = std::fs::read_to_string(root.join(MANIFEST)).map_err(|error| error.to_string());
+    let manifest = manifest.and_then(|text| workspace(&text, name));
+    files.push((MANIFEST.to_owned(), manifest.map_err(|why| format!("{MANIFEST}: {why}"))?));
     for (path, text) in &files {
         let file = root.join(path);
         let folder = file.parent().unwrap_or(root);
@@ -54,24 +57,22 @@ pub(crate) fn write(root: &Path, name: &str) -> Result<(), String> {
     }
     run_rustfmt(root, name)?;
     println!("Try: cargo test -p {name}");
-    println!("Then: cargo run -p serve --bin {name} --features {name} -- serve --port 0");
+    println!("Then: cargo run --bin {name} -- serve --port 0");
     Ok(())
 }
 
 /// Formats the new sources. The templates cannot be formatted in advance, because line lengths depend on the name.
 fn run_rustfmt(root: &Path, name: &str) -> Result<(), String> {
-    let sources = ["src/lib.rs", "tests/simulation.rs"].map(|file| format!("systems/{name}/{file}"));
-    let program = format!("systems/serve/src/bin/{name}.rs");
+    let sources = ["src/lib.rs", "tests/simulation.rs", "program/src/main.rs"]
+        .map(|file| format!("systems/{name}/{file}"));
     let mut rustfmt = std::process::Command::new("rustfmt");
-    rustfmt.args(["--edition", "2024"]).args(sources).arg(program).current_dir(root);
+    rustfmt.args(["--edition", "2024"]).args(sources).current_dir(root);
     match rustfmt.status() {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(format!("rustfmt ended with {status}")),
         Err(error) => Err(format!("rustfmt could not be started: {error}")),
     }
 }
-
-type Edit = fn(&str, &str) -> Result<String, String>;
 
 fn valid(name: &str) -> Result<(), String> {
     let begins = name.starts_with(|first: char| first.is_ascii_lowercase());
@@ -95,27 +96,13 @@ fn render(text: &str, name: &str) -> String {
     text.replace("@name@", name).replace("@Name@", &format!("{first}{}", letters.as_str()))
 }
 
-/// Adds the system to the root manifest as a member and a workspace dependency.
+/// Adds the system to the root manifest as a member and a workspace dependency. A pattern makes its program a member.
 fn workspace(text: &str, name: &str) -> Result<String, String> {
     if text.lines().any(|line| line.starts_with(&format!("{name} = "))) {
         return Err(format!("{name} is taken: a dependency has this name"));
     }
-    let text = before(text, "    \"systems/serve\",", &format!("    \"systems/{name}\",\n"))?;
+    let text = before(text, "    \"systems/*/program\",", &format!("    \"systems/{name}\",\n"))?;
     after_last(&text, "{ path = \"systems/", &format!("{name} = {{ path = \"systems/{name}\" }}\n"))
-}
-
-/// Adds an optional dependency, a feature and a binary to the manifest of `serve`.
-fn serve(text: &str, name: &str) -> Result<String, String> {
-    let text = before(
-        text,
-        "clap.workspace = true",
-        &format!("{name} = {{ workspace = true, optional = true }}\n"),
-    )?;
-    let text = after_last(&text, "= [\"dep:", &format!("{name} = [\"dep:{name}\"]\n"))?;
-    let program = format!(
-        "\n[[bin]]\nname = \"{name}\"\npath = \"src/bin/{name}.rs\"\nrequired-features = [\"{name}\"]\n"
-    );
-    Ok(format!("{}\n{program}", text.trim_end()))
 }
 
 /// Inserts `new` before the first occurrence of `line`.
@@ -139,27 +126,13 @@ fn after_last(text: &str, mark: &str, new: &str) -> Result<String, String> {
 mod tests {
     use super::*;
 
-    fn manifest(path: &str) -> String {
-        std::fs::read_to_string(xtask::root().join(path)).expect("cannot read the manifest")
-    }
-
     #[test]
     fn workspace_manifest_gains_the_system_and_keeps_its_comments() {
-        let before = manifest("Cargo.toml");
+        let before = std::fs::read_to_string(xtask::root().join(MANIFEST)).expect("cannot read the manifest");
         let after = workspace(&before, "tally").expect("the edit failed");
-        assert!(after.contains("    \"systems/tally\",\n    \"systems/serve\","), "{after}");
+        assert!(after.contains("    \"systems/tally\",\n    \"systems/*/program\","), "{after}");
         assert!(after.contains("\ntally = { path = \"systems/tally\" }\n"), "{after}");
         assert_eq!(after.lines().count(), before.lines().count() + 2);
-    }
-
-    #[test]
-    fn serve_manifest_gains_the_system() {
-        let after = serve(&manifest("systems/serve/Cargo.toml"), "tally").expect("the edit failed");
-        for line in
-            ["tally = { workspace = true, optional = true }", "tally = [\"dep:tally\"]", "name = \"tally\""]
-        {
-            assert!(after.lines().any(|found| found == line), "no `{line}` in:\n{after}");
-        }
     }
 
     #[test]

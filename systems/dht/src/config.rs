@@ -1,4 +1,4 @@
-//! The configuration, which is the same on every core. `systems/serve` reads it from the command line and the environment.
+//! The configuration, which is the same on every core. The program reads it from the command line and the environment.
 
 pub(crate) mod access_control;
 pub mod auth;

@@ -1,7 +1,7 @@
 //! The part of `doctor` that checks TLS certificates and shows when they expire.
 
 use crate::options;
-use crate::tls_options::certificate_files;
+use crate::security::tls_options::certificate_files;
 use clap::{Args, CommandFactory};
 use reactor::ExitError;
 use reactor::doctor::Finding;

@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::mpsc;
 use std::time::Duration;
-pub(crate) use tls::BlockingStream as Stream;
+pub use tls::BlockingStream as Stream;
 
 /// Returns the first connection that is established to one of the addresses. Each attempt runs on its own thread, so that an
 /// address that never answers does not delay the other attempts. Each thread ends within `timeout`.
@@ -15,10 +15,7 @@ pub(crate) use tls::BlockingStream as Stream;
 /// # Errors
 /// Returns `TimedOut` if no connection is established within `timeout`. If all attempts fail earlier, the error is
 /// `ConnectionRefused` if any attempt was refused, and otherwise the first error.
-pub(crate) fn to_any(
-    addresses: impl IntoIterator<Item = SocketAddr>,
-    timeout: Duration,
-) -> io::Result<TcpStream> {
+pub fn to_any(addresses: impl IntoIterator<Item = SocketAddr>, timeout: Duration) -> io::Result<TcpStream> {
     let started = std::time::Instant::now();
     let now = || Instant::ZERO + started.elapsed();
     let mut race = AddressRace::new(&Vec::from_iter(addresses), None, Instant::ZERO + timeout);

@@ -8,10 +8,10 @@ use std::net::{IpAddr, TcpListener};
 use std::ops::Range;
 
 /// The range in which ports are chosen. The ephemeral ports of Linux begin at 32,768 by default.
-pub(crate) const LASTING: Range<u16> = 10_240..30_240;
+pub const LASTING: Range<u16> = 10_240..30_240;
 
 /// Returns the ports of `range` that are free at the moment, beginning with a random one.
-pub(crate) fn find(listen: IpAddr, range: Range<u16>) -> impl Iterator<Item = u16> {
+pub fn find(listen: IpAddr, range: Range<u16>) -> impl Iterator<Item = u16> {
     let seed = options::random().map_or(std::process::id() as u16, u16::from_ne_bytes);
     let first = range.start + seed % (range.end - range.start);
     (first..range.end)

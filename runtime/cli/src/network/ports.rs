@@ -2,10 +2,10 @@
 //! address that other machines can reach requires authentication or `--insecure-open`. The TLS options and the limit on connections per
 //! client address likewise apply to every port for clients.
 
-use crate::free_ports::{self, LASTING};
-use crate::logs::{self, Level};
+use crate::network::free_ports::{self, LASTING};
 use crate::options::Common;
-use crate::tls_options::{self, AcceptOptions};
+use crate::process::logs::{self, Level};
+use crate::security::tls_options::{self, AcceptOptions};
 use reactor::{AddressLimit, ExitError, ListenAddresses, PortPolicy, TlsMode};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -102,8 +102,8 @@ impl Ports {
 
     /// Allows all ports that are bound after this call to listen on any address, even without authentication. The caller must already
     /// have checked the addresses of the ports that need authentication.
-    #[cfg(feature = "balancer")]
-    pub(crate) fn allow_public(&mut self) {
+    #[doc(hidden)]
+    pub fn allow_public(&mut self) {
         self.is_open = true;
     }
 
@@ -130,12 +130,8 @@ impl Ports {
     }
 
     /// Binds `port` for TLS in addition to the plain port `main`.
-    pub(crate) fn bind_tls_at(
-        &self,
-        main: SocketAddr,
-        port: u16,
-        guard: Guard,
-    ) -> Result<SocketAddr, ExitError> {
+    #[doc(hidden)]
+    pub fn bind_tls_at(&self, main: SocketAddr, port: u16, guard: Guard) -> Result<SocketAddr, ExitError> {
         let at = self.bind("--listen", "tls", SocketAddr::new(main.ip(), port), guard)?;
         let mut policy = self.policy.clone();
         policy.tls = TlsMode::Required;
@@ -148,12 +144,8 @@ impl Ports {
 
     /// Like [`bind_tls`](Self::bind_tls), but `main` accepts TLS too. This is needed because other nodes know only the port `main`, and
     /// redirect TLS clients to it.
-    #[cfg(feature = "scheduler")]
-    pub(crate) fn bind_tls_of_node(
-        &self,
-        main: SocketAddr,
-        guard: Guard,
-    ) -> Result<Option<SocketAddr>, ExitError> {
+    #[doc(hidden)]
+    pub fn bind_tls_of_node(&self, main: SocketAddr, guard: Guard) -> Result<Option<SocketAddr>, ExitError> {
         let at = self.bind_tls(main, guard)?;
         let mut policy = self.policy.clone();
         policy.second_port = at.filter(|at| *at != main);

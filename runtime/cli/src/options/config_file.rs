@@ -187,7 +187,7 @@ fn unknown(command: &Command, subcommand: &str, name: &str, lines: &Lines) -> St
 }
 
 /// Returns `; did you mean NAME?` if clap rejects `args` and suggests a similar option. Otherwise returns an empty string.
-pub(crate) fn suggestion(command: &Command, args: &[&str]) -> String {
+pub fn suggestion(command: &Command, args: &[&str]) -> String {
     let refused = command.clone().try_get_matches_from(args).err();
     let nearest = refused.as_ref().and_then(|error| error.get(ContextKind::SuggestedArg));
     match nearest {

@@ -13,8 +13,8 @@ use toml::de::DeTable;
 
 /// The name of a section and its position in the file.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
-    pub(crate) name: String,
+pub struct Place {
+    pub name: String,
     file: PathBuf,
     line: usize,
     key_lines: BTreeMap<String, usize>,
@@ -22,14 +22,14 @@ pub(crate) struct Place {
 
 impl Place {
     /// Returns an error at the line of `key`, or at the section's header if the section does not set the key.
-    pub(crate) fn error_at(&self, key: &str, message: &str) -> ExitError {
+    pub fn error_at(&self, key: &str, message: &str) -> ExitError {
         let line = self.key_lines.get(key).unwrap_or(&self.line);
         ExitError::misuse(located(&self.file, Some(*line), &format!("[{SECTIONS}.{}]: {message}", self.name)))
     }
 
     /// Adds the file name and a line number to an error. The message is searched for the first `--option` that this section sets, and
     /// the line of that setting is used. If there is no such option, the line of the section's header is used.
-    pub(crate) fn locate(&self, error: ExitError) -> ExitError {
+    pub fn locate(&self, error: ExitError) -> ExitError {
         let words = error.sentence.split(|each: char| !each.is_ascii_alphanumeric() && each != '-');
         let key =
             words.filter_map(|word| word.strip_prefix("--")).find(|key| self.key_lines.contains_key(*key));
@@ -39,7 +39,7 @@ impl Place {
 
 /// Parses the sections of a file, in the order of the file. `options` defines all options of the subcommand, and `is_allowed` returns
 /// whether a section may set a given option.
-pub(crate) fn read(
+pub fn read(
     file: &Path,
     options: Command,
     is_allowed: impl Fn(&Arg) -> bool,

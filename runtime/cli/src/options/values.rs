@@ -69,7 +69,7 @@ pub fn host(text: &str) -> Result<IpAddr, String> {
 }
 
 /// Like [`host`], but returns all addresses of a name, IPv4 first. The list is never empty.
-pub(crate) fn hosts(text: &str) -> Result<Vec<IpAddr>, String> {
+pub fn hosts(text: &str) -> Result<Vec<IpAddr>, String> {
     let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
     if let Ok(ip) = bare.parse() {
         return Ok(vec![ip]);
@@ -101,7 +101,7 @@ pub fn socket(text: &str) -> Result<SocketAddr, String> {
 }
 
 /// Like [`socket`], but returns all addresses of a name, IPv4 first. The list is never empty.
-pub(crate) fn sockets(text: &str) -> Result<Vec<SocketAddr>, String> {
+pub fn sockets(text: &str) -> Result<Vec<SocketAddr>, String> {
     match address(text)? {
         Address::Ip(at) => Ok(vec![at]),
         Address::Name(name, port) => {

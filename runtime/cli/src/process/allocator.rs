@@ -1,11 +1,11 @@
-//! The global allocator for programs that must use little memory, and return freed memory to the operating system quickly.
+//! The global allocators. [`Unpadded`] is for programs that must use little memory, and return freed memory to the operating system
+//! quickly. The others use [`MiMalloc`] as it is. Only a program's `main.rs` may install one.
 
-use mimalloc::MiMalloc;
+#![allow(unsafe_code, reason = "an allocator cannot be written without it")]
+
+pub use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
 use std::ffi::{c_int, c_long, c_void};
-
-#[global_allocator]
-static ALLOCATOR: Unpadded = Unpadded;
 
 /// Every block of mimalloc has at least this alignment.
 const BLOCK_ALIGNMENT: usize = align_of::<usize>();
@@ -30,7 +30,7 @@ unsafe extern "C" {
 ///
 /// [`MiMalloc`] passes the alignment with every request, and mimalloc then often pads the request by `alignment - 1` bytes. A
 /// request that fills a size class exactly would get a block of the next class, which is up to a quarter larger.
-struct Unpadded;
+pub struct Unpadded;
 
 // SAFETY: every block comes from mimalloc, with at least the requested size and alignment. mimalloc frees and resizes a block in the same
 // way, no matter which mimalloc function allocated the block. None of these functions unwinds.
@@ -75,7 +75,7 @@ unsafe impl GlobalAlloc for Unpadded {
 
 /// Sets the time after which free pages are returned to the operating system. The environment variable `MIMALLOC_PURGE_DELAY`
 /// takes precedence, and mimalloc's own default is one second. Call this function while the process has only one thread.
-pub(crate) fn set_purge_delay_ms(delay_ms: c_long) {
+pub fn set_purge_delay_ms(delay_ms: c_long) {
     // SAFETY: this is the allocator's own function. It checks the option's number, and no other thread reads options yet.
     unsafe { mi_option_set_default(PURGE_DELAY, delay_ms) };
 }
@@ -83,6 +83,9 @@ pub(crate) fn set_purge_delay_ms(delay_ms: c_long) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[global_allocator]
+    static ALLOCATOR: Unpadded = Unpadded;
 
     unsafe extern "C" {
         fn mi_usable_size(block: *const c_void) -> usize;

@@ -2,7 +2,7 @@
 //!
 //! The log is for rare events such as startup, shutdown and errors. Nothing on the request path writes to it.
 
-use crate::service_manager;
+use crate::process::service_manager;
 use clap::ValueEnum;
 use std::fs::File;
 use std::io::{self, Write as _};

@@ -9,7 +9,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 /// The environment variable that holds the address of systemd's notification socket. Child processes must not inherit it, or
 /// they could send notifications on the program's behalf.
-pub(crate) const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
+pub const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
 
 /// Reports that the program is ready. Does nothing without a service manager.
 pub(crate) fn notify_ready() -> io::Result<()> {
@@ -18,8 +18,7 @@ pub(crate) fn notify_ready() -> io::Result<()> {
 
 /// Reports that this process is now the unit's main process. Without this notification, systemd would stop the unit when the
 /// old process exits after a hot upgrade.
-#[cfg(feature = "balancer")]
-pub(crate) fn notify_main_process() -> io::Result<()> {
+pub fn notify_main_process() -> io::Result<()> {
     notify(&format!("MAINPID={}", std::process::id()))
 }
 

@@ -4,7 +4,7 @@
 //! is changed, and the mount does not cover the new file. The key's whole directory is therefore hidden too, unless the directory has
 //! other files that the sandboxed programs may need.
 
-use crate::logs::{self, Level};
+use crate::process::logs::{self, Level};
 use reactor::supervisor::Isolation;
 use std::fs::{self, DirEntry};
 use std::os::unix::fs::MetadataExt as _;
@@ -19,7 +19,7 @@ const OTHERS_MODE_BITS: u32 = 0o007;
 
 /// Returns the absolute paths to hide, and logs a warning for each key that a renewal would expose. Files that contain no private key
 /// are not returned, because sandboxed programs may need the same CA certificates.
-pub(crate) fn paths_to_hide(config: &TlsConfig) -> Vec<PathBuf> {
+pub fn paths_to_hide(config: &TlsConfig) -> Vec<PathBuf> {
     let has_users = Isolation::new(&[]).is_ok_and(|isolation| isolation.has_users());
     let named: Vec<PathBuf> = config.paths().into_iter().flat_map(std::path::absolute).collect();
     let mut hidden = Vec::new();

@@ -14,7 +14,7 @@ fn denial() -> Option<String> {
 }
 
 /// Takes a message that reports an unavailable sandbox. If a system setting is the cause, appends the explanation from [`denial`].
-pub(crate) fn explained(message: String) -> String {
+pub fn explained(message: String) -> String {
     match denial() {
         Some(cause) => format!("{message}. {cause}"),
         None => message,

@@ -32,7 +32,7 @@ pub fn tokens(path: Option<&Path>) -> Result<Vec<Box<str>>, ExitError> {
 }
 
 /// Like [`tokens`], for `--read-token-file`.
-pub(crate) fn read_only_tokens(path: Option<&Path>) -> Result<Vec<Box<str>>, ExitError> {
+pub fn read_only_tokens(path: Option<&Path>) -> Result<Vec<Box<str>>, ExitError> {
     tokens(path)
         .map_err(|error| ExitError::misuse(error.sentence.replacen("--auth-file", "--read-token-file", 1)))
 }
@@ -51,10 +51,7 @@ fn read<T>(path: &Path, make: impl FnOnce(&[auth::Credential<'_>]) -> T) -> Resu
 }
 
 /// Decodes an `--auth-file` and passes its text, with LF line ends, to `parse`.
-pub(crate) fn read_file<T>(
-    path: &Path,
-    parse: impl FnOnce(&str) -> Result<T, String>,
-) -> Result<T, ExitError> {
+pub fn read_file<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T, ExitError> {
     let bytes = std::fs::read(path).map_err(|error| error.to_string());
     let parsed = bytes.and_then(|bytes| {
         let text = decode(&bytes)?;
@@ -74,7 +71,7 @@ fn is_acl_rule(line: &str) -> bool {
 
 /// Decodes text that is either UTF-8, or UTF-16 with a byte order mark. Windows PowerShell writes such UTF-16 files. No other
 /// encoding is guessed, because a wrong guess would change the passwords.
-pub(crate) fn decode(bytes: &[u8]) -> Result<String, &'static str> {
+pub fn decode(bytes: &[u8]) -> Result<String, &'static str> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, rest) = bytes.as_chunks();
         let units: Vec<u16> = pairs.iter().copied().map(unit).collect();

@@ -11,12 +11,12 @@ use wire::cluster_auth::Key;
 ///
 /// # Errors
 /// Status 2 if the file is unreadable or too short.
-pub(crate) fn read(path: &Path) -> Result<Key, ExitError> {
+pub fn read(path: &Path) -> Result<Key, ExitError> {
     read_for("--key-file", path)
 }
 
 /// Like [`read`], for the file of another option.
-pub(crate) fn read_for(option: &str, path: &Path) -> Result<Key, ExitError> {
+pub fn read_for(option: &str, path: &Path) -> Result<Key, ExitError> {
     let wrong = |why: String| ExitError::misuse(format!("{option} {}: {why}", path.display()));
     let bytes = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
     Key::new(&bytes).ok_or_else(|| wrong("it is too short for a key: put 32 random bytes there".into()))
@@ -26,7 +26,7 @@ pub(crate) fn read_for(option: &str, path: &Path) -> Result<Key, ExitError> {
 /// exists.
 ///
 /// The file appears atomically, so several nodes that start at the same time all get the same key.
-pub(crate) fn create_if_missing(path: &Path) -> io::Result<bool> {
+pub fn create_if_missing(path: &Path) -> io::Result<bool> {
     if path.try_exists()? {
         return Ok(false);
     }

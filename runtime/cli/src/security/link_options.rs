@@ -8,7 +8,7 @@ use wire::cluster_auth::Key;
 use wire::link_tls::LinkTls;
 
 #[derive(Args)]
-pub(crate) struct LinkOptions {
+pub struct LinkOptions {
     /// Whether the links between nodes use mutual TLS. Links without --key-file are always plain
     #[arg(long, env = "RINGWISE_TLS_LINKS", default_value = "auto", value_name = "WHEN")]
     tls_links: Mode,
@@ -37,7 +37,7 @@ enum Mode {
 }
 
 impl LinkOptions {
-    pub(crate) fn mode(&self) -> LinkTls {
+    pub fn mode(&self) -> LinkTls {
         match self.tls_links {
             Mode::Auto => LinkTls::Auto,
             Mode::Required => LinkTls::Required,
@@ -55,7 +55,7 @@ impl LinkOptions {
     ///
     /// # Errors
     /// Fails with exit status 2 if the options contradict each other.
-    pub(crate) fn add_to(&self, config: &mut TlsConfig, key: Option<&Key>) -> Result<(), ExitError> {
+    pub fn add_to(&self, config: &mut TlsConfig, key: Option<&Key>) -> Result<(), ExitError> {
         config.links = self.certificates(config, key).map_err(ExitError::misuse)?;
         config.link_tls = self.mode();
         Ok(())

@@ -1,9 +1,9 @@
 //! The options for read-only tokens and failed logins, which all programs with an HTTP port share.
 
-use crate::auth;
+use crate::security::auth;
 use clap::Args;
 use reactor::ExitError;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use web::Tokens;
 
 /// The options for logins on HTTP ports, apart from `--auth-file`.
@@ -31,19 +31,7 @@ impl LoginOptions {
                 "--read-token-file needs --auth-file, because changes would otherwise need no token",
             ));
         }
-        self.page_tokens(full)
-    }
-
-    /// Like [`tokens`](Self::tokens), but for a port that serves only read-only pages. Such a port needs no tokens with full access, so
-    /// `full` may be empty.
-    pub(crate) fn page_tokens(&self, full: &[Box<str>]) -> Result<Tokens, ExitError> {
-        let readers = auth::read_only_tokens(self.read_token_file.as_deref())?;
-        if readers.iter().any(|token| full.contains(token)) {
-            return Err(ExitError::misuse(
-                "--read-token-file has a token that is also in --auth-file: remove it from one of them",
-            ));
-        }
-        Ok(Tokens::new(full.to_vec()).with_readers(readers).with_failed_logins_max(self.max_failed_logins))
+        page_tokens(full, self.read_token_file.as_deref(), self.max_failed_logins)
     }
 
     /// Returns the arguments that give a child process the same options.
@@ -52,4 +40,20 @@ impl LoginOptions {
         let file = self.read_token_file.iter().map(|file| format!("--read-token-file={}", file.display()));
         file.chain([format!("--max-failed-logins={}", self.max_failed_logins)]).map(Into::into).collect()
     }
+}
+
+/// Like [`LoginOptions::tokens`], but for a port that serves only read-only pages. Such a port needs no tokens with full access, so
+/// `full` may be empty.
+pub fn page_tokens(
+    full: &[Box<str>],
+    read_token_file: Option<&Path>,
+    failed_logins_max: u32,
+) -> Result<Tokens, ExitError> {
+    let readers = auth::read_only_tokens(read_token_file)?;
+    if readers.iter().any(|token| full.contains(token)) {
+        return Err(ExitError::misuse(
+            "--read-token-file has a token that is also in --auth-file: remove it from one of them",
+        ));
+    }
+    Ok(Tokens::new(full.to_vec()).with_readers(readers).with_failed_logins_max(failed_logins_max))
 }

@@ -1,6 +1,6 @@
 //! The TLS options that all programs share.
 
-use crate::logs::{self, Level};
+use crate::process::logs::{self, Level};
 use clap::{Args, Command, ValueEnum, value_parser};
 use reactor::ExitError;
 use std::path::PathBuf;
@@ -87,7 +87,8 @@ impl AcceptOptions {
     }
 
     /// Like [`config`](Self::config), for a program that may also obtain certificates itself through ACME.
-    pub(crate) fn config_with(&self, managed: Option<ManagedCertificates>) -> Result<TlsConfig, ExitError> {
+    #[doc(hidden)]
+    pub fn config_with(&self, managed: Option<ManagedCertificates>) -> Result<TlsConfig, ExitError> {
         self.check(self.has_tls() || managed.is_some()).map_err(ExitError::misuse)?;
         let mut config = TlsConfig::default();
         config.managed = managed;
@@ -194,7 +195,7 @@ pub(crate) fn with_client_aliases(command: Command) -> Command {
 }
 
 /// Loads the files of `config`. An expired certificate causes only a warning, because it can be replaced without a restart.
-pub(crate) fn load(config: TlsConfig) -> Result<Arc<Credentials>, ExitError> {
+pub fn load(config: TlsConfig) -> Result<Arc<Credentials>, ExitError> {
     let credentials = Credentials::load(config).map_err(ExitError::misuse)?;
     if let Some(warning) = credentials.expiry_warning() {
         logs::say(Level::Warn, &warning);

@@ -2,97 +2,58 @@
 //! works.
 //!
 //! These checks must also cover any port that is added in the future. Each program therefore logs the ports that it binds, and the
-//! test compares them with the kernel's list of listening sockets. The test fails if a program has a port for which [`probe`]
-//! defines no request.
-#![cfg(all(
-    feature = "dht",
-    feature = "balancer",
-    feature = "waves",
-    feature = "faas",
-    feature = "scheduler"
-))]
+//! test compares them with the kernel's list of listening sockets. The test fails if a program has a port for which the
+//! [`Mode`] defines no request.
 
-mod program;
-
-use program::{Program, TIMEOUT, free_port, run};
+use crate::{Program, TIMEOUT, free_port, run};
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use tempfile::TempDir;
 
-const DHT: &str = env!("CARGO_BIN_EXE_dht");
-const BALANCER: &str = env!("CARGO_BIN_EXE_balancer");
-const FAAS: &str = env!("CARGO_BIN_EXE_faas");
-const WAVES: &str = env!("CARGO_BIN_EXE_waves");
-const SCHEDULER: &str = env!("CARGO_BIN_EXE_scheduler");
+/// The token of the user `ann` in a [`Fixture`].
+pub const TOKEN: &str = "sesame-open-thyself";
 
-const TOKEN: &str = "sesame-open-thyself";
+/// The start of the response to an HTTP request without a token.
+pub const NO_TOKEN: &str = "HTTP/1.1 401 ";
 
-/// Each entry holds a program, its arguments, and the options that enable its authentication. `{}` stands for a temporary directory,
-/// and `P` and `Q` for free ports.
-const MODES: &[(&str, &str, &str)] = &[
-    (DHT, "serve --port 0", "--auth-file {}/tokens"),
-    (BALANCER, "serve --port 0 --admin-port 0 --replicas 1", "--auth-file {}/tokens"),
-    (FAAS, "serve --port 0 --mode pull --store memory", "--auth-file {}/tokens"),
-    (WAVES, "up --port 0 --family line --units 2", "--auth-file {}/tokens"),
-    (SCHEDULER, "client --port 0 --nodes 127.0.0.1:1", "--auth-file {}/tokens"),
-    (
-        SCHEDULER,
-        "node --id 1 --data {}/node --cluster 1=127.0.0.1:P/Q",
-        "--auth-file {}/tokens --key-file {}/key",
-    ),
-    (
-        SCHEDULER,
-        "log --id 2 --data {}/log --cluster 2=127.0.0.1:P/Q/log,1=127.0.0.1:1/2",
-        "--auth-file {}/tokens --key-file {}/key",
-    ),
-];
-
-/// Returns an unauthenticated request for the port called `name`, and a text that the server's response to it must contain.
-fn probe(name: &str) -> (&'static [u8], &'static str) {
-    const NO_TOKEN: &str = "HTTP/1.1 401 ";
-    match name {
-        "resp" | "core" => (b"GET a\r\n", "-NOAUTH"),
-        "frame" => (b"\0\0\0\x05get a", "FAILURE NOAUTH"),
-        // Metrics are public, and the port serves nothing that changes state.
-        "metrics" => (b"POST /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n", "HTTP/1.1 405 "),
-        "balancer http" => (b"POST /add HTTP/1.1\r\nHost: localhost\r\nVia: 1.1 p\r\n\r\n", "HTTP/1.1 403 "),
-        "admin" => (b"POST /reload HTTP/1.1\r\nHost: localhost\r\nX-Real-IP: 1.2.3.4\r\n\r\n", NO_TOKEN),
-        "faas http" => (b"GET /functions HTTP/1.1\r\nHost: localhost\r\n\r\n", NO_TOKEN),
-        // A worker's registration without a token.
-        "dispatch" => (
-            b"RWFW\x01\0\0\0\x23\0\0\0\x01\0\0\0\
-              \0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\x01\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0",
-            "its token is not in",
-        ),
-        "waves http" | "unit" => (b"GET /state HTTP/1.1\r\nHost: localhost\r\n\r\n", NO_TOKEN),
-        "client" => (b"GET /api/v1/jobs HTTP/1.1\r\nHost: localhost\r\n\r\n", NO_TOKEN),
-        "scheduler http" => (b"GET /stop HTTP/1.1\r\nHost: localhost\r\n\r\n", NO_TOKEN),
-        // This is the greeting of a peer without a cluster key. A node that has a key responds to it with a challenge.
-        "link" => (b"RWLK\0\x01\0\x01\0\0\x09scheduler\0", "scheduler\u{1}"),
-        other => panic!("there is no unauthenticated request for the port {other:?}: add it here"),
-    }
+/// One way to start a program. In its options, `{}` stands for a temporary directory, and each `PORT` for a free port.
+pub struct Mode {
+    pub program: &'static str,
+    pub arguments: &'static str,
+    /// The options that enable authentication.
+    pub guards: &'static str,
+    /// For each port, its name, an unauthenticated request, and a text that the response must contain.
+    pub probes: &'static [(&'static str, &'static [u8], &'static str)],
 }
 
 /// A temporary directory with a token file and a key file.
-struct Fixture(TempDir);
+pub struct Fixture(TempDir);
 
-impl Fixture {
-    fn new() -> Self {
+impl Default for Fixture {
+    fn default() -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let tokens = format!("\u{feff}# allowed users\r\n\r\nann:{TOKEN} \r\n");
         fs::write(folder.path().join("tokens"), tokens).expect("a file");
         fs::write(folder.path().join("key"), "0123456789abcdef0123456789abcdef").expect("a file");
         Self(folder)
     }
+}
 
-    fn words(&self, text: &str) -> Vec<String> {
-        let mut text = text.replace("{}", &self.0.path().display().to_string());
-        if text.contains(":P/Q") {
-            text = text.replace(":P/Q", &format!(":{}/{}", free_port(), free_port()));
+impl Fixture {
+    pub fn path(&self) -> &Path {
+        self.0.path()
+    }
+
+    /// Splits options into words, and replaces the placeholders of a [`Mode`].
+    pub fn words(&self, text: &str) -> Vec<String> {
+        let mut text = text.to_owned();
+        while text.contains("PORT") {
+            text = text.replacen("PORT", &free_port().to_string(), 1);
         }
+        let text = text.replace("{}", &self.path().display().to_string());
         text.split_whitespace().map(str::to_owned).collect()
     }
 }
@@ -106,13 +67,13 @@ struct Port {
 }
 
 /// A running program and the ports that it has logged.
-struct Running {
+pub struct Running {
     program: Program,
     ports: Vec<Port>,
 }
 
 impl Running {
-    fn start(fixture: &Fixture, program: &str, words: &[String]) -> Self {
+    pub fn start(fixture: &Fixture, program: &str, words: &[String]) -> Self {
         let log = fixture.0.path().join("log.txt");
         let errors = fs::File::create(&log).expect("a file");
         let mut command = Command::new(program);
@@ -128,7 +89,7 @@ impl Running {
         Self { ports: ports.collect(), program: running }
     }
 
-    fn at(&self, name: &str) -> SocketAddr {
+    pub fn at(&self, name: &str) -> SocketAddr {
         self.ports.iter().find(|port| port.name == name).expect(name).at
     }
 
@@ -153,13 +114,13 @@ impl Running {
     }
 }
 
-/// Sends `text`, and reads until the response contains `expected`. If `expected` is empty, reads until the connection closes.
-fn ask(at: SocketAddr, text: &[u8], expected: &str) -> String {
+/// Sends `text`, and reads until the response contains `expected`.
+pub fn ask(at: SocketAddr, text: &[u8], expected: &str) -> String {
     let mut stream = TcpStream::connect(at).expect("the server is listening");
     stream.set_read_timeout(Some(TIMEOUT)).expect("the timeout is valid");
     stream.write_all(text).expect("the write succeeds");
     let (mut received, mut buffer) = (String::new(), [0; 4096]);
-    while expected.is_empty() || !received.contains(expected) {
+    while !received.contains(expected) {
         match stream.read(&mut buffer) {
             Ok(count @ 1..) => received += &String::from_utf8_lossy(&buffer[..count]),
             // A reset also ends the response.
@@ -169,10 +130,14 @@ fn ask(at: SocketAddr, text: &[u8], expected: &str) -> String {
     received
 }
 
-#[test]
-fn public_ports_require_a_guard_that_refuses_unauthenticated_clients() {
-    for (program, arguments, guards) in MODES {
-        let fixture = Fixture::new();
+/// The length of the request that each client announces and sends in [`Mode::check_memory`].
+pub const SENT: usize = 8 << 20;
+
+impl Mode {
+    /// Checks that each port refuses a public address without a guard, and that the guard refuses unauthenticated clients.
+    pub fn check_ports(&self) {
+        let Self { program, arguments, guards, probes } = self;
+        let fixture = Fixture::default();
         let mut words = fixture.words(arguments);
         let open = Running::start(&fixture, program, &words);
         for port in open.listening() {
@@ -197,95 +162,40 @@ fn public_ports_require_a_guard_that_refuses_unauthenticated_clients() {
         }
         words.extend(fixture.words(guards));
         let guarded = Running::start(&fixture, program, &words);
-        let system = Path::new(program).file_name().expect("a name").to_string_lossy().into_owned();
         for port in &guarded.ports {
-            let name = if port.name == "http" { format!("{system} http") } else { port.name.clone() };
-            let (text, expected) = probe(&name);
+            let probe = probes.iter().find(|(name, ..)| *name == port.name);
+            let (_, text, expected) =
+                probe.unwrap_or_else(|| panic!("{arguments}: add a probe for {port:?}"));
             let received = ask(port.at, text, expected);
-            let is_refused =
-                if expected.is_empty() { received.is_empty() } else { received.contains(expected) };
-            assert!(is_refused, "{arguments}: {port:?} responded with {received:?}");
+            assert!(received.contains(expected), "{arguments}: {port:?} responded with {received:?}");
         }
     }
-}
 
-#[test]
-fn an_empty_auth_file_and_tokens_without_a_cluster_key_are_refused() {
-    let fixture = Fixture::new();
-    fs::write(fixture.0.path().join("none"), "\u{feff}# nobody yet\r\n \r\n").expect("a file");
-    #[track_caller]
-    fn check(fixture: &Fixture, program: &str, arguments: &str, expected: &str) {
-        let output = run(program, &fixture.words(arguments));
+    /// Checks that the program does not start with a token file that has no token.
+    pub fn check_empty_auth_file(&self) {
+        self.check_refusal(&self.guards.replace("tokens", "none"), "no token");
+    }
+
+    /// Checks that the program does not start with these `guards`, and that its error contains `expected`.
+    pub fn check_refusal(&self, guards: &str, expected: &str) {
+        let fixture = Fixture::default();
+        fs::write(fixture.path().join("none"), "\u{feff}# nobody yet\r\n \r\n").expect("a file");
+        let words = fixture.words(&format!("{} {guards}", self.arguments));
+        let output = run(self.program, &words);
         let text = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.code() == Some(2) && text.contains(expected), "{arguments}: {text}");
+        assert!(output.status.code() == Some(2) && text.contains(expected), "{words:?}: {text}");
     }
-    for (program, arguments, guards) in MODES {
-        check(&fixture, program, &format!("{arguments} {}", guards.replace("tokens", "none")), "no token");
-    }
-    check(&fixture, SCHEDULER, &format!("{} --auth-file {{}}/tokens", MODES[5].1), "--key-file");
-}
 
-#[test]
-fn static_nodes_forward_requests_only_for_authenticated_clients() {
-    let fixture = Fixture::new();
-    let ports = [free_port(), free_port()];
-    let nodes = ports.map(|port| format!("{{\"ip\":\"127.0.0.1\",\"port\":{port}}}"));
-    fs::write(fixture.0.path().join("nodes"), format!("{{\"0\":{},\"1\":{}}}", nodes[0], nodes[1]))
-        .expect("a file");
-    let arguments = "serve --port 0 --metrics-port 0 --core-port 0 --auth-file {}/tokens --placement ring --nodes {}/nodes";
-    let _servers =
-        [0, 1].map(|id| Running::start(&fixture, DHT, &fixture.words(&format!("{arguments} --id {id}"))));
-    // Some of the ten keys belong to the other node.
-    let commands: String = (0..10).map(|key| format!("put {key} v{key}\nget {key}\n")).collect();
-    let run_client = |more: &str| {
-        let words = fixture.words(&format!("client --port {} {more}", ports[0]));
-        let mut client = Command::new(DHT)
-            .args(words)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("the program is built");
-        client
-            .stdin
-            .take()
-            .expect("the stream is piped")
-            .write_all(commands.as_bytes())
-            .expect("the write succeeds");
-        let ended = client.wait_with_output().expect("the process exits");
-        String::from_utf8_lossy(&ended.stdout).into_owned() + &String::from_utf8_lossy(&ended.stderr)
-    };
-    let received = run_client("--auth-file {}/tokens");
-    assert!(
-        (0..10).all(|key| received.contains(&format!("v{key}"))) && !received.contains("FAILURE"),
-        "{received}"
-    );
-    let received = run_client("");
-    assert!(received.contains("NOAUTH") && !received.contains("v1"), "{received}");
-}
-
-#[test]
-fn unauthenticated_clients_cannot_fill_memory() {
-    /// The number of connections per port, and the bytes that each sends.
-    const CLIENTS: usize = 24;
-    const SENT: usize = 8 << 20;
-    /// The allowed growth of resident memory, in MiB. It leaves room for io_uring buffers and connections, but is well below
-    /// the 192 MiB that are sent to each port.
-    const GROWN_MIB_MAX: u64 = 64;
-    let fixture = Fixture::new();
-    let http =
-        format!("POST /execute_function HTTP/1.1\r\nHost: localhost\r\nContent-Length: {SENT}\r\n\r\n");
-    let long = (SENT as u32).to_be_bytes();
-    let bulk = format!("*3\r\n$3\r\nSET\r\n$1\r\na\r\n${SENT}\r\n");
-    for (mode, port, begin) in [
-        (0, "frame", [&long[..], b"put a "].concat()),
-        (0, "resp", bulk.into_bytes()),
-        (2, "http", http.into_bytes()),
-    ] {
-        let (program, arguments, guards) = MODES[mode];
-        let mut words = fixture.words(arguments);
-        words.extend(fixture.words(guards));
-        let server = Running::start(&fixture, program, &words);
+    /// Checks that unauthenticated clients cannot fill the memory through `port`. Each sends `begin` and then [`SENT`] bytes. Afterwards,
+    /// the response to an authenticated `request` at `main_port` must contain `expected`.
+    pub fn check_memory(&self, port: &str, begin: &[u8], (main_port, request, expected): (&str, &str, &str)) {
+        const CLIENTS: usize = 24;
+        /// The allowed growth of resident memory, in MiB. It leaves room for io_uring buffers and connections, but is well below
+        /// the 192 MiB that are sent.
+        const GROWN_MIB_MAX: u64 = 64;
+        let Self { program, arguments, guards, .. } = self;
+        let fixture = Fixture::default();
+        let server = Running::start(&fixture, program, &fixture.words(&format!("{arguments} {guards}")));
         let before = server.resident_mib();
         let body = vec![b'a'; SENT];
         let held: Vec<TcpStream> = (0..CLIENTS)
@@ -293,7 +203,7 @@ fn unauthenticated_clients_cannot_fill_memory() {
                 let mut stream = TcpStream::connect(server.at(port)).expect("the server is listening");
                 stream.set_write_timeout(Some(TIMEOUT)).expect("the timeout is valid");
                 // The write fails if the server rejects the client early.
-                let _ = stream.write_all(&begin).and_then(|()| stream.write_all(&body));
+                let _ = stream.write_all(begin).and_then(|()| stream.write_all(&body));
                 stream
             })
             .collect();
@@ -303,30 +213,7 @@ fn unauthenticated_clients_cannot_fill_memory() {
             "{arguments}: {CLIENTS} unauthenticated clients at {port} took {grown} MiB"
         );
         drop(held);
-        // An authenticated client is still served.
-        let (text, expected) = match mode {
-            0 => (format!("AUTH ann {TOKEN}\r\nPING\r\n"), "+OK\r\n+PONG"),
-            _ => (
-                format!(
-                    "GET /functions HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {TOKEN}\r\n\r\n"
-                ),
-                "HTTP/1.1 200",
-            ),
-        };
-        let target = server.at(if mode == 0 { "resp" } else { "http" });
-        let received = ask(target, text.as_bytes(), expected);
+        let received = ask(server.at(main_port), request.as_bytes(), expected);
         assert!(received.contains(expected), "{received:?}");
-    }
-}
-
-#[test]
-fn refusals_name_the_command_line_option() {
-    let fixture = Fixture::new();
-    let words = fixture.words("up --port 0 --family line --units 2 --auth-file {}/tokens");
-    let running = Running::start(&fixture, WAVES, &words);
-    for (host, option) in [("localhost", "--auth-file"), ("shop.example", "--host-name shop.example")] {
-        let request = format!("GET /state HTTP/1.1\r\nHost: {host}\r\n\r\n");
-        let response = ask(running.at("http"), request.as_bytes(), option);
-        assert!(response.contains(option), "{response}");
     }
 }

@@ -1,5 +1,4 @@
 //! Starts programs for tests and waits for their READY line.
-#![allow(dead_code, reason = "each test that has this module uses a part of it")]
 
 use sim::transcript::{Transcript, run_real};
 use std::ffi::OsStr;
@@ -11,19 +10,19 @@ use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use std::time::Duration;
 
 /// An upper bound for all waits. A passing test needs far less.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running program, which is killed on drop.
-pub(crate) struct Program {
-    pub(crate) child: Child,
-    pub(crate) ready: String,
+pub struct Program {
+    pub child: Child,
+    pub ready: String,
     /// The standard output after the READY line.
-    pub(crate) out: BufReader<ChildStdout>,
+    pub out: BufReader<ChildStdout>,
 }
 
 impl Program {
     /// Starts a program and waits until it is ready or has exited.
-    pub(crate) fn start(command: &mut Command) -> Self {
+    pub fn start(command: &mut Command) -> Self {
         let mut child = command.stdout(Stdio::piped()).spawn().expect("the program is built");
         let mut out = BufReader::new(child.stdout.take().expect("the stream is piped"));
         let mut ready = String::new();
@@ -32,18 +31,18 @@ impl Program {
     }
 
     /// Returns the value of the field `key=value` in the READY line.
-    pub(crate) fn value(&self, key: &str) -> &str {
+    pub fn value(&self, key: &str) -> &str {
         let found = self.ready.split_whitespace().find_map(|word| word.strip_prefix(key)?.strip_prefix('='));
         found.unwrap_or_else(|| panic!("no {key}= in {:?}", self.ready))
     }
 
     /// Returns the address under `key` in the READY line. If there are several ports, returns the first.
-    pub(crate) fn at(&self, key: &str) -> SocketAddr {
+    pub fn at(&self, key: &str) -> SocketAddr {
         let first = self.value(key).split([',', '-']).next();
         first.and_then(|first| first.parse().ok()).unwrap_or_else(|| panic!("no address in {:?}", self.ready))
     }
 
-    pub(crate) fn connect(&self, key: &str) -> TcpStream {
+    pub fn connect(&self, key: &str) -> TcpStream {
         let stream = TcpStream::connect(self.at(key)).expect("the server is listening");
         stream.set_read_timeout(Some(TIMEOUT)).expect("the timeout is valid");
         stream
@@ -51,14 +50,14 @@ impl Program {
 
     /// Checks the program against a transcript, which lists requests and their expected replies. `keys` lists fields of the READY line,
     /// such as `resp` or `http`. The transcript connects to the addresses in those fields.
-    pub(crate) fn check(&self, name: &str, text: &str, keys: &[&str]) {
+    pub fn check(&self, name: &str, text: &str, keys: &[&str]) {
         let transcript = Transcript::parse(name, text).unwrap_or_else(|wrong| panic!("{wrong}"));
         let listeners: Vec<SocketAddr> = keys.iter().map(|key| self.at(key)).collect();
         run_real(&transcript, &listeners, TIMEOUT).unwrap_or_else(|mismatch| panic!("{mismatch}"));
     }
 
     /// Sends an HTTP request and returns the response body.
-    pub(crate) fn request(&self, key: &str, method: &str, path: &str, body: &str) -> String {
+    pub fn request(&self, key: &str, method: &str, path: &str, body: &str) -> String {
         let mut stream = self.connect(key);
         let head = format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close");
         write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).expect("the write succeeds");
@@ -67,13 +66,13 @@ impl Program {
         answer.split_once("\r\n\r\n").expect("a head and a body").1.to_owned()
     }
 
-    pub(crate) fn terminate(&self) {
+    pub fn terminate(&self) {
         let kill = Command::new("kill").arg(self.child.id().to_string()).status();
         assert!(kill.expect("kill is installed").success());
     }
 
     /// Sends SIGTERM and returns the exit status.
-    pub(crate) fn end(mut self) -> Option<i32> {
+    pub fn end(mut self) -> Option<i32> {
         self.terminate();
         self.child.wait().expect("the process exits").code()
     }
@@ -88,8 +87,8 @@ impl Drop for Program {
 }
 
 /// Returns a port that no other test takes while this process runs. The port is claimed by binding an abstract Unix socket that
-/// is named after it. `scripts/clients/_ports.py` uses the same range and the same socket names.
-pub(crate) fn free_port() -> u16 {
+/// is named after it. `tests/support/ports.py` uses the same range and the same socket names.
+pub fn free_port() -> u16 {
     let range = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").expect("this is Linux");
     let ephemeral: u16 =
         range.split_whitespace().next().and_then(|first| first.parse().ok()).expect("a port");
@@ -101,13 +100,13 @@ pub(crate) fn free_port() -> u16 {
     (ephemeral - 2500..ephemeral).find(|port| claim(*port).is_ok()).expect("a free port")
 }
 
-pub(crate) fn run(program: &str, arguments: &[impl AsRef<OsStr>]) -> Output {
+pub fn run(program: &str, arguments: &[impl AsRef<OsStr>]) -> Output {
     Command::new(program).args(arguments).output().expect("the program is built")
 }
 
 /// Runs a program, and checks its exit status and that standard error contains `words`.
 #[track_caller]
-pub(crate) fn check_refusal(program: &str, arguments: &[&str], status: i32, words: &str) {
+pub fn check_refusal(program: &str, arguments: &[&str], status: i32, words: &str) {
     let output = run(program, arguments);
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(status), "{arguments:?}: {stderr}");
@@ -116,7 +115,7 @@ pub(crate) fn check_refusal(program: &str, arguments: &[&str], status: i32, word
 
 /// Returns the kernel's timer for the server's end of a connection: its kind (2 for keep-alive, 0 for none) and the
 /// hundredths of a second until it fires. See Documentation/networking/proc_net_tcp in Linux.
-pub(crate) fn timer_of(client: &TcpStream) -> Option<(u8, u32)> {
+pub fn timer_of(client: &TcpStream) -> Option<(u8, u32)> {
     let port =
         |at: std::io::Result<SocketAddr>| format!(":{:04X}", at.expect("the socket is connected").port());
     let ends = [port(client.peer_addr()), port(client.local_addr())];

@@ -23,11 +23,11 @@ pub(super) fn check(root: &Path) -> Result<(), String> {
             command.env("CARGO_TARGET_DIR", root.join("target"))
         }))
     };
-    in_copy(&["fmt", "--package", "tally", "--check"])?;
+    in_copy(&["fmt", "--package", "tally", "--package", "ringwise-tally", "--check"])?;
     // Cargo recompiles the dependencies, because one package enables fewer features than the workspace. Without optimization, that takes
     // less time.
     in_copy(&["test", "--quiet", "--package", "tally", "--config", "profile.dev.opt-level=0"])?;
-    let program = "check --quiet --workspace --bin tally --no-default-features --features=serve/tally";
+    let program = "check --quiet --workspace --bin tally";
     in_copy(&program.split(' ').chain([LIBRARY_FEATURES]).collect::<Vec<_>>())?;
     crate::tidy::report(&copy)?;
     std::fs::remove_dir_all(&copy).map_err(|error| format!("{}: {error}", copy.display()))

@@ -183,7 +183,7 @@ mod tests {
             .expect("cargo metadata failed");
         let expected = |name: &str| real.contains(name);
         assert!(
-            expected("reactor") && expected("serve") && expected("loadgen") && !expected("dht"),
+            expected("reactor") && expected("ringwise-dht") && expected("loadgen") && !expected("dht"),
             "{real:?}"
         );
     }

@@ -6,7 +6,7 @@ use super::{WITHOUT_MEASURE, programs};
 use std::path::Path;
 
 /// The integration tests that run in addition to all unit tests.
-const INTEGRATION_TESTS: &[&str] = &["balancer", "dht", "guards", "operator", "waves", "wire"];
+const INTEGRATION_TESTS: &[&str] = &["program", "wire"];
 
 pub(super) fn tests(root: &Path) -> Result<(), String> {
     let mut selection = [WITHOUT_MEASURE, &["--lib", "--bins"]].concat();

@@ -31,6 +31,8 @@ const TABLE: &[Row] = &[
     Row { name: "web", may: &["machine", "wire"], in_tests: &["sim", "reactor"] },
     Row { name: "ringwise-macros", may: &[], in_tests: &[] },
     Row { name: "manual", may: &[], in_tests: &[] },
+    Row { name: "cli", may: &["machine", "manual", "wire", "reactor", "tls", "web"], in_tests: &[] },
+    Row { name: "cli-testing", may: &["sim"], in_tests: &[] },
     Row {
         name: "ringwise",
         may: &["consensus", "machine", "reactor", "ringwise-macros", "sim", "tls", "web", "wire"],
@@ -41,6 +43,19 @@ const TABLE: &[Row] = &[
         name: "dht",
         may: &["machine", "state", "wire", "web", "consensus", "peers", "scripting"],
         in_tests: &["sim"],
+    },
+    Row {
+        name: "serve",
+        may: &[
+            "cli",
+            "web",
+            "ringwise-balancer",
+            "ringwise-dht",
+            "ringwise-faas",
+            "ringwise-scheduler",
+            "ringwise-waves",
+        ],
+        in_tests: &[],
     },
     Row { name: "loadgen", may: &["machine", "manual", "wire", "reactor", "tls", "web"], in_tests: &["sim"] },
     Row { name: "xtask", may: &[], in_tests: &[] },
@@ -55,8 +70,10 @@ const TABLE: &[Row] = &[
             "reactor",
             "ringwise",
             "scripting",
+            "serve",
             "sim",
             "state",
+            "tls",
             "waves",
             "web",
             "wire",
@@ -65,7 +82,7 @@ const TABLE: &[Row] = &[
     },
 ];
 
-/// The default row for a system that is not listed in `TABLE`. It does not apply to `serve`. A system may depend
+/// The default row for a system that is not listed in `TABLE`. A system may depend
 /// neither on another system nor on a crate that performs I/O.
 const SYSTEM: Row = Row {
     name: "a system",
@@ -73,11 +90,13 @@ const SYSTEM: Row = Row {
     in_tests: &["sim"],
 };
 
-/// The row for `serve`, the only crate that may depend on both the reactor and the systems. `serve` may depend on every
-/// system, although the row does not list them. The tests of `serve` use `sim` to replay recorded client sessions against a real
-/// process.
-const SERVE: Row =
-    Row { name: "serve", may: &["machine", "manual", "wire", "reactor", "tls", "web"], in_tests: &["sim"] };
+/// The row for a program (a crate in systems/NAME/program), which may also depend on the system NAME. Only programs depend on both
+/// the reactor and a system. A program depends on no other system, so an edit of one system rebuilds one program.
+const PROGRAM: Row = Row {
+    name: "a program",
+    may: &["cli", "machine", "wire", "reactor", "tls", "web"],
+    in_tests: &["cli-testing"],
+};
 
 /// Third-party crates for sockets, io_uring, threads and channels. Only the reactor may depend on them.
 const REACTOR_ONLY: &[&str] = &[
@@ -102,12 +121,6 @@ pub(super) fn problems(root: &Path) -> Vec<String> {
 
 fn violations(metadata: &Metadata) -> Vec<String> {
     let ours: Vec<&str> = metadata.packages.iter().map(|package| package.name.as_str()).collect();
-    let systems: Vec<&str> = metadata
-        .packages
-        .iter()
-        .filter(|package| is_system(package))
-        .map(|package| package.name.as_str())
-        .collect();
     let mut problems = Vec::new();
     for package in &metadata.packages {
         let name = package.name.as_str();
@@ -127,8 +140,7 @@ fn violations(metadata: &Metadata) -> Vec<String> {
                 continue;
             }
             let in_tests = dependency.kind == DependencyKind::Development && row.in_tests.contains(&on);
-            let as_server = name == "serve" && systems.contains(&on);
-            if !(row.may.contains(&on) || in_tests || as_server) {
+            if !(row.may.contains(&on) || in_tests || system_of_program(package) == Some(on)) {
                 problems.push(format!(
                     "{name}: depends on {on}; it may depend on {:?}, and in tests also on {:?}",
                     row.may, row.in_tests
@@ -140,16 +152,22 @@ fn violations(metadata: &Metadata) -> Vec<String> {
 }
 
 fn row_of(package: &Package) -> Option<&'static Row> {
-    if package.name.as_str() == "serve" {
-        return Some(&SERVE);
-    }
-    TABLE.iter().find(|row| row.name == package.name.as_str()).or(is_system(package).then_some(&SYSTEM))
+    let listed = TABLE.iter().find(|row| row.name == package.name.as_str());
+    listed.or(is_system(package).then_some(&SYSTEM)).or(system_of_program(package).map(|_| &PROGRAM))
 }
 
-/// Returns whether the package is in systems/ and is not `serve`.
+/// Returns whether the package is directly in systems/.
 fn is_system(package: &Package) -> bool {
-    let folder = package.manifest_path.parent().and_then(|folder| folder.parent());
-    folder.and_then(|parent| parent.file_name()) == Some("systems") && package.name.as_str() != "serve"
+    package.manifest_path.ancestors().nth(2).is_some_and(|folder| folder.ends_with("systems"))
+}
+
+/// Returns NAME if the package is in systems/NAME/program.
+fn system_of_program(package: &Package) -> Option<&str> {
+    let mut folders = package.manifest_path.iter().rev().skip(1);
+    match (folders.next()?, folders.next()?, folders.next()?) {
+        ("program", name, "systems") => Some(name),
+        _ => None,
+    }
 }
 
 #[cfg(test)]
@@ -186,6 +204,17 @@ mod tests {
     #[test]
     fn system_may_not_have_the_reactor_as_a_dev_dependency() {
         assert_eq!(violations(&workspace_with(&dependency("reactor", "\"dev\""))).len(), 1);
+    }
+
+    #[test]
+    fn program_may_depend_only_on_its_own_system() {
+        let check = |folder: &str| {
+            let mut metadata =
+                workspace_with(&[dependency("reactor", "null"), dependency("tally", "null")].join(","));
+            metadata.packages[1].manifest_path = format!("/w/systems/{folder}/program/Cargo.toml").into();
+            violations(&metadata).len()
+        };
+        assert_eq!((check("tally"), check("other")), (0, 1));
     }
 
     #[test]

@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn directory_patterns_match_names_and_wildcards() {
         assert!(matches_pattern("systems/*/src", "systems/dht/src"));
-        assert!(!matches_pattern("systems/*/src", "systems/serve/src/bin"));
+        assert!(!matches_pattern("systems/*/src", "systems/dht/program/src"));
         assert!(!matches_pattern("systems/*/src", "runtime/web/src"));
     }
 }

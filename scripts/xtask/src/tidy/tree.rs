@@ -9,14 +9,13 @@ use std::path::{Path, PathBuf};
 /// because a table of cases may be long.
 const LINES_MAX: usize = 600;
 
-/// Crates whose root file must forbid unsafe code. The rule also applies to every crate directly in `systems/` except `serve`.
+/// Crates whose root file must forbid unsafe code. The rule also applies to every crate directly in `systems/`, and to its program.
 const PURE: &[&str] =
     &["runtime/machine", "runtime/state", "runtime/wire", "runtime/sim", "scripts/scaling", "scripts/xtask"];
 
-/// The crate that may use Lua's C API. Its root file must contain `#![deny(unsafe_code)]`, and only the file
-/// `LUA_UNSAFE_MODULE` may allow unsafe code again.
-const LUA_CRATE: &str = "systems/dht/scripting/src/";
-const LUA_UNSAFE_MODULE: &str = "stack.rs";
+/// The crates that call C, each with the only file that may allow unsafe code. Their root files must contain `#![deny(unsafe_code)]`.
+const UNSAFE_MODULES: &[(&str, &str)] =
+    &[("systems/dht/scripting/src/", "stack.rs"), ("runtime/cli/src/", "process/allocator.rs")];
 
 /// Directories that are not checked: build output, results, frozen release files and git's data.
 const SKIPPED: &[&str] = &["target", ".git", "report", "bench-results", "corpus", "artifacts", "released"];
@@ -77,15 +76,16 @@ fn in_source(file: &str, text: &str) -> Vec<String> {
     if !text.starts_with("//!") && !file.contains("/tests/") && !file.ends_with("tests.rs") {
         problems.push(format!("{file}: does not begin with a `//!` module comment"));
     }
-    match file.strip_prefix(LUA_CRATE) {
-        None | Some(LUA_UNSAFE_MODULE) => {}
-        Some(_) if text.replacen("#![deny(unsafe_code)]", "", 1).contains("unsafe_code") => {
-            problems.push(format!("{file}: only {LUA_UNSAFE_MODULE} may allow unsafe code"));
+    for (folder, module) in UNSAFE_MODULES {
+        match file.strip_prefix(folder).filter(|name| name != module) {
+            Some(_) if text.replacen("#![deny(unsafe_code)]", "", 1).contains("unsafe_code") => {
+                problems.push(format!("{file}: only {module} may allow unsafe code"));
+            }
+            Some("lib.rs") if !text.contains("#![deny(unsafe_code)]") => {
+                problems.push(format!("{file}: must contain `#![deny(unsafe_code)]`"));
+            }
+            Some(_) | None => {}
         }
-        Some("lib.rs") if !text.contains("#![deny(unsafe_code)]") => {
-            problems.push(format!("{file}: must contain `#![deny(unsafe_code)]`"));
-        }
-        Some(_) => {}
     }
     for (number, line) in text.lines().enumerate() {
         for word in UNFINISHED.iter().filter(|word| line.contains(**word)) {
@@ -107,14 +107,13 @@ fn lines_without_tests(file: &str, text: &str) -> usize {
     text.split("#[cfg(test)]\nmod tests {").next().unwrap_or("").lines().count()
 }
 
-/// Returns the directories in [`PURE`] and those in `systems/`, except `serve`.
+/// Returns the directories in [`PURE`] and those of the systems and their programs.
 fn pure_folders(root: &Path) -> Vec<String> {
     let mut folders: Vec<String> = PURE.iter().map(|folder| (*folder).to_owned()).collect();
     for entry in std::fs::read_dir(root.join("systems")).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
-        if name != "serve" && entry.path().join("Cargo.toml").exists() {
-            folders.push(format!("systems/{name}"));
-        }
+        let crates = [format!("systems/{name}"), format!("systems/{name}/program")];
+        folders.extend(crates.into_iter().filter(|folder| root.join(folder).join("Cargo.toml").exists()));
     }
     folders
 }

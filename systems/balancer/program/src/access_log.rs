@@ -6,8 +6,8 @@
 //!
 //! The same mechanism, with a separate queue and thread, writes the output of replicas to standard error.
 
-use crate::logs::{self, Level};
 use balancer::access_log::LogSink;
+use cli::process::logs::{self, Level};
 use reactor::ExitError;
 use std::collections::VecDeque;
 use std::fs::{File, Metadata, OpenOptions};
@@ -173,7 +173,7 @@ impl Queue {
         let mut state = lock(&self.state);
         if state.bytes + chunk.len() > WAITING_BYTES_MAX {
             drop(state);
-            return self.lose(lines, "lines arrive faster than they can be written".to_owned());
+            return self.record_loss(lines, "lines arrive faster than they can be written".to_owned());
         }
         state.bytes += chunk.len();
         state.chunks.push_back(chunk);
@@ -196,7 +196,7 @@ impl Queue {
         self.changed.notify_one();
     }
 
-    fn lose(&self, lines: &[u8], problem: String) {
+    fn record_loss(&self, lines: &[u8], problem: String) {
         let count = lines.iter().filter(|byte| **byte == b'\n').count();
         let mut state = lock(&self.state);
         state.lost += count;
@@ -248,7 +248,7 @@ impl Output {
     fn write(&mut self, lines: &[u8], queue: &Queue) {
         let mut left = lines;
         if let Err(error) = self.follow_rotation().and_then(|()| self.write_all(&mut left)) {
-            queue.lose(left, error.to_string());
+            queue.record_loss(left, error.to_string());
         }
     }
 

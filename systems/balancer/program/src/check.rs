@@ -3,11 +3,13 @@
 
 use super::options::{Action, Cli, Serve};
 use super::state::State;
-use crate::logs::{self, Level};
-use crate::ports::no_port;
-use crate::{options, tls_options, values};
 use balancer::config::Driver;
 use balancer::{Config, Settings};
+use cli::network::ports::no_port;
+use cli::options;
+use cli::options::values;
+use cli::process::logs::{self, Level};
+use cli::security::tls_options;
 use machine::Address;
 use reactor::ExitError;
 use std::collections::BTreeSet;

@@ -1,7 +1,7 @@
 //! The subcommands that operate a running balancer, and their options.
 
-use crate::tls_options::DialOptions;
 use clap::{Args, Subcommand};
+use cli::security::tls_options::DialOptions;
 use std::path::PathBuf;
 
 #[derive(Subcommand)]

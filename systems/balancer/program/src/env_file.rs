@@ -3,7 +3,7 @@
 //! Only `${NAME}` is expanded. A `$` without braces stays as it is, because passwords often contain a `$`. Error messages never
 //! quote the file, because it holds secrets.
 
-use crate::auth;
+use cli::security::auth;
 use std::collections::BTreeMap;
 use std::path::Path;
 

@@ -1,4 +1,9 @@
 //! The `balancer` program and its subcommands.
+//!
+//! This library is internal. Only the items that `serve` re-exports are released.
+
+#![forbid(unsafe_code)]
+#![doc(hidden)]
 
 mod access_log;
 mod acme;
@@ -18,14 +23,14 @@ mod state;
 mod status;
 mod tls;
 
-use crate::doctor::{self, Start};
-use crate::logs::{self, Level};
-use crate::ports::{Guard, Ports, no_port, tls_field};
-use crate::service_manager;
 use acme::CertificateManager;
 use balancer::config::HealthCheck;
 use balancer::demo_replica::{self, DemoReplica};
 use balancer::{Balancer, Http2, Settings, metrics};
+use cli::doctor::{self, Start};
+use cli::network::ports::{Guard, Ports, no_port, tls_field};
+use cli::process::logs::{self, Level};
+use cli::process::service_manager;
 use machine::Metrics;
 use options::{Action, BeReplica, Cli, REPLICAS, Serve};
 use reactor::{ExitError, ProcessSupervisor, RuntimeConfig, UpgradeHandover};
@@ -55,7 +60,7 @@ const OWN_PATHS: &str = "the balancer handles /rep, /add and /rm itself; to forw
 
 /// Runs the program and exits.
 pub fn main() -> ! {
-    crate::options::run("balancer", |cli: Cli| match cli.what {
+    cli::options::run("balancer", |cli: Cli| match cli.what {
         Action::Serve(args) => serve(&args.with_sections()?),
         Action::App(command) => commands::run(*command),
         Action::Replica(args) => be_replica(&args),

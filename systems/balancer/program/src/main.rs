@@ -1,10 +1,15 @@
 //! The program `balancer`.
 
-mod allocator;
+#![forbid(unsafe_code)]
+
+use cli::process::allocator::{self, Unpadded};
+
+#[global_allocator]
+static ALLOCATOR: Unpadded = Unpadded;
 
 fn main() -> ! {
     // Bodies are forwarded in chunks of many different sizes. With the default delay, the allocator would keep the memory of
     // all chunks that were freed during the last second.
     allocator::set_purge_delay_ms(10);
-    serve::balancer::main()
+    ringwise_balancer::main()
 }

@@ -1,7 +1,7 @@
 //! Parsers for the balancer's option values. Each error message describes the values that are accepted.
 
-use crate::values;
 use balancer::config::{KeyFrom, Network};
+use cli::options::values;
 use machine::Signal;
 use std::time::Duration;
 use wire::http::{FIELDS_CEILING, HEAD_CEILING};

@@ -8,17 +8,17 @@ use super::option_values::{
     network, path, ports, signal, statuses, timeout,
 };
 use super::rule_options::RuleOptions;
-use crate::login_options::LoginOptions;
-use crate::options::sections::Place;
-use crate::options::{self, Common};
-use crate::ports::MainPort;
-use crate::tls_options::{AcceptOptions, DialOptions};
-use crate::values::{self, one_of};
 use balancer::access_log::{AccessLogFormat, Sample};
 use balancer::balancing::Algorithm;
 use balancer::balancing::hash_ring::HashPair;
 use balancer::config::{Network, Route};
 use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
+use cli::network::ports::MainPort;
+use cli::options::sections::Place;
+use cli::options::values::{self, one_of};
+use cli::options::{self, Common};
+use cli::security::login_options::LoginOptions;
+use cli::security::tls_options::{AcceptOptions, DialOptions};
 use machine::{Command, Signal};
 use reactor::ExitError;
 use std::net::{IpAddr, Ipv4Addr};
@@ -29,7 +29,7 @@ use std::time::Duration;
 pub(super) const REPLICAS: usize = 3;
 
 #[derive(Parser)]
-#[command(name = "balancer", version = options::VERSION, about = "An HTTP load balancer that starts and supervises its replicas")]
+#[command(name = "balancer", version = env!("RINGWISE_VERSION"), about = "An HTTP load balancer that starts and supervises its replicas")]
 pub(super) struct Cli {
     #[command(subcommand)]
     pub(super) what: Action,
@@ -52,7 +52,7 @@ pub(super) enum Action {
         file: PathBuf,
     },
     /// Check that this machine meets the requirements, and print the command that fixes each problem
-    Doctor(crate::doctor::Certificates),
+    Doctor(cli::doctor::Certificates),
 }
 
 /// Options that select the Docker Engine and network.

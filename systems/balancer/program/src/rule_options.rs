@@ -2,13 +2,13 @@
 //! empty string unsets an option, so that an application's section can turn off a rule that it would inherit from the top level.
 
 use super::option_values::{delay, network};
-use crate::options::config_text;
-use crate::values::one_of;
 use balancer::config::Network;
 use balancer::rules::{
     AffinityCookie, ErrorPage, HeaderRule, Maintenance, RateLimit, Redirect, Rules, SameSite,
 };
 use clap::Args;
+use cli::options::config_text;
+use cli::options::values::one_of;
 use reactor::ExitError;
 use std::num::NonZeroU32;
 use std::time::Duration;

@@ -5,11 +5,11 @@ use super::options::{
     DriverName, HeaderOptions, HealthOptions, ReplicaOptions, Section, Serve, TimeoutOptions,
 };
 use super::rule_options::RuleOptions;
-use crate::options::sections::{self, Place};
 use balancer::config::Route;
 use balancer::control::replica_names::is_hostname;
 use clap::builder::BoolishValueParser;
 use clap::{ArgMatches, Args, Command, FromArgMatches as _};
+use cli::options::sections::{self, Place};
 use reactor::ExitError;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -11,12 +11,12 @@ mod capture;
 mod output_log;
 
 use super::options::Serve;
-use crate::logs::{self, Level};
-use crate::options;
 use balancer::access_log::LogSink;
 use balancer::balancing::Key;
 use balancer::config::{History, Host, Output, OutputQuery, Run};
 use capture::Capture;
+use cli::options;
+use cli::process::logs::{self, Level};
 use reactor::{ExitError, create_private_folder};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};

@@ -2,9 +2,10 @@
 
 use super::acme::Plan;
 use super::options::{DriverName, Serve};
-use crate::logs::{self, Level};
-use crate::tls_options::AcceptOptions;
-use crate::{options, values};
+use cli::options;
+use cli::options::values;
+use cli::process::logs::{self, Level};
+use cli::security::tls_options::AcceptOptions;
 use machine::Address;
 use reactor::ExitError;
 use tls::{Credentials, ManagedCertificates, TlsConfig};
@@ -33,7 +34,9 @@ impl Serve {
     }
 
     pub(super) fn accept_options(&self) -> AcceptOptions {
-        AcceptOptions { tls_port: self.tls_port(), ..self.tls.clone() }
+        let mut accept = self.tls.clone();
+        accept.tls_port = self.tls_port();
+        accept
     }
 
     fn has_tls(&self) -> bool {

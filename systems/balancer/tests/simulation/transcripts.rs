@@ -1,5 +1,5 @@
 //! Tests the control interface by replaying the requests in `transcripts/control.txt` and comparing the responses.
-//! `systems/serve` runs the same file against a real process.
+//! `systems/balancer/program` runs the same file against a real process.
 
 use super::{config, docker, take_head};
 use balancer::Balancer;

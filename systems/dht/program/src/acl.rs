@@ -1,10 +1,11 @@
 //! The options of `dht serve` for access control lists, and the reading and writing of the ACL file.
 
 use super::limits::LimitOptions;
-use crate::login_options::LoginOptions;
-use crate::logs::{self, Level};
-use crate::values::one_of;
 use clap::{Args, value_parser};
+use cli::options::values::one_of;
+use cli::process::logs::{self, Level};
+use cli::security::auth;
+use cli::security::login_options::page_tokens;
 use dht::auth::Users;
 use dht::{AccessControl, AclFile, Settings};
 use reactor::ExitError;
@@ -53,9 +54,7 @@ impl AclOptions {
     /// Returns the tokens for the status page if `--read-token-file` is set. Otherwise the page requires no token.
     pub(super) fn page_tokens(&self, limits: &LimitOptions) -> Result<web::Tokens, ExitError> {
         let Some(file) = &self.read_token_file else { return Ok(web::Tokens::default()) };
-        let logins =
-            LoginOptions { read_token_file: Some(file.clone()), max_failed_logins: self.max_failed_logins };
-        logins.page_tokens(&crate::auth::tokens(limits.auth_file.as_deref())?)
+        page_tokens(&auth::tokens(limits.auth_file.as_deref())?, Some(file), self.max_failed_logins)
     }
 
     /// Returns `settings` with the values of these options.
@@ -78,7 +77,7 @@ impl AclOptions {
     ) -> Result<AccessControl, ExitError> {
         let misuse = |why: &str| Err(ExitError::misuse(why.to_owned()));
         let mut acl = AccessControl::new(users);
-        acl.random = || crate::options::random().ok();
+        acl.random = || cli::options::random().ok();
         if let Some(path) = &self.aclfile {
             if limits.auth_file.is_some() || self.acl_users.is_some() {
                 return misuse(
@@ -137,7 +136,7 @@ fn read(path: &Path) -> Result<String, String> {
         File::open(path).and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
     result.map_err(|error| error.to_string())?;
     check_size(&bytes)?;
-    Ok(crate::auth::decode(&bytes)?.trim_start_matches('\u{feff}').to_owned())
+    Ok(auth::decode(&bytes)?.trim_start_matches('\u{feff}').to_owned())
 }
 
 fn write(path: &Path, text: &str) -> Result<(), String> {
@@ -148,7 +147,7 @@ fn write(path: &Path, text: &str) -> Result<(), String> {
 /// Replaces a file atomically and durably. It keeps the file's permissions, and follows a symbolic link.
 fn replace(path: &Path, text: &str) -> io::Result<()> {
     let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
-    let temporary = path.with_extension(format!("{:x}.tmp", u64::from_le_bytes(crate::options::random()?)));
+    let temporary = path.with_extension(format!("{:x}.tmp", u64::from_le_bytes(cli::options::random()?)));
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
     let mut fill_and_rename = || {
         if let Ok(old) = fs::metadata(&path) {

@@ -11,13 +11,13 @@ pub(super) mod connection;
 mod prompt;
 mod servers;
 
-use crate::auth::{self, Credentials};
-use crate::dht::nodes_file::{self, PLACEMENTS};
-use crate::dht::static_nodes::This;
-use crate::logs::{self, Level};
-use crate::tls_options::DialOptions;
-use crate::values;
+use crate::nodes_file::{self, PLACEMENTS};
+use crate::static_nodes::This;
 use clap::Args;
+use cli::options::values;
+use cli::process::logs::{self, Level};
+use cli::security::auth::{self, Credentials};
+use cli::security::tls_options::DialOptions;
 use dht::nodes::{Node, Nodes, Rule};
 use reactor::ExitError;
 use std::io::{IsTerminal as _, stdin, stdout};
@@ -40,7 +40,7 @@ pub struct Options {
     #[arg(long, default_value = "127.0.0.1", value_name = "HOST")]
     host: String,
     /// The server's port for framed text
-    #[arg(long, default_value_t = crate::dht::FRAME_PORT)]
+    #[arg(long, default_value_t = crate::FRAME_PORT)]
     port: u16,
     /// Use the nodes in this file instead of one server: {"0": {"ip": "127.0.0.1", "port": 5050}, ...}
     #[arg(long, value_name = "FILE.json", conflicts_with_all = ["host", "port"])]

@@ -7,11 +7,11 @@ mod progress;
 mod resharding;
 mod status;
 
-use crate::dht::exchange::connection::Access;
-use crate::dht::shard_map::{Member, Shard, ShardMap};
-use crate::tls_options::DialOptions;
-use crate::values;
+use crate::exchange::connection::Access;
+use crate::shard_map::{Member, Shard, ShardMap};
 use clap::{Args, Subcommand};
+use cli::options::values;
+use cli::security::tls_options::DialOptions;
 use nodes::Nodes;
 use overview::Overview;
 use reactor::ExitError;

@@ -1,4 +1,9 @@
 //! The `dht` program: its options and its startup sequence.
+//!
+//! This library is internal. Only the items that `serve` re-exports are released.
+
+#![forbid(unsafe_code)]
+#![doc(hidden)]
 
 mod acl;
 pub mod check;
@@ -18,14 +23,14 @@ mod shard_map;
 pub mod static_nodes;
 mod tls_setup;
 
-use crate::auth;
-use crate::doctor::{self, Start};
-use crate::logs::{self, Level};
-use crate::options::{self, Common};
-use crate::ports::{Guard, Ports};
-use ::dht::{Announce, Config, DhtWithSettings, Durability, FullConfig, Limits};
 use acl::AclOptions;
 use clap::{ArgAction, Args, Parser, Subcommand};
+use cli::doctor::{self, Start};
+use cli::network::ports::{Guard, Ports};
+use cli::options::{self, Common};
+use cli::process::logs::{self, Level};
+use cli::security::auth;
+use dht::{Announce, Config, DhtWithSettings, Durability, FullConfig, Limits};
 use exchange::import::first_start::RedisFiles;
 use limits::LimitOptions;
 pub(crate) use listeners::FRAME_PORT;
@@ -41,7 +46,7 @@ use static_nodes::This;
 use tls_setup::TlsSetupOptions;
 
 #[derive(Parser)]
-#[command(name = "dht", version = options::VERSION, about = "A distributed hash table: every core owns a part of all keys")]
+#[command(name = "dht", version = env!("RINGWISE_VERSION"), about = "A distributed hash table: every core owns a part of all keys")]
 struct Cli {
     #[command(subcommand)]
     what: Action,
@@ -308,7 +313,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let temporary = converted.and_then(|converted| converted.temporary);
     plan.data = common.data.clone().or_else(|| Some(temporary.as_ref()?.path().to_owned()));
     plan.recovery = RecoveryScope::All;
-    plan.log_version = ::dht::LOG_VERSION;
+    plan.log_version = dht::LOG_VERSION;
     plan.wal_options =
         Keeping { segment_bytes: args.limits.log_segment, calls: args.limits.log_calls.clone() };
     plan.stall_threshold = args.limits.stall_threshold;

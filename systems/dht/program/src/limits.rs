@@ -1,7 +1,7 @@
 //! The options of `dht serve` for limits, durability and authentication.
 
-use crate::values::{bytes, one_of};
 use clap::Args;
+use cli::options::values::{bytes, one_of};
 use dht::auth::Users;
 use dht::{Announce, Durability, EvictionPolicy, Limits, MemoryShare, OutputLimits};
 use reactor::ExitError;
@@ -51,11 +51,11 @@ pub struct LimitOptions {
     #[arg(long, env = "RINGWISE_MAX_VALUE", default_value = "16mb", value_name = "BYTES", value_parser = |text: &str| between(text, VALUE_MAX))]
     pub max_value: usize,
     /// Disconnect clients that are idle for this long; 0 for never
-    #[arg(long, env = "RINGWISE_TIMEOUT", default_value = "0", value_parser = crate::values::span)]
+    #[arg(long, env = "RINGWISE_TIMEOUT", default_value = "0", value_parser = cli::options::values::span)]
     pub timeout: Duration,
     /// An event-loop step that takes longer than this counts as a stall in /metrics. Stalls are also logged, at most once a
     /// minute, unless they occurred because the CPU was running another process
-    #[arg(long, alias = "stall", env = "RINGWISE_STALL_THRESHOLD", default_value = "10ms", value_parser = crate::values::span)]
+    #[arg(long, alias = "stall", env = "RINGWISE_STALL_THRESHOLD", default_value = "10ms", value_parser = cli::options::values::span)]
     pub stall_threshold: Duration,
     /// When writes are saved to disk, which determines how many a crash or a power failure can lose; batch and sync require --data
     /// [default: sync with --key-file, batch with --data, otherwise memory]
@@ -84,7 +84,7 @@ pub struct LimitOptions {
     pub cluster_announce: Announce,
     /// Address advertised to cluster clients; a host name is resolved at start-up [default: the --listen address; for a
     /// wildcard such as 0.0.0.0, the address that the client connected to]
-    #[arg(long, env = "RINGWISE_CLUSTER_ANNOUNCE_IP", value_name = "HOST", value_parser = crate::values::host)]
+    #[arg(long, env = "RINGWISE_CLUSTER_ANNOUNCE_IP", value_name = "HOST", value_parser = cli::options::values::host)]
     pub cluster_announce_ip: Option<IpAddr>,
 }
 
@@ -136,7 +136,7 @@ impl LimitOptions {
     /// Status 2 if `--auth-file` is unreadable or has no entry, or if `requirepass` is invalid.
     pub fn users(&self) -> Result<Users, ExitError> {
         if let Some(file) = &self.auth_file {
-            return crate::auth::read_file(file, Users::read);
+            return cli::security::auth::read_file(file, Users::read);
         }
         let mut users = Users::default();
         if let Some(password) = &self.requirepass {

@@ -3,11 +3,11 @@
 use super::picked_ports::PickedPorts;
 use super::redis_options::RedisOptions;
 use super::static_nodes::This;
-use crate::free_ports::LASTING;
-use crate::logs::{self, Level};
-use crate::ports::{self, Guard, MainPort, Ports};
-use crate::tls_options::AcceptOptions;
 use clap::Args;
+use cli::network::free_ports::LASTING;
+use cli::network::ports::{self, Guard, MainPort, Ports};
+use cli::process::logs::{self, Level};
+use cli::security::tls_options::AcceptOptions;
 use reactor::{ExitError, ListenAddresses};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};

@@ -5,7 +5,7 @@
 //! protocol version, database, name and transaction. A connection that has set any of these is therefore closed instead, and its client
 //! reconnects.
 
-use crate::logs::{self, Level};
+use cli::process::logs::{self, Level};
 use dht::{AccessControl, FullConfig};
 use reactor::StandIn;
 use std::time::Duration;

@@ -120,7 +120,7 @@ struct Entry {
 
 impl Entry {
     fn tls_address(&self) -> Result<TlsAddress, String> {
-        let host = self.hostname.as_deref().map(crate::values::host_name).transpose()?;
+        let host = self.hostname.as_deref().map(cli::options::values::host_name).transpose()?;
         Ok(TlsAddress::new(host.map(String::from), self.tls))
     }
 

@@ -3,8 +3,8 @@
 //! Other nodes and clients know a node by its address, and a node sometimes restarts by itself. A node with `--port 0` therefore reuses
 //! the ports of its previous run if they are still free.
 
-use crate::free_ports;
-use crate::logs::{self, Level};
+use cli::network::free_ports;
+use cli::process::logs::{self, Level};
 use reactor::ExitError;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

@@ -1,7 +1,7 @@
 //! Options of `dht serve` that are named after Redis settings, and hidden options that only a redis.conf sets.
 
-use crate::values::bytes;
 use clap::{Args, value_parser};
+use cli::options::values::bytes;
 use dht::{KeyspaceEvents, Limits, Settings};
 use std::time::Duration;
 

@@ -2,11 +2,13 @@
 
 use super::listeners::link_port_of;
 use super::restart_memory;
-use crate::link_options::LinkOptions;
-use crate::logs::{self, Level};
-use crate::ports::Ports;
-use crate::{key_file, options, values};
 use clap::Args;
+use cli::network::ports::Ports;
+use cli::options;
+use cli::options::values;
+use cli::process::logs::{self, Level};
+use cli::security::key_file;
+use cli::security::link_options::LinkOptions;
 use dht::Replication;
 use machine::Address;
 use reactor::ExitError;

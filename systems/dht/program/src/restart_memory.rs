@@ -3,7 +3,7 @@
 //! The bytes are in an anonymous file in memory. Its descriptor is opened before the cores start, so it stays open when the program
 //! executes itself again. The new program finds the descriptor by the name of the file.
 
-use crate::logs::{self, Level};
+use cli::process::logs::{self, Level};
 use rustix::fs::{MemfdFlags, memfd_create};
 use std::fs;
 use std::os::fd::IntoRawFd as _;

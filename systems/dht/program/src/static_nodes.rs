@@ -4,9 +4,9 @@
 //! Other nodes rely on the listed address and, with `ring` placement, on the listed number of cores. A command line
 //! that contradicts the list is therefore refused.
 
-use crate::dht::nodes_file::{self, PLACEMENTS};
-use crate::values::one_of;
+use crate::nodes_file::{self, PLACEMENTS};
 use clap::Args;
+use cli::options::values::one_of;
 use dht::TlsAddress;
 use dht::nodes::{Node, Rule};
 use machine::NodeId;

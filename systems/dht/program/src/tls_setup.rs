@@ -4,9 +4,9 @@
 
 use super::listeners::Listeners;
 use super::static_nodes::This;
-use crate::tls_options::{self, AcceptOptions, ClientAuth, DialOptions};
-use crate::values;
 use clap::Args;
+use cli::options::values;
+use cli::security::tls_options::{self, AcceptOptions, ClientAuth, DialOptions};
 use dht::nodes::Rule;
 use dht::{TlsAddress, TlsSetup};
 use reactor::ExitError;
@@ -91,7 +91,7 @@ impl TlsSetupOptions {
         let auth_clients = match (ca, accept.tls_auth_clients) {
             (None, _) | (_, Some(ClientAuth::No)) => "no",
             (Some(_), Some(ClientAuth::Optional)) => "optional",
-            (Some(_), Some(ClientAuth::Yes) | None) => "yes",
+            (Some(_), _) => "yes",
         };
         let protocols = match accept.tls_protocols {
             TlsVersions::Tls12 => "TLSv1.2",

@@ -1,4 +1,4 @@
-//! Runs the files in `systems/dht/transcripts`, which list requests and their expected replies, against a simulation. `systems/serve` runs
+//! Runs the files in `systems/dht/transcripts`, which list requests and their expected replies, against a simulation. The program's tests run
 //! the same files against a real process.
 
 use crate::{NODE, config_with_frames};

@@ -1,9 +1,60 @@
-//! The subcommands of the `faas` program.
+//! The `faas` program: parses the command line and runs the subcommand.
+//!
+//! This library is internal. Only the items that `serve` re-exports are released.
+
+#![forbid(unsafe_code)]
+#![doc(hidden)]
 
 pub mod restrictions;
 pub mod serve;
 mod trial;
 pub mod worker;
 
+use clap::{Parser, Subcommand};
+use cli::doctor::{self, Start};
+use cli::options;
+use serve::{Dispatcher, Serve};
+use worker::{Python, Worker};
+
 /// The number of clients for which `doctor` checks the machine's limits.
 pub const CLIENTS: usize = 1000;
+
+#[derive(Parser)]
+#[command(name = "faas", version = env!("RINGWISE_VERSION"), about = "Register a function, run it on a worker, fetch its result")]
+struct Cli {
+    #[command(subcommand)]
+    what: Action,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Serve in the foreground until SIGTERM
+    Serve(Box<Serve>),
+    /// Dispatch the tasks in a shared store (--store redis://HOST:PORT) to workers until SIGTERM, without the REST API
+    Dispatcher(Box<Dispatcher>),
+    /// Connect to a `faas serve` or `faas dispatcher` process and run its tasks until SIGTERM
+    Worker(Box<Worker>),
+    /// Check that this machine meets the requirements, run a trial task, and print the command that fixes each problem
+    Doctor {
+        #[command(flatten)]
+        python: Python,
+        #[command(flatten)]
+        certificates: doctor::Certificates,
+    },
+}
+
+/// Runs the program and exits.
+pub fn main() -> ! {
+    options::run("faas", |cli: Cli| match cli.what {
+        Action::Serve(args) => serve::serve(&args),
+        Action::Dispatcher(args) => serve::dispatch(&args),
+        Action::Worker(args) => worker::work(&args),
+        Action::Doctor { python, certificates } => {
+            let mut findings = certificates.findings::<Cli>()?;
+            findings.push(restrictions::finding_for(python));
+            let start = Start::on_all_cores(CLIENTS);
+            // The service starts one local worker process per core.
+            doctor::show_with(Start { children: start.cores, ..start }, findings)
+        }
+    })
+}

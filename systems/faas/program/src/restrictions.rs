@@ -3,9 +3,9 @@
 
 use super::trial;
 use super::worker::{Python, Worker, check_python};
-use crate::temporary::TemporaryFolder;
-use crate::user_namespaces;
 use clap::Parser;
+use cli::process::temporary::TemporaryFolder;
+use cli::sandbox::user_namespaces;
 use faas::dispatch::restrictions_of;
 use faas::worker::Config;
 use faas::worker::trial::Passed;

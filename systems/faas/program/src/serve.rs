@@ -4,17 +4,17 @@
 mod readiness;
 mod store;
 
-use crate::auth;
-use crate::doctor;
-use crate::login_options::LoginOptions;
-use crate::logs::{self, Level};
-use crate::options::{self, Common};
-use crate::ports::{Guard, MainPort, Ports, no_port, tls_field};
-use crate::private_keys;
-use crate::temporary::TemporaryFolder;
-use crate::tls_options::AcceptOptions;
-use crate::values::{self, one_of};
 use clap::Args;
+use cli::doctor;
+use cli::network::ports::{Guard, MainPort, Ports, no_port, tls_field};
+use cli::options::values::{self, one_of};
+use cli::options::{self, Common};
+use cli::process::logs::{self, Level};
+use cli::process::temporary::TemporaryFolder;
+use cli::sandbox::private_keys;
+use cli::security::auth;
+use cli::security::login_options::LoginOptions;
+use cli::security::tls_options::AcceptOptions;
 use faas::config::{
     ApiCompatibility, Config, FailureFormat, Limits, LocalWorkers, Mode, RetryPolicy, Role, Settings, Workers,
 };

@@ -2,13 +2,13 @@
 
 mod files;
 
-use crate::doctor;
-use crate::logs::{self, Level};
-use crate::private_keys;
-use crate::temporary::TemporaryFolder;
-use crate::tls_options::{self, DialOptions};
-use crate::values::{self, Cores};
 use clap::{ArgGroup, Args};
+use cli::doctor;
+use cli::options::values::{self, Cores};
+use cli::process::logs::{self, Level};
+use cli::process::temporary::TemporaryFolder;
+use cli::sandbox::private_keys;
+use cli::security::tls_options::{self, DialOptions};
 use faas::dispatch::WorkerMode;
 use faas::python;
 use faas::worker::{self, Config, Settings, SlotLimits};
@@ -247,7 +247,7 @@ impl Worker {
 
     fn token(&self) -> Result<Box<str>, ExitError> {
         let Some(path) = &self.auth_file else { return Ok(Box::default()) };
-        Ok(crate::auth::first_credentials(path)?.token)
+        Ok(cli::security::auth::first_credentials(path)?.token)
     }
 }
 

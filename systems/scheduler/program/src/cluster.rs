@@ -2,7 +2,7 @@
 //! logs of all nodes and runs no jobs. Nodes connect to each other on their link ports. A node's link port is its HTTP port plus 10,000,
 //! unless the entry gives the link port after a slash, as in `1=10.0.0.1:3002/13002`.
 
-use crate::values;
+use cli::options::values;
 use machine::Address;
 use reactor::ExitError;
 use scheduler::members::LINK_OFFSET;

@@ -27,10 +27,10 @@ pub(super) use secrets::{Secrets, Webhook, secrets, webhook};
 pub(super) use submit::{Submit, submit};
 
 use super::cluster::split_url;
-use crate::connect::Stream;
-use crate::logs::print;
-use crate::tls_options::DialOptions;
 use clap::Args;
+use cli::network::connect::Stream;
+use cli::process::logs::print;
+use cli::security::tls_options::DialOptions;
 use data_encoding::BASE64;
 use reactor::ExitError;
 use serde_json::{Value, json};
@@ -147,14 +147,16 @@ impl Server {
                 "{at}: {error}; is a scheduler running at that address? Try: scheduler up, or --server ADDR:PORT"
             ))
         };
-        let stream =
-            at.to_socket_addrs().and_then(|all| crate::connect::to_any(all, TIMEOUT)).map_err(wrong)?;
+        let stream = at
+            .to_socket_addrs()
+            .and_then(|all| cli::network::connect::to_any(all, TIMEOUT))
+            .map_err(wrong)?;
         let mut defaults = web::client::ClientConfig::default();
         defaults.timeout = TIMEOUT;
         stream.set_read_timeout(Some(request.effective_timeout(&defaults))).map_err(wrong)?;
         let stream = Stream::new(stream, host_of(at), credentials).map_err(wrong)?;
         if let Some(path) = &self.auth_file {
-            let token = crate::auth::first_credentials(path)?.token;
+            let token = cli::security::auth::first_credentials(path)?.token;
             request = request.header("Authorization", format!("Bearer {token}"));
         }
         BlockingResponse::fetch(stream, request.header("Host", at)).map_err(|error| match error.kind() {

@@ -3,6 +3,11 @@
 //! `up` runs a whole cluster on one machine. This process then serves the client page, which is the cluster's web page, and each node
 //! runs in a child process. `node`, `log` and `client` run one role each, for clusters that span machines. The other subcommands are
 //! clients of a cluster.
+//!
+//! This library is internal. Only the items that `serve` re-exports are released.
+
+#![forbid(unsafe_code)]
+#![doc(hidden)]
 
 mod cluster;
 mod commands;
@@ -11,12 +16,13 @@ mod load_monitor;
 mod node;
 mod up;
 
-use crate::doctor::{self, Start};
-use crate::login_options::LoginOptions;
-use crate::ports::Guard;
-use crate::tls_options::AcceptOptions;
-use crate::{options, values};
 use clap::{Args, Parser, Subcommand};
+use cli::doctor::{self, Start};
+use cli::network::ports::Guard;
+use cli::options;
+use cli::options::values;
+use cli::security::login_options::LoginOptions;
+use cli::security::tls_options::AcceptOptions;
 use scheduler::CrashPoint;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -33,7 +39,7 @@ const CLIENT_PORT: &str = "3001";
 #[derive(Parser)]
 #[command(
     name = "scheduler",
-    version = options::VERSION,
+    version = env!("RINGWISE_VERSION"),
     about = "A job scheduler that loses no job when its leader or a worker fails",
     after_help = "Try: scheduler up --workers 3, then open http://127.0.0.1:3001/"
 )]

@@ -1,8 +1,12 @@
 //! The program `scheduler`.
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+#![forbid(unsafe_code)]
 
-fn main() {
-    serve::scheduler::main();
+use cli::process::allocator::MiMalloc;
+
+#[global_allocator]
+static ALLOCATOR: MiMalloc = MiMalloc;
+
+fn main() -> ! {
+    ringwise_scheduler::main()
 }

@@ -6,12 +6,14 @@ pub(super) mod removal;
 
 use super::cluster::{self, ClusterNode};
 use super::{CLIENTS, Work, load_monitor};
-use crate::link_options::LinkOptions;
-use crate::options::{self, Common};
-use crate::ports::{Guard, Ports, tls_field};
-use crate::temporary::TemporaryFolder;
-use crate::{auth, doctor, logs};
 use clap::Args;
+use cli::doctor;
+use cli::network::ports::{Guard, Ports, tls_field};
+use cli::options::{self, Common};
+use cli::process::logs;
+use cli::process::temporary::TemporaryFolder;
+use cli::security::auth;
+use cli::security::link_options::LinkOptions;
 use reactor::supervisor::Isolation;
 use reactor::{ExitError, Neighbours, ProcessSupervisor, default_cores, fatal};
 use scheduler::{Config, CrashPoint, NodeKind, ProcessHooks, Scheduler, Settings};
@@ -149,7 +151,7 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     args.refuse_open_links()?;
     let tokens = auth::tokens(args.work.auth_file.as_deref())?;
     let all_tokens = args.work.logins.tokens(&tokens)?;
-    let key = args.key_file.as_deref().map(crate::key_file::read).transpose()?;
+    let key = args.key_file.as_deref().map(cli::security::key_file::read).transpose()?;
     let Some(data) = &common.data else {
         return Err(ExitError::misuse("a node needs a data directory: set one with --data DIR"));
     };

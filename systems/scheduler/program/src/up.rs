@@ -9,14 +9,17 @@ mod node_access;
 
 use super::cluster::ClusterNode;
 use super::{CLIENT_PORT, CLIENTS, WORKERS, Work, node};
-use crate::free_ports::{self, LASTING};
-use crate::login_options::LoginOptions;
-use crate::options::{self, Common};
-use crate::ports::{self, Guard, MainPort, Ports as Bound, no_port, tls_field};
-use crate::temporary::TemporaryFolder;
-use crate::tls_options::{AcceptOptions, DialOptions};
-use crate::{auth, doctor, logs, values};
 use clap::Args;
+use cli::doctor;
+use cli::network::free_ports::{self, LASTING};
+use cli::network::ports::{self, Guard, MainPort, Ports as Bound, no_port, tls_field};
+use cli::options::values;
+use cli::options::{self, Common};
+use cli::process::logs;
+use cli::process::temporary::TemporaryFolder;
+use cli::security::auth;
+use cli::security::login_options::LoginOptions;
+use cli::security::tls_options::{AcceptOptions, DialOptions};
 use node_access::NodeAccess;
 use reactor::{ExitError, ListenAddresses, ProcessSupervisor, allowed_cores, fatal};
 use scheduler::client::NodeSpec;
@@ -175,7 +178,7 @@ impl DataDirectory {
     /// Returns the path of the cluster's key file, and creates the file on first use. Only the file's owner can read it.
     fn key(&self) -> Result<PathBuf, ExitError> {
         let path = self.dir.join("cluster.key");
-        crate::key_file::create_if_missing(&path)
+        cli::security::key_file::create_if_missing(&path)
             .map_err(|error| ExitError::unreadable(format!("{}: {error}", path.display())))?;
         Ok(path)
     }

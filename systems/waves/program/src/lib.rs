@@ -1,12 +1,21 @@
 //! The `waves` program: parses the options and starts the network. The vertices of the network's graph are called units.
+//!
+//! This library is internal. Only the items that `serve` re-exports are released.
+
+#![forbid(unsafe_code)]
+#![doc(hidden)]
+
+pub mod security;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use cli::doctor::{self, Start};
+use cli::network::ports::{self, Guard, MainPort, Ports};
+use cli::options::values;
+use cli::options::{self, Common};
+use cli::process::logs;
+use cli::security::auth;
 use reactor::{ExitError, ListenAddresses, ProcessSupervisor, RuntimeConfig};
-use serve::doctor::{self, Start};
-use serve::options::{self, Common};
-use serve::ports::{self, Guard, MainPort, Ports};
-use serve::waves_security::{SecurityOptions, UnitOptions, listen_privately};
-use serve::{auth, logs, values};
+use security::{SecurityOptions, UnitOptions, listen_privately};
 use std::io::Read as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -20,9 +29,6 @@ use waves::topology::generator::Family;
 use waves::topology::{Network, UNITS_MAX, UnitSpec, plain_units};
 use waves::wave::WaveLimits;
 use waves::{Config, Secured, Security, Waves};
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The number of clients for which `doctor` checks the machine's limits.
 const CLIENTS: usize = 1000;
@@ -40,7 +46,7 @@ const SETTINGS: &str = "config.json";
 #[derive(Parser)]
 #[command(
     name = "waves",
-    version = options::VERSION,
+    version = env!("RINGWISE_VERSION"),
     about = "A network of nodes (units) that balance tasks with wave algorithms, with a live web view"
 )]
 struct Cli {
@@ -166,7 +172,8 @@ struct Compare {
     svg: Option<PathBuf>,
 }
 
-fn main() -> ! {
+/// Runs the program and exits.
+pub fn main() -> ! {
     options::run("waves", |cli: Cli| match cli.what {
         Action::Up(args) => up(&args),
         Action::Unit(args) => unit(&args),

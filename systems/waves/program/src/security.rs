@@ -1,11 +1,11 @@
 //! The options of `waves` for TLS and logins. If each unit (a vertex of the network) runs as its own process, `waves up` passes
 //! these options on to those processes.
 
-use crate::login_options::LoginOptions;
-use crate::ports::{Ports, no_port};
-use crate::temporary::TemporaryFolder;
-use crate::tls_options::{AcceptOptions, DialOptions};
 use clap::Args;
+use cli::network::ports::{Ports, no_port};
+use cli::process::temporary::TemporaryFolder;
+use cli::security::login_options::LoginOptions;
+use cli::security::tls_options::{AcceptOptions, DialOptions};
 use reactor::{ExitError, ListenAddresses};
 use std::net::SocketAddr;
 use waves::Security;

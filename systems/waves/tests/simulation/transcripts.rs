@@ -1,4 +1,4 @@
-//! Replays transcripts of HTTP and WebSocket sessions against a simulation. The tests in `systems/serve` replay the same files
+//! Replays transcripts of HTTP and WebSocket sessions against a simulation. The tests in `systems/waves/program` replay the same files
 //! against a real process.
 
 use machine::NodeId;

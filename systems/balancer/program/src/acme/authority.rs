@@ -4,7 +4,7 @@
 use super::schedule::{self, Failure, Millis, PendingOrder, SECOND};
 use super::store::{self, Store};
 use super::transport::Transport;
-use crate::logs::{self, Level};
+use cli::process::logs::{self, Level};
 use instant_acme::{
     Account, AccountCredentials, AuthorizationHandle, ChallengeStatus, ChallengeType, Error, Identifier,
     NewAccount, NewOrder, Order, OrderStatus, Problem,

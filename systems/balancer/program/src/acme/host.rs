@@ -5,9 +5,9 @@ use super::authority::Authority;
 use super::schedule::{self, Failure, Millis, Progress, SECOND};
 use super::store::Store;
 use super::transport::complete;
-use crate::logs::{self, Level};
-use crate::options;
 use balancer::https::{CertificateOrigin, CertificateStatus};
+use cli::options;
+use cli::process::logs::{self, Level};
 use std::ops::Range;
 use tls::HostCertificate;
 

@@ -5,8 +5,8 @@ use super::authority::Authority;
 use super::host::Host;
 use super::plan::Plan;
 use super::schedule::{self, Millis};
-use crate::logs::{self, Level};
 use balancer::https::{CertificateOrigin, CertificateSource, CertificateStatus, Https};
+use cli::process::logs::{self, Level};
 use nix::sys::time::TimeSpec;
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 use reactor::ExitError;
@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tls::{Credentials, ManagedCertificates, TlsConfig};
 
-pub(in crate::balancer) struct CertificateManager {
+pub(crate) struct CertificateManager {
     /// The lock is never held during disk or network I/O, because the cores also take this lock and must not block.
     state: Mutex<State>,
     /// The timer that wakes the thread. It follows the wall clock, so it fires on time even if the clock is changed or the
@@ -46,7 +46,7 @@ impl State {
 }
 
 impl CertificateManager {
-    pub(in crate::balancer) fn new(
+    pub(crate) fn new(
         served: ManagedCertificates,
         credentials: Arc<Credentials>,
         https_port: u16,
@@ -57,14 +57,14 @@ impl CertificateManager {
     }
 
     /// Reloads the certificate files. The automatic certificates stay in use.
-    pub(in crate::balancer) fn replace_files(&self, mut config: TlsConfig) -> Result<(), ExitError> {
+    pub(crate) fn replace_files(&self, mut config: TlsConfig) -> Result<(), ExitError> {
         config.managed = config.managed.map(|_| self.served.clone());
         self.credentials.replace(config).map_err(ExitError::misuse)
     }
 
     /// Applies a configuration, and returns the settings for the cores. Certificates that are already on disk are loaded and in
     /// use before this method returns.
-    pub(in crate::balancer) fn apply(self: &Arc<Self>, plan: Plan) -> Https {
+    pub(crate) fn apply(self: &Arc<Self>, plan: Plan) -> Https {
         let Plan { authority, automatic, unavailable, mut https } = plan;
         if let Some(authority) = authority {
             self.set_hosts(authority, &automatic);
@@ -90,7 +90,7 @@ impl CertificateManager {
     /// Starts the thread if there is an authority. Call this method after the cores have begun to accept connections. The
     /// thread is never joined. The process may exit in the middle of a step, because another process can continue from the
     /// stored progress.
-    pub(in crate::balancer) fn start(self: Arc<Self>) {
+    pub(crate) fn start(self: Arc<Self>) {
         let has_authority = self.state().authority.is_some();
         if has_authority
             && let Err(error) = std::thread::Builder::new().name("acme".into()).spawn(move || self.run())

@@ -7,7 +7,7 @@ use web::client::ClientRequest;
 pub(super) const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
 #[derive(Args, Clone)]
-pub(in crate::balancer) struct AcmeOptions {
+pub(crate) struct AcmeOptions {
     /// Obtain and renew a certificate for each application's host, and give the certificate authority this contact address. By
     /// setting this option, you accept the authority's terms of service. It also changes the defaults of --port and --tls-port to
     /// 80 and 443
@@ -23,7 +23,7 @@ pub(in crate::balancer) struct AcmeOptions {
 }
 
 impl AcmeOptions {
-    pub(in crate::balancer) fn is_enabled(&self) -> bool {
+    pub(crate) fn is_enabled(&self) -> bool {
         self.acme_email.is_some()
     }
 }

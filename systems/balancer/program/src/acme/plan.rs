@@ -4,9 +4,9 @@ use super::authority::Authority;
 use super::options::{AcmeOptions, LETS_ENCRYPT};
 use super::store::Store;
 use super::transport::Transport;
-use crate::logs::{self, Level};
-use crate::tls_options::DialOptions;
 use balancer::https::Https;
+use cli::process::logs::{self, Level};
+use cli::security::tls_options::DialOptions;
 use reactor::ExitError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -20,7 +20,7 @@ const PRIVATE_SUFFIXES: [&str; 4] = [".localhost", ".local", ".internal", ".home
 const LISTED_HOSTS_MAX: usize = 10;
 
 #[derive(Default)]
-pub(in crate::balancer) struct Plan {
+pub(crate) struct Plan {
     pub(super) authority: Option<Authority>,
     pub(super) automatic: BTreeSet<String>,
     /// The hosts that get no certificate, each with the reason.
@@ -31,7 +31,7 @@ pub(in crate::balancer) struct Plan {
 impl Plan {
     /// Decides which of the `hosts` get automatic certificates, and logs the reason for each host that does not. The
     /// names must be in lower case.
-    pub(in crate::balancer) fn new(
+    pub(crate) fn new(
         options: &AcmeOptions,
         hosts: BTreeSet<String>,
         files: &Credentials,
@@ -80,13 +80,13 @@ impl Plan {
     }
 
     /// Creates the local directory for the ACME account and the certificates, so that a wrong path is reported immediately.
-    pub(in crate::balancer) fn create_store(&self) -> Result<(), ExitError> {
+    pub(crate) fn create_store(&self) -> Result<(), ExitError> {
         let Some(authority) = &self.authority else { return Ok(()) };
         authority.store.open().map(drop).map_err(|why| ExitError::misuse(format!("--state-directory: {why}")))
     }
 
     /// Returns the line for `balancer check`, if any certificate would be ordered.
-    pub(in crate::balancer) fn summary(&self) -> Option<String> {
+    pub(crate) fn summary(&self) -> Option<String> {
         let authority = self.authority.as_ref()?;
         let hosts = match self.automatic.len() {
             0 => return None,
@@ -102,9 +102,10 @@ impl Plan {
 }
 
 fn authority(options: &AcmeOptions, email: &str, state_directory: &Path) -> Result<Authority, ExitError> {
-    let trusted = DialOptions { tls_ca: options.acme_ca.clone(), ..DialOptions::default() }
-        .credentials()
-        .map_err(|error| ExitError::misuse(format!("--acme-ca: {}", error.sentence)))?;
+    let mut dial = DialOptions::default();
+    dial.tls_ca = options.acme_ca.clone();
+    let trusted =
+        dial.credentials().map_err(|error| ExitError::misuse(format!("--acme-ca: {}", error.sentence)))?;
     Ok(Authority {
         url: options.acme_directory.clone(),
         email: email.into(),

@@ -4,7 +4,7 @@
 //! match.
 
 use super::schedule::Progress;
-use crate::logs::{self, Level};
+use cli::process::logs::{self, Level};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fs::{self, File};

@@ -2,8 +2,8 @@
 //! and need no async runtime.
 
 use super::schedule::{Millis, SECOND};
-use crate::connect::{self, Stream};
 use bytes::Bytes;
+use cli::network::connect::{self, Stream};
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs as _};

@@ -5,10 +5,10 @@
 //! same log file, so the line is stored either way.
 
 use super::output_log::OutputLog;
-use crate::balancer::access_log::{self, lock};
-use crate::logs::{self, Level};
+use crate::access_log::{self, lock};
 use balancer::access_log::LogSink;
 use balancer::config::{OutputLine, Run};
+use cli::process::logs::{self, Level};
 use rustix::fs::{CWD, Mode, mkfifoat};
 use std::collections::BTreeMap;
 use std::fs::File;

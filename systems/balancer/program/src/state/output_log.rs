@@ -4,9 +4,9 @@
 //! inode number and an offset, so the position stays valid after that rename, and can be used by another balancer
 //! process.
 
-use crate::balancer::access_log::lock;
-use crate::logs::{self, Level};
+use crate::access_log::lock;
 use balancer::config::{Output, OutputLine, OutputQuery};
+use cli::process::logs::{self, Level};
 use reactor::create_private_folder;
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};

@@ -1,10 +1,8 @@
 //! Tests the real `balancer` process: replays the transcript (requests with their expected responses) that the simulation tests also use,
 //! and checks the READY line, exit statuses, signals, logging and the configuration file.
-#![cfg(feature = "balancer")]
 
-mod program;
-
-use program::{Program, TIMEOUT, check_refusal, timer_of};
+use crate::PROGRAM;
+use cli_testing::{Program, TIMEOUT, check_refusal, timer_of};
 use std::fs::{File, Permissions};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -13,8 +11,6 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
-
-const PROGRAM: &str = env!("CARGO_BIN_EXE_balancer");
 
 fn start(options: &[&str]) -> Program {
     Program::start(
@@ -28,7 +24,7 @@ fn start(options: &[&str]) -> Program {
 fn matches_the_transcript_and_exits_on_sigterm() {
     let server = start(&["--replicas", "1"]);
     assert!(server.ready.ends_with(&format!("pid={}\n", server.child.id())), "{}", server.ready);
-    let text = include_str!("../../balancer/transcripts/control.txt");
+    let text = include_str!("../../../transcripts/control.txt");
     server.check("control.txt", text, &["http", "admin"]);
     assert_eq!(server.end(), Some(0));
 }
@@ -117,9 +113,9 @@ fn check_file(file: &Path, path: &Path) -> Output {
 
 #[test]
 fn examples_are_valid_and_match_the_manual() {
-    const MANUAL: &str = include_str!("../../../docs/balancer.md");
+    const MANUAL: &str = include_str!("../../../../../docs/balancer.md");
     let programs = folder_with(&["gunicorn", "node", "python3"]);
-    let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../balancer/examples");
+    let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples");
     let expected = [
         (
             "behind-tls-proxy",

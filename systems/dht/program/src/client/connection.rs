@@ -1,6 +1,6 @@
 //! A blocking connection that speaks the framed text protocol, one request at a time.
 
-use crate::connect::Stream;
+use cli::network::connect::Stream;
 use dht::Limits;
 use dht::framed_text::{HEADER, Outcome, read_text, text_max};
 use std::io::{self, Read, Write as _};
@@ -12,7 +12,7 @@ const READ_SIZE: usize = 64 * 1024;
 
 /// Connects to the first address that accepts. `timeout` applies to connecting, and to each later read and write.
 pub(crate) fn connect(to: impl IntoIterator<Item = SocketAddr>, timeout: Duration) -> io::Result<TcpStream> {
-    let stream = crate::connect::to_any(to, timeout)?;
+    let stream = cli::network::connect::to_any(to, timeout)?;
     // Each request is written in one call, so Nagle's algorithm would only delay it.
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(timeout))?;

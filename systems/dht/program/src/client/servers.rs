@@ -3,8 +3,8 @@
 
 use super::command::{KeyRequest, Verb};
 use super::connection::{Connection, connect};
-use crate::auth::Credentials;
-use crate::connect::Stream;
+use cli::network::connect::Stream;
+use cli::security::auth::Credentials;
 use dht::TlsAddress;
 use dht::framed_text::{Request, write_auth, write_request};
 use dht::nodes::Nodes;
@@ -33,10 +33,10 @@ pub(super) struct Servers {
 
 /// The certificates for TLS connections, and the names that the nodes' certificates must contain.
 #[derive(Debug)]
-pub(in crate::dht) struct Tls {
-    pub(in crate::dht) credentials: Arc<tls::Credentials>,
+pub(crate) struct Tls {
+    pub(crate) credentials: Arc<tls::Credentials>,
     /// Indexed by node, and empty for a single server.
-    pub(in crate::dht) nodes: Vec<TlsAddress>,
+    pub(crate) nodes: Vec<TlsAddress>,
 }
 
 #[derive(Debug)]

@@ -2,8 +2,8 @@
 
 use super::status::Status;
 use super::{LEADER_TIMEOUT, failed, retry};
-use crate::dht::exchange::connection::{Access, Connection, error_text, json};
-use crate::dht::shard_map::{Shard, ShardMap};
+use crate::exchange::connection::{Access, Connection, error_text, json};
+use crate::shard_map::{Shard, ShardMap};
 use dht::export::Reply;
 use reactor::{ExitError, fatal};
 use serde::de::DeserializeOwned;

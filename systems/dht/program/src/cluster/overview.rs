@@ -3,7 +3,7 @@
 use super::nodes::Nodes;
 use super::status::{COLUMNS, Status};
 use super::{align, failed};
-use crate::dht::shard_map::{Shard, ShardMap};
+use crate::shard_map::{Shard, ShardMap};
 use reactor::ExitError;
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 //! printed every few seconds.
 
 use super::print;
-use crate::dht::shard_map::Operation;
+use crate::shard_map::Operation;
 use std::io::{IsTerminal as _, Write as _, stdout};
 use std::time::{Duration, Instant};
 

@@ -4,9 +4,9 @@
 use super::nodes::{Nodes, is_temporary};
 use super::progress::Progress;
 use super::{CHANGE_TIMEOUT, align, failed, print, retry};
-use crate::dht::shard_map::{Move, Operation, Shard, ShardMap, format_bytes};
-use crate::values;
+use crate::shard_map::{Move, Operation, Shard, ShardMap, format_bytes};
 use clap::Args;
+use cli::options::values;
 use reactor::ExitError;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};

@@ -1,9 +1,9 @@
 //! A blocking connection to a RESP server, on which requests can be pipelined.
 
-use crate::connect::Stream;
-use crate::dht::client::connection::{connect, read_more};
-use crate::dht::shard_map::ShardMap;
-use crate::tls_options::DialOptions;
+use crate::client::connection::{connect, read_more};
+use crate::shard_map::ShardMap;
+use cli::network::connect::Stream;
+use cli::security::tls_options::DialOptions;
 use dht::export::{Outcome, Replies, Reply, replies, write_request};
 use machine::WallTime;
 use reactor::ExitError;
@@ -29,14 +29,14 @@ impl<T: Read + Write> Socket for T {}
 
 /// The password and the certificates with which a subcommand connects.
 #[derive(Clone)]
-pub(in crate::dht) struct Access<'a> {
+pub(crate) struct Access<'a> {
     auth_file: Option<&'a Path>,
     tls: Option<Arc<Credentials>>,
 }
 
 impl<'a> Access<'a> {
     /// Selects TLS if any TLS option is given, or if any address begins with `rediss://`.
-    pub(in crate::dht) fn new(
+    pub(crate) fn new(
         addresses: &[impl AsRef<str>],
         auth_file: Option<&'a Path>,
         dial: &DialOptions,
@@ -46,12 +46,12 @@ impl<'a> Access<'a> {
         Ok(Self { auth_file, tls: is_tls.then(|| dial.credentials()).transpose()? })
     }
 
-    pub(in crate::dht) fn is_tls(&self) -> bool {
+    pub(crate) fn is_tls(&self) -> bool {
         self.tls.is_some()
     }
 }
 
-pub(in crate::dht) struct Connection {
+pub(crate) struct Connection {
     address: String,
     socket: BufWriter<Box<dyn Socket>>,
     received: Vec<u8>,
@@ -63,11 +63,7 @@ pub(in crate::dht) struct Connection {
 impl Connection {
     /// Connects to HOST, HOST:PORT, a URL or the path of a Unix socket, and authenticates if there is a password. `timeout` applies to each
     /// read and write.
-    pub(in crate::dht) fn connect(
-        address: &str,
-        access: &Access<'_>,
-        timeout: Duration,
-    ) -> Result<Self, ExitError> {
+    pub(crate) fn connect(address: &str, access: &Access<'_>, timeout: Duration) -> Result<Self, ExitError> {
         let address = without_scheme(address).map_err(ExitError::misuse)?;
         let is_complete = address.contains('/') || has_port(address);
         let address = if is_complete { address.to_owned() } else { format!("{address}:6379") };
@@ -128,7 +124,7 @@ impl Connection {
     }
 
     fn authenticate(&mut self, file: &Path) -> Result<(), ExitError> {
-        let shown = crate::auth::first_credentials(file)?;
+        let shown = cli::security::auth::first_credentials(file)?;
         let secret = shown.secret.as_bytes();
         let error = match &shown.name {
             Some(user) => self.call(&[b"AUTH", user.as_bytes(), secret], error_text)?,
@@ -142,7 +138,7 @@ impl Connection {
     }
 
     /// Sends one request, waits for its reply, and returns the result of `convert`.
-    pub(in crate::dht) fn call<T>(
+    pub(crate) fn call<T>(
         &mut self,
         words: &[&[u8]],
         convert: impl FnMut(Reply<'_>) -> T,
@@ -241,7 +237,7 @@ fn without_scheme(address: &str) -> Result<&str, &'static str> {
 }
 
 /// Returns the text of an error reply.
-pub(in crate::dht) fn error_text(reply: Reply<'_>) -> Option<String> {
+pub(crate) fn error_text(reply: Reply<'_>) -> Option<String> {
     match reply {
         Reply::Error(words) => Some(String::from_utf8_lossy(words).into_owned()),
         _ => None,
@@ -249,7 +245,7 @@ pub(in crate::dht) fn error_text(reply: Reply<'_>) -> Option<String> {
 }
 
 /// Parses a reply that contains JSON. For an error reply, it returns the text of the error.
-pub(in crate::dht) fn json<T: serde::de::DeserializeOwned>(reply: Reply<'_>) -> Result<T, String> {
+pub(crate) fn json<T: serde::de::DeserializeOwned>(reply: Reply<'_>) -> Result<T, String> {
     match reply {
         Reply::Bulk(json) => serde_json::from_slice(json).map_err(|error| error.to_string()),
         other => Err(error_text(other).unwrap_or_else(|| "the reply has the wrong type".to_owned())),

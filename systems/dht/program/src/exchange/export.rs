@@ -12,8 +12,8 @@ mod source;
 mod stream_reader;
 
 use super::connection::{Access, Connection, now};
-use crate::tls_options::DialOptions;
 use clap::Args;
+use cli::security::tls_options::DialOptions;
 use dht::export::{Restored, write_request};
 use machine::NodeId;
 use output::{Output, unwritable};

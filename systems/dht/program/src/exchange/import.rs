@@ -8,7 +8,7 @@
 //! snapshot or an export needs no replay, and is streamed.
 
 mod command;
-pub(in crate::dht) mod first_start;
+pub(crate) mod first_start;
 mod input;
 mod manifest;
 mod reader;
@@ -19,9 +19,9 @@ mod target;
 mod window;
 
 use super::connection::{Access, Connection};
-use crate::dht::shard_map::Shard;
-use crate::tls_options::DialOptions;
+use crate::shard_map::Shard;
 use clap::Args;
+use cli::security::tls_options::DialOptions;
 use dht::import::Loaded;
 use reactor::ExitError;
 use report::Report;

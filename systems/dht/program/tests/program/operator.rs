@@ -1,21 +1,18 @@
 //! Tests basic operation: the version, the log, host names in place of addresses, keep-alive and the drain timeout.
 
-mod program;
-
-use program::{Program, TIMEOUT, run, timer_of};
+use crate::PROGRAM;
+use cli_testing::{Program, TIMEOUT, run, timer_of};
 use std::io::{Read as _, Write as _};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-const DHT: &str = env!("CARGO_BIN_EXE_dht");
-
 fn start(options: &[&str]) -> Program {
-    Program::start(Command::new(DHT).args(["serve", "--port", "0"]).args(options).stderr(Stdio::null()))
+    Program::start(Command::new(PROGRAM).args(["serve", "--port", "0"]).args(options).stderr(Stdio::null()))
 }
 
 #[test]
 fn merged_streams_show_ready_once_and_log_lines_have_timestamps() {
-    let both = ["-c", "exec \"$0\" serve --port 0 2>&1", DHT];
+    let both = ["-c", "exec \"$0\" serve --port 0 2>&1", PROGRAM];
     let mut server = Program::start(Command::new("sh").args(both));
     server.terminate();
     let mut rest = String::new();
@@ -36,7 +33,7 @@ fn listen_accepts_a_host_name() {
     assert_eq!(server.end(), Some(0));
     // This host name is too long for a DNS label (RFC 1035), so no query is sent.
     let nowhere = "no-such-host-".repeat(6);
-    let ended = run(DHT, &["serve", "--listen", &nowhere]);
+    let ended = run(PROGRAM, &["serve", "--listen", &nowhere]);
     let stderr = String::from_utf8_lossy(&ended.stderr);
     assert_eq!(ended.status.code(), Some(2), "{stderr}");
     assert!(stderr.contains("--listen") && stderr.contains("does not resolve"), "{stderr}");
@@ -53,7 +50,7 @@ fn version_includes_the_commit_when_built_in_a_git_clone() {
         .and_then(|_| git(&["rev-parse", "--short=12", "HEAD"]))
         .map_or_else(String::new, |commit| format!(" ({commit})"));
     let expected = format!("dht {}{commit}\n", env!("CARGO_PKG_VERSION"));
-    assert_eq!(String::from_utf8_lossy(&run(DHT, &["--version"]).stdout), expected);
+    assert_eq!(String::from_utf8_lossy(&run(PROGRAM, &["--version"]).stdout), expected);
 }
 
 #[test]

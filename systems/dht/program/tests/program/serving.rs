@@ -1,15 +1,12 @@
 //! Tests the real `dht` process: replays the transcripts (requests with their expected replies) that the simulation tests also use, and
 //! checks the READY line, exit statuses and signals.
 
-mod program;
-
-use program::{Program, TIMEOUT, check_refusal, run};
+use crate::PROGRAM;
+use cli_testing::{Program, TIMEOUT, check_refusal, run};
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Command;
 use std::time::{Duration, Instant};
-
-const PROGRAM: &str = env!("CARGO_BIN_EXE_dht");
 
 fn start(options: &[&str]) -> Program {
     Program::start(Command::new(PROGRAM).args(["serve", "--port", "0", "--log-level", "error"]).args(options))
@@ -18,20 +15,20 @@ fn start(options: &[&str]) -> Program {
 #[test]
 fn matches_every_transcript() {
     for (name, text) in [
-        ("strings.txt", include_str!("../../dht/transcripts/strings.txt")),
-        ("hashes.txt", include_str!("../../dht/transcripts/hashes.txt")),
-        ("field_expiry.txt", include_str!("../../dht/transcripts/field_expiry.txt")),
-        ("lists.txt", include_str!("../../dht/transcripts/lists.txt")),
-        ("scripts.txt", include_str!("../../dht/transcripts/scripts.txt")),
-        ("expiry.txt", include_str!("../../dht/transcripts/expiry.txt")),
-        ("connection.txt", include_str!("../../dht/transcripts/connection.txt")),
-        ("cluster.txt", include_str!("../../dht/transcripts/cluster.txt")),
-        ("server.txt", include_str!("../../dht/transcripts/server.txt")),
-        ("transactions.txt", include_str!("../../dht/transcripts/transactions.txt")),
-        ("pubsub.txt", include_str!("../../dht/transcripts/pubsub.txt")),
-        ("frames.txt", include_str!("../../dht/transcripts/frames.txt")),
-        ("acl.txt", include_str!("../../dht/transcripts/acl.txt")),
-        ("watch.txt", include_str!("../../dht/transcripts/watch.txt")),
+        ("strings.txt", include_str!("../../../transcripts/strings.txt")),
+        ("hashes.txt", include_str!("../../../transcripts/hashes.txt")),
+        ("field_expiry.txt", include_str!("../../../transcripts/field_expiry.txt")),
+        ("lists.txt", include_str!("../../../transcripts/lists.txt")),
+        ("scripts.txt", include_str!("../../../transcripts/scripts.txt")),
+        ("expiry.txt", include_str!("../../../transcripts/expiry.txt")),
+        ("connection.txt", include_str!("../../../transcripts/connection.txt")),
+        ("cluster.txt", include_str!("../../../transcripts/cluster.txt")),
+        ("server.txt", include_str!("../../../transcripts/server.txt")),
+        ("transactions.txt", include_str!("../../../transcripts/transactions.txt")),
+        ("pubsub.txt", include_str!("../../../transcripts/pubsub.txt")),
+        ("frames.txt", include_str!("../../../transcripts/frames.txt")),
+        ("acl.txt", include_str!("../../../transcripts/acl.txt")),
+        ("watch.txt", include_str!("../../../transcripts/watch.txt")),
     ] {
         let server = start(&[]);
         server.check(name, text, &["resp", "frame", "metrics"]);

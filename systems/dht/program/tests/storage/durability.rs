@@ -1,10 +1,8 @@
 //! Kills a real `dht` process under load, and restarts it with the same or a different number of cores. Acknowledged writes
 //! must survive, and commands that span cores must be atomic.
 
-mod kept;
-
-use kept::program::{Program, run};
-use kept::{Connection, PROGRAM, REPLIES_MIN, command, load, scratch, start, times, verify};
+use crate::kept::{Connection, PROGRAM, REPLIES_MIN, command, load, scratch, start, times, verify};
+use cli_testing::{Program, free_port, run};
 use machine::Seed;
 use std::fs;
 use std::path::Path;
@@ -220,7 +218,7 @@ fn export_and_import_keep_keys_and_expiries_across_core_counts() {
         fs::write(&file, bytes).expect("the file is writable");
         check_exit(&import(), 5, words);
     }
-    check_exit(&run(PROGRAM, &["export", "127.0.0.1:1"]), 5, "");
+    check_exit(&run(PROGRAM, &["export", &format!("127.0.0.1:{}", free_port())]), 5, "");
 }
 
 #[test]
@@ -284,7 +282,7 @@ fn shutdown_with_nosave_keeps_the_previous_snapshot() {
 #[test]
 fn overlapping_requests_to_shut_down_lose_nothing() {
     use std::io::Write as _;
-    let signal = |name: &str, server: &kept::program::Program| {
+    let signal = |name: &str, server: &cli_testing::Program| {
         let status = std::process::Command::new("kill").args([name, &server.child.id().to_string()]).status();
         assert!(status.expect("kill runs").success());
     };

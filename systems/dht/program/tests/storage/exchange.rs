@@ -1,10 +1,8 @@
 //! Tests `dht import` and `dht export` with real processes. A separate test, `tests/dht/test_redis_files.py`, imports random
 //! commands and compares the result with the data of a real Redis.
 
-mod kept;
-
-use kept::program::{Program, run};
-use kept::{Connection, PROGRAM, scratch, start};
+use crate::kept::{Connection, PROGRAM, scratch, start};
+use cli_testing::{Program, run};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -12,7 +10,7 @@ use std::process::Command;
 
 /// The directory of the input files for these tests. Its README describes them.
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/exchange");
-const SNAPSHOT: &[u8] = include_bytes!("exchange/redis-7.rdb");
+const SNAPSHOT: &[u8] = include_bytes!("../exchange/redis-7.rdb");
 
 /// Runs an import that must end with `status`, and returns its messages.
 #[track_caller]

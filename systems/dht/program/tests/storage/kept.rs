@@ -3,12 +3,7 @@
 //! An acknowledged request must have taken effect. A request that was sent but not acknowledged may or may not have taken
 //! effect. In either case, a command that spans cores must never be partly applied.
 
-#![allow(dead_code, reason = "each test that has this module uses a part of it")]
-
-#[path = "../program/mod.rs"]
-pub(crate) mod program;
-
-use program::Program;
+use cli_testing::Program;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};

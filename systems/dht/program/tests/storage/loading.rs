@@ -1,9 +1,7 @@
 //! Tests the replies of a real `dht serve` while it loads its data directory.
 
-mod kept;
-
-use kept::program::{Program, TIMEOUT};
-use kept::{Connection, PROGRAM, scratch, start};
+use crate::kept::{Connection, PROGRAM, scratch, start};
+use cli_testing::{Program, TIMEOUT};
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;

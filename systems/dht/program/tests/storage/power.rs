@@ -3,10 +3,8 @@
 //! real program on that directory, and checks every write that was acknowledged before the cut. `RINGWISE_CUTS` sets the number
 //! of cuts.
 
-mod kept;
-
-use kept::program::Program;
-use kept::{Connection, WriterHistory, load_until, scratch, start, times, verify};
+use crate::kept::{Connection, WriterHistory, load_until, scratch, start, times, verify};
+use cli_testing::Program;
 use machine::{Rng, Seed};
 use reactor::log::calls::{self, Call};
 use reactor::log::power_cut::PowerCutDisk;

@@ -1,8 +1,6 @@
 //! Checks that the resident memory of a real `dht` process grows and shrinks with the size of its data.
 
-mod program;
-
-use program::{Program, TIMEOUT};
+use cli_testing::{Program, TIMEOUT};
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Command;

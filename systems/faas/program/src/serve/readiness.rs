@@ -3,7 +3,7 @@
 //! With a shared store (Redis, Valkey or dht), the line is not printed until each core has tried to connect to the store. Otherwise, a
 //! script's first request could get status 503 from a healthy service.
 
-use crate::logs;
+use cli::process::logs;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 

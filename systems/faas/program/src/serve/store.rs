@@ -1,10 +1,11 @@
 //! The options that select where functions, tasks and results are stored.
 
-use crate::logs::{self, Level};
-use crate::options::{self, Common};
-use crate::tls_options::DialOptions;
-use crate::{auth, values};
 use clap::Args;
+use cli::options::values;
+use cli::options::{self, Common};
+use cli::process::logs::{self, Level};
+use cli::security::auth;
+use cli::security::tls_options::DialOptions;
 use faas::config::{RedisUrl, SharedStore};
 use reactor::ExitError;
 use std::ops::RangeInclusive;

@@ -22,7 +22,7 @@ use web::client::ClientRequest;
 const APPLY_TIMEOUT: Duration = Duration::from_secs(180);
 
 #[derive(Args)]
-pub(in crate::scheduler) struct Apply {
+pub(crate) struct Apply {
     #[command(flatten)]
     server: Server,
     /// TOML file with tables such as `[job.NAME]`; - for standard input
@@ -40,7 +40,7 @@ pub(in crate::scheduler) struct Apply {
 }
 
 #[derive(Args)]
-pub(in crate::scheduler) struct Definitions {
+pub(crate) struct Definitions {
     #[command(flatten)]
     server: Server,
     /// Action to perform
@@ -67,7 +67,7 @@ enum Action {
     Delete,
 }
 
-pub(in crate::scheduler) fn apply(args: &Apply) -> Result<(), ExitError> {
+pub(crate) fn apply(args: &Apply) -> Result<(), ExitError> {
     let file = args.file.display();
     let source = read_text(&args.file)?;
     let invalid = |error: FileError| ExitError::misuse(error.describe(&file, &source));
@@ -174,7 +174,7 @@ fn changes(reply: &Value) -> String {
     format!("{}{}: {summary}\n", all.iter().map(line).collect::<String>(), text(&reply["name"]))
 }
 
-pub(in crate::scheduler) fn definitions(args: &Definitions) -> Result<(), ExitError> {
+pub(crate) fn definitions(args: &Definitions) -> Result<(), ExitError> {
     let Definitions { server, json, .. } = args;
     let name = args.name.as_deref();
     match args.action {
@@ -183,7 +183,7 @@ pub(in crate::scheduler) fn definitions(args: &Definitions) -> Result<(), ExitEr
                 [text(&file["name"]), text(&file["jobs"]), text(&file["schedules"]), utc(&file["applied_ms"])]
             })
         }),
-        Action::Show => crate::logs::print(&format!("{:#}\n", server.get(&target(name, false)?)?)),
+        Action::Show => cli::process::logs::print(&format!("{:#}\n", server.get(&target(name, false)?)?)),
         Action::Delete => {
             print_reply(&server.json(ClientRequest::delete(target(name, args.dry_run)?))?, *json, changes);
         }

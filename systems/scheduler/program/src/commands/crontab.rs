@@ -6,8 +6,8 @@ mod names;
 mod syntax;
 
 use super::submit::read_text;
-use crate::logs::{self, Level, print};
 use clap::Args;
+use cli::process::logs::{self, Level, print};
 use convert::{Remark, Source, convert};
 use names::slug;
 use reactor::ExitError;
@@ -23,7 +23,7 @@ const PATH: &str = "/usr/bin:/bin";
 const ERRORS_MAX: usize = 20;
 
 #[derive(Args)]
-pub(in crate::scheduler) struct ImportCrontab {
+pub(crate) struct ImportCrontab {
     /// The crontab; - for standard input, as in: crontab -l | scheduler import-crontab -
     file: PathBuf,
     /// Read a system crontab, such as /etc/crontab, which has a user name before each command [default: detected from the file's path and
@@ -58,7 +58,7 @@ impl<'a> Account<'a> {
     }
 }
 
-pub(in crate::scheduler) fn import_crontab(args: &ImportCrontab) -> Result<(), ExitError> {
+pub(crate) fn import_crontab(args: &ImportCrontab) -> Result<(), ExitError> {
     let text = read_text(&args.file)?;
     let converted = convert(&text, &source(args, &text).map_err(ExitError::misuse)?);
     let located = |(line, message): &Remark| format!("{} (line {line}): {message}", args.file.display());

@@ -2,9 +2,9 @@
 
 use super::follow::note;
 use super::{Server, job_path, read_json, wait};
-use crate::logs::print;
-use crate::scheduler::cluster::split_url;
+use crate::cluster::split_url;
 use clap::Args;
+use cli::process::logs::print;
 use reactor::ExitError;
 use scheduler::file_set::{Chunk, Entry, EntryKind, Manifest, Packer, Reader, Sink, Unpacker, relative_path};
 use serde_json::{Value, json};
@@ -42,7 +42,7 @@ pub(super) struct FileOptions {
 }
 
 #[derive(Args)]
-pub(in crate::scheduler) struct Fetch {
+pub(crate) struct Fetch {
     #[command(flatten)]
     server: Server,
     /// ID of the job, or ID.INDEX for an element of an array
@@ -161,7 +161,7 @@ fn send_chunks(server: &Server, upload: &str, packer: Packer) -> Result<String, 
     shared.into_inner().expect("no uploader panics").map(|packer| packer.manifest().id().to_string())
 }
 
-pub(in crate::scheduler) fn fetch(args: &Fetch) -> Result<(), ExitError> {
+pub(crate) fn fetch(args: &Fetch) -> Result<(), ExitError> {
     let path = relative_path(args.path.as_deref().unwrap_or(Path::new(""))).ok_or_else(|| {
         ExitError::misuse("PATH names an output of the job; choose the destination with --to DIR")
     })?;

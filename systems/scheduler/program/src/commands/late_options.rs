@@ -32,7 +32,7 @@ const AFTER_FILE: [&str; 19] = [
 
 /// Looks at the words after the file for an option of `submit` that is not in `AFTER_FILE`. Inserts `--` before the first such option,
 /// so that this option and all later words are passed to the job's program. The command lines of other subcommands are left unchanged.
-pub(in crate::scheduler) fn protect_job_arguments(program: &Command, words: &mut Vec<OsString>) {
+pub(crate) fn protect_job_arguments(program: &Command, words: &mut Vec<OsString>) {
     let is_submit = words.get(1).is_some_and(|word| word == "submit");
     let Some(submit) = program.find_subcommand("submit").filter(|_| is_submit) else { return };
     let mut has_file = false;

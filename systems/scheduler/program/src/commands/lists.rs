@@ -3,8 +3,8 @@
 use super::Server;
 use super::follow::note;
 use super::pipelines::array_progress;
-use crate::logs::print;
 use clap::Args;
+use cli::process::logs::print;
 use reactor::ExitError;
 use serde_json::Value;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -17,7 +17,7 @@ const WIDTH: usize = 80;
 const NAME_WIDTH: usize = 15;
 
 #[derive(Args)]
-pub(in crate::scheduler) struct List {
+pub(crate) struct List {
     #[command(flatten)]
     server: Server,
     /// Show only jobs in this state: accepted, assigned, running, finished, failed, dead, cancelled, lost or skipped. A job is dead after
@@ -97,7 +97,7 @@ impl List {
     }
 }
 
-pub(in crate::scheduler) fn list(args: &List) -> Result<(), ExitError> {
+pub(crate) fn list(args: &List) -> Result<(), ExitError> {
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
     let mut left = if args.all { u32::MAX } else { args.limit } as usize;
     let mut page = args.server.get(&args.target(now_ms, left, &args.cursor))?;

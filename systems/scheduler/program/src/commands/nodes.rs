@@ -2,9 +2,9 @@
 
 use super::follow::note;
 use super::{POLL_INTERVAL, Server, lists};
-use crate::logs::print;
-use crate::scheduler::cluster::{Entry, parse_entry};
+use crate::cluster::{Entry, parse_entry};
 use clap::{Args, Subcommand};
+use cli::process::logs::print;
 use machine::Address;
 use reactor::ExitError;
 use scheduler::NodeKind;
@@ -19,7 +19,7 @@ const PATH: &str = "/api/v1/nodes";
 
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true)]
-pub(in crate::scheduler) struct Nodes {
+pub(crate) struct Nodes {
     #[command(subcommand)]
     change: Option<Change>,
     #[command(flatten)]
@@ -65,7 +65,7 @@ struct NewNode {
     server: Server,
 }
 
-pub(in crate::scheduler) fn run(args: &Nodes) -> Result<(), ExitError> {
+pub(crate) fn run(args: &Nodes) -> Result<(), ExitError> {
     match &args.change {
         None => args.server.get(PATH).map(|all| lists::print_nodes(&all, args.json)),
         Some(Change::Add(new)) => add(PATH, new),
@@ -83,7 +83,7 @@ pub(in crate::scheduler) fn run(args: &Nodes) -> Result<(), ExitError> {
 }
 
 /// Whether a request that failed with `error` might succeed if it is repeated.
-pub(in crate::scheduler) fn is_transient(error: &ExitError) -> bool {
+pub(crate) fn is_transient(error: &ExitError) -> bool {
     error.status > 2 || ["503", "418"].iter().any(|status| error.sentence.starts_with(status))
 }
 

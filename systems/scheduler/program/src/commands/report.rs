@@ -1,6 +1,6 @@
 //! Formats the API's JSON as text, and as tables whose columns fit their contents.
 
-use crate::logs::print;
+use cli::process::logs::print;
 use serde_json::Value;
 
 /// Prints a reply as JSON, or as the text that `format` returns.

@@ -31,7 +31,7 @@ pub(super) struct Outcome {
 }
 
 #[derive(Args)]
-pub(in crate::scheduler) struct Run {
+pub(crate) struct Run {
     #[command(flatten)]
     server: Server,
     /// Name of a schedule, a job or an applied file. Write FILE:NAME if several files use the name
@@ -45,7 +45,7 @@ pub(in crate::scheduler) struct Run {
 }
 
 #[derive(Args)]
-pub(in crate::scheduler) struct Runs {
+pub(crate) struct Runs {
     #[command(flatten)]
     server: Server,
     /// Action to perform
@@ -81,7 +81,7 @@ enum Action {
     Retry,
 }
 
-pub(in crate::scheduler) fn run(args: &Run) -> Result<(), ExitError> {
+pub(crate) fn run(args: &Run) -> Result<(), ExitError> {
     let mut request = ClientRequest::post(format!("/api/v1/run/{}", percent_encode(&args.name)));
     if let Some(key) = &args.key {
         check_key(key)?;
@@ -102,7 +102,7 @@ pub(super) fn start(server: &Server, request: ClientRequest, outcome: &Outcome) 
     Ok(())
 }
 
-pub(in crate::scheduler) fn runs(args: &Runs) -> Result<(), ExitError> {
+pub(crate) fn runs(args: &Runs) -> Result<(), ExitError> {
     let Runs { server, outcome, .. } = args;
     let path = || item_path("runs", args.id.as_deref());
     let (request, expected) = match args.action {

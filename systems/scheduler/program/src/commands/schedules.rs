@@ -10,7 +10,7 @@ use serde_json::Value;
 use web::client::ClientRequest;
 
 #[derive(Args)]
-pub(in crate::scheduler) struct Schedules {
+pub(crate) struct Schedules {
     #[command(flatten)]
     server: Server,
     /// Action to perform
@@ -55,7 +55,7 @@ enum Action {
     Run,
 }
 
-pub(in crate::scheduler) fn schedules(args: &Schedules) -> Result<(), ExitError> {
+pub(crate) fn schedules(args: &Schedules) -> Result<(), ExitError> {
     let Schedules { server, outcome, .. } = args;
     let path = || item_path("schedules", args.name.as_deref());
     let post = |action: &str| path().map(|path| ClientRequest::post(format!("{path}/{action}")));

@@ -3,8 +3,8 @@
 
 use super::follow::note;
 use super::{Server, submit};
-use crate::logs::print;
 use clap::{Args, Subcommand};
+use cli::process::logs::print;
 use reactor::ExitError;
 use serde_json::json;
 use std::io::{IsTerminal as _, stdin};
@@ -15,7 +15,7 @@ use web::client::{ClientRequest, percent_encode};
 const WEBHOOK: &str = "/api/v1/webhook";
 
 #[derive(Subcommand)]
-pub(in crate::scheduler) enum Secrets {
+pub(crate) enum Secrets {
     /// Store or replace a secret. Its value is read from standard input or from --file
     Set {
         /// Name of the secret, which is also the name of its environment variable
@@ -44,7 +44,7 @@ pub(in crate::scheduler) enum Secrets {
 }
 
 #[derive(Subcommand)]
-pub(in crate::scheduler) enum Webhook {
+pub(crate) enum Webhook {
     /// Set the URL that is notified of failed jobs and missed runs
     Set {
         /// The URL [default: read from standard input or --file, which keeps the URL out of the process list]
@@ -62,7 +62,7 @@ pub(in crate::scheduler) enum Webhook {
 }
 
 #[derive(Args)]
-pub(in crate::scheduler) struct Source {
+pub(crate) struct Source {
     /// File with the value; - for standard input. One trailing newline is removed
     #[arg(long, default_value = "-", value_name = "FILE")]
     file: PathBuf,
@@ -91,7 +91,7 @@ fn prompt() -> Result<String, ExitError> {
     line.map(Option::unwrap_or_default).map_err(|error| ExitError::misuse(format!("standard input: {error}")))
 }
 
-pub(in crate::scheduler) fn secrets(command: &Secrets) -> Result<(), ExitError> {
+pub(crate) fn secrets(command: &Secrets) -> Result<(), ExitError> {
     let path = |name: &str| format!("/api/v1/secrets/{}", percent_encode(name));
     match command {
         Secrets::Set { name, value, .. } if name.contains('=') || !value.is_empty() => {
@@ -126,7 +126,7 @@ pub(in crate::scheduler) fn secrets(command: &Secrets) -> Result<(), ExitError> 
     Ok(())
 }
 
-pub(in crate::scheduler) fn webhook(command: &Webhook) -> Result<(), ExitError> {
+pub(crate) fn webhook(command: &Webhook) -> Result<(), ExitError> {
     match command {
         Webhook::Set { url, source } => {
             let url = url.clone().map_or_else(|| source.read(), Ok)?;

@@ -3,8 +3,8 @@
 use super::job_options::{RunOptions, seconds};
 use super::pipelines::PipelineOptions;
 use super::{Server, print_result, wait};
-use crate::logs::{self, Level, print};
 use clap::Args;
+use cli::process::logs::{self, Level, print};
 use reactor::ExitError;
 use serde_json::{Value, json};
 use std::fmt::Display;
@@ -29,7 +29,7 @@ const INTERPRETERS: [(&str, &str); 8] = [
 ];
 
 #[derive(Args)]
-pub(in crate::scheduler) struct Submit {
+pub(crate) struct Submit {
     #[command(flatten)]
     server: Server,
     /// File with the program's source; - for standard input
@@ -107,7 +107,7 @@ fn read_bytes(path: &Path) -> Result<Vec<u8>, ExitError> {
 
 /// Reads a crontab or a TOML file for `scheduler apply`. The accepted encodings and line endings are those of configuration files.
 pub(super) fn read_text(path: &Path) -> Result<String, ExitError> {
-    crate::options::config_text::decode(&read_bytes(path)?).map_err(|why| unreadable(path, &why))
+    cli::options::config_text::decode(&read_bytes(path)?).map_err(|why| unreadable(path, &why))
 }
 
 /// Reads the file with a job's program, or the file with the job's standard input.
@@ -154,7 +154,7 @@ fn late_option(args: &[String]) -> Option<&str> {
     args.iter().map(String::as_str).find(is_ours)
 }
 
-pub(in crate::scheduler) fn submit(options: &Submit) -> Result<(), ExitError> {
+pub(crate) fn submit(options: &Submit) -> Result<(), ExitError> {
     if let Some(key) = &options.key {
         check_key(key)?;
     }

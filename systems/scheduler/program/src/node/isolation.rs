@@ -1,8 +1,9 @@
 //! Prevents jobs from reading their node's files: the tokens, the cluster key, TLS keys and the data of other jobs.
 
 use super::NodeOptions;
-use crate::logs::{self, Level};
-use crate::{private_keys, user_namespaces};
+use cli::process::logs::{self, Level};
+use cli::sandbox::private_keys;
+use cli::sandbox::user_namespaces;
 use reactor::ExitError;
 use reactor::doctor::Finding;
 use reactor::supervisor::Isolation;
@@ -12,11 +13,7 @@ use tls::TlsConfig;
 /// Returns the isolation for this node's jobs. With `--auth-file`, other people submit jobs, so isolation is required unless
 /// `--allow-unrestricted` is set. Without `--auth-file`, jobs are the operator's own and run with the operator's
 /// permissions.
-pub(in crate::scheduler) fn of_node(
-    args: &NodeOptions,
-    data: &Path,
-    tls: &TlsConfig,
-) -> Result<Isolation, ExitError> {
+pub(crate) fn of_node(args: &NodeOptions, data: &Path, tls: &TlsConfig) -> Result<Isolation, ExitError> {
     let work = &args.work;
     let Some(tokens) = work.auth_file.as_ref().filter(|_| !work.allow_unrestricted) else {
         // `--hide` is an internal option that `scheduler up` passes to its nodes. `up` itself warns if jobs run as root, so its
@@ -42,7 +39,7 @@ pub(in crate::scheduler) fn of_node(
 }
 
 /// Logs a warning if jobs run as root.
-pub(in crate::scheduler) fn warn_of_root() {
+pub(crate) fn warn_of_root() {
     if is_root() {
         logs::say(Level::Warn, "jobs run as root; with --auth-file, each job runs as a separate user");
     }
@@ -54,7 +51,7 @@ fn is_root() -> bool {
 
 /// Returns the result that the `doctor` command prints for job isolation. The check passes even if isolation is unavailable,
 /// because isolation is only needed with `--auth-file`.
-pub(in crate::scheduler) fn finding() -> Finding {
+pub(crate) fn finding() -> Finding {
     // If each job runs as its own user, file permissions suffice and nothing has to be hidden.
     let hidden = if is_root() { Vec::new() } else { vec![std::env::temp_dir()] };
     let found = match Isolation::new(&hidden).and_then(Isolation::tried) {

@@ -4,12 +4,13 @@
 //! Later starts read that file, so they do not depend on the address in `--join`.
 
 use super::NodeOptions;
-use crate::free_ports::{self, LASTING};
-use crate::scheduler::cluster::{ClusterNode, split_url};
-use crate::scheduler::commands::{Server, nodes::is_transient};
-use crate::tls_options::DialOptions;
-use crate::{logs, values};
+use crate::cluster::{ClusterNode, split_url};
+use crate::commands::{Server, nodes::is_transient};
 use clap::Args;
+use cli::network::free_ports::{self, LASTING};
+use cli::options::values;
+use cli::process::logs;
+use cli::security::tls_options::DialOptions;
 use machine::Address;
 use reactor::ExitError;
 use scheduler::NodeKind;

@@ -10,7 +10,7 @@ const FILE: &str = "removed";
 
 static MARKER: OnceLock<PathBuf> = OnceLock::new();
 
-pub(in crate::scheduler) fn is_removed(data: &Path) -> bool {
+pub(crate) fn is_removed(data: &Path) -> bool {
     data.join(FILE).exists()
 }
 

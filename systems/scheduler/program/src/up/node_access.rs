@@ -6,9 +6,9 @@
 //! clients also share the page's IP address, so they could exhaust the per-address limits on connections and failed logins. The
 //! page therefore connects through Unix sockets in a private directory, which is hidden from jobs.
 
-use crate::scheduler::cluster::ClusterNode;
-use crate::temporary::TemporaryFolder;
-use crate::tls_options::AcceptOptions;
+use crate::cluster::ClusterNode;
+use cli::process::temporary::TemporaryFolder;
+use cli::security::tls_options::AcceptOptions;
 use machine::Address;
 use reactor::ExitError;
 

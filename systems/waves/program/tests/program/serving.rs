@@ -1,14 +1,10 @@
 //! Tests the real `waves` process: replays the simulation's transcripts, and checks the READY line, exit statuses,
 //! signals and files.
-#![cfg(feature = "waves")]
 
-mod program;
-
-use program::{Program, check_refusal, run};
+use crate::PROGRAM;
+use cli_testing::{Program, check_refusal, run};
 use std::net::TcpListener;
 use std::process::Command;
-
-const PROGRAM: &str = env!("CARGO_BIN_EXE_waves");
 
 fn start(options: &[&str]) -> Program {
     Program::start(Command::new(PROGRAM).args(["up", "--port", "0", "--log-level", "error"]).args(options))
@@ -17,7 +13,7 @@ fn start(options: &[&str]) -> Program {
 #[test]
 fn matches_the_transcript_and_exits_on_sigterm() {
     let server = start(&["--family", "line", "--units", "3", "--balancer", "none"]);
-    let text = include_str!("../../waves/transcripts/balancer.txt");
+    let text = include_str!("../../../transcripts/balancer.txt");
     server.check("balancer.txt", text, &["http", "units"]);
     assert_eq!(server.end(), Some(0));
 }
@@ -25,7 +21,7 @@ fn matches_the_transcript_and_exits_on_sigterm() {
 #[test]
 fn matches_the_transcript_of_classic_messages() {
     let server = start(&["--family", "line", "--units", "3", "--balancer", "none"]);
-    server.check("classic.txt", include_str!("../../waves/transcripts/classic.txt"), &["http", "units"]);
+    server.check("classic.txt", include_str!("../../../transcripts/classic.txt"), &["http", "units"]);
 }
 
 /// The main port also serves the web page, so the program starts even if the port given in `--page-port` is taken.

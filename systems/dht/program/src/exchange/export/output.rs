@@ -1,7 +1,7 @@
 //! The output of an export: the commands of each key, between a begin marker and an end marker, which let an import detect a truncated
 //! file.
 
-use crate::dht::exchange::marker::Marker;
+use crate::exchange::marker::Marker;
 use dht::export::write_request;
 use dht::rdb::crc64;
 use reactor::ExitError;

@@ -1,7 +1,7 @@
 //! Requests an RDB file from a running server with SYNC, as `redis-cli --rdb` does, and copies it to the output.
 
 use super::output::unwritable;
-use crate::dht::exchange::connection::Connection;
+use crate::exchange::connection::Connection;
 use dht::export::write_request;
 use dht::rdb::crc64;
 use reactor::ExitError;

@@ -4,7 +4,7 @@
 use super::key_reader::{KeyReader, Progress};
 use super::output::Output;
 use super::source::{Replied, Source, array, describe, scan_page};
-use crate::dht::exchange::connection::{Access, Connection, error_text};
+use crate::exchange::connection::{Access, Connection, error_text};
 use dht::export::Reply;
 use reactor::ExitError;
 use std::collections::VecDeque;

@@ -5,8 +5,8 @@
 
 use super::output::unwritable;
 use super::rdb;
-use crate::dht::exchange::connection::{Access, Connection};
-use crate::dht::shard_map::{Shard, ShardMap};
+use crate::exchange::connection::{Access, Connection};
+use crate::shard_map::{Shard, ShardMap};
 use dht::import::{RdbReader, RdbRecord, ReadError};
 use dht::rdb::crc64;
 use reactor::ExitError;

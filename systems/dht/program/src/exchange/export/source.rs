@@ -1,6 +1,6 @@
 //! The connection to a server that is being exported, and the differences between the versions of Redis.
 
-use crate::dht::exchange::connection::{Connection, error_text};
+use crate::exchange::connection::{Connection, error_text};
 use dht::export::{Reply, write_request};
 use reactor::ExitError;
 

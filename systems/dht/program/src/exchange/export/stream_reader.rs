@@ -4,7 +4,7 @@
 //! The first step records the stream's last ID. Entries that are added after that step are not exported.
 
 use super::source::{Replied, describe, integer, strings, time};
-use crate::dht::exchange::connection::Connection;
+use crate::exchange::connection::Connection;
 use dht::export::{Reply, StreamRequests, write_request};
 use reactor::ExitError;
 

@@ -6,7 +6,7 @@
 use super::input::{self, InputFile};
 use super::report::Report;
 use super::source::Source;
-use crate::logs::{self, Level};
+use cli::process::logs::{self, Level};
 use dht::Config;
 use dht::import::SnapshotWriter;
 use machine::NodeId;
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
 /// The files in which Redis keeps its data.
-pub(in crate::dht) struct RedisFiles<'a> {
+pub(crate) struct RedisFiles<'a> {
     /// The settings of the redis.conf, as lines of `NAME VALUE`. It is `None` if the server has no redis.conf.
     settings: Option<&'a str>,
     /// The data directory of dht.
@@ -23,13 +23,13 @@ pub(in crate::dht) struct RedisFiles<'a> {
 }
 
 /// The result of loading Redis's files.
-pub(in crate::dht) struct Converted {
+pub(crate) struct Converted {
     /// If the server has no data directory, it must recover from this directory.
-    pub(in crate::dht) temporary: Option<TempDir>,
+    pub(crate) temporary: Option<TempDir>,
 }
 
 impl<'a> RedisFiles<'a> {
-    pub(in crate::dht) fn new(settings: Option<&'a str>, data: Option<&'a Path>) -> Self {
+    pub(crate) fn new(settings: Option<&'a str>, data: Option<&'a Path>) -> Self {
         Self { settings, data }
     }
 
@@ -37,7 +37,7 @@ impl<'a> RedisFiles<'a> {
     ///
     /// A server without a data directory loads the files at every start-up, as Redis does. If `joins` is true, nothing is loaded,
     /// because the node gets its data from the cluster that it joins. Returns `None` if nothing was loaded.
-    pub(in crate::dht) fn load(
+    pub(crate) fn load(
         &self,
         node: NodeId,
         config: &Config,

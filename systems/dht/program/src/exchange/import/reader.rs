@@ -9,7 +9,7 @@
 use super::command::{self, invalid};
 use super::input::InputFile;
 use super::window::Window;
-use crate::dht::exchange::marker::Marker;
+use crate::exchange::marker::Marker;
 use dht::import::{RdbKey, RdbReader, RdbRecord, ReadError};
 use dht::rdb::crc64;
 use reactor::ExitError;
@@ -246,9 +246,9 @@ mod tests {
 
     /// Saved by real servers; see the README beside them.
     const SNAPSHOTS: [&[u8]; 3] = [
-        include_bytes!("../../../../tests/exchange/redis-7.rdb"),
-        include_bytes!("../../../../tests/exchange/redis-8/appendonly.aof.2.base.rdb"),
-        include_bytes!("../../../../tests/exchange/valkey-9/appendonly.aof.2.base.rdb"),
+        include_bytes!("../../../tests/exchange/redis-7.rdb"),
+        include_bytes!("../../../tests/exchange/redis-8/appendonly.aof.2.base.rdb"),
+        include_bytes!("../../../tests/exchange/valkey-9/appendonly.aof.2.base.rdb"),
     ];
 
     const SET: &[u8] = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n";

@@ -1,6 +1,6 @@
 //! Counts the keys that were imported, left out or refused, and derives the summary and the exit status from the counts.
 
-use crate::logs::{self, Level};
+use cli::process::logs::{self, Level};
 use dht::import::{Loaded, LoadedKey};
 use reactor::ExitError;
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,7 +4,7 @@ use super::input::InputFile;
 use super::reader::{self, Record, Role, Stop};
 use super::replay::{Replay, load_library, unsupported};
 use super::report::Report;
-use crate::dht::exchange::connection::now;
+use crate::exchange::connection::now;
 use dht::import::{Loaded, LoadedLibrary, Loader};
 use reactor::ExitError;
 

@@ -7,7 +7,7 @@
 //! therefore left out.
 
 use super::report::{Report, shorten};
-use crate::dht::exchange::connection::{Connection, config_number, error_text};
+use crate::exchange::connection::{Connection, config_number, error_text};
 use dht::export::{Reply, write_request};
 use dht::import::{Loaded, LoadedKey, LoadedLibrary};
 use reactor::ExitError;

@@ -148,7 +148,7 @@ impl Key {
 fn unknown(name: &str, place: Place) -> String {
     let known: Vec<&str> = KEYS.iter().filter(|key| key.scope.allows(place)).map(|key| key.name).collect();
     let options = clap::Command::new("").args(known.iter().map(|name| clap::Arg::new(name).long(name)));
-    match crate::options::suggestion(&options, &["", &format!("--{}", name.to_lowercase())]) {
+    match cli::options::suggestion(&options, &["", &format!("--{}", name.to_lowercase())]) {
         similar if similar.is_empty() => format!("there is no such key; the keys are {}", known.join(", ")),
         similar => format!("there is no such key{similar}"),
     }

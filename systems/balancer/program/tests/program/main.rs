@@ -1,0 +1,7 @@
+//! Tests the real `balancer` process.
+
+mod guards;
+mod same_port;
+mod serving;
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_balancer");

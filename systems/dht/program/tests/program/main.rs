@@ -1,0 +1,8 @@
+//! Tests the real `dht` process.
+
+mod guards;
+mod operator;
+mod same_port;
+mod serving;
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_dht");

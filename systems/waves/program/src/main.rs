@@ -1,0 +1,12 @@
+//! The program `waves`.
+
+#![forbid(unsafe_code)]
+
+use cli::process::allocator::MiMalloc;
+
+#[global_allocator]
+static ALLOCATOR: MiMalloc = MiMalloc;
+
+fn main() -> ! {
+    ringwise_waves::main()
+}
