@@ -43,6 +43,8 @@ ORIGIN = """server {{
     client_max_body_size 0;
     location / {{ return 200 {page}; }}
     location /files/ {{ alias ./; sendfile on; }}
+    # `mirror` makes nginx read the whole body before it responds.
+    location /upload {{ client_body_buffer_size 1m; mirror /; error_page 404 405 =200 /; log_not_found off; }}
   }}
 """
 # With these settings, nginx passes large bodies on as the other proxies do, instead of storing them in files.
@@ -154,7 +156,7 @@ def h2load(bed: Testbed, server: Server, warm_up_ms: int = 150) -> Sample:
 def upload(bed: Testbed, server: Server, length: float) -> Sample:
     script = bed.folder / "upload.lua"
     script.write_text(UPLOAD_SCRIPT)
-    return wrk(bed, server, options=f"-s {shlex.quote(str(script))}", connections=4, length=length)
+    return wrk(bed, server, "/upload", f"-s {shlex.quote(str(script))}", connections=4, length=length)
 
 
 def with_replicas(bed: Testbed, _name: str, replicas: int = 3, ring: str = "", balancer_options: str = "") -> Server:

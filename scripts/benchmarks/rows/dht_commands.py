@@ -26,6 +26,8 @@ from benchmarks.testbed import CLIENT_CPUS, CPUS, CpuTimer, Server, Testbed, ask
 # valkey-benchmark replaces this word with a random number of 12 digits.
 RANDOM = "__rand_int__"
 BATCH = 1000
+# valkey-benchmark cannot time a run of less than a millisecond.
+OPERATIONS_MIN, ROUND_TRIPS_MIN = 1000, 5
 ELEMENTS = 1_000_000
 SUBSCRIBERS = 1000
 MESSAGE = "x" * 32
@@ -101,7 +103,8 @@ def prepare(bed: Testbed, server: Server, request: str) -> None:
 
 def operation_count(bed: Testbed, typical_rate: int, in_flight: int) -> int:
     """Returns a number of operations that takes about `bed.seconds`, and fills the last pipeline of each connection."""
-    return math.ceil(typical_rate * bed.seconds / in_flight) * in_flight
+    count = max(bed.scaled(typical_rate) * bed.seconds, OPERATIONS_MIN, ROUND_TRIPS_MIN * in_flight)
+    return math.ceil(count / in_flight) * in_flight
 
 
 def commands(
