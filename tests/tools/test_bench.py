@@ -12,7 +12,8 @@ from unittest import mock
 from xml.etree import ElementTree
 
 import pytest
-from benchmarks import chart, flame, loads, profiles, ratios, results, rows, testbed
+from benchmarks import chart, flame, loads, main, profiles, ratios, results, rows, testbed
+from benchmarks.tools import Unusable
 from support.programs import PROGRAMS, ROOT
 from support.waiting import until
 
@@ -82,14 +83,21 @@ def test_table_is_aligned_for_a_terminal():
     assert results.aligned("| a | b |\n|---|--:|\n| long | 1 |\n|  | 22 |\n") == "a      b\nlong   1\n      22\n"
 
 
+def refusal_of(*words):
+    """Returns the message with which the harness refuses a command line. This saves starting an interpreter."""
+    with pytest.raises(Unusable) as refusal:
+        main.main(list(map(str, words)))
+    return str(refusal.value)
+
+
 def test_mistakes_are_explained(tmp_path):
     assert "warm-up cannot be changed" in bench("--", "--warm-up", "2s", status=2)
-    assert "connections, depth" in bench("--only", "dht-core-get", "--with", "nonsense=1", status=2)
+    assert "connections, depth" in refusal_of("--only", "dht-core-get", "--with", "nonsense=1")
     assert "loadgen, nginx" in bench("--use", "nonsense=file", status=2)
-    assert "dht-core-get" in bench("--only", "nonsense", status=2)
-    assert "compared with Redis, Valkey" in bench("--only", "dht-core-get", "--peers", "nginx", status=2)
-    assert "Cannot read" in bench("--record", tmp_path / "missing.json", status=2)
-    assert "not a saved run" in bench("--record", ROOT / "README.md", status=2)
+    assert "dht-core-get" in refusal_of("--only", "nonsense")
+    assert "compared with Redis, Valkey" in refusal_of("--only", "dht-core-get", "--peers", "nginx")
+    assert "Cannot read" in refusal_of("--record", tmp_path / "missing.json")
+    assert "not a saved run" in refusal_of("--record", ROOT / "README.md")
     options = "--only dht-memory --peers redis --no-install --programs"
     assert "has no program dht" in bench(*options.split(), tmp_path, status=2)
 
