@@ -57,6 +57,24 @@ def test_upgrades_under_load_cost_no_request_and_replicas_live_on(full):
         assert status == 200 and body["message"]["replicas"][-1] == "S9", body
 
 
+def test_replicas_survive_an_upgrade_while_the_supervisor_is_stalled():
+    with Balancer("--replicas", "2") as balancer:
+        balancer.settled(2)
+        replicas = balancer.child_pids()
+        os.kill(balancer.keeper, signal.SIGSTOP)
+        try:
+            balancer.process.send_signal(signal.SIGUSR2)
+            # The old process must stay until the supervisor has confirmed the adoptions.
+            with pytest.raises(subprocess.TimeoutExpired):
+                balancer.process.wait(2)
+        finally:
+            os.kill(balancer.keeper, signal.SIGCONT)
+            balancer.await_successor()
+        assert balancer.process.wait(WAIT_SECONDS_MAX) == 0
+        assert balancer.json("POST", "/add", {"n": 1})[0] == 200
+        assert replicas.items() < balancer.child_pids().items()
+
+
 def test_reconfigurations_under_load_cost_no_request(full):
     with Balancer("--replicas", "3", "--drain-timeout", "10s") as balancer:
         balancer.settled(3)

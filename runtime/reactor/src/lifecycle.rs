@@ -24,6 +24,7 @@ pub(crate) struct CoreLifecycle {
     pub(crate) failure: Option<String>,
     pub(crate) restart_reason: Option<String>,
     is_supervisor_loss_reported: bool,
+    is_start_reported: bool,
 }
 
 #[derive(Default)]

@@ -88,7 +88,7 @@ impl<S: Service> Core<S> {
         }
         // Report `Started` even if a listener has failed. The service has already received that event, and has decided
         // whether the failure is fatal.
-        let _ = self.reports.send(CoreReport::Started);
+        self.report_start();
     }
 
     fn wait_for_wakes(&mut self) {

@@ -11,6 +11,7 @@ use machine::{Event, Metrics, Service};
 impl<S: Service> Core<S> {
     /// Sends any pending reports to the main thread.
     pub(crate) fn report(&mut self) {
+        self.report_start();
         let lifecycle = &mut self.cx.lifecycle;
         if let Some(state) = lifecycle.exported_state.take() {
             let _ = self.reports.send(CoreReport::ExportedState(self.cx.shard.core, state));
@@ -41,6 +42,15 @@ impl<S: Service> Core<S> {
         if lifecycle.work == Work::Complete && self.cx.is_everything_delivered() {
             self.cx.lifecycle.work = Work::Reported;
             let _ = self.reports.send(CoreReport::ShutdownComplete);
+        }
+    }
+
+    /// Reports `Started` once, as soon as the supervisor has answered all adoptions. The report lets the previous process of a
+    /// hot upgrade exit, and the supervisor then kills every child that has no other owner.
+    pub(crate) fn report_start(&mut self) {
+        if !self.cx.lifecycle.is_start_reported && !self.cx.children.is_adopting() {
+            self.cx.lifecycle.is_start_reported = true;
+            let _ = self.reports.send(CoreReport::Started);
         }
     }
 

@@ -61,6 +61,10 @@ impl Children {
         self.client.as_ref().is_some_and(SupervisorClient::is_supervisor_gone)
     }
 
+    pub(crate) fn is_adopting(&self) -> bool {
+        self.client.as_ref().is_some_and(SupervisorClient::is_adopting)
+    }
+
     pub(crate) fn count(&self) -> usize {
         self.client.as_ref().map_or(0, SupervisorClient::children)
     }

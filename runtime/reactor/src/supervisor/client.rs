@@ -7,7 +7,7 @@
 use super::protocol::{self, Report};
 use super::{MESSAGE_MAX, packet_socket};
 use machine::{ChildEvent, ChildId, Command, CoreId, PipeKind, Signal};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
@@ -37,6 +37,8 @@ pub struct SupervisorClient {
     unsent_bytes: usize,
     /// The children that have been requested and have not ended, with their PIDs once they have started.
     alive: BTreeMap<ChildId, Option<u32>>,
+    /// The children whose adoption the supervisor has not answered yet.
+    adopting: BTreeSet<ChildId>,
     /// `Unstarted` updates that were generated locally.
     refused: VecDeque<ChildUpdate>,
     is_supervisor_gone: bool,
@@ -53,6 +55,7 @@ impl SupervisorClient {
             unsent: VecDeque::new(),
             unsent_bytes: 0,
             alive: BTreeMap::new(),
+            adopting: BTreeSet::new(),
             refused: VecDeque::new(),
             is_supervisor_gone: false,
             buffer: vec![0; protocol::SENTENCE_MAX + 64].into_boxed_slice(),
@@ -76,7 +79,13 @@ impl SupervisorClient {
     /// `Unstarted` if the child no longer exists.
     pub fn adopt(&mut self, child: ChildId) {
         self.alive.insert(child, None);
+        self.adopting.insert(child);
         self.queue(child, protocol::write_adopt(child));
+    }
+
+    /// Whether an adoption still awaits the supervisor's answer. Until then, the child dies with its previous owner.
+    pub(super) fn is_adopting(&self) -> bool {
+        !self.adopting.is_empty() && !self.is_supervisor_gone
     }
 
     /// Whether the supervisor has died, which also kills all children.
@@ -193,6 +202,7 @@ impl SupervisorClient {
 
     fn accept(&mut self, report: Report, descriptors: Vec<OwnedFd>) -> Option<ChildUpdate> {
         let Report { child, what, pipes } = report;
+        self.adopting.remove(&child);
         if !self.alive.contains_key(&child) {
             return None;
         }
