@@ -13,7 +13,7 @@ from support import namespaces, processes
 NEEDS_ROOT = "needs root"
 NEEDS_OLDER = "needs --older"
 # With --strict-skips, a test that is skipped for any other reason fails.
-EXPECTED_SKIPS = (NEEDS_ROOT, NEEDS_OLDER)
+EXPECTED_SKIPS = (NEEDS_ROOT, NEEDS_OLDER, "needs the recorded compiler")
 
 
 def pytest_addoption(parser):

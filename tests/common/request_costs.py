@@ -1,8 +1,8 @@
 """Counts the instructions, allocations and system calls of one request.
 
 The servers run on one core under Callgrind, and one client waits for each reply. The counts therefore hardly depend on
-the speed or the load of the machine. They come from the development build, so they show whether the cost of a request
-has changed, but not what a request costs in a release build.
+the speed of the machine. They come from the development build, so they show whether the cost of a request has changed,
+but not what a request costs in a release build.
 """
 
 import collections

@@ -9,6 +9,9 @@ import pytest
 
 from common.request_costs import RECORD, TOLERANCES, compiler, measure
 
+# Timers add work to each sample, so the counts rise when other tests compete for the CPUs.
+pytestmark = pytest.mark.alone
+
 ADVICE = "If the increase is intended, run target/python/bin/python3 tests/common/write_request_costs.py"
 
 
@@ -21,7 +24,7 @@ def costs():
 def test_no_request_costs_more_than_recorded(costs, name):
     record = json.loads(RECORD.read_text())
     if name == "instructions" and compiler() != record["compiler"]:
-        pytest.skip(f"the record is for Rust {record['compiler']}, and this is {compiler()}")
+        pytest.skip("needs the recorded compiler")
     share, slack = TOLERANCES[name]
     increases = [
         f"{request} needs {costs[request][name]} {name} instead of {recorded[name]}."

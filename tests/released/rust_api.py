@@ -1,8 +1,7 @@
 #!/usr/bin/env python3
 """Compares the public API of every library crate with that of the latest release, using cargo-semver-checks.
 
-    rust_api.py release                     documents the release, which is needed once and takes a few minutes
-    rust_api.py current                     documents the working tree, and fails if rustdoc prints a warning
+    rust_api.py current                     documents the release once, then the working tree; fails if rustdoc prints a warning
     rust_api.py compare TOOL [CRATE ...]    compares the results for the named crates, or for all of them
 
 TOOL is the path of cargo-semver-checks. The tool is given rustdoc's JSON of both trees, because it would otherwise build each crate
@@ -12,14 +11,15 @@ twice in a new workspace, without our lock file.
 import concurrent.futures
 import json
 import os
+import pathlib
 import re
 import shutil
 import subprocess
 import sys
 import tempfile
 
-from checks import HERE, ROOT, check, finish
-
+HERE = pathlib.Path(__file__).resolve().parent
+ROOT = HERE.parents[1]
 RELEASE = "3780d8d"
 # The last release whose hidden items are public. It is compared as well as RELEASE, whose hidden items are otherwise ignored.
 RELEASE_WITH_HIDDEN_ITEMS = "3780d8d"
@@ -36,12 +36,16 @@ HIDDEN = {"other": "#[doc(hidden)]"}
 MESSAGE_TYPES = ("Message", "ArchivedMessage", "MessageResolver")
 
 
-def document(source, target, into, lints, unhide=True):
+def document(source, into, lints, unhide=True):
     """Writes the JSON of each library crate of the workspace `source` into the folder `into`. `lints` has rustdoc's flags."""
     cargo = lambda *words, **options: subprocess.run(["cargo", *words], cwd=source, check=True, **options)
     metadata = json.loads(cargo("metadata", "--no-deps", "--format-version=1", stdout=subprocess.PIPE).stdout)
+    target = ROOT / "target"
     environment = {**os.environ, "RUSTDOC": str(HERE / "rustdoc-json"), "CARGO_TARGET_DIR": str(target)}
     environment["RUSTDOCFLAGS"] = lints
+    if source != ROOT:
+        # Both trees share the compiled dependencies. A wrapper makes cargo store the release's own crates under other names.
+        environment["RUSTC_WORKSPACE_WRAPPER"] = shutil.which("env")
     # Cargo does not notice that RUSTDOC has changed. Delete earlier output to make it run rustdoc again.
     shutil.rmtree(target / "doc", ignore_errors=True)
     shutil.rmtree(into, ignore_errors=True)
@@ -77,11 +81,8 @@ def document_release(release):
             sys.exit(f"This clone lacks the release {release}. Run `git fetch --unshallow`, then try again.")
         with tempfile.TemporaryDirectory() as source:
             subprocess.run(["tar", "-x", "-C", source], input=archive.stdout, check=True)
-            document(
-                source, WORK / "build", WORK / "partial", "--cap-lints allow", release == RELEASE_WITH_HIDDEN_ITEMS
-            )
+            document(source, WORK / "partial", "--cap-lints allow", release == RELEASE_WITH_HIDDEN_ITEMS)
         (WORK / "partial").rename(folder)
-        shutil.rmtree(WORK / "build")
     return folder
 
 
@@ -105,12 +106,11 @@ def compare(tool, released):
 
 releases = sorted({RELEASE, RELEASE_WITH_HIDDEN_ITEMS})
 match sys.argv[1:]:
-    case ["release"]:
+    case ["current"]:
         for release in releases:
             document_release(release)
-    case ["current"]:
         lints = "-D warnings -A rustdoc::private_intra_doc_links"
-        document(ROOT, ROOT / "target", WORK / "current", lints)
+        document(ROOT, WORK / "current", lints)
     case ["compare", tool, *crates]:
         files = [file for release in releases for file in sorted(document_release(release).glob("*.json"))]
         files = [file for file in files if (file.stem in crates if crates else not SKIPPED.fullmatch(file.stem))]
@@ -118,8 +118,9 @@ match sys.argv[1:]:
         if not (WORK / "current").exists():
             sys.exit("Run `rust_api.py current` first.")
         with concurrent.futures.ThreadPoolExecutor(2) as pool:
-            for file, report in zip(files, pool.map(lambda file: compare(tool, file), files)):
-                check(f"{file.parent.name.partition('-')[0]} API of {file.stem}", report is None, report)
-        finish()
+            reports = list(pool.map(lambda file: compare(tool, file), files))
+        for file, report in zip(files, reports):
+            print(f"{file.parent.name.partition('-')[0]} API of {file.stem}: {report or 'holds'}")
+        sys.exit(any(reports))
     case _:
         sys.exit(__doc__)

@@ -22,7 +22,7 @@ use lanes::Lane::{Background, Foreground};
 use lanes::Part;
 use std::path::Path;
 use test_run::run_captured;
-use xtask::command::{self, cargo, combined, program};
+use xtask::command::{self, cargo, combined, program, with};
 
 /// Which parts to run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -37,13 +37,11 @@ pub(crate) enum Which {
     Simulations,
 }
 
-/// Cargo's arguments for selecting packages. Both selections enable the same features, so they share compiled
-/// dependencies.
-const ALL_PACKAGES: &[&str] = &["--workspace"];
-const WITHOUT_MEASURE: &[&str] = &["--workspace", "--exclude", "measure"];
-
 /// Enables the optional modules of the library. Passing the same features lets Cargo commands reuse each other's build artifacts.
 const LIBRARY_FEATURES: &str = "--features=ringwise/raft,ringwise/tls";
+
+const CLIPPY: &[&str] =
+    &["clippy", "--workspace", "--all-targets", "--locked", "--quiet", "--", "-D", "warnings"];
 
 /// The last part of the background that compiles. Parts with real servers wait for it, because compilers take so much
 /// CPU time and memory bandwidth that they cause timeouts.
@@ -63,18 +61,16 @@ const PARTS: &[(&[Which], Part)] = &[
     (&[Ci, All], Part::new("install", Foreground, end_to_end::install)),
     (&[Ci, All], Part::new("deny", Foreground, deny::check)),
     (&[Ci, All], Part::new("released library", Foreground, released::library)),
+    (&[All], Part::new("scaling", Foreground, scaling)),
     (&[All], Part::new("fuzz", Foreground, fuzz::run_all)),
     (&[Ci, All], Part::new("semver tool", Foreground, |root| released::tool(root).map(drop))),
     (&[Ci, All], Part::new(COMPILED, Background, released::api).after("semver tool")),
     (&[Ci, All], Part::new("simulations", Background, programs::simulations)),
     (&[Fast], Part::new("quick tests", Foreground, quick::tests)),
-    (&[Fast], Part::new("quick end-to-end", Foreground, |root| end_to_end::pytest(root, "quick"))),
+    (&[Fast], Part::new("quick end-to-end", Foreground, end_to_end::quick)),
     (&[Ci, All], Part::new("rust tests", Foreground, programs::tests).after(COMPILED)),
-    (
-        &[Ci, All],
-        Part::new("end-to-end", Foreground, |root| end_to_end::pytest(root, "not extended and not by_hand")),
-    ),
-    (&[All], Part::new("extended", Foreground, |root| end_to_end::pytest(root, "extended"))),
+    (&[Ci, All], Part::new("end-to-end", Foreground, end_to_end::usual)),
+    (&[All], Part::new("extended", Foreground, end_to_end::extended)),
     (&[All], Part::new("demo", Foreground, demo)),
     (&[Simulations], Part::new("all simulations", Foreground, |root| programs::simulate(root, "10x"))),
 ];
@@ -116,13 +112,20 @@ fn lint(root: &Path) -> Result<(), String> {
 }
 
 fn doctests(root: &Path) -> Result<(), String> {
-    let words = [&["test"], ALL_PACKAGES, &["--locked", "--doc", "--quiet"]].concat();
-    run_captured(cargo(root, &words))
+    run_captured(cargo(root, &["test", "--workspace", "--locked", "--doc", "--quiet"]))
 }
 
 fn clippy(root: &Path) -> Result<(), String> {
-    let options = ["--all-targets", "--locked", "--quiet", "--", "-D", "warnings"];
-    run_captured(cargo(root, &[&["clippy"], ALL_PACKAGES, &options].concat()))
+    run_captured(cargo(root, CLIPPY))
+}
+
+/// Lints and tests the tool for scaling runs, which is a workspace of its own.
+fn scaling(root: &Path) -> Result<(), String> {
+    let commands = [CLIPPY, &["test", "--locked", "--quiet"], &["build", "--locked", "--quiet"]];
+    combined(commands.into_iter().map(|words| {
+        let command = cargo(&root.join("scripts/scaling"), words);
+        run_captured(with(command, |command| command.env("CARGO_TARGET_DIR", root.join("target/scaling"))))
+    }))
 }
 
 /// Runs the demo with the debug binaries, because a release build takes minutes.

@@ -4,7 +4,7 @@ use super::python;
 use super::test_run::{processors, run_captured};
 use std::path::Path;
 use std::sync::OnceLock;
-use xtask::command::{builder, cargo, run, with};
+use xtask::command::{builder, cargo, combined, run, with};
 
 /// More workers would make elections and health checks unreliable, and the longest module limits the gain anyway.
 const WORKERS_MAX: usize = 8;
@@ -27,12 +27,28 @@ pub(super) fn install(root: &Path) -> Result<(), String> {
     run_captured(with(builder(&python), |command| command.args(["-B", "tests/prepare.py"]).current_dir(root)))
 }
 
-/// Runs the tests that the pytest expression `markers` selects.
-pub(super) fn pytest(root: &Path, markers: &str) -> Result<(), String> {
+pub(super) fn quick(root: &Path) -> Result<(), String> {
+    pytest(root, "quick", workers())
+}
+
+pub(super) fn usual(root: &Path) -> Result<(), String> {
+    let groups = [("alone", 0), ("not (alone or extended or by_hand)", workers())];
+    combined(groups.into_iter().map(|(markers, workers)| pytest(root, markers, workers)))
+}
+
+pub(super) fn extended(root: &Path) -> Result<(), String> {
+    pytest(root, "extended", workers())
+}
+
+/// The tests spend about a third of their time waiting, so there are more workers than CPUs.
+fn workers() -> usize {
+    (processors() * 3 / 2).min(WORKERS_MAX)
+}
+
+/// Runs the tests that the expression `markers` selects. With no `workers`, pytest runs them in its own process.
+fn pytest(root: &Path, markers: &str, workers: usize) -> Result<(), String> {
     build(root)?;
     let mut command = builder(&python::environment(root)?);
-    // The tests spend about a third of their time waiting, so there are more workers than CPUs.
-    let workers = (processors() * 3 / 2).min(WORKERS_MAX);
     command.args(["-m", "pytest", "--quiet", "--strict-skips", "--durations=15", "-m", markers]);
     command.arg(format!("--numprocesses={workers}")).env("PYTHONDONTWRITEBYTECODE", "1").current_dir(root);
     run(command)

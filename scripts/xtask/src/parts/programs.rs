@@ -1,7 +1,6 @@
 //! Builds all test programs of the workspace in one cargo call and runs them as cargo would.
 
 use super::test_run::{TestRun, processors, run_parallel};
-use super::{ALL_PACKAGES, WITHOUT_MEASURE};
 use cargo_metadata::camino::{Utf8Path, Utf8PathBuf};
 use cargo_metadata::{Artifact, Message, MetadataCommand};
 use std::collections::BTreeSet;
@@ -82,7 +81,7 @@ pub(super) fn tests(root: &Path) -> Result<(), String> {
 /// another part has locked target/debug.
 pub(super) fn all(root: &Path) -> Result<&'static [Program], String> {
     static BUILT: OnceLock<Result<Vec<Program>, String>> = OnceLock::new();
-    BUILT.get_or_init(|| build(root, ALL_PACKAGES)).as_deref().map_err(String::clone)
+    BUILT.get_or_init(|| build(root, &[])).as_deref().map_err(String::clone)
 }
 
 /// Runs the test programs. Programs that only compute run first, in parallel. Programs that start real cores and
@@ -130,7 +129,7 @@ fn package_name(id: &str, folder: &Utf8Path) -> Option<String> {
 
 /// Runs every seeded test with more seeds than usual. This is useful after a change to the runtime.
 pub(super) fn simulate(root: &Path, seeds: &str) -> Result<(), String> {
-    let mut programs = build(root, WITHOUT_MEASURE)?;
+    let mut programs = build(root, &[])?;
     programs.retain(|program| contains(&program.source, TAKES_SEEDS));
     run(&programs, Some(seeds))
 }
@@ -140,8 +139,12 @@ pub(super) fn simulate(root: &Path, seeds: &str) -> Result<(), String> {
 /// # Errors
 /// Fails if the build fails.
 pub(super) fn build(root: &Path, selection: &[&str]) -> Result<Vec<Program>, String> {
-    let words = [&["test"], selection, &["--locked", "--no-run", "--message-format=json-render-diagnostics"]]
-        .concat();
+    let words = [
+        &["test", "--workspace"],
+        selection,
+        &["--locked", "--no-run", "--message-format=json-render-diagnostics"],
+    ]
+    .concat();
     let mut command = cargo(root, &words);
     let line = command_line(&command);
     println!("$ {line}");
