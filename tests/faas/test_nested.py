@@ -1,7 +1,7 @@
 """Tests nested tasks (tasks that submit tasks), task inputs, environment variables and live output, with real workers.
 
-The tests of the limits on the nesting depth and on the number of waiting tasks take hundreds of processes, so they are
-marked `extended`.
+The tests of the limits on the nesting depth and on the number of waiting tasks take hundreds of processes and several
+minutes. Run them with `target/python/bin/pytest tests/faas/test_nested.py -m by_hand --full`.
 """
 
 import asyncio
@@ -239,7 +239,7 @@ def test_output_can_be_followed(faas, client, public_path):
     assert type(future.exception(WAIT_SECONDS_MAX)) is ValueError
 
 
-@pytest.mark.extended
+@pytest.mark.by_hand
 def test_wide_and_deep_nesting_stays_within_the_limits(client):
     assert sum(fibonacci(client).map([2] * 1500)) == 1500
 
@@ -251,7 +251,7 @@ def test_wide_and_deep_nesting_stays_within_the_limits(client):
         endless.submit().result()
 
 
-@pytest.mark.extended
+@pytest.mark.by_hand
 def test_a_worker_full_of_waiting_tasks_fails_one(client):
     never = client.function(abs, queue="nowhere")
     parent = client.function(lambda: never.submit(1).result(), timeout=600)

@@ -13,7 +13,10 @@ pytestmark = pytest.mark.by_hand
 
 @pytest.fixture(scope="module")
 def package():
-    with Package(python_with(TESTS / "faas/notebook-requirements.txt")) as package:
+    base = python_with(TESTS / "faas/notebook-requirements.txt")
+    with Package(base) as package:
+        # Jupyter looks for its templates in the environment that runs it.
+        (package.python.parents[1] / "share").symlink_to(base.parents[1] / "share")
         yield package
 
 
