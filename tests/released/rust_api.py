@@ -29,7 +29,7 @@ FEATURES = "--features=ringwise/raft,ringwise/tls"
 # from other crates, which cargo-semver-checks cannot see, so the crate in `names` checks it.
 SKIPPED = re.compile(r"xtask|cli|cli_testing|ringwise_.+|serve")
 # Released structs that are now type aliases, which cargo-semver-checks cannot see either. The crate in `names` checks them too.
-NOW_ALIASES = ("DhtWithSettings",)
+NOW_ALIASES = ("ClientPage", "Dht", "DhtWithSettings", "MemberProcess", "Waves")
 WORK = ROOT / "target/released-api"
 HIDDEN = {"other": "#[doc(hidden)]"}
 # What the cores of a service send each other may change, because no other program can send or receive it.

@@ -81,15 +81,19 @@ use shutdown::Shutdown;
 use slot_changes::SlotChanges;
 use snapshots::SnapshotRequests;
 
-/// One core's share of the hash table and of its clients. `C` is the type of its configuration: [`Config`] or [`FullConfig`].
+/// One core's share of the hash table and of its clients.
+pub type Dht = DhtService<Config>;
+
+/// The service [`Dht`] with a configuration of type `C`.
+#[doc(hidden)]
 #[derive(Debug)]
-pub struct Dht<C = Config> {
+pub struct DhtService<C> {
     core: DhtCore,
     config_type: PhantomData<fn(C)>,
 }
 
 /// A [`Dht`] whose configuration also has [`Settings`]. A plain `Dht` starts with the default settings.
-pub type DhtWithSettings = Dht<FullConfig>;
+pub type DhtWithSettings = DhtService<FullConfig>;
 
 /// The state of a [`Dht`]. It has no type parameter, so that its methods are compiled only once for all types of configuration.
 #[derive(Debug)]
@@ -139,7 +143,7 @@ struct Listeners {
     links: Option<ListenerId>,
 }
 
-impl<C: Clone + Into<FullConfig> + 'static> Service for Dht<C> {
+impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     type Config = C;
     type Message = Message;
 

@@ -12,7 +12,7 @@ mod payload;
 mod service;
 
 pub use node_supervisor::NodeSpec;
-pub use service::ClientPage;
+pub use service::{ClientPage, ClientPageService};
 
 use core::time::Duration;
 use machine::Address;
@@ -42,7 +42,7 @@ pub struct ClientPageConfig {
     pub fail: fn(u8, &str),
 }
 
-/// A [`ClientPageConfig`] with further settings. Run it as `ClientPage<ClientPageSettings>`.
+/// A [`ClientPageConfig`] with further settings. Run it as `ClientPageService<ClientPageSettings>`.
 #[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct ClientPageSettings {

@@ -45,7 +45,7 @@ mod workspace;
 pub use api::check_job;
 #[doc(hidden)]
 pub use client::ClientPageSettings;
-pub use client::{ClientPage, ClientPageConfig};
+pub use client::{ClientPage, ClientPageConfig, ClientPageService};
 pub use config::{Config, Member, NodeKind, ProcessHooks, Settings};
 pub use crash_point::CrashPoint;
 pub use node::Node;

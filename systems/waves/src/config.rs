@@ -55,7 +55,7 @@ pub struct Security {
     pub unit_arguments: Vec<Box<str>>,
 }
 
-/// A configuration with further settings, for `Waves<Secured<Config>>` and `MemberProcess<Secured<MemberConfig>>`.
+/// A configuration with further settings, for `WavesService<Secured<Config>>` and `MemberService<Secured<MemberConfig>>`.
 #[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Secured<C> {

@@ -37,4 +37,4 @@ pub mod wave;
 #[doc(hidden)]
 pub use config::Secured;
 pub use config::{Config, Security};
-pub use service::Waves;
+pub use service::{Waves, WavesService};

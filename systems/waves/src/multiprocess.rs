@@ -44,9 +44,13 @@ pub const PROCESSES_MAX: usize = 60;
 /// The timer for reconnecting to other processes. The `Waves` service uses the timer IDs below this one.
 const REDIAL: TimerId = TimerId(7);
 
-/// One process of a network of units. `M` is the type of its configuration.
+/// One process of a network of units.
+pub type MemberProcess = MemberService<MemberConfig>;
+
+/// The service [`MemberProcess`] with a configuration of type `M`.
+#[doc(hidden)]
 #[derive(Debug)]
-pub struct MemberProcess<M = MemberConfig> {
+pub struct MemberService<M> {
     config: MemberConfig,
     waves: Waves,
     connections: Connections,
@@ -63,7 +67,7 @@ pub struct MemberProcess<M = MemberConfig> {
     config_type: PhantomData<fn(M)>,
 }
 
-impl<M: Clone + Into<Secured<MemberConfig>> + 'static> Service for MemberProcess<M> {
+impl<M: Clone + Into<Secured<MemberConfig>> + 'static> Service for MemberService<M> {
     type Config = M;
     type Message = Message;
 
@@ -228,7 +232,7 @@ fn shard(member: u16, cx: &impl Context) -> ShardInfo {
     ShardInfo { core: CoreId(member), cores: PROCESSES_MAX as u16 + 1, ..cx.shard() }
 }
 
-impl<M> MemberProcess<M> {
+impl<M> MemberService<M> {
     /// Applies the settings for TLS and logins. Call it before the first event.
     pub fn secure(&mut self, security: &Security) {
         self.waves.secure(security);

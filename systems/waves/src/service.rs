@@ -26,9 +26,13 @@ use timers::Timers;
 use units::LocalUnits;
 use waves::{LocalWaves, proceed};
 
-/// One core of a network of units. `C` is the type of its configuration.
+/// One core of a network of units.
+pub type Waves = WavesService<Config>;
+
+/// The service [`Waves`] with a configuration of type `C`.
+#[doc(hidden)]
 #[derive(Debug)]
-pub struct Waves<C = Config> {
+pub struct WavesService<C> {
     config: Config,
     pub(crate) network: NetworkState,
     units: LocalUnits,
@@ -41,7 +45,7 @@ pub struct Waves<C = Config> {
     config_type: PhantomData<fn(C)>,
 }
 
-impl<C: Clone + Into<Secured<Config>> + 'static> Service for Waves<C> {
+impl<C: Clone + Into<Secured<Config>> + 'static> Service for WavesService<C> {
     type Config = C;
     type Message = Message;
 
@@ -152,7 +156,7 @@ impl<C: Clone + Into<Secured<Config>> + 'static> Service for Waves<C> {
     }
 }
 
-impl<C> Waves<C> {
+impl<C> WavesService<C> {
     /// Applies the settings for TLS and logins. Call it before the first event.
     pub fn secure(&mut self, security: &Security) {
         self.api.secure(security);

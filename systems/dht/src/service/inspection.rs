@@ -1,12 +1,12 @@
 //! The state of a core that simulations inspect.
 
-use super::Dht;
+use super::DhtService;
 use crate::execution::inspection::MoveStage;
 use crate::membership::view::View;
 use core::ops::RangeInclusive;
 use machine::Instant;
 
-impl<C> Dht<C> {
+impl<C> DhtService<C> {
     /// On core 0 of a replicated node, returns the state of the cluster. Simulations use this to choose the targets of their faults.
     #[doc(hidden)]
     #[must_use]

@@ -24,7 +24,7 @@ use node_access::NodeAccess;
 use reactor::{ExitError, ListenAddresses, ProcessSupervisor, allowed_cores, fatal};
 use scheduler::client::NodeSpec;
 use scheduler::members::LINK_OFFSET;
-use scheduler::{ClientPage, ClientPageConfig, ClientPageSettings, NodeKind};
+use scheduler::{ClientPageConfig, ClientPageService, ClientPageSettings, NodeKind};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -439,5 +439,5 @@ fn serve(
     } else {
         plan.on_ready = Box::new(ready);
     }
-    reactor::run::<ClientPage<ClientPageSettings>>(plan).map(drop)
+    reactor::run::<ClientPageService<ClientPageSettings>>(plan).map(drop)
 }

@@ -55,8 +55,12 @@ enum Purpose {
     RefreshMembers,
 }
 
-/// The client page service. It runs entirely on the first core. `C` is the type of its configuration.
-pub struct ClientPage<C = ClientPageConfig> {
+/// The client page service. It runs entirely on the first core.
+pub type ClientPage = ClientPageService<ClientPageConfig>;
+
+/// The service [`ClientPage`] with a configuration of type `C`.
+#[doc(hidden)]
+pub struct ClientPageService<C> {
     config: ClientPageConfig,
     server: HttpServer<Endpoint>,
     failover: Failover<Purpose>,
@@ -87,7 +91,7 @@ pub struct ClientPage<C = ClientPageConfig> {
     config_type: PhantomData<fn(C)>,
 }
 
-impl<C> ClientPage<C> {
+impl<C> ClientPageService<C> {
     /// Replaces the accepted tokens. Use this to add read-only tokens or a limit on failed logins.
     pub fn set_tokens(&mut self, tokens: web::Tokens) {
         self.server.set_tokens(tokens);
@@ -272,7 +276,7 @@ impl<C> ClientPage<C> {
     }
 }
 
-impl<C: Clone + Into<ClientPageSettings> + 'static> Service for ClientPage<C> {
+impl<C: Clone + Into<ClientPageSettings> + 'static> Service for ClientPageService<C> {
     type Config = C;
     type Message = ();
 

@@ -22,13 +22,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use waves::balancing::{Balancer, chart, compare, matching_bound};
-use waves::multiprocess::{self, MemberConfig, MemberProcess};
+use waves::multiprocess::{self, MemberConfig, MemberService};
 use waves::settings::{self, Settings};
 use waves::topology::file;
 use waves::topology::generator::Family;
 use waves::topology::{Network, UNITS_MAX, UnitSpec, plain_units};
 use waves::wave::WaveLimits;
-use waves::{Config, Secured, Security, Waves};
+use waves::{Config, Secured, Security, WavesService};
 
 /// The number of clients for which `doctor` checks the machine's limits.
 const CLIENTS: usize = 1000;
@@ -365,7 +365,7 @@ fn up(args: &Up) -> Result<(), ExitError> {
     }
     let mut plan = common.runtime("waves", Secured { config, security: Some(security) }, addresses);
     plan.on_ready = Box::new(announce_ready);
-    reactor::run::<Waves<Secured<Config>>>(plan).map(drop)
+    reactor::run::<WavesService<Secured<Config>>>(plan).map(drop)
 }
 
 /// Runs the main process of `waves up --processes`, in which each unit is a separate process. The main process is called the
@@ -414,7 +414,7 @@ fn up_multiprocess(
             announce_ready();
         });
     });
-    reactor::run::<MemberProcess<Secured<MemberConfig>>>(plan).map(drop)
+    reactor::run::<MemberService<Secured<MemberConfig>>>(plan).map(drop)
 }
 
 /// Runs one unit, with the configuration that the balancer process writes to this process's standard input.
@@ -435,5 +435,5 @@ fn unit(args: &UnitOptions) -> Result<(), ExitError> {
     let mut plan = RuntimeConfig::new("waves", Secured { config: member, security: Some(security) });
     plan.listen = ports.into_addresses();
     plan.use_one_core(&[], number);
-    reactor::run::<MemberProcess<Secured<MemberConfig>>>(plan).map(drop)
+    reactor::run::<MemberService<Secured<MemberConfig>>>(plan).map(drop)
 }

@@ -4,7 +4,7 @@
 use super::connections::Frame;
 use super::packet::Packet;
 use super::pending_replies::Reply;
-use super::{MemberProcess, REDIAL};
+use super::{MemberService, REDIAL};
 use crate::api::MemberMessage;
 use crate::message::{ArchivedMessage, COORDINATOR, Cx, Message, send_done};
 use crate::topology::UnitId;
@@ -24,7 +24,7 @@ pub(super) enum Delivery {
     From(u16, Packet),
 }
 
-impl<M> MemberProcess<M> {
+impl<M> MemberService<M> {
     /// Delivers messages until no more are triggered.
     pub(super) fn deliver(&mut self, mut deliveries: Deliveries, cx: &mut impl Cx) {
         loop {

@@ -4,6 +4,6 @@
 #![allow(dead_code, unused_imports, reason = "the items are only named")]
 
 mod aliases;
-mod dht_with_settings;
 mod first_release;
 mod serve;
+mod services;

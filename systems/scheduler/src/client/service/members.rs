@@ -1,7 +1,7 @@
 //! The nodes to which the client page sends requests. When the cluster's membership changes, the page learns the new members from the
 //! nodes. It therefore keeps working even if all of its configured nodes are replaced.
 
-use super::{ClientPage, Purpose};
+use super::{ClientPageService, Purpose};
 use crate::client::failover::OutgoingRequest;
 use crate::members::NodeAddress;
 use core::time::Duration;
@@ -61,7 +61,7 @@ impl KnownNodes {
     }
 }
 
-impl<C> ClientPage<C> {
+impl<C> ClientPageService<C> {
     /// Keeps the page from dialling nodes that join later. Use this if the page lacks the TLS certificates that it would need for those
     /// nodes.
     pub fn use_only_configured_nodes(&mut self) {

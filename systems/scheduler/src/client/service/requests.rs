@@ -1,6 +1,6 @@
 //! Handles browser requests to the client page, and forwards JSON API requests to the nodes.
 
-use super::{ClientPage, JOBS, Purpose};
+use super::{ClientPageService, JOBS, Purpose};
 use crate::api::{JOB_BYTES_MAX, http_config};
 use crate::client::ClientPageConfig;
 use crate::client::failover::OutgoingRequest;
@@ -65,7 +65,7 @@ pub(super) fn http_server(config: &ClientPageConfig) -> HttpServer<Endpoint> {
     server
 }
 
-impl<C> ClientPage<C> {
+impl<C> ClientPageService<C> {
     pub(super) fn on_request(&mut self, request: &Request<'_, Endpoint>, cx: &mut impl Context) {
         let id = request.id;
         match request.to {
