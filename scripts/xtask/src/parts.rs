@@ -121,10 +121,12 @@ fn clippy(root: &Path) -> Result<(), String> {
 
 /// Lints and tests the tool for scaling runs, which is a workspace of its own.
 fn scaling(root: &Path) -> Result<(), String> {
+    // The extended tests use the program in this directory.
+    let target = root.join("target/installs/scripts-scaling");
     let commands = [CLIPPY, &["test", "--locked", "--quiet"], &["build", "--locked", "--quiet"]];
     combined(commands.into_iter().map(|words| {
         let command = cargo(&root.join("scripts/scaling"), words);
-        run_captured(with(command, |command| command.env("CARGO_TARGET_DIR", root.join("target/scaling"))))
+        run_captured(with(command, |command| command.env("CARGO_TARGET_DIR", &target)))
     }))
 }
 
