@@ -69,6 +69,7 @@ const TABLE: &[Row] = &[
             "machine",
             "reactor",
             "ringwise",
+            "scheduler",
             "scripting",
             "serve",
             "sim",
