@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-pytest.register_assert_rewrite("support")
+pytest.register_assert_rewrite("support", "dht.disks", "dht.external", "dht.replicaof", "dht.tls")
 
 from support import namespaces, processes
 

@@ -3,9 +3,6 @@
 import subprocess
 
 import pytest
-
-pytest.register_assert_rewrite("dht.disks", "dht.external", "dht.replicaof", "dht.tls")
-
 from support.installs import conda_program
 from support.redis_server import installed
 from support.reference_servers import PACKAGES, Reference, version_of

@@ -90,5 +90,6 @@ def test_a_restored_majority_is_reported_and_the_newer_data_can_be_kept(nodes):
     for name in "ab":
         nodes.kill(name)
     assert b"restored" in nodes.run("export", nodes.data("a")).stdout
+    until(lambda: nodes.status("c")["leader"] is None, "node c to notice that the leader is gone")
     nodes.administer("c", "recover --accept-data-loss")
     assert nodes.request("c", "MGET", "day", "restored") == [b"1", None]
