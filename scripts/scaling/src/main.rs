@@ -9,6 +9,10 @@
 #![forbid(unsafe_code)]
 
 mod cluster;
+// A dependency on `wire` would add 46 packages to this workspace.
+#[allow(unreachable_pub, reason = "the function is public in its own crate")]
+#[path = "../../../runtime/wire/src/duration.rs"]
+mod duration;
 mod ec2;
 mod experiment;
 mod findings;

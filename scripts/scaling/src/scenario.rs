@@ -132,26 +132,8 @@ impl Load {
     }
 }
 
-/// Parses a duration such as `2s`, `500ms` or `1m30s` into seconds, as `loadgen` does.
 fn seconds(text: &str) -> Option<f64> {
-    let (mut rest, mut sum) = (text, 0.0);
-    while !rest.is_empty() {
-        let (number, more) = rest.split_at(rest.find(char::is_alphabetic)?);
-        let (unit, more) =
-            more.split_at(more.find(|letter: char| !letter.is_alphabetic()).unwrap_or(more.len()));
-        let unit = match unit {
-            "ns" => 1e-9,
-            "us" | "µs" => 1e-6,
-            "ms" => 0.001,
-            "s" => 1.0,
-            "m" | "min" => 60.0,
-            "h" => 3600.0,
-            _ => return None,
-        };
-        sum += number.parse::<f64>().ok()? * unit;
-        rest = more;
-    }
-    Some(sum)
+    crate::duration::parse_duration(text).map(|duration| duration.as_secs_f64())
 }
 
 fn md5_mod() -> String {
