@@ -82,7 +82,25 @@ def ratios(title: str, rows: dict[str, dict[str, Figure]]) -> str:
             parts.append(text(x_of(max(figure.high, 1)) + 5, y + 10, value, 'font-size="11"'))
     if any(figure.invalid for figure in everything):
         parts.append(text(12, bottom + 18, "* Some rounds were disturbed, or limited by the client.", 'font-size="11"'))
-    size = f'width="{WIDTH}" viewBox="0 0 {WIDTH} {bottom + 30}"'
+    return document(title, bottom + 30, parts)
+
+
+def bars(title: str, groups: dict[str, list[float]]) -> str:
+    """Returns the SVG text of a bar chart. Each group has a label, and a bar for each of its values."""
+    x = Axis([value for values in groups.values() for value in values], False, PLOT_LEFT, PLOT_RIGHT)
+    parts, y = [text(12, 24, title, 'font-size="16" font-weight="bold"')], ROW_HEIGHT + BAR_HEIGHT
+    for label, values in groups.items():
+        parts.append(text(12, y + 10, label))
+        for value in values:
+            parts.append(box(PLOT_LEFT, y, x(value) - PLOT_LEFT, BAR_HEIGHT, COLOURS[PER_CPU_SECOND]))
+            parts.append(text(x(value) + 5, y + 10, short(value), 'font-size="11"'))
+            y += BAR_HEIGHT + 1
+        y += BAR_HEIGHT
+    return document(title, y, [box(0, 0, WIDTH, y, "#fff"), *parts])
+
+
+def document(title: str, height: int, parts: list[str]) -> str:
+    size = f'width="{WIDTH}" viewBox="0 0 {WIDTH} {height}"'
     head = f'<svg xmlns="http://www.w3.org/2000/svg" {size} role="img" font-family="sans-serif" font-size="13">'
     return "\n".join([head, f"<title>{escape(title)}</title>", *parts, "</svg>\n"])
 

@@ -12,9 +12,10 @@ import itertools
 import shlex
 import shutil
 import sys
+from collections.abc import Callable
 from pathlib import Path
 
-from benchmarks import main, results
+from benchmarks import chart, main, results
 from benchmarks.tools import ROOT, Unusable
 
 
@@ -55,14 +56,35 @@ BALANCER = {
 }  # fmt: skip
 # The options whose parameter has another name.
 PARAMETERS = {"rates": "rate", "clients": "connections", "pipeline": "depth"}
-# These options are accepted, but have no effect on the rows.
+# For each row of `low-rate`, the services that it stands for. `--only` matches their names and the row's.
+LOW_RATE_SERVICES = {
+    "dht-low-rate": "redis-server; dht, key of the same core; dht, key of another core",
+    "balancer-low-rate": "haproxy; nginx as a proxy; balancer, its own replicas",
+    "library-low-rate": "nginx, a file; faas; scheduler; waves",
+}
+# These rows have no options, so they run only once.
+IDLE_ROWS = ("dht-idle-empty", "balancer-idle")
+# These options are accepted with a warning, but have no effect on the rows.
 IGNORED = {"dht-hops": ["--requests", "--latency-requests"], "spread": ["--drawn"]}
 # The subcommands of scripts/peers whose programs no longer exist, and the pages with their results.
 SETTLED = {"hops": "runtime/decisions/channels.md", "driver": "runtime/decisions/driver.md"}
 MOVED = {
     name: name.replace("durable", "log,dht-sync") for name in ["dht", "dht-memory", "dht-durable", "balancer", "faas"]
 }
+# For each chart of `spread`: its file, its title, and the beginning of the names of its figures.
+SPREAD_CHARTS = [
+    ("shares.svg", "The share of each replica", "share of replica"),
+    ("deviation.svg", "The standard deviation of the requests per replica", "standard deviation"),
+]
 MIXES = {"get": [], "set": ["--mix", "set=1"], "mix": ["--mix", "get=9,set=1", "--key-choice", "zipfian"]}
+
+
+def warn(message: str) -> None:
+    print(message, file=sys.stderr)
+
+
+def ignored(option: str) -> Callable[[str], None]:
+    return lambda _: warn(f"The option {option} no longer has an effect.")
 
 
 def add_common_options(parser: argparse.ArgumentParser) -> None:
@@ -92,7 +114,7 @@ def parse(command: str, shortcuts: dict[str, Shortcut], words: list[str]) -> dic
         for option in shortcut.programs.keys() - {"program"}:
             add(f"--{option}", metavar="FILE", help="use this instead of a build")
         for option in IGNORED.get(name, []):
-            add(option, help=argparse.SUPPRESS)
+            add(option, type=ignored(option), help=argparse.SUPPRESS)
         if name == "jobs":
             add("experiment", nargs="?", choices=["submits", "workers", "leaders", "alone", "many", "burst"])
         elif name == "low-rate":
@@ -122,25 +144,31 @@ def override(option: str, value: object) -> str:
 
 def plan(shortcut: Shortcut, arguments: dict) -> list[tuple[list[str], list[str]]]:
     """Returns the runs of scripts/bench. Each has its `--with` options, and its other options."""
-    # Only unchanged rows can be recorded, so --record omits the default lists.
-    rows, defaults = shortcut.rows, {} if arguments.get("record") else shortcut.options
+    rows, defaults = shortcut.rows, shortcut.options
+    if arguments.get("record") and any(defaults.values()):
+        warn("Only unchanged rows can be recorded, so --record measures one point instead of the default lists.")
+        defaults = {}
     if arguments.get("experiment") not in (None, "submits"):
         rows, defaults = f"scheduler-{arguments['experiment']}", {}
     if arguments.get("how") == "hang":
         rows = "balancer-hangs"
     if only := arguments.get("only"):
-        rows = ",".join(row for row in rows.split(",") if any(word in row for word in only.split(","))) or only
+        names = {row: f"{row}; {LOW_RATE_SERVICES.get(row, '')}" for row in rows.split(",")}
+        rows = ",".join(row for row in names if any(word in names[row] for word in only.split(","))) or only
     is_once = arguments["quick"] or arguments.get("times") or arguments.get("experiment") == "many"
     rounds = arguments["rounds"] or (1 if is_once else shortcut.rounds)
     if arguments.get("record"):
         rounds = max(rounds, results.ROUNDS_MIN)
-    words = [f"--only={rows}", f"--rounds={rounds}", f"--seconds={arguments['seconds']}"]
+    words = [f"--rounds={rounds}", f"--seconds={arguments['seconds']}"]
     words += common_words(arguments, shortcut.programs)
     if arguments.get("balancer_options"):
         words.append(override("balancer-options", shlex.join(arguments["balancer_options"])))
     lists = {option: arguments[option] or defaults.get(option) for option in shortcut.options}
     choices = [[override(option, value) for value in text.split(",")] for option, text in lists.items() if text]
-    return [(list(overrides), words) for overrides in itertools.product(*choices)]
+    idle = [row for row in rows.split(",") if row in IDLE_ROWS]
+    loaded = [row for row in rows.split(",") if row not in IDLE_ROWS]
+    runs = [(list(overrides), loaded) for overrides in itertools.product(*choices)] + [([], idle)]
+    return [(overrides, [f"--only={','.join(names)}", *words]) for overrides, names in runs if names]
 
 
 def run_and_capture(words: list[str]) -> tuple[int, str]:
@@ -164,7 +192,19 @@ def run_shortcut(command: str, shortcuts: dict[str, Shortcut], words: list[str])
         results.save(merged, path)
         page += f"\n{report}"
         (folder / "README.md").write_text(page)
+    if arguments["name"] == "spread":
+        draw_spread(merged, folder)
     return 0
+
+
+def draw_spread(run: results.Run, folder: Path) -> None:
+    """Draws the first round of each row as shares.svg and deviation.svg."""
+    samples = {name.removeprefix("balancer-spread-"): result.samples["balancer"][0] for name, result in run.items()}
+    for file, title, prefix in SPREAD_CHARTS:
+        groups = {
+            name: [value for key, value in sample.items() if key.startswith(prefix)] for name, sample in samples.items()
+        }
+        (folder / file).write_text(chart.bars(title, groups))
 
 
 def peers(words: list[str]) -> int:
@@ -189,11 +229,11 @@ def flamegraph(words: list[str]) -> int:
     add("--what", choices=MIXES, default="get", help="the operation; mix is nine reads per write, with zipfian keys")
     add("--large", action="store_const", const=1000, dest="value-size", help="use values of 1,000 bytes instead of 32")
     add("--by", default="loadgen", help="the client: loadgen, or redis-benchmark for GETs by valkey-benchmark")
-    add("--bare", help=argparse.SUPPRESS)
+    add("--bare", type=ignored("--bare"), help=argparse.SUPPRESS)
     arguments = vars(parser.parse_args(words))
-    if arguments["by"] not in ("loadgen", "redis-benchmark"):
-        print(f"The client {arguments['by']} is no longer supported, so loadgen generates the load.", file=sys.stderr)
     is_checked = arguments["by"] == "redis-benchmark" and arguments["what"] == "get" and not arguments["value-size"]
+    if arguments["by"] != "loadgen" and not is_checked:
+        warn(f"The client {arguments['by']} is not supported for this load, so loadgen generates it.")
     row = "dht-core-get16" + "-check" * is_checked
     options = [f"--only={row}", "--profile", f"--seconds={arguments['seconds'] / main.PROFILE_LENGTH}"]
     options += [

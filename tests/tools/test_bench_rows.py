@@ -9,7 +9,7 @@ from benchmarks import results, rows, tools
 from support.installs import cargo_output
 from support.programs import BALANCER, DHT, EXAMPLES, PROGRAMS, ROOT, SCHEDULER
 
-# The first run builds web_bench and runtime_bench, and installs the peers.
+# Unless `tests/prepare.py --extended` has run, the tests build web_bench and runtime_bench, and install the peers.
 SECONDS_MAX = 1800
 LOADGEN_OPTIONS = "--requests 200 --duration 200s --timeout 100s"
 pytestmark = [pytest.mark.extended, pytest.mark.timeout(SECONDS_MAX)]
@@ -42,8 +42,8 @@ def test_rows_report_a_result_for_each_contestant(setup, tmp_path):
         (f"peers http --stand {EXAMPLES}/stand --loadgen {PROGRAMS}/loadgen --connections 2,3",
          ["library-page connections=2", "library-page connections=3"]),
         (f"peers jobs alone --scheduler {SCHEDULER} --times 2", ["scheduler-alone times=2"]),
-        (f"peers low-rate --bin-dir {PROGRAMS} --rates 100 --clients 1 --only dht",
-         ["dht-idle-empty rate=100 connections=1", "dht-low-rate rate=100 connections=1"]),
+        (f"peers low-rate --bin-dir {PROGRAMS} --rates 100 --clients 1 --only redis,dht-idle",
+         ["dht-low-rate rate=100 connections=1", "dht-idle-empty"]),
         (f"peers --program {DHT} dht-eviction --max-memory 8mb --requests 1000",
          ["dht-eviction max_memory=8mb requests=1000"]),
         (f"balancer spread --program {BALANCER} --replicas 2 --requests 20",
@@ -58,6 +58,9 @@ def test_shortcuts_save_their_rows(line, names, tmp_path):
     run(*own.split(), "--quick", "--seconds=0.5", f"--save={tmp_path}", *(separator + further).split())
     assert list(json.loads((tmp_path / "result.json").read_text())) == names
     assert names[0].split()[0] in (tmp_path / "README.md").read_text()
+    if " spread " in line:
+        for chart in "shares.svg", "deviation.svg":
+            assert "maglev replicas=2 requests=20" in ElementTree.parse(tmp_path / chart).getroot().itertext()
 
 
 @pytest.mark.root
