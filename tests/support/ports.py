@@ -2,7 +2,7 @@
 
 The kernel gives ephemeral ports to any process, and our programs pick random ports below 30,240. The ports here lie
 outside both ranges. A test claims a port by binding an abstract Unix socket that is named after the port. The kernel
-closes that socket when the test exits.
+closes that socket when the pytest process exits.
 The Rust tests of the programs use the same socket names, so Rust and Python tests do not collide.
 """
 

@@ -14,7 +14,7 @@ import pytest
 from support.processes import freeze
 from support.programs import DHT
 from support.resp import Error, Wire, decoded, encoded
-from support.timeouts import QUICK_ELECTIONS, STABLE_ELECTIONS
+from support.timeouts import SLOW_ELECTIONS, STABLE_ELECTIONS
 from support.waiting import until
 
 from dht.cluster.replicas import Cluster
@@ -223,15 +223,15 @@ def test_sigterm_on_the_leader_is_invisible_to_clients_of_followers():
 
 
 def test_a_minority_refuses_with_a_reason():
-    with Cluster(DHT, *QUICK_ELECTIONS, password=PASSWORD) as cluster:
-        cluster.form()
-        cluster.kill(cluster.followers()[0])
-        [survivor] = cluster.followers()
+    with Cluster(DHT, *SLOW_ELECTIONS, password=PASSWORD) as cluster:
+        leader = cluster.form()
+        lost, survivor = cluster.followers()
+        cluster.kill(lost)
         with Client(cluster, survivor) as idle, Client(cluster, survivor) as blocked, Client(cluster, survivor) as new:
             assert idle("SET k 1") == b"OK"
             blocked.write("BRPOP jobs 0")
-            cluster.await_blocked(cluster.leader(), 1)
-            cluster.kill(cluster.leader())
+            cluster.await_blocked(leader, 1)
+            cluster.kill(leader)
             assert blocked.until_closed() == b""
             assert new("GET k").startswith(b"CLUSTERDOWN this node cannot")
             # Each client has its own pipe to the leader, and the pipes of a killed process close one by one. The end of

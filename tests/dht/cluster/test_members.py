@@ -5,7 +5,10 @@ import socket
 
 from support.ports import EPHEMERAL_FIRST, address
 from support.resp import Error
+from support.timeouts import STABLE_ELECTIONS
 from support.waiting import until
+
+from dht.cluster.members import OperatedCluster
 
 
 def test_a_wiped_node_becomes_a_new_member(nodes):
@@ -95,10 +98,16 @@ def test_a_transfer_during_an_election_may_be_repeated(nodes):
         assert nodes.request("a", "GET", "apples") == b"5"
 
 
+def test_a_cluster_with_a_leader_refuses_to_recover():
+    with OperatedCluster(*STABLE_ELECTIONS) as nodes:
+        nodes.form_with_data()
+        nodes.expect_data("c")
+        assert "needs no recovery" in nodes.administer("c", "recover --accept-data-loss", status=1)
+
+
 def test_a_survivor_recovers_only_on_request(nodes):
     nodes.form_with_data()
     nodes.expect_data("c")
-    assert "needs no recovery" in nodes.administer("c", "recover --accept-data-loss", status=1)
     for name in "abc":
         nodes.kill(name)
     nodes.add("c", "a")

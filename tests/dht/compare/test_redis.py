@@ -31,7 +31,7 @@ from dht.compare.all_requests import exactly, initial_keys, request, strange, wi
 from support.resp import Closed, Error, Wire, decoded, elements, encoded
 from dht.server import Server
 
-SEEDS, FULL_SEEDS = 3, 50
+SEEDS, EXTENDED_SEEDS, FULL_SEEDS = 3, 15, 50
 ROUNDS_MAX = 10
 REQUESTS = 3000
 EPISODE_MAX = 30
@@ -355,8 +355,9 @@ def compare(reference, dhts, seeds, report, covered):
             return list(command_table.differences(theirs, ours, names, reference.version))
 
 
-def test_random_requests_get_the_same_replies(full):
-    seeds = selected_seeds(FULL_SEEDS if full else SEEDS)
+@pytest.mark.parametrize("count", [SEEDS, pytest.param(EXTENDED_SEEDS, marks=pytest.mark.extended)])
+def test_random_requests_get_the_same_replies(count, full):
+    seeds = selected_seeds(FULL_SEEDS if full else count)
     servers, unavailable = references()
     report, covered, problems = Report(), set(), []
     one_core = Server("--cores", str(min(os.sched_getaffinity(0))), "--cluster-enabled", "no", *QUIET)
