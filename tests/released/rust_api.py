@@ -43,15 +43,19 @@ def document(source, into, lints, unhide=True):
     target = ROOT / "target"
     environment = {**os.environ, "RUSTDOC": str(HERE / "rustdoc-json"), "CARGO_TARGET_DIR": str(target)}
     environment["RUSTDOCFLAGS"] = lints
+    packages = metadata["packages"]
     if source != ROOT:
+        # Without `serve`, no crate depends on the services, so cargo documents them without checking their function bodies.
+        packages = [package for package in packages if not SKIPPED.fullmatch(package["name"])]
         # Both trees share the compiled dependencies. A wrapper makes cargo store the release's own crates under other names.
         environment["RUSTC_WORKSPACE_WRAPPER"] = shutil.which("env")
     # Cargo does not notice that RUSTDOC has changed. Delete earlier output to make it run rustdoc again.
     shutil.rmtree(target / "doc", ignore_errors=True)
     shutil.rmtree(into, ignore_errors=True)
-    cargo("doc", "--workspace", "--lib", "--no-deps", "--locked", "--quiet", FEATURES, env=environment)
+    selection = [f"--package={package['id']}" for package in packages]
+    cargo("doc", *selection, "--lib", "--no-deps", "--locked", "--quiet", FEATURES, env=environment)
     into.mkdir(parents=True)
-    for package in metadata["packages"]:
+    for package in packages:
         for library in (each for each in package["targets"] if "lib" in each["kind"]):
             crate = json.loads((target / f"doc/{library['name']}.json").read_text())
             choose_public_items(crate, package["manifest_path"].split("/")[-3] == "systems", unhide)

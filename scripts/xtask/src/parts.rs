@@ -18,7 +18,7 @@ mod tool;
 
 use Which::{All, Ci, Fast, Simulations};
 use clap::ValueEnum;
-use lanes::Lane::{Background, Foreground};
+use lanes::Lane::{Background, Compiler, Foreground};
 use lanes::Part;
 use std::path::Path;
 use test_run::run_captured;
@@ -43,29 +43,30 @@ const LIBRARY_FEATURES: &str = "--features=ringwise/raft,ringwise/tls";
 const CLIPPY: &[&str] =
     &["clippy", "--workspace", "--all-targets", "--locked", "--quiet", "--", "-D", "warnings"];
 
-/// The last part of the background that compiles. Parts with real servers wait for it, because compilers take so much
+/// The last part of the lane that compiles. Parts with real servers wait for it, because compilers take so much
 /// CPU time and memory bandwidth that they cause timeouts.
 const COMPILED: &str = "released api";
 
 /// All parts, each with the selections that include it. The parts of one lane run in this order.
 const PARTS: &[(&[Which], Part)] = &[
-    (&[Ci, All], Part::new("build", Background, end_to_end::build)),
-    (&[Ci, All], Part::new("build tests", Background, |root| programs::all(root).map(drop))),
-    (&[Ci, All], Part::new("doctests", Background, doctests)),
-    (&[Ci, All], Part::new("clippy", Background, clippy)),
-    (&[All], Part::new("new system", Background, new_system::check)),
-    (&[Ci, All], Part::new("documents", Background, released::documents)),
+    (&[Ci, All], Part::new("build", Compiler, end_to_end::build)),
+    (&[Ci, All], Part::new("build tests", Compiler, |root| programs::all(root).map(drop))),
+    (&[Ci, All], Part::new("doctests", Compiler, doctests)),
+    (&[Ci, All], Part::new("clippy", Compiler, clippy)),
+    (&[All], Part::new("new system", Compiler, new_system::check)),
+    (&[Ci, All], Part::new("documents", Compiler, released::documents)),
     (&[Fast, Ci, All], Part::new("format", Foreground, format)),
     (&[Fast, Ci, All], Part::new("python", Foreground, python::check)),
     (&[Ci, All], Part::new("lint", Foreground, lint)),
     (&[Ci, All], Part::new("install", Foreground, end_to_end::install)),
     (&[Ci, All], Part::new("deny", Foreground, deny::check)),
     (&[Ci, All], Part::new("released library", Foreground, released::library)),
+    (&[All], Part::new("install extended", Foreground, end_to_end::install_extended)),
     (&[All], Part::new("scaling", Foreground, scaling)),
     (&[All], Part::new("fuzz", Foreground, fuzz::run_all)),
     (&[Ci, All], Part::new("semver tool", Foreground, |root| released::tool(root).map(drop))),
-    (&[Ci, All], Part::new(COMPILED, Background, released::api).after("semver tool")),
-    (&[Ci, All], Part::new("simulations", Background, programs::simulations)),
+    (&[Ci, All], Part::new(COMPILED, Compiler, released::api).after("semver tool")),
+    (&[Ci, All], Part::new("simulations", Background, programs::simulations).after("build tests")),
     (&[Fast], Part::new("quick tests", Foreground, quick::tests)),
     (&[Fast], Part::new("quick end-to-end", Foreground, end_to_end::quick)),
     (&[Ci, All], Part::new("rust tests", Foreground, programs::tests).after(COMPILED)),

@@ -4,7 +4,7 @@ use super::python;
 use super::test_run::{processors, run_captured};
 use std::path::Path;
 use std::sync::OnceLock;
-use xtask::command::{builder, cargo, combined, run, with};
+use xtask::command::{builder, cargo, combined, run};
 
 /// More workers would make elections and health checks unreliable, and the longest module limits the gain anyway.
 const WORKERS_MAX: usize = 8;
@@ -23,8 +23,18 @@ pub(super) fn build(root: &Path) -> Result<(), String> {
 
 /// Installs the third-party clients and servers that the tests use.
 pub(super) fn install(root: &Path) -> Result<(), String> {
-    let python = python::environment(root)?;
-    run_captured(with(builder(&python), |command| command.args(["-B", "tests/prepare.py"]).current_dir(root)))
+    prepare(root, &[])
+}
+
+/// Builds and installs the peers of the benchmarks, which the extended tests run.
+pub(super) fn install_extended(root: &Path) -> Result<(), String> {
+    prepare(root, &["--extended"])
+}
+
+fn prepare(root: &Path, options: &[&str]) -> Result<(), String> {
+    let mut command = builder(&python::environment(root)?);
+    command.args(["-B", "tests/prepare.py"]).args(options).current_dir(root);
+    run_captured(command)
 }
 
 pub(super) fn quick(root: &Path) -> Result<(), String> {
@@ -32,7 +42,8 @@ pub(super) fn quick(root: &Path) -> Result<(), String> {
 }
 
 pub(super) fn usual(root: &Path) -> Result<(), String> {
-    let groups = [("alone", 0), ("not (alone or extended or by_hand)", workers())];
+    // The tests that need an idle machine come last, when the background has ended.
+    let groups = [("not (alone or extended or by_hand)", workers()), ("alone", 0)];
     combined(groups.into_iter().map(|(markers, workers)| pytest(root, markers, workers)))
 }
 
@@ -40,9 +51,9 @@ pub(super) fn extended(root: &Path) -> Result<(), String> {
     pytest(root, "extended", workers())
 }
 
-/// The tests spend about a third of their time waiting, so there are more workers than CPUs.
+/// The tests spend about half of their time waiting, so there are more workers than CPUs.
 fn workers() -> usize {
-    (processors() * 3 / 2).min(WORKERS_MAX)
+    (2 * processors()).min(WORKERS_MAX)
 }
 
 /// Runs the tests that the expression `markers` selects. With no `workers`, pytest runs them in its own process.

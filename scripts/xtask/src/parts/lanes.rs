@@ -1,7 +1,7 @@
-//! Runs the parts of the test suite in two lanes at once. Within a lane, the parts run in sequence.
+//! Runs the parts of the test suite in three lanes at once. Within a lane, the parts run in sequence.
 //!
 //! A single sequence would leave CPUs idle during downloads, large crates and tests that wait. The background lane runs
-//! under SCHED_IDLE, and gets the CPU time that the foreground leaves. With autogroup scheduling, SCHED_IDLE gives way
+//! under SCHED_IDLE, and gets the CPU time that the other lanes leave. With autogroup scheduling, SCHED_IDLE gives way
 //! only to processes of the same session. A test process that has called `setsid` shares the CPUs equally with the
 //! background.
 
@@ -14,9 +14,11 @@ use xtask::process::output;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lane {
-    /// Parts that run at normal priority.
+    /// Parts that install tools, or start real servers.
     Foreground,
-    /// Parts that only compile or compute. All builds in target/debug are here, because cargo locks that directory.
+    /// All builds in target/debug, because cargo locks that directory.
+    Compiler,
+    /// Parts that only compute, and that no other part waits for.
     Background,
 }
 
@@ -69,6 +71,7 @@ pub(super) fn run(root: &Path, parts: &[&Part]) -> Vec<Outcome> {
                 run_lane(Lane::Background);
             });
         }
+        scope.spawn(move || run_lane(Lane::Compiler));
         run_lane(Lane::Foreground);
     });
     slots.into_iter().filter_map(|(_, outcome)| outcome.into_inner()).collect()
