@@ -38,6 +38,18 @@ pub enum Policy {
     VolatileTtl,
 }
 
+impl Policy {
+    /// Returns the number of samples that one eviction compares, given the number that is `configured` for LRU and LFU.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn samples(self, configured: usize) -> usize {
+        match self {
+            Self::AllKeysLru | Self::AllKeysLfu | Self::VolatileLru | Self::VolatileLfu => configured.max(1),
+            Self::NoEviction | Self::AllKeysRandom | Self::VolatileRandom | Self::VolatileTtl => 1,
+        }
+    }
+}
+
 impl Table {
     /// Returns a uniformly random entry, which may have expired, or `None` if the table is empty.
     pub fn sample(&self, rng: &mut Rng) -> Option<(Slot, Entry<'_>)> {
@@ -62,32 +74,33 @@ impl Table {
         now: WallTime,
         samples: usize,
     ) -> Option<(Slot, Vec<u8>)> {
-        let idle = |entry: &Entry<'_>| u64::from(entry.idle_seconds(now));
-        // Evict the entry with the lowest access count. If the counts are equal, evict the entry that has been idle
-        // longest.
-        let rare = |entry: &Entry<'_>| u64::from(u8::MAX - entry.usage.count(now)) << 32 | idle(entry);
-        let (slot, entry) = match policy {
-            Policy::NoEviction => None,
-            Policy::AllKeysRandom => self.draw(Scope::All, rng),
-            Policy::VolatileRandom => self.draw(Scope::Expiring, rng),
-            Policy::AllKeysLru => self.pick_victim(Scope::All, rng, samples, idle),
-            Policy::VolatileLru => self.pick_victim(Scope::Expiring, rng, samples, idle),
-            Policy::AllKeysLfu => self.pick_victim(Scope::All, rng, samples, rare),
-            Policy::VolatileLfu => self.pick_victim(Scope::Expiring, rng, samples, rare),
-            Policy::VolatileTtl => self.first_to_expire(),
-        }?;
-        Some((slot, entry.key.to_vec()))
+        let victims = (0..policy.samples(samples)).filter_map(|_| self.draw_victim(policy, rng, now));
+        victims.max_by_key(|(score, ..)| *score).map(|(_, slot, key)| (slot, key.to_vec()))
     }
 
-    /// Returns the entry with the highest score among `samples` random ones.
-    fn pick_victim(
-        &self,
-        scope: Scope,
-        rng: &mut Rng,
-        samples: usize,
-        score: impl Fn(&Entry<'_>) -> u64,
-    ) -> Option<(Slot, Entry<'_>)> {
-        (0..samples.max(1)).filter_map(|_| self.draw(scope, rng)).max_by_key(|(_, entry)| score(entry))
+    /// Returns one sample for an eviction: its score, its slot and its key. Among the samples from any tables, the entry with the highest
+    /// score should be evicted.
+    #[doc(hidden)]
+    pub fn draw_victim(&self, policy: Policy, rng: &mut Rng, now: WallTime) -> Option<(u64, Slot, &[u8])> {
+        let (slot, entry) = match policy {
+            Policy::NoEviction => None,
+            Policy::AllKeysRandom | Policy::AllKeysLru | Policy::AllKeysLfu => self.draw(Scope::All, rng),
+            Policy::VolatileRandom | Policy::VolatileLru | Policy::VolatileLfu => {
+                self.draw(Scope::Expiring, rng)
+            }
+            Policy::VolatileTtl => self.first_to_expire(),
+        }?;
+        let idle = || u64::from(entry.idle_seconds(now));
+        let score = match policy {
+            Policy::NoEviction | Policy::AllKeysRandom | Policy::VolatileRandom => 0,
+            Policy::AllKeysLru | Policy::VolatileLru => idle(),
+            // Evict the entry with the lowest access count. If the counts are equal, evict the entry that has been idle longest.
+            Policy::AllKeysLfu | Policy::VolatileLfu => {
+                u64::from(u8::MAX - entry.usage.count(now)) << 32 | idle()
+            }
+            Policy::VolatileTtl => entry.expiry.map_or(0, |expiry| !expiry.micros()),
+        };
+        Some((score, slot, entry.key))
     }
 
     fn draw(&self, scope: Scope, rng: &mut Rng) -> Option<(Slot, Entry<'_>)> {

@@ -25,6 +25,54 @@ pub struct Warming {
 /// nanoseconds, so the data that one stage prefetched has arrived by the time the next stage reads it.
 const LAG: usize = 4;
 
+/// Returns the number of keys that each stage must have handled while a batch has `count` keys and is still growing.
+#[inline]
+fn due_along(count: usize) -> [usize; 3] {
+    [1, 1 + LAG, 1 + 2 * LAG].map(|lag| count.min(PREFETCH_MAX).saturating_sub(lag))
+}
+
+impl Warming {
+    /// Like [`Table::warm_along`], for keys in several tables.
+    #[doc(hidden)]
+    #[inline]
+    pub fn advance(&mut self, keys: &[(&Table, EntryLocation)]) {
+        self.run_stages(|key| keys[key], due_along(keys.len()));
+    }
+
+    /// Like [`Table::warm_rest`], for keys in several tables.
+    #[doc(hidden)]
+    #[inline]
+    pub fn finish(mut self, keys: &[(&Table, EntryLocation)]) {
+        self.run_stages(|key| keys[key], [keys.len().min(PREFETCH_MAX); 3]);
+    }
+
+    /// Runs the three stages in order, until stage `i` has handled `due[i]` keys.
+    #[inline]
+    fn run_stages<'t>(&mut self, key: impl Fn(usize) -> (&'t Table, EntryLocation), due: [usize; 3]) {
+        while self.tables < due[0] {
+            let (table, location) = key(self.tables);
+            if let Some(table) = of_slot(&table.slots, location.slot) {
+                table.prefetch();
+            }
+            self.tables += 1;
+        }
+        while self.segments < due[1] {
+            let (table, location) = key(self.segments);
+            if let Some(segment) = table.segment_of(location) {
+                segment.prefetch();
+            }
+            self.segments += 1;
+        }
+        while self.records < due[2] {
+            let (table, location) = key(self.records);
+            if let Some(segment) = table.segment_of(location) {
+                segment.prefetch_record(location.hash);
+            }
+            self.records += 1;
+        }
+    }
+}
+
 impl Table {
     /// Prefetches the memory for lookups of these keys, without changing the table. Prefetching pays off if the batch has at least about
     /// four keys and the table is larger than the CPU caches. Locations after the first [`PREFETCH_MAX`] are ignored.
@@ -37,38 +85,13 @@ impl Table {
     /// `warming` to every call for the batch, and finish with `warm_rest`.
     #[inline]
     pub fn warm_along(&self, locations: &[EntryLocation], warming: &mut Warming) {
-        let all = locations.len().min(PREFETCH_MAX);
-        self.run_stages(locations, warming, [1, 1 + LAG, 1 + 2 * LAG].map(|lag| all.saturating_sub(lag)));
+        warming.run_stages(|key| (self, locations[key]), due_along(locations.len()));
     }
 
     /// Finishes prefetching once the batch is complete.
     #[inline]
     pub fn warm_rest(&self, locations: &[EntryLocation], mut warming: Warming) {
-        self.run_stages(locations, &mut warming, [locations.len().min(PREFETCH_MAX); 3]);
-    }
-
-    /// Runs the three stages in order, until stage `i` has handled `due[i]` keys.
-    #[inline]
-    fn run_stages(&self, locations: &[EntryLocation], warming: &mut Warming, due: [usize; 3]) {
-        while warming.tables < due[0] {
-            if let Some(table) = of_slot(&self.slots, locations[warming.tables].slot) {
-                table.prefetch();
-            }
-            warming.tables += 1;
-        }
-        while warming.segments < due[1] {
-            if let Some(segment) = self.segment_of(locations[warming.segments]) {
-                segment.prefetch();
-            }
-            warming.segments += 1;
-        }
-        while warming.records < due[2] {
-            let location = locations[warming.records];
-            if let Some(segment) = self.segment_of(location) {
-                segment.prefetch_record(location.hash);
-            }
-            warming.records += 1;
-        }
+        warming.run_stages(|key| (self, locations[key]), [locations.len().min(PREFETCH_MAX); 3]);
     }
 
     #[inline]
