@@ -15,6 +15,7 @@ use crate::time::{Instant, Now, WallTime};
 use crate::tls::{TlsRole, TlsSession};
 use crate::work::Work;
 use core::borrow::Borrow;
+use core::ops::Range;
 use core::task::Waker;
 use core::time::Duration;
 use std::net::SocketAddr;
@@ -160,13 +161,38 @@ pub trait Context {
     }
 
     /// Moves a plain connection to another core. That core sees a newly accepted connection, with the listener
-    /// `ListenerId::MOVED` and the peer address `from`. Unread input and unsent output are lost, so move a connection
-    /// only while its peer is waiting for an answer. Returns false if the connection stays on this core, as it always
+    /// `ListenerId::MOVED` and the peer address `from`. Returns false if the connection stays on this core, as it always
     /// does in the simulator.
     #[doc(hidden)]
     fn move_connection(&mut self, conn: ConnId, from: &Address, to: CoreId) -> bool {
         let _ = (conn, from, to);
         false
+    }
+
+    /// Transfers an open connection to another core, with its TLS state, its unconsumed input and its unsent output. This core gets no
+    /// further event for the connection. The other core gets `state` in `Service::on_transfer`, after all messages that this core has sent
+    /// to it before the call.
+    ///
+    /// # Errors
+    /// Returns `state` if the connection stays on this core, because it is opening or closing, or is not a socket.
+    #[doc(hidden)]
+    fn transfer_connection(&mut self, conn: ConnId, to: CoreId, state: Parcel) -> Result<(), Parcel> {
+        let _ = (conn, to);
+        Err(state)
+    }
+
+    /// Returns the CPU time that this core has used, without the time that it has spun while it was idle. This method makes a system
+    /// call. In the simulator, the result is zero.
+    #[doc(hidden)]
+    fn busy_time(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    /// Returns the total time for which the CPUs that the process may use have been idle, or `None` if it is unknown. The resolution is
+    /// 10 ms. This method reads a file of the kernel, which takes tens of microseconds.
+    #[doc(hidden)]
+    fn idle_cpu_time(&self) -> Option<Duration> {
+        None
     }
 
     /// Returns the total number of bytes that this core has sent on all connections, or 0 if the context does not count
@@ -227,6 +253,21 @@ pub trait Context {
     /// Starts listening at an address. `on_listen` reports the result. Several cores of a node may listen at the same
     /// address. New connections are then balanced between those cores.
     fn listen(&mut self, at: impl Into<Address>) -> ListenerId;
+
+    /// Like [`listen`](Self::listen), but only core 0 opens a socket, so that a new connection wakes no core that is meant to sleep. Core 0
+    /// passes each connection to one of the cores from [`set_accepting_cores`](Self::set_accepting_cores). Every core must call this
+    /// method for the address.
+    #[doc(hidden)]
+    fn listen_through_first_core(&mut self, at: SocketAddr) -> ListenerId {
+        self.listen(at)
+    }
+
+    /// Chooses the cores that get the new connections of [`listen_through_first_core`](Self::listen_through_first_core). Every core must
+    /// set the same range, which must not be empty. Initially, core 0 keeps all connections.
+    #[doc(hidden)]
+    fn set_accepting_cores(&mut self, cores: Range<u16>) {
+        let _ = cores;
+    }
 
     /// Like [`listen`](Self::listen), but clients must use TLS. `on_open` is called when a client's handshake is
     /// complete, and the service never sees a client whose handshake fails. The runtime must have a certificate.

@@ -74,6 +74,18 @@ pub trait Service: Sized + 'static {
     /// Called when a connection is accepted, a dial succeeds or a child's pipe is opened.
     fn on_open(&mut self, conn: ConnId, opened: Opened, cx: &mut impl Context<Message = Self::Message>) {}
 
+    /// Called on the core to which `Context::transfer_connection` has sent a connection. `conn` is the connection's new id, or `None` if
+    /// the connection has ended on the way. The input that the other core has not consumed is delivered afterwards.
+    #[doc(hidden)]
+    fn on_transfer(
+        &mut self,
+        conn: Option<ConnId>,
+        state: Parcel,
+        cx: &mut impl Context<Message = Self::Message>,
+    ) {
+        missing::<Self>("on_transfer", "it transfers connections");
+    }
+
     /// Called when bytes arrive. Bytes that are not [consumed](Input::consume) are delivered again with the next input.
     fn on_bytes(
         &mut self,

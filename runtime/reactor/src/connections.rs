@@ -21,6 +21,7 @@ mod send;
 mod socket;
 mod tls_handshakes;
 mod tls_layer;
+mod transfer;
 
 use crate::io_uring::{Op, Tag};
 use crate::tls::Stream;
@@ -30,11 +31,11 @@ pub(crate) use connection::{Kind, Owner};
 pub(crate) use handshake_queue::Handshakes;
 pub(crate) use input_buffer::InputBuffer;
 use machine::id::Key;
-use machine::{Address, ConnId, CoreId, Instant, Progress, ShardInfo, Slab, User};
+use machine::{ConnId, CoreId, Instant, Progress, ShardInfo, Slab, User};
 use rx_timestamps::RxTimestamps;
 pub(crate) use socket::{UNSENT_MAX, disconnect_reason, tcp_info};
-use std::collections::BTreeMap;
 use std::os::fd::{AsFd as _, BorrowedFd};
+pub(crate) use transfer::{Arrival, Transfer};
 
 /// The maximum number and size of empty output buffers that are kept for reuse.
 const SPARE_BUFFERS_MAX: usize = 256;
@@ -49,9 +50,8 @@ pub(crate) struct Connections {
     pub(crate) dirty: Vec<ConnId>,
     /// Connections whose receive request ended because no buffer was free.
     starved: Vec<ConnId>,
-    /// Connections that have ended on this core, and whose socket will be moved to another core instead of being
-    /// closed. The value is the destination core and the peer's address.
-    moving: BTreeMap<ConnId, (CoreId, Address)>,
+    /// The connections that go to another core once their requests have completed.
+    transfers: Vec<(ConnId, CoreId, Arrival)>,
     /// The time at which the current batch of sends was started. The batch's results are collected in `send_results`.
     flushed_at: Instant,
     send_results: Vec<(Tag, i32)>,

@@ -3,8 +3,9 @@
 
 use crate::blob_store::BlobStore;
 use crate::cluster::Links;
-use crate::connections::{Budget, Connections, Handshakes};
+use crate::connections::{Arrival, Budget, Connections, Handshakes};
 use crate::cores::channels::CoreChannels;
+use crate::cores::cpu_time;
 use crate::io_uring::Ring;
 use crate::lifecycle::CoreLifecycle;
 use crate::limits::Limits;
@@ -26,6 +27,8 @@ use socket2::SockRef;
 use std::collections::VecDeque;
 use std::marker::PhantomData;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
+use std::time::Duration;
 
 /// The state of a core without its service. `M` is the type of the messages between cores.
 pub(crate) struct CoreContext<M> {
@@ -199,7 +202,27 @@ impl<M: Message> Context for CoreContext<M> {
     }
 
     fn move_connection(&mut self, conn: ConnId, from: &Address, to: CoreId) -> bool {
-        self.begin_move(conn, from, to)
+        let is_movable = self.can_transfer(conn) && !self.is_tls(conn);
+        if is_movable {
+            self.begin_transfer(conn, self.existing(to), Arrival::Open(from.clone()));
+        }
+        is_movable
+    }
+
+    fn transfer_connection(&mut self, conn: ConnId, to: CoreId, state: Parcel) -> Result<(), Parcel> {
+        if !self.can_transfer(conn) {
+            return Err(state);
+        }
+        self.begin_transfer(conn, self.existing(to), Arrival::Transfer(state));
+        Ok(())
+    }
+
+    fn busy_time(&self) -> Duration {
+        cpu_time::of_this_thread().saturating_sub(Duration::from_nanos(self.counters.spin_nanos))
+    }
+
+    fn idle_cpu_time(&self) -> Option<Duration> {
+        cpu_time::idle()
     }
 
     fn sent_bytes(&self) -> u64 {
@@ -244,6 +267,15 @@ impl<M: Message> Context for CoreContext<M> {
 
     fn listen(&mut self, at: impl Into<Address>) -> ListenerId {
         self.start_listening(at.into())
+    }
+
+    fn listen_through_first_core(&mut self, at: SocketAddr) -> ListenerId {
+        self.start_listening_through_first_core(at)
+    }
+
+    fn set_accepting_cores(&mut self, cores: Range<u16>) {
+        self.handshakes.accepting_cores = cores.len();
+        self.listeners.accepting_cores = cores;
     }
 
     fn listen_tls(&mut self, at: impl Into<Address>) -> ListenerId {

@@ -5,6 +5,7 @@ pub mod cgroup;
 pub(crate) mod channels;
 pub(crate) mod coalescing;
 pub(crate) mod contention;
+pub(crate) mod cpu_time;
 pub(crate) mod executor;
 pub(crate) mod pinning;
 pub(crate) mod sleep;

@@ -1,5 +1,6 @@
 //! Listeners. When several cores listen at the same address, each has its own listening socket. If the core that
 //! accepts a connection has clearly more connections than another core, it passes the new connection to that core.
+//! A service that lets most of its cores sleep can instead have core 0 accept for all of them.
 
 mod accept;
 pub(crate) mod addresses;
@@ -13,6 +14,7 @@ use machine::ListenerId;
 pub use policy::{AddressLimit, PortPolicy, TlsMode};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
@@ -28,22 +30,33 @@ pub(crate) struct Listeners {
     /// After each accept, this core compares its number of connections with that of a few consecutive cores. The next
     /// comparison begins at the core whose index is this core's index plus this offset.
     next_compared: usize,
+    /// The cores that get the connections of a listener that accepts for all cores.
+    pub(crate) accepting_cores: Range<u16>,
 }
 
 struct Listener {
     /// The ID that the service sees. If an address has several sockets, each has its own entry with the same ID.
     id: ListenerId,
-    /// `None` if listening failed or has stopped.
+    /// `None` if listening failed or has stopped, or if core 0 accepts for this core.
     fd: Option<OwnedFd>,
     at: Option<SocketAddr>,
     shared_by: Arc<SharedBy>,
     policy: PortPolicy,
+    acceptor: Acceptor,
+}
+
+/// The cores that have a socket for an address.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Acceptor {
+    EachCore,
+    FirstCore,
 }
 
 impl Listener {
     /// Creates a listener that belongs to this core alone.
     fn unshared(id: ListenerId, fd: Option<OwnedFd>) -> Self {
-        Self { id, fd, at: None, shared_by: Arc::default(), policy: PortPolicy::default() }
+        let policy = PortPolicy::default();
+        Self { id, fd, at: None, shared_by: Arc::default(), policy, acceptor: Acceptor::EachCore }
     }
 }
 
@@ -56,6 +69,7 @@ impl Listeners {
             closing: BTreeMap::new(),
             accepting: 0,
             next_compared: 0,
+            accepting_cores: 0..1,
         }
     }
 }

@@ -15,6 +15,8 @@ pub(crate) struct Counters {
     /// Sleeps that ended by timeout.
     pub(crate) idle_sleeps: u64,
     pub(crate) idle_nanos: u64,
+    /// The part of `idle_nanos` in which the core has spun instead of sleeping.
+    pub(crate) spin_nanos: u64,
     pub(crate) sends: u64,
     pub(crate) accepted: u64,
     pub(crate) refused_by_address: u64,

@@ -70,6 +70,13 @@ pub trait Stream {
 
     /// Returns the negotiated parameters. The handshake must be complete.
     fn session(&self) -> TlsSession;
+
+    /// Returns the stream as a value that can move to another thread, or `None` if the implementation does not allow that. A connection
+    /// with such a stream is closed when its service transfers it to another core.
+    #[doc(hidden)]
+    fn into_send(self: Box<Self>) -> Option<Box<dyn Stream + Send>> {
+        None
+    }
 }
 
 /// The state of a [`Stream`] after it has processed its input.

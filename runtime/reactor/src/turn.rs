@@ -136,6 +136,7 @@ impl<S: Service> Core<S> {
     /// Executes the service's requests: messages, log records, child processes and socket writes.
     pub(crate) fn flush(&mut self) {
         self.service.on_turn_end(&mut self.cx);
+        self.cx.continue_transfers();
         self.cx.channels.flush(S::CAUSAL_DELIVERY);
         self.cx.flush_storage();
         self.cx.flush_children();
@@ -231,6 +232,10 @@ impl<S: Service> Core<S> {
             Moved::Parcel(parcel) => {
                 let Peer::Core(from) = from else { unreachable!("parcels stay within a node") };
                 self.service.on_parcel(from, parcel, &mut self.cx);
+                *untimed += 1;
+            }
+            Moved::Connection(transfer) => {
+                self.deliver_transfer(*transfer);
                 *untimed += 1;
             }
             Moved::Call(call) => {

@@ -6,6 +6,7 @@
 
 use crate::disk::Log;
 use crate::setup::Limits;
+use core::ops::Range;
 use machine::address_race::AddressRace;
 use machine::forward::ForwardedCall;
 use machine::id::Key;
@@ -28,6 +29,8 @@ pub(crate) struct MessageBytes {
     pub(crate) call: Option<ForwardedCall>,
     /// A parcel that is sent instead of a serialized message.
     pub(crate) parcel: Option<Parcel>,
+    /// The connection that the parcel belongs to, if the parcel was passed to `transfer_connection`.
+    pub(crate) transferred: Option<ConnId>,
     /// Whether the parcel was sent with `send_parcel_lazily`, so that it need not wake the receiving core.
     pub(crate) is_lazy: bool,
 }
@@ -142,6 +145,8 @@ pub(crate) struct Conn {
     /// Whether the connection is listed in `SimContext::active`.
     pub(crate) active: bool,
     pub(crate) just_paused: bool,
+    /// The connection is on its way between two cores, and has no events on either.
+    pub(crate) is_in_transfer: bool,
 }
 
 /// One core's pending requests, and the state from which it answers the service's queries.
@@ -178,6 +183,11 @@ pub(crate) struct SimContext<M> {
     /// Metrics collections in progress: the ticket, and each core's result so far.
     pub(crate) collections: Vec<(Ticket, Vec<Option<Metrics>>)>,
     pub(crate) listeners: u32,
+    /// The listeners from `listen_through_first_core`, and the cores that get their connections.
+    pub(crate) delegated_listeners: Vec<ListenerId>,
+    pub(crate) accepting_cores: Range<u16>,
+    /// The connections that will leave this core, each with its target and the service's state.
+    pub(crate) transfers: Vec<(ConnId, CoreId, Parcel)>,
     pub(crate) children: u64,
     /// The time that the service last passed to `lease_children`, on the node's clock. Children that run under a lease are stopped at this
     /// time.
@@ -216,6 +226,9 @@ impl<M> SimContext<M> {
             log: Log::default(),
             collections: Vec::new(),
             listeners: 0,
+            delegated_listeners: Vec::new(),
+            accepting_cores: 0..1,
+            transfers: Vec::new(),
             children,
             child_lease: Instant::ZERO,
             drained: false,
@@ -277,7 +290,7 @@ impl<M> SimContext<M> {
         }
     }
 
-    fn enter_lane(&mut self, core: CoreId, parcel: MessageBytes) {
+    pub(crate) fn enter_lane(&mut self, core: CoreId, parcel: MessageBytes) {
         assert!(
             core.0 < self.shard_info.cores,
             "sent to {core:?}, but there are only {} cores",
@@ -389,7 +402,17 @@ impl<M: Message> Context for SimContext<M> {
     }
 
     fn connections(&self) -> Vec<ConnId> {
-        self.conns.keys().into_iter().map(ConnId).collect()
+        self.conns.iter().filter(|(_, conn)| !conn.is_in_transfer).map(|(key, _)| ConnId(key)).collect()
+    }
+
+    fn transfer_connection(&mut self, conn: ConnId, to: CoreId, state: Parcel) -> Result<(), Parcel> {
+        let is_open = |found: &&mut Conn| {
+            found.open && found.gone.is_none() && !found.finish && !found.read_closed_reported
+        };
+        let Some(found) = self.conn(conn).filter(is_open) else { return Err(state) };
+        found.is_in_transfer = true;
+        self.transfers.push((conn, to, state));
+        Ok(())
     }
 
     /// The simulator does not encrypt, so the rest of the input stays readable.
@@ -415,6 +438,16 @@ impl<M: Message> Context for SimContext<M> {
 
     fn listen(&mut self, at: impl Into<Address>) -> ListenerId {
         self.request_listener(at.into(), false)
+    }
+
+    fn listen_through_first_core(&mut self, at: SocketAddr) -> ListenerId {
+        let listener = self.listen(at);
+        self.delegated_listeners.push(listener);
+        listener
+    }
+
+    fn set_accepting_cores(&mut self, cores: Range<u16>) {
+        self.accepting_cores = cores;
     }
 
     fn listen_tls(&mut self, at: impl Into<Address>) -> ListenerId {

@@ -17,6 +17,7 @@ mod service_calls;
 mod storage;
 mod streams;
 mod tls;
+mod transfers;
 mod turn;
 mod work;
 

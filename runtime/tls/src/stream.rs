@@ -35,7 +35,7 @@ pub(crate) fn client(
 }
 
 /// The methods that rustls defines separately for clients and servers.
-trait Endpoint: 'static {
+trait Endpoint: Send + 'static {
     type Data;
     const IS_SERVER: bool;
     fn process<'c, 'i>(&'c mut self, input: &'i mut [u8]) -> UnbufferedStatus<'c, 'i, Self::Data>;
@@ -221,6 +221,10 @@ fn encode<Data>(mut data: EncodeTlsData<'_, Data>, records: &mut Vec<u8>) {
 }
 
 impl<E: Endpoint> Stream for RustlsStream<E> {
+    fn into_send(self: Box<Self>) -> Option<Box<dyn Stream + Send>> {
+        Some(self)
+    }
+
     fn decrypt(
         &mut self,
         input: &mut [u8],

@@ -12,10 +12,9 @@ use super::socket::shut_down_write;
 use super::tag;
 use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::Op;
-use crate::lifecycle::commands::CoreCommand;
 use crate::timers::RuntimeTimer;
 use machine::closing::Next;
-use machine::{Address, Closing, ConnId, CoreId, DisconnectReason, Ending};
+use machine::{Closing, ConnId, DisconnectReason, Ending};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -129,18 +128,6 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// Starts moving a connection to the core `to`. Returns false if the connection has ended or uses TLS. The socket
-    /// is passed on only when the kernel has completed all pending requests for the socket, because a pending receive
-    /// on this core could otherwise consume input that is meant for `to`.
-    pub(crate) fn begin_move(&mut self, id: ConnId, from: &Address, to: CoreId) -> bool {
-        let is_movable = self.connections.usable(id).is_some_and(|conn| conn.tls.is_none());
-        if is_movable {
-            self.connections.moving.insert(id, (to, from.clone()));
-            self.end(id, Ending::Delivered);
-        }
-        is_movable
-    }
-
     pub(crate) fn kill(&mut self, id: ConnId) {
         self.end(id, Ending::GivenUp);
     }
@@ -187,10 +174,7 @@ impl<M> CoreContext<M> {
         let is_free =
             self.connections.table.get(id.0).is_some_and(|conn| conn.is_dead() && !conn.has_requests());
         if is_free {
-            let fd = self.connections.table.remove(id.0).and_then(|conn| conn.fd);
-            if let Some(((core, from), fd)) = self.connections.moving.remove(&id).zip(fd) {
-                self.channels.handles().command(core, CoreCommand::Moved(from, fd));
-            }
+            self.connections.table.remove(id.0);
             self.publish_connection_count();
         }
     }

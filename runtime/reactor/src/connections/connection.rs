@@ -28,6 +28,8 @@ pub(crate) enum Owner {
     Cluster,
     /// The connection was accepted, but the service does not receive it before its TLS handshake is complete.
     Listener,
+    /// The service has given the connection to another core, but the connection has not left yet. It has no events.
+    Transfer,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -59,7 +59,7 @@ impl<M> CoreContext<M> {
         }
     }
 
-    fn insert(&mut self, conn: Connection) -> ConnId {
+    pub(super) fn insert(&mut self, conn: Connection) -> ConnId {
         let id = ConnId(self.connections.table.insert(conn));
         self.publish_connection_count();
         id

@@ -28,7 +28,8 @@ pub(crate) struct Handshakes {
     queue: VecDeque<ConnId>,
     /// The accepted connections whose handshake is incomplete, keyed by order of arrival.
     accepted: BTreeMap<u64, ConnId>,
-    accepted_max: usize,
+    /// The number of cores among which the limit on incomplete handshakes is divided.
+    pub(crate) accepting_cores: usize,
     /// The failure reasons that were logged recently, with the time of the warning.
     warnings: BTreeMap<String, Instant>,
     warn: fn(&str),
@@ -40,10 +41,7 @@ pub(crate) struct Handshakes {
 impl Handshakes {
     pub(crate) fn new(provider: Option<Arc<dyn Provider>>, cores: u16, warn: fn(&str)) -> Self {
         Self {
-            accepted_max: provider
-                .as_ref()
-                .map_or(0, |provider| provider.handshakes_max())
-                .div_ceil(cores.into()),
+            accepting_cores: cores.into(),
             hellos: BTreeMap::new(),
             links: VecDeque::new(),
             prefers_link: false,
@@ -58,6 +56,10 @@ impl Handshakes {
         }
     }
 
+    fn accepted_max(&self) -> usize {
+        self.provider.as_ref().map_or(0, |provider| provider.handshakes_max()).div_ceil(self.accepting_cores)
+    }
+
     pub(crate) fn can_accept(&self) -> bool {
         self.provider.as_ref().is_some_and(|provider| provider.can_accept())
     }
@@ -70,13 +72,13 @@ impl Handshakes {
         !self.queue.is_empty() || !self.hellos.is_empty() || !self.links.is_empty()
     }
 
-    /// Registers the handshake of a new client. If more than `accepted_max` handshakes are then in progress, returns
+    /// Registers the handshake of a new client. If this core then exceeds its share of the handshakes in progress, returns
     /// the connection with the oldest handshake. The caller must drop that connection.
     pub(super) fn admit(&mut self, id: ConnId, handshake: &mut Handshake) -> Option<ConnId> {
         let number = self.accepted.last_key_value().map_or(0, |(last, _)| last + 1);
         handshake.number = Some(number);
         self.accepted.insert(number, id);
-        if self.accepted.len() <= self.accepted_max {
+        if self.accepted.len() <= self.accepted_max() {
             return None;
         }
         self.evicted += 1;
@@ -105,7 +107,7 @@ impl Handshakes {
         if self.prefers_link && !self.links.is_empty() {
             return self.links.pop_front();
         }
-        let is_overloaded = self.hellos.len() > self.accepted_max / 2;
+        let is_overloaded = self.hellos.len() > self.accepted_max() / 2;
         self.queue.pop_front().or_else(|| {
             let hello = if is_overloaded { self.hellos.pop_last() } else { self.hellos.pop_first() };
             hello.map(|(_, id)| id).or_else(|| self.links.pop_front())

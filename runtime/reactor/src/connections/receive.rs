@@ -205,7 +205,8 @@ impl<S: Service> Core<S> {
             Delivery::Paused => conn.input.has_undelivered_input,
             Delivery::Resuming => true,
         };
-        if conn.read_half != ReadHalf::Closed || has_undelivered || conn.is_opening || conn.is_handshaking() {
+        let has_events = conn.owner != Owner::Transfer && !conn.is_opening && !conn.is_handshaking();
+        if conn.read_half != ReadHalf::Closed || has_undelivered || !has_events {
             return;
         }
         // Many TLS clients close without sending the `close_notify` alert, so a FIN is an error only if it arrives in
@@ -223,7 +224,7 @@ impl<S: Service> Core<S> {
                 self.cx.poll_hangup(id);
             }
             Owner::Cluster => self.cx.link_ended(id, DisconnectReason::Closed),
-            Owner::Listener => unreachable!("the service owns a connection whose handshake is complete"),
+            Owner::Listener | Owner::Transfer => unreachable!("the connection has events"),
         }
     }
 

@@ -199,6 +199,7 @@ impl<S: Service> Core<S> {
         match conn.owner {
             Owner::Listener | Owner::Service => conn.owner = Owner::Service,
             Owner::Cluster => self.cx.link_is_encrypted(id),
+            Owner::Transfer => unreachable!("a connection is not transferred before it has opened"),
         }
         if let Some(opened) = opened {
             self.service.on_open(id, opened, &mut self.cx);

@@ -61,6 +61,11 @@ impl TlsLayer {
         })
     }
 
+    /// Returns the layer of a connection that has arrived from another core.
+    pub(super) fn established(stream: Box<dyn Stream>, plaintext: OutputBuffer) -> Box<Self> {
+        Box::new(Self { stream, plaintext, handshake: None, awaits_request: false, has_sent_close: false })
+    }
+
     /// Whether [`encrypt_into`](Self::encrypt_into) has work to do. `is_closing` is true if the owner will write no more.
     pub(super) fn has_output(&self, is_closing: bool) -> bool {
         self.handshake.is_none() && (self.plaintext.waiting() > 0 || (is_closing && !self.has_sent_close))

@@ -14,6 +14,7 @@
 mod tests;
 
 use super::wakeup::Wakeup;
+use crate::connections::Transfer;
 use crate::lifecycle::commands::CoreCommand;
 use crate::timers::clock;
 use flume::{Receiver, Sender};
@@ -50,6 +51,7 @@ pub(crate) enum Moved {
     Parcel(Parcel),
     /// See [`machine::forward`].
     Call(ForwardedCall),
+    Connection(Box<Transfer>),
 }
 
 /// The state of a core that other cores can access. It is aligned so that cores do not share cache lines.
@@ -228,6 +230,11 @@ impl CoreChannels {
     /// Forwards a call to the core `to`. The call keeps its place in the order of the messages to that core.
     pub(crate) fn forward(&mut self, to: CoreId, call: ForwardedCall) {
         self.send_moved(to, call.bytes, Moved::Call(call));
+    }
+
+    /// Sends a connection to the core `to`. Its buffers are only moved, so they do not count towards the back-pressure.
+    pub(crate) fn transfer(&mut self, to: CoreId, transfer: Transfer) {
+        self.send_moved(to, size_of::<Transfer>(), Moved::Connection(Box::new(transfer)));
     }
 
     fn send_moved(&mut self, to: CoreId, bytes: usize, value: Moved) {

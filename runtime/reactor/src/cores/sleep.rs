@@ -16,7 +16,7 @@ use super::contention::Contention;
 use crate::timers::clock;
 use crate::turn::Core;
 use glommio::timer::Timer;
-use machine::Service;
+use machine::{Instant, Service};
 use std::time::Duration;
 
 /// An idle core sleeps for at most this long. If a wake-up is ever lost, the core is therefore late by at most this
@@ -33,13 +33,18 @@ const EXECUTOR_EVERY: Duration = Duration::from_secs(10);
 pub(crate) async fn run<S: Service>(core: &mut Core<S>, spin: Duration, mut contention: Option<Contention>) {
     let mut busy_at = clock::instant();
     let mut yielded_at = busy_at;
-    let mut idle_since = None;
+    let mut idle_since: Option<Instant> = None;
+    let mut sleeps = 0;
     while !core.cx.lifecycle.is_stopping() {
         let busy = core.turn();
         let began = core.cx.now.at;
         if let Some(since) = idle_since {
             core.cx.counters.idle_nanos += began.nanos_since(since);
+            if since.since(busy_at) < spin && core.cx.counters.sleeps == sleeps {
+                core.cx.counters.spin_nanos += began.nanos_since(since);
+            }
         }
+        sleeps = core.cx.counters.sleeps;
         idle_since = (!busy).then_some(began);
         let now = core.cx.stall_detector.last_reading();
         if busy {

@@ -2,7 +2,7 @@
 
 use super::fatal::ExitError;
 use flume::Sender;
-use machine::{Address, BlobEvent, ConnId, CoreId, Instant, Metrics, Parcel, Ticket, TimerId};
+use machine::{BlobEvent, ConnId, CoreId, Instant, Metrics, Parcel, Ticket, TimerId};
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
@@ -44,8 +44,6 @@ pub(crate) enum CoreCommand {
     FireTimer(TimerId),
     /// A connection that another core accepted on a shared address and passed to this core.
     Accepted(SocketAddr, OwnedFd),
-    /// A connection that the service has moved here from another core, and the connection's remote address.
-    Moved(Address, OwnedFd),
 }
 
 /// The recipient of a lookup's result.

@@ -116,7 +116,6 @@ impl<S: Service> Core<S> {
             CoreCommand::FireTimer(timer) => self.cx.service_timers.set(timer, Some(self.cx.now.at)),
             CoreCommand::WorkDone(ticket, result) => cx.work_done(ticket, result),
             CoreCommand::Accepted(at, fd) => cx.accepted_elsewhere(at, fd),
-            CoreCommand::Moved(from, fd) => cx.add_moved(from, fd),
         }
     }
 

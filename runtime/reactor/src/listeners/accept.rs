@@ -3,7 +3,7 @@
 use super::addresses::Joined;
 use super::socket::BACKLOG;
 use super::unix_socket::listen_unix;
-use super::{Listener, Listeners, TlsMode};
+use super::{Acceptor, Listener, Listeners, TlsMode};
 use crate::connections::disconnect_reason;
 use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::{Op, Ring, Tag};
@@ -34,7 +34,11 @@ impl Listeners {
 
 impl<M> CoreContext<M> {
     pub(crate) fn start_listening(&mut self, at: Address) -> ListenerId {
-        self.add_listeners(|cx, id| cx.open_listeners(id, at))
+        self.add_listeners(|cx, id| cx.open_listeners(id, at, Acceptor::EachCore))
+    }
+
+    pub(crate) fn start_listening_through_first_core(&mut self, at: SocketAddr) -> ListenerId {
+        self.add_listeners(|cx, id| cx.open_listeners(id, at.into(), Acceptor::FirstCore))
     }
 
     pub(crate) fn start_listening_with_tls(&mut self, at: Address) -> ListenerId {
@@ -44,7 +48,7 @@ impl<M> CoreContext<M> {
                     "cannot accept TLS on {at} without a certificate: pass one to `Runtime::tls`"
                 ));
             }
-            let (mut opened, bound) = cx.open_listeners(id, at)?;
+            let (mut opened, bound) = cx.open_listeners(id, at, Acceptor::EachCore)?;
             opened.iter_mut().for_each(|listener| listener.policy.tls = TlsMode::Required);
             Ok((opened, bound))
         })
@@ -71,20 +75,37 @@ impl<M> CoreContext<M> {
     }
 
     /// Opens this core's sockets for an address. Also returns the addresses at which they listen.
-    fn open_listeners(&self, id: ListenerId, at: Address) -> Result<(Vec<Listener>, Vec<Address>), String> {
+    fn open_listeners(
+        &self,
+        id: ListenerId,
+        at: Address,
+        acceptor: Acceptor,
+    ) -> Result<(Vec<Listener>, Vec<Address>), String> {
         match at {
             Address::Ip(at) => {
                 let shard = (self.shard.core, usize::from(self.shard.cores));
-                let joined = self.listeners.addresses.join(at, shard, self.limits.keepalive);
+                let joined = if acceptor == Acceptor::EachCore || self.shard.core == CoreId(0) {
+                    self.listeners.addresses.join(at, shard, self.limits.keepalive)
+                } else {
+                    self.listeners.addresses.join_without_sockets(at, self.shard.core)
+                };
                 let Joined { sockets, at, bound, shared_by } = joined.map_err(|error| error.sentence)?;
                 let policy = self.listeners.addresses.policy(at);
-                let listener = |socket: Socket| {
-                    let (fd, shared_by) = (Some(socket.into()), shared_by.clone());
-                    Listener { id, fd, at: Some(at), shared_by, policy: policy.clone() }
+                let listener = |fd| Listener {
+                    id,
+                    fd,
+                    at: Some(at),
+                    shared_by: shared_by.clone(),
+                    policy: policy.clone(),
+                    acceptor,
                 };
-                let mut opened: Vec<Listener> = sockets.into_iter().map(listener).collect();
+                let mut opened: Vec<Listener> =
+                    sockets.into_iter().map(|socket| listener(Some(socket.into()))).collect();
+                if opened.is_empty() {
+                    opened.push(listener(None));
+                }
                 if let Some(second) = policy.second_port {
-                    opened.extend(self.open_listeners(id, second.into())?.0);
+                    opened.extend(self.open_listeners(id, second.into(), acceptor)?.0);
                 }
                 Ok((opened, bound))
             }
@@ -169,17 +190,21 @@ impl<M> CoreContext<M> {
     }
 
     /// Compares up to `COMPARED_MAX` cores that share this listener. Returns the least busy of them if that core has fewer connections than
-    /// this core, by a margin of more than `IMBALANCE_MAX`.
+    /// this core, by a margin of more than `IMBALANCE_MAX`, or if this core must not keep the connection.
     fn less_busy_core(&mut self, listener: u32) -> Option<CoreId> {
-        let shared_by = &self.listeners.all[listener as usize].shared_by;
+        let Listener { shared_by, acceptor, .. } = &self.listeners.all[listener as usize];
+        let accepting = &self.listeners.accepting_cores;
+        let may_keep = |core: usize| *acceptor == Acceptor::EachCore || accepting.contains(&(core as u16));
         let cores = self.channels.handles();
         let load = |core: usize| cores.state(CoreId(core as u16)).connections.load(Ordering::Relaxed);
         let first = self.shard.core.index() + self.listeners.next_compared;
         self.listeners.next_compared = (self.listeners.next_compared + COMPARED_MAX) % cores.len();
-        let sharing =
-            (first..first + cores.len()).map(|core| core % cores.len()).filter(|core| shared_by.has(*core));
+        let sharing = (first..first + cores.len())
+            .map(|core| core % cores.len())
+            .filter(|core| may_keep(*core) && shared_by.has(*core));
         let least = sharing.take(COMPARED_MAX).min_by_key(|core| load(*core))?;
-        let is_clear = load(least) + IMBALANCE_MAX < self.connections.len();
+        let is_clear =
+            load(least) + IMBALANCE_MAX < self.connections.len() || !may_keep(self.shard.core.index());
         (least != self.shard.core.index() && is_clear).then_some(CoreId(least as u16))
     }
 
@@ -192,17 +217,8 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// Registers a connection that the service of another core has moved here. It is dropped if this core's service has
-    /// finished.
-    pub(crate) fn add_moved(&mut self, from: Address, fd: OwnedFd) {
-        if !self.lifecycle.is_finished() {
-            let opened = Opened::Accepted { listener: ListenerId::MOVED, from, identity: None };
-            self.add_client(fd, opened, TlsMode::Off, None);
-        }
-    }
-
-    /// Registers a connection that was accepted just before listening stopped. It is dropped if the service has
-    /// finished.
+    /// Registers a connection for a listener that has no socket, for example because listening has just stopped. It is dropped if the
+    /// service has finished.
     fn add_late(&mut self, index: u32, fd: OwnedFd) {
         if !self.lifecycle.is_finished() {
             self.add_accepted(index, fd);

@@ -278,6 +278,20 @@ impl ListenAddresses {
         Ok(joined)
     }
 
+    /// Like [`join`](Self::join), for a core to which core 0 passes the connections that it accepts.
+    pub(super) fn join_without_sockets(&self, at: SocketAddr, core: CoreId) -> Result<Joined, ExitError> {
+        let unix = self.join_unix(at, core)?.map(|unix| Joined { sockets: Vec::new(), ..unix });
+        let unix_bound = match unix {
+            Some(unix) if !self.reserved().contains_key(&at) => return Ok(unix),
+            unix => unix.into_iter().flat_map(|unix| unix.bound),
+        };
+        let at = self.reserve(at)?;
+        let shared_by = self.reserved()[&at].shared_by.clone();
+        shared_by.set(core.index(), true);
+        let bound = [Address::Ip(at)].into_iter().chain(unix_bound).collect();
+        Ok(Joined { sockets: Vec::new(), at, bound, shared_by })
+    }
+
     /// Unix sockets have no SO_REUSEPORT, so all cores accept from duplicates of one socket.
     fn join_unix(&self, at: SocketAddr, core: CoreId) -> Result<Option<Joined>, ExitError> {
         let all = self.unix();

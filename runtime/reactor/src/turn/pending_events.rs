@@ -26,15 +26,15 @@ impl<S: Service> Core<S> {
             PendingEvent::HandshakeDone(id, opened) => self.deliver_handshake_done(id, opened),
             PendingEvent::Resumed(id) => self.deliver_resumed(id),
             PendingEvent::Writable(id) => {
-                if cx.connections.owner(id).is_some() {
+                if cx.connections.owner(id) == Some(Owner::Service) {
                     service.on_writable(id, cx);
                 }
             }
             PendingEvent::Closed(id, reason) => match cx.take_disconnected(id) {
                 Some(Owner::Service) => service.on_close(id, reason, cx),
                 Some(Owner::Cluster) => cx.link_ended(id, reason),
-                // The service has never seen the connection, or has closed it in the meantime.
-                Some(Owner::Listener) | None => return,
+                // The service has never seen the connection, or has closed or transferred it in the meantime.
+                Some(Owner::Listener | Owner::Transfer) | None => return,
             },
             PendingEvent::Listening(listener, event) => {
                 if !cx.is_link_listener(listener, &event) {
@@ -59,7 +59,7 @@ impl<S: Service> Core<S> {
             Some(Owner::Cluster) => self.cx.link_connected(id),
             Some(Owner::Service) if self.cx.is_link(&opened) => self.cx.accept_link(id),
             Some(Owner::Service) => self.service.on_open(id, opened, &mut self.cx),
-            Some(Owner::Listener) | None => return,
+            Some(Owner::Listener | Owner::Transfer) | None => return,
         }
         self.cx.update_receive(id);
     }

@@ -175,9 +175,11 @@ impl<S: Service> Simulation<S> {
     fn least_loaded(&self, node: NodeId, bound: usize) -> Option<(CoreId, ListenerId)> {
         let cores = &self.node(node).cores;
         let max = self.setup.limits.connections_max;
-        let open = self.node(node).listeners[bound].by.iter().filter(|(core, _)| {
+        let open = self.node(node).listeners[bound].by.iter().filter(|(core, listener)| {
             let context = &cores[core.index()].context;
-            !context.draining && context.conns.len() < max
+            let is_chosen = !context.delegated_listeners.contains(listener)
+                || cores[0].context.accepting_cores.contains(&core.0);
+            is_chosen && !context.draining && context.conns.len() < max
         });
         open.min_by_key(|(core, _)| cores[core.index()].context.conns.len()).copied()
     }

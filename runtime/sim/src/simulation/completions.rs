@@ -118,6 +118,9 @@ impl<S: Service> Simulation<S> {
         let ids = (conn.0.to_bits(), 0);
         let Some(found) = self.core_mut(node, core).context.conn(conn) else { return };
         found.active = false;
+        if found.is_in_transfer {
+            return;
+        }
         if let Some(how) = found.how.take() {
             found.open = true;
             let name = match how {
@@ -136,7 +139,7 @@ impl<S: Service> Simulation<S> {
         self.serve_bytes(node, core, conn);
         self.serve_read_closed(node, core, conn);
         let Some(found) = self.core_mut(node, core).context.conn(conn) else { return };
-        if let Some(why) = found.gone {
+        if let Some(why) = found.gone.filter(|_| !found.is_in_transfer) {
             let ends = found.ends;
             self.core_mut(node, core).context.conns.remove(conn.0);
             if let Some(ends) = ends {
@@ -149,7 +152,9 @@ impl<S: Service> Simulation<S> {
     fn serve_bytes(&mut self, node: NodeId, core: CoreId, conn: ConnId) {
         let backlogged = self.core_mut(node, core).context.is_backlogged();
         let Some(found) = self.core_mut(node, core).context.conn(conn) else { return };
-        let (Some(ends), true, None) = (found.ends, found.open, found.gone) else { return };
+        let (Some(ends), true, None) = (found.ends, found.open && !found.is_in_transfer, found.gone) else {
+            return;
+        };
         if core::mem::take(&mut found.just_paused) {
             self.draw_slack(node, core, conn, ends);
         }
@@ -255,7 +260,9 @@ impl<S: Service> Simulation<S> {
 
     fn serve_read_closed(&mut self, node: NodeId, core: CoreId, conn: ConnId) {
         let Some(found) = self.core_mut(node, core).context.conn(conn) else { return };
-        let (Some(ends), true, None) = (found.ends, found.open, found.gone) else { return };
+        let (Some(ends), true, None) = (found.ends, found.open && !found.is_in_transfer, found.gone) else {
+            return;
+        };
         // The end of the input is reported only after all input has been delivered.
         if found.again && !found.paused {
             return;

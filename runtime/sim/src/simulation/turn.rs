@@ -24,6 +24,7 @@ impl<S: Service> Simulation<S> {
         self.peers(node, core);
         self.completions(node, core);
         self.call_unrecorded(node, core, S::on_turn_end);
+        self.continue_transfers(node, core);
         self.flush_lanes(node, core);
         self.flush_links(node, core);
         if self.core_mut(node, core).context.log.wants_commit() {
@@ -81,6 +82,8 @@ impl<S: Service> Simulation<S> {
         let bytes = message.len();
         if let Some(call) = message.call.take() {
             self.deliver_call(node, core, call);
+        } else if let Some(conn) = message.transferred {
+            self.deliver_transfer(node, core, conn, message.parcel.take().expect("a transfer has a state"));
         } else if let Some(parcel) = message.parcel.take() {
             let detail = (u64::from(from.0), bytes as u64);
             self.call(node, core, "on_peer parcel", detail, |shard, out| shard.on_parcel(from, parcel, out));

@@ -1,0 +1,184 @@
+//! Transfers open connections between cores.
+//!
+//! A pending request on the source's ring could consume input that is meant for the target. The source therefore cancels the connection's
+//! requests, buffers any input that still arrives, and sends the connection only after the last completion. The connection travels in
+//! order with the source's messages.
+
+use super::connection::{Connection, Delivery, Kind, Owner, ReadHalf, SendRoom, State, WriteHalf};
+use super::input_buffer::UnconsumedInput;
+use super::output_buffer::OutputBuffer;
+use super::tag;
+use super::tls_layer::TlsLayer;
+use crate::context::{CoreContext, PendingEvent};
+use crate::io_uring::Op;
+use crate::listeners::policy::AddressPermit;
+use crate::timers::clock;
+use crate::tls::Stream;
+use crate::turn::Core;
+use machine::{Address, ConnId, CoreId, Instant, ListenerId, Opened, Parcel, Service};
+use std::os::fd::OwnedFd;
+
+/// The event with which the target's service learns of a connection.
+pub(crate) enum Arrival {
+    /// `on_open`, with this address of the peer.
+    Open(Address),
+    /// `on_transfer`, with this state of the service.
+    Transfer(Parcel),
+}
+
+/// A connection on its way to another core.
+pub(crate) struct Transfer {
+    arrival: Arrival,
+    /// `None` if the connection has ended since the service requested the transfer.
+    detached: Option<Detached>,
+}
+
+/// The parts of a [`Connection`] that do not depend on its core.
+struct Detached {
+    fd: OwnedFd,
+    input: UnconsumedInput,
+    output: OutputBuffer,
+    /// The stream, and the output that it has yet to encrypt.
+    tls: Option<(Box<dyn Stream + Send>, OutputBuffer)>,
+    permit: Option<Box<AddressPermit>>,
+    read_half: ReadHalf,
+    is_over_high: bool,
+    is_accepted: bool,
+    /// The bytes that the service has charged to the buffer budget, if the connection counts towards it.
+    service_bytes: Option<usize>,
+    has_rx_timestamps: bool,
+    sent_at: Option<Instant>,
+    sent_bytes: u64,
+}
+
+impl Detached {
+    fn of(conn: Connection) -> Option<Self> {
+        let tls = match conn.tls {
+            Some(tls) => Some((tls.stream.into_send()?, tls.plaintext)),
+            None => None,
+        };
+        Some(Self {
+            fd: conn.fd?,
+            input: conn.input,
+            output: conn.output,
+            tls,
+            permit: conn._permit,
+            read_half: conn.read_half,
+            is_over_high: conn.is_over_high,
+            is_accepted: conn.is_accepted,
+            service_bytes: conn.charge.map(|charge| charge.service_bytes),
+            has_rx_timestamps: conn.has_rx_timestamps,
+            sent_at: conn.sent_at,
+            sent_bytes: conn.sent_bytes,
+        })
+    }
+
+    fn into_connection(self) -> Connection {
+        Connection {
+            delivery: Delivery::Resuming,
+            read_half: self.read_half,
+            input: self.input,
+            output: self.output,
+            tls: self.tls.map(|(stream, plaintext)| TlsLayer::established(stream, plaintext)),
+            _permit: self.permit,
+            is_over_high: self.is_over_high,
+            is_accepted: self.is_accepted,
+            has_rx_timestamps: self.has_rx_timestamps,
+            sent_at: self.sent_at,
+            sent_bytes: self.sent_bytes,
+            ..Connection::new(Some(self.fd), Kind::Socket, Owner::Service, State::Open)
+        }
+    }
+}
+
+impl Connection {
+    fn can_be_transferred(&self) -> bool {
+        matches!(self.state, State::Open)
+            && (self.kind, self.owner, self.write_half) == (Kind::Socket, Owner::Service, WriteHalf::Open)
+            && self.read_half != ReadHalf::Reported
+            && !self.is_opening
+            && !self.is_handshaking()
+    }
+}
+
+impl<M> CoreContext<M> {
+    pub(crate) fn can_transfer(&self, id: ConnId) -> bool {
+        self.connections.table.get(id.0).is_some_and(Connection::can_be_transferred)
+    }
+
+    /// Takes a connection from the service. [`can_transfer`](Self::can_transfer) must be true.
+    pub(crate) fn begin_transfer(&mut self, id: ConnId, to: CoreId, arrival: Arrival) {
+        let conn = self.connections.usable(id).expect("the connection can be transferred");
+        conn.owner = Owner::Transfer;
+        conn.delivery = Delivery::Paused;
+        self.connections.transfers.push((id, to, arrival));
+        self.update_receive(id);
+    }
+
+    /// Sends the connections whose requests have all completed. It must be called before the messages of a turn are flushed.
+    #[inline]
+    pub(crate) fn continue_transfers(&mut self) {
+        if !self.connections.transfers.is_empty() {
+            self.send_ready_transfers();
+        }
+    }
+
+    #[cold]
+    fn send_ready_transfers(&mut self) {
+        for (id, to, arrival) in std::mem::take(&mut self.connections.transfers) {
+            match self.connections.usable(id) {
+                Some(conn) if conn.has_requests() => {
+                    // Output is still sent meanwhile, which can start a new poll.
+                    if conn.send_room != SendRoom::Free {
+                        self.ring.cancel(tag(Op::Writable, id));
+                    }
+                    if conn.is_hangup_polled {
+                        self.ring.cancel(tag(Op::Hangup, id));
+                    }
+                    self.connections.transfers.push((id, to, arrival));
+                }
+                conn => {
+                    let detached = if conn.is_some() { self.detach(id) } else { None };
+                    self.channels.transfer(to, Transfer { arrival, detached });
+                }
+            }
+        }
+    }
+
+    fn detach(&mut self, id: ConnId) -> Option<Detached> {
+        // A dead connection is charged nothing, so this takes its buffers off this core's part of the budget.
+        self.connections.table.get_mut(id.0)?.state = State::Dead;
+        self.recount(id, false);
+        let conn = self.connections.table.remove(id.0)?;
+        self.publish_connection_count();
+        Detached::of(conn)
+    }
+
+    fn attach(&mut self, detached: Detached) -> ConnId {
+        let service_bytes = detached.service_bytes;
+        let id = self.insert(detached.into_connection());
+        if let Some(bytes) = service_bytes {
+            self.charge_for_service(id, 0, bytes);
+        }
+        self.mark_dirty(id);
+        id
+    }
+}
+
+impl<S: Service> Core<S> {
+    pub(crate) fn deliver_transfer(&mut self, Transfer { arrival, detached }: Transfer) {
+        // The buffered input may have arrived after this turn began, and the time of an input event must not be earlier than its input.
+        self.cx.now = clock::now();
+        let id = detached.map(|detached| self.cx.attach(detached));
+        match (arrival, id) {
+            (Arrival::Transfer(state), _) => self.service.on_transfer(id, state, &mut self.cx),
+            (Arrival::Open(_), Some(id)) if self.cx.lifecycle.is_finished() => self.cx.kill(id),
+            (Arrival::Open(from), Some(id)) => {
+                let opened = Opened::Accepted { listener: ListenerId::MOVED, from, identity: None };
+                self.service.on_open(id, opened, &mut self.cx);
+            }
+            (Arrival::Open(_), None) => {}
+        }
+        self.cx.pending.extend(id.map(PendingEvent::Resumed));
+    }
+}
