@@ -30,6 +30,7 @@ mod pipelined_writes;
 mod publishing;
 pub(crate) mod replicated;
 pub(crate) mod replies;
+mod role;
 mod route;
 mod script_control;
 mod script_host;
@@ -76,13 +77,12 @@ use long_script::LongScript;
 use machine::{CoreId, Recovered, Seed, ShardInfo, WallTime};
 use maintenance::Maintenance;
 use memory::MemoryLimit;
-use migration::Migration;
 use migration::cores::MigrationWork;
 use outbox::{Outbox, Shipment};
 use ownership::{OwnershipView, check_served};
 use pipelined_writes::PipelinedWrites;
 use publishing::OutgoingEvents;
-use replicated::Replicated;
+use role::Role;
 use scripts::Scripts;
 use settings::SettingSources;
 use snapshot::SnapshotCopy;
@@ -142,14 +142,8 @@ pub(crate) struct Engine {
     is_batch_awaited: bool,
     /// CLIENT PAUSE is in effect.
     is_client_paused: bool,
-    /// After the recovery, core 0 has either a sequencer or, on a replicated node, a replica.
-    sequencer: Option<Sequencer>,
-    pub(crate) replica: Option<Box<Replica>>,
-    /// Present on every core of a replicated node.
-    pub(crate) replicated: Option<Box<Replicated>>,
+    pub(crate) role: Role,
     ownership: OwnershipView,
-    /// Present on core 0 of a leader that has a shard map.
-    migration: Option<Box<Migration>>,
     migration_work: MigrationWork,
     snapshot: SnapshotCopy,
     check_steps: CheckSteps,
@@ -197,11 +191,8 @@ impl Engine {
             changes_sent: 0,
             is_batch_awaited: false,
             is_client_paused: false,
-            sequencer: None,
-            replica: None,
-            replicated: None,
+            role: Role::default(),
             ownership: OwnershipView::default(),
-            migration: None,
             migration_work: MigrationWork::default(),
             snapshot: SnapshotCopy::default(),
             check_steps: CheckSteps::default(),
@@ -234,13 +225,14 @@ impl Engine {
         if stored.is_some() && replication.is_none() {
             cx.fail("the data directory belongs to a replicated cluster: start the node with its --key-file");
         }
-        match replication {
-            _ if self.shard.core != SEQUENCER => {}
-            Some(replication) => {
-                self.replica =
-                    Some(Box::new(Replica::start(config, replication.clone(), stored, &self.recovered, cx)))
-            }
-            None => self.sequencer = Some(Sequencer::new(config, &self.recovered)),
+        if self.shard.core == SEQUENCER {
+            self.role = match (core::mem::take(&mut self.role), replication) {
+                (Role::ReplicatedWorker(state), Some(replication)) => {
+                    let replica = Replica::start(config, replication.clone(), stored, &self.recovered, cx);
+                    Role::Replica { state, replica: Box::new(replica), migration: None }
+                }
+                _ => Role::Sequencer(Box::new(Sequencer::new(config, &self.recovered))),
+            };
         }
     }
 
@@ -252,7 +244,6 @@ impl Engine {
         self.run_instructions();
     }
 
-    /// Must be called at the start of every event that may execute a command.
     #[inline]
     pub(crate) fn advance_time(&mut self, now: WallTime) {
         self.now = self.now.max(now);
@@ -267,11 +258,6 @@ impl Engine {
     #[inline]
     pub(crate) fn store_mut(&mut self) -> Option<&mut Store> {
         self.store.as_deref_mut()
-    }
-
-    /// Returns the sequencer. Panics if this core has none.
-    pub(crate) fn sequencer(&mut self) -> &mut Sequencer {
-        self.sequencer.as_mut().expect("only core 0 gets the work of the sequencer")
     }
 
     /// Whether a running transaction limits each client of this core to one outstanding request.
@@ -368,19 +354,20 @@ impl Engine {
                 .into_iter()
                 .for_each(|transaction| self.begin_strict_order(transaction)),
             Shipment::EndStrictOrder => self.strict_transactions -= 1,
-            Shipment::Log(input) => match &mut self.replica {
-                Some(replica) => {
-                    if let (Some(migration), LogInput::Batch { effects, .. }) = (&mut self.migration, &input)
-                    {
+            Shipment::Log(input) => match &mut self.role {
+                Role::Replica { replica, migration, .. } => {
+                    if let (Some(migration), LogInput::Batch { effects, .. }) = (migration, &input) {
                         migration.on_effects(effects);
                     }
                     replica.on_input(from, input, cx)
                 }
-                None => self.sequencer().on_input(from, input, cx),
+                role => role.sequencer().on_input(from, input, cx),
             },
-            Shipment::CheckPoint { cutoff, term } => {
-                self.replica.iter_mut().for_each(|replica| replica.on_check_point(cutoff, term, cx))
-            }
+            Shipment::CheckPoint { cutoff, term } => self
+                .role
+                .replica_mut()
+                .into_iter()
+                .for_each(|replica| replica.on_check_point(cutoff, term, cx)),
             Shipment::Directive(directive) => self.on_directive(directive, cx),
             Shipment::ReplicaOf(event) => self.on_replicaof_event(event, cx),
             Shipment::Migration(shipment) => self.on_migration_shipment(from, *shipment, cx),
@@ -412,11 +399,10 @@ impl Engine {
             let replies = self.on_shipment(self.shard.core, shipment, cx);
             assert!(replies.is_none(), "replies to this core are delivered at the end of their event");
         }
-        if let Some(sequencer) = &mut self.sequencer {
-            sequencer.on_turn_end(self.limits.snapshot_after, cx);
-        }
-        if self.replicated.is_some() {
-            self.end_replicated_turn(cx);
+        match &mut self.role {
+            Role::Worker => {}
+            Role::Sequencer(sequencer) => sequencer.on_turn_end(self.limits.snapshot_after, cx),
+            Role::ReplicatedWorker(_) | Role::Replica { .. } => self.end_replicated_turn(cx),
         }
         self.outbox.flush(cx);
         self.pipelined_writes.end_turn(cx.now());
@@ -447,8 +433,11 @@ impl Engine {
         if self.shard.core == SEQUENCER {
             stats.log_replayed = self.recovered.pieces;
         }
-        self.sequencer.iter().for_each(|sequencer| sequencer.report(&mut stats));
-        self.replica.iter().for_each(|replica| replica.report(&mut stats));
+        match &self.role {
+            Role::Worker | Role::ReplicatedWorker(_) => {}
+            Role::Sequencer(sequencer) => sequencer.report(&mut stats),
+            Role::Replica { replica, .. } => replica.report(&mut stats),
+        }
         stats
     }
 }

@@ -11,6 +11,7 @@ mod deliveries;
 mod dial_queue;
 mod dispatch;
 mod encrypted_pipes;
+mod events;
 mod exports;
 mod following;
 mod framed;
@@ -44,7 +45,7 @@ mod transactions;
 use crate::acl::failed_logins::LoginSource;
 use crate::acl::log::AclLog;
 use crate::broadcast::Broadcaster;
-use crate::clients::{Clients, Port};
+use crate::clients::Clients;
 use crate::cluster::node_connections::NodeConnections;
 use crate::config::Config;
 use crate::config::access_control::AccessControl;
@@ -65,6 +66,7 @@ use crate::stats::runtime_stats::RuntimeStats;
 use crate::timer::Timer;
 use access::Access;
 use acl_commands::ACL_FILE_WORK;
+use connections::Listeners;
 use core::marker::PhantomData;
 use encrypted_pipes::OpeningPipes;
 use exports::Exports;
@@ -132,17 +134,6 @@ struct DhtCore {
     shutdown: Shutdown,
 }
 
-/// The listeners other than the main RESP listener.
-#[derive(Debug, Default)]
-struct Listeners {
-    framed_text: Option<ListenerId>,
-    core: Option<ListenerId>,
-    cluster_clients: Option<ListenerId>,
-    sentinel: Option<ListenerId>,
-    metrics: Option<ListenerId>,
-    links: Option<ListenerId>,
-}
-
 impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     type Config = C;
     type Message = Message;
@@ -167,77 +158,29 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     }
 
     fn on_ready(&mut self, cx: &mut impl Context<Message = Message>) {
-        let core = &mut self.core;
-        core.started_at = cx.now();
-        core.snapshots.info.last_second = cx.wall_time().millis() / 1000;
-        core.engine.start(&core.config, core.replication.as_ref(), cx);
-        core.apply_limits(cx);
-        core.refresh_users(cx);
-        core.warn_of_overridden_users();
-        let mut listen = |at| cx.listen(Address::Ip(at));
-        if let Some(at) = core.config.resp {
-            listen(at);
-        }
-        core.listeners = Listeners {
-            framed_text: core.config.frame.map(&mut listen),
-            core: core.config.core_ports.get(core.shard.core.index()).copied().map(&mut listen),
-            cluster_clients: core
-                .replication
-                .as_ref()
-                .and_then(|config| config.cluster_client_port)
-                .map(&mut listen),
-            sentinel: core.sentinel_port().map(&mut listen),
-            metrics: core.config.metrics.map(&mut listen),
-            links: core
-                .replication
-                .as_ref()
-                .filter(|_| core.shard.core == SEQUENCER)
-                .map(|replication| listen(replication.links)),
-        };
+        self.core.on_event(cx, DhtCore::on_ready);
     }
 
     fn on_listen(&mut self, _: ListenerId, event: Listening, cx: &mut impl Context<Message = Message>) {
-        match event {
-            Listening::Bound(Address::Unix(path)) => self.core.unix_socket = path,
+        self.core.on_event(cx, |core, cx| match event {
+            Listening::Bound(Address::Unix(path)) => core.unix_socket = path,
             Listening::Bound(Address::Ip(_) | Address::Name(..)) => {}
             Listening::Failed(why) => cx.fail(&why),
-        }
+        });
     }
 
     fn on_open(&mut self, conn: ConnId, opened: Opened, cx: &mut impl Context<Message = Message>) {
-        let core = &mut self.core;
-        let (listener, from) = match opened {
-            Opened::Accepted { listener, from, .. } => (Some(listener), from),
+        self.core.on_event(cx, |core, cx| match opened {
+            Opened::Accepted { listener, from, .. } => core.on_accepted(conn, listener, from, cx),
             // This core dialled the connection, and queued the first bytes to send at that time, so nothing remains to be done.
-            Opened::Dialled => return,
+            Opened::Dialled => {}
             Opened::Pipe(..) => unreachable!("this service starts no processes"),
-        };
-        if listener == core.listeners.metrics {
-            return core.metrics_server.on_open_from(conn, &from, cx);
-        }
-        if let Some(replica) = core.engine.replica.as_mut().filter(|_| listener == core.listeners.links) {
-            return replica.accept(conn, from, cx);
-        }
-        if listener == Some(ListenerId::MOVED) {
-            return core.encrypt_pipe(conn, from, cx);
-        }
-        let (port, at) = if listener == core.listeners.framed_text {
-            (Port::FramedText, core.config.frame)
-        } else if listener == core.listeners.core {
-            (Port::Core, core.config.core_ports.get(core.shard.core.index()).copied())
-        } else if listener == core.listeners.cluster_clients {
-            (Port::ClusterClient, core.replication.as_ref().and_then(|config| config.cluster_client_port))
-        } else if listener == core.listeners.sentinel {
-            (Port::Sentinel, core.sentinel_port())
-        } else {
-            (Port::Resp, core.config.resp)
-        };
-        core.open_session(conn, from, port, at, cx);
+        });
     }
 
     #[inline]
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = Message>) {
-        self.core.on_bytes(conn, input, cx);
+        self.core.on_event(cx, |core, cx| core.on_bytes(conn, input, cx));
     }
 
     #[inline]
@@ -246,43 +189,15 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     }
 
     fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context<Message = Message>) {
-        let core = &mut self.core;
-        if let Some(session) = core.clients.take_by_link(conn) {
-            return core.clients.retry_request(session, cx);
-        }
-        let is_node = !core.clients.on_writable(conn, cx)
-            && !core.metrics_server.on_writable(conn, cx)
-            && core.nodes.on_writable(conn);
-        if is_node {
-            core.clients.is_forwarding_blocked = core.nodes.is_full();
-            core.clients.resume_all(cx);
-        }
-        core.resume_export(conn, cx);
-        core.engine.replica.iter_mut().for_each(|replica| replica.on_writable(conn));
+        self.core.on_event(cx, |core, cx| core.on_writable(conn, cx));
     }
 
     fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context<Message = Message>) {
-        let core = &mut self.core;
-        if core.metrics_server.owns(conn) {
-            core.metrics_server.on_read_closed(conn, cx);
-        } else if let Some(receiver) = core.engine.receiver_of(conn) {
-            receiver.on_close(DisconnectReason::Closed, cx);
-        } else if !core.clients.on_read_closed(conn, cx) {
-            core.on_other_closed(conn, cx);
-        }
+        self.core.on_event(cx, |core, cx| core.on_read_closed(conn, cx));
     }
 
     fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context<Message = Message>) {
-        let core = &mut self.core;
-        if core.metrics_server.owns(conn) {
-            core.metrics_server.on_close(conn, reason, cx);
-        } else if let Some(receiver) = core.engine.receiver_of(conn) {
-            receiver.on_close(reason, cx);
-        } else if !core.clients.on_close(conn) {
-            core.on_other_closed(conn, cx);
-        } else if reason == DisconnectReason::BufferLimit {
-            core.engine.stats.counters.overfull_closed += 1;
-        }
+        self.core.on_event(cx, |core, cx| core.on_close(conn, reason, cx));
     }
 
     fn on_message(
@@ -291,86 +206,36 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
         message: &Archived<Message>,
         cx: &mut impl Context<Message = Message>,
     ) {
-        let core = &mut self.core;
         let Peer::Core(from) = from else { unreachable!("static nodes use framed text") };
-        core.engine.advance_time(cx.wall_time());
-        match unarchive(message) {
-            Message::Query { id, query } => core.answer_core(from, id, &query, cx),
-            Message::QueryDone { id, result } => core.on_query_result(id, result, cx),
-            Message::Repeat(query) => _ = core.answer(&query, cx),
-            Message::MemoryUse(memory) => core.engine.on_memory_use(from, memory),
-            Message::ToSequencer(message) => core.engine.on_sequencer_request(from, message, cx),
-            Message::ToReplica(message) => {
-                core.engine.replica.iter_mut().for_each(|replica| replica.on_message(message))
-            }
-            Message::ChangeShards { id, request } => {
-                if let Some(replica) = &mut core.engine.replica {
-                    replica.on_shard_request(from, id, request, cx);
-                }
-            }
-            Message::FromSequencer(message) => core.on_sequencer_message(message, cx),
-            Message::Export { number, request } => {
-                core.engine.on_export_request(ExportId { home: from, number }, request, cx)
-            }
-        }
-        core.deliver_own_shipments(cx);
+        self.core.on_event(cx, |core, cx| core.on_message(from, unarchive(message), cx));
     }
 
     fn on_parcel(&mut self, from: CoreId, parcel: Parcel, cx: &mut impl Context<Message = Message>) {
-        let core = &mut self.core;
-        core.engine.advance_time(cx.wall_time());
-        for shipment in parcel.open::<Shipments>().expect("cores send only shipments") {
-            core.on_shipment(from, shipment, cx);
-        }
-        core.deliver_own_shipments(cx);
+        self.core.on_event(cx, |core, cx| {
+            for shipment in parcel.open::<Shipments>().expect("cores send only shipments") {
+                core.on_shipment(from, shipment, cx);
+            }
+        });
     }
 
     fn on_work_done(&mut self, ticket: Ticket, result: Parcel, cx: &mut impl Context<Message = Message>) {
-        let core = &mut self.core;
-        core.engine.advance_time(cx.wall_time());
-        match ticket {
+        self.core.on_event(cx, |core, cx| match ticket {
             ACL_FILE_WORK => core.on_acl_file_work_done(result, cx),
             CHECK_WORK => core.engine.on_check_work_done(result),
             _ => core.engine.on_long_script_done(result, cx),
-        }
-        core.deliver_own_shipments(cx);
+        });
     }
 
     fn on_turn_end(&mut self, cx: &mut impl Context<Message = Message>) {
-        let core = &mut self.core;
-        core.handle_shard_events(cx);
-        core.continue_following(cx);
-        core.engine.limit_tracked_keys();
-        core.end_abandoned_tracking();
-        core.deliver_own_shipments(cx);
-        core.end_abandoned_watches(cx);
-        core.push_postponed_invalidations(cx);
-        core.remove_ended_waiters(cx);
-        while let Some(store) = core.engine.store_mut()
-            && let Some(copy) = core.clients.take_unused_copy()
-        {
-            store.discard(copy);
-        }
-        core.engine.continue_migration(cx);
-        core.deliver_own_shipments(cx);
-        core.flush_broadcasts(cx);
-        core.announce_topics();
-        core.engine.end_turn(cx);
-        core.refresh_users(cx);
-        core.refresh_settings(cx);
-        core.end_access_turn(cx);
-        core.publish_client_load(cx);
-        core.continue_shutdown(cx);
+        self.core.end_turn(cx);
     }
 
     fn on_metrics(&mut self, ticket: Ticket, cores: &[Metrics], cx: &mut impl Context<Message = Message>) {
-        if !self.core.metrics_server.on_metrics(ticket, cores, cx) {
-            self.core.on_query_result(
-                ticket.0,
-                QueryResult::Runtime(Box::new(RuntimeStats::read(cores))),
-                cx,
-            );
-        }
+        self.core.on_event(cx, |core, cx| {
+            if !core.metrics_server.on_metrics(ticket, cores, cx) {
+                core.on_query_result(ticket.0, QueryResult::Runtime(Box::new(RuntimeStats::read(cores))), cx);
+            }
+        });
     }
 
     fn on_event_timed(&mut self, timing: EventTiming, cx: &mut impl Context<Message = Message>) {
@@ -381,64 +246,34 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     }
 
     fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context<Message = Message>) {
-        let core = &mut self.core;
-        core.engine.advance_time(cx.wall_time());
-        match Timer::of(timer) {
-            Some(Timer::Maintenance) => core.engine.on_maintenance_timer(),
-            Some(Timer::Survey) => core.engine.on_survey_timer(cx),
-            Some(Timer::Nodes) => {
-                core.nodes.on_timer(cx).into_iter().for_each(|lost| core.on_node_lost(lost, cx))
-            }
-            Some(Timer::IdleClients) => {
-                core.engine.stats.counters.idle_closed += core.clients.close_idle(cx) as u64;
-                core.engine.stats.counters.overfull_closed += core.clients.close_stuck(cx) as u64;
-            }
-            Some(Timer::NextTurn) => core.clients.begin_turn(cx),
-            Some(Timer::Log) => core.engine.sequencer().on_log_timer(cx),
-            Some(Timer::Resume) => core.engine.on_resume_timer(),
-            Some(Timer::SnapshotStep) => core.engine.on_snapshot_timer(),
-            Some(Timer::SnapshotCredit) => core.engine.on_snapshot_credit_timer(cx),
-            Some(Timer::LastSnapshot) => core.on_shutdown_deadline(cx),
-            Some(Timer::ExportStep) => core.engine.on_export_timer(cx),
-            Some(Timer::ExportCheck) => core.check_exports(cx),
-            Some(Timer::PrimaryLink | Timer::PrimaryBatch) => {}
-            Some(Timer::Pause) => core.set_pause(None, cx),
-            Some(Timer::Waits) => core.clients.on_wait_timer(cx),
-            Some(Timer::LongScript) => core.engine.on_long_script_timer(cx),
-            Some(Timer::CheckStep) => core.engine.on_check_timer(),
-            Some(Timer::JobReview) => core.engine.on_job_review_timer(),
-            // The work of these timers is done at the end of the turn.
-            Some(Timer::Migration | Timer::SlotDrain) => {}
-            Some(Timer::Replica) => core.engine.replica.iter_mut().for_each(|replica| replica.on_timer(cx)),
-            Some(Timer::Broadcast) => core.broadcaster.has_work = true,
-            Some(Timer::Access) => core.retry_waiting(cx),
-            Some(Timer::OpeningPipes) => core.opening_pipes.evict(cx),
-            Some(Timer::OutdatedPipes) => core.end_outdated_links(cx),
+        self.core.on_event(cx, |core, cx| match Timer::of(timer) {
+            Some(timer) => core.on_timer(timer, cx),
             None => assert!(core.metrics_server.on_timer(timer, cx), "no other timer is set"),
-        }
+        });
     }
 
     fn on_storage(&mut self, event: StorageEvent, cx: &mut impl Context<Message = Message>) {
-        self.core.engine.on_storage(event, cx);
+        self.core.on_event(cx, |core, cx| core.engine.on_storage(event, cx));
     }
 
     fn on_reload(&mut self, config: &C, cx: &mut impl Context<Message = Message>) {
-        let core = &mut self.core;
         let config: FullConfig = config.clone().into();
-        core.node_settings.configured.settings = config.settings;
-        core.node_settings.configured.limits = config.base.limits;
-        core.node_settings.changes.clear();
-        core.apply_limits(cx);
+        self.core.on_event(cx, |core, cx| {
+            core.node_settings.configured.settings = config.settings;
+            core.node_settings.configured.limits = config.base.limits;
+            core.node_settings.changes.clear();
+            core.apply_limits(cx);
+        });
     }
 
     fn on_shutdown(&mut self, by: Instant, cx: &mut impl Context<Message = Message>) {
-        self.core.begin_shutdown(by, cx);
+        self.core.on_event(cx, |core, cx| core.begin_shutdown(by, cx));
     }
 
     fn metrics(&self, into: &mut Metrics) {
         let core = &self.core;
         metrics::write(&core.engine.stats.since_start(core.core_stats()), into);
-        core.engine.replica.iter().for_each(|replica| replica.write_metrics(into));
+        core.engine.role.replica().into_iter().for_each(|replica| replica.write_metrics(into));
         core.engine.replicaof_status().iter().for_each(|status| status.write_metrics(into));
         core.write_shard_metrics(into);
         core.metrics_server.metrics(into);
@@ -446,6 +281,63 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
 }
 
 impl DhtCore {
+    fn on_timer(&mut self, timer: Timer, cx: &mut impl DhtContext) {
+        match timer {
+            Timer::Maintenance => self.engine.on_maintenance_timer(),
+            Timer::Survey => self.engine.on_survey_timer(cx),
+            Timer::Nodes => self.nodes.on_timer(cx).into_iter().for_each(|lost| self.on_node_lost(lost, cx)),
+            Timer::IdleClients => {
+                self.engine.stats.counters.idle_closed += self.clients.close_idle(cx) as u64;
+                self.engine.stats.counters.overfull_closed += self.clients.close_stuck(cx) as u64;
+            }
+            Timer::NextTurn => self.clients.begin_turn(cx),
+            Timer::Log => self.engine.role.sequencer().on_log_timer(cx),
+            Timer::Resume => self.engine.on_resume_timer(),
+            Timer::SnapshotStep => self.engine.on_snapshot_timer(),
+            Timer::SnapshotCredit => self.engine.on_snapshot_credit_timer(cx),
+            Timer::LastSnapshot => self.on_shutdown_deadline(cx),
+            Timer::ExportStep => self.engine.on_export_timer(cx),
+            Timer::ExportCheck => self.check_exports(cx),
+            Timer::PrimaryLink | Timer::PrimaryBatch => {}
+            Timer::Pause => self.set_pause(None, cx),
+            Timer::Waits => self.clients.on_wait_timer(cx),
+            Timer::LongScript => self.engine.on_long_script_timer(cx),
+            Timer::CheckStep => self.engine.on_check_timer(),
+            Timer::JobReview => self.engine.on_job_review_timer(),
+            // The work of these timers is done at the end of the turn.
+            Timer::Migration | Timer::SlotDrain => {}
+            Timer::Replica => {
+                self.engine.role.replica_mut().into_iter().for_each(|replica| replica.on_timer(cx))
+            }
+            Timer::Broadcast => self.broadcaster.has_work = true,
+            Timer::Access => self.retry_waiting(cx),
+            Timer::OpeningPipes => self.opening_pipes.evict(cx),
+            Timer::OutdatedPipes => self.end_outdated_links(cx),
+        }
+    }
+
+    fn on_message(&mut self, from: CoreId, message: Message, cx: &mut impl DhtContext) {
+        match message {
+            Message::Query { id, query } => self.answer_core(from, id, &query, cx),
+            Message::QueryDone { id, result } => self.on_query_result(id, result, cx),
+            Message::Repeat(query) => _ = self.answer(&query, cx),
+            Message::MemoryUse(memory) => self.engine.on_memory_use(from, memory),
+            Message::ToSequencer(message) => self.engine.on_sequencer_request(from, message, cx),
+            Message::ToReplica(message) => {
+                self.engine.role.replica_mut().into_iter().for_each(|replica| replica.on_message(message))
+            }
+            Message::ChangeShards { id, request } => {
+                if let Some(replica) = self.engine.role.replica_mut() {
+                    replica.on_shard_request(from, id, request, cx);
+                }
+            }
+            Message::FromSequencer(message) => self.on_sequencer_message(message, cx),
+            Message::Export { number, request } => {
+                self.engine.on_export_request(ExportId { home: from, number }, request, cx)
+            }
+        }
+    }
+
     fn on_sequencer_message(&mut self, message: FromSequencer, cx: &mut impl DhtContext) {
         match message {
             FromSequencer::Durable(batch) => {
@@ -481,8 +373,9 @@ impl DhtCore {
             FromSequencer::Progress(progress) => self.on_progress(&progress, cx),
             FromSequencer::Lease { until } => self
                 .engine
-                .replicated
-                .iter_mut()
+                .role
+                .replicated_mut()
+                .into_iter()
                 .for_each(|state| state.on_lease(Instant::from_nanos(until), cx.now())),
             FromSequencer::Stopped => self.shutdown = Shutdown::Stopped,
         }

@@ -73,7 +73,7 @@ impl Engine {
     pub(super) fn begin_check_on(&mut self, stores: &mut [Box<Store>], cutoff: WallTime) {
         stores.iter_mut().for_each(|store| begin_check(store, cutoff));
         self.send_effects();
-        let term = self.replicated.as_ref().map_or(0, |state| state.term());
+        let term = self.role.replicated().map_or(0, |state| state.term());
         self.outbox.ship(SEQUENCER, Shipment::CheckPoint { cutoff, term });
     }
 

@@ -16,7 +16,7 @@ impl Engine {
     pub(super) fn distribute(&mut self, directive: &Directive) {
         let owners =
             if let Directive::Apply { effects, .. } = directive { self.other_owners(effects) } else { None };
-        let Some(state) = &mut self.replicated else { return };
+        let Some(state) = self.role.replicated_mut() else { return };
         let mut ship =
             |core, directive: &Directive| self.outbox.ship(core, Shipment::Directive(directive.clone()));
         if let (Directive::Apply { time, .. }, Some(owners)) = (directive, owners) {

@@ -2,6 +2,7 @@
 //! holds back each reply until the changes that the reply depends on are durable.
 
 use super::Engine;
+use super::role::Role;
 use crate::execution::outbox::Shipment;
 use crate::execution::replies::{self, Header, Kind};
 use crate::log::SEQUENCER;
@@ -54,7 +55,7 @@ impl Engine {
     pub(super) fn end_execution(&mut self) -> bool {
         self.locks.is_paused |= self.journal.bytes() >= TURN_EFFECTS_MAX;
         let must_wait = self.journal.take_must_wait()
-            && (self.replicated.is_some() || !matches!(self.log_state, LogState::Refusing(_)));
+            && (self.role.is_replicated() || !matches!(self.log_state, LogState::Refusing(_)));
         if self.journal.events.count() > 0 { self.collect_events(must_wait) } else { must_wait }
     }
 
@@ -104,7 +105,7 @@ impl Engine {
             let changes =
                 self.journal.changes - core::mem::replace(&mut self.changes_sent, self.journal.changes);
             let is_awaited = core::mem::take(&mut self.is_batch_awaited);
-            let term = self.replicated.as_ref().map_or(0, |state| state.term());
+            let term = self.role.replicated().map_or(0, |state| state.term());
             self.outbox.ship(
                 SEQUENCER,
                 Shipment::Log(LogInput::Batch { number, effects, changes, is_awaited, term }),
@@ -131,9 +132,9 @@ impl Engine {
         message: ToSequencer,
         cx: &mut impl DhtContext,
     ) {
-        match &mut self.replica {
-            Some(replica) => replica.on_sequencer_message(from, message, cx),
-            None => self.sequencer().on_message(from, message, cx),
+        match &mut self.role {
+            Role::Replica { replica, .. } => replica.on_sequencer_message(from, message, cx),
+            role => role.sequencer().on_message(from, message, cx),
         }
     }
 
@@ -145,7 +146,7 @@ impl Engine {
     }
 
     pub(crate) fn on_log_state(&mut self, state: LogState) {
-        if self.replicated.is_some() {
+        if self.role.is_replicated() {
             return self.on_replicated_log_state(state);
         }
         self.log_state = state;

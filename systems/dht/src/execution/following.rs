@@ -219,7 +219,7 @@ impl Engine {
             state => {
                 if receiver.advance(&node, cx)
                     && state == LogState::Open
-                    && self.replicated.as_mut().is_none_or(|replicated| replicated.may_lead(cx.now()))
+                    && self.role.replicated_mut().is_none_or(|replicated| replicated.may_lead(cx.now()))
                 {
                     self.submit(Transaction::for_primary_batch(
                         receiver.take_batch(self.journal.term),
@@ -233,14 +233,14 @@ impl Engine {
     }
 
     fn is_leading(&self) -> bool {
-        self.replicated.as_ref().is_none_or(|replicated| replicated.is_leading())
+        self.role.replicated().is_none_or(|replicated| replicated.is_leading())
     }
 
     /// As soon as the shard's leader is known, decides whether to follow the primary that the configuration specifies. A replicated node
     /// does so only if it has just created its cluster from a new data directory, and is the first leader. In every other case, the cluster
     /// may have acknowledged writes, which the primary's data would replace.
     fn order_configured_primary(&mut self, receiver: &mut Receiver) {
-        let view = self.replicated.as_ref().map(|replicated| &replicated.view);
+        let view = self.role.replicated().map(|replicated| &replicated.view);
         let has_other_leader = view.is_some_and(|view| view.leader.is_some() && !view.is_leader());
         let is_decided = has_other_leader || self.is_leading();
         let Some(primary) = self.following.configured.take_if(|_| is_decided) else { return };
@@ -261,7 +261,7 @@ impl Engine {
     fn send_answers(&mut self, receiver: &mut Receiver, config: &Config) {
         // If the log refuses writes, the waiting answers become errors. A replicated node closes the connection instead, because the change
         // may still be committed.
-        if let (LogState::Refusing(error), None) = (self.log_state, &self.replicated) {
+        if let (LogState::Refusing(error), false) = (self.log_state, self.role.is_replicated()) {
             receiver
                 .answers
                 .iter_mut()

@@ -21,15 +21,16 @@ pub enum MoveStage {
 
 impl Engine {
     pub(crate) fn admitted_slots(&self, now: Instant) -> SlotRanges {
-        if !self.replicated.as_ref().is_some_and(|state| state.leads_under_lease(now)) {
+        if !self.role.replicated().is_some_and(|state| state.leads_under_lease(now)) {
             return SlotRanges::default();
         }
         self.unavailable_slots().complement()
     }
 
     pub(crate) fn move_stage(&self) -> Option<MoveStage> {
-        self.migration.as_ref()?;
-        if self.ownership.stored.release.is_some() {
+        if !self.role.has_migration() {
+            None
+        } else if self.ownership.stored.release.is_some() {
             Some(MoveStage::Released)
         } else if !self.ownership.closed.is_empty() {
             Some(MoveStage::Closed)

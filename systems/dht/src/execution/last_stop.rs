@@ -16,7 +16,7 @@ impl Engine {
     /// Executes a transaction at its last stop, and then releases its locks on all cores that it has visited.
     pub(super) fn finish(&mut self, mut transaction: Box<Transaction>) {
         self.advance_time(transaction.now);
-        transaction.writes |= transaction.changes_users && self.replicated.is_some();
+        transaction.writes |= transaction.changes_users && self.role.is_replicated();
         // Evict before the borrowed keys are inserted into this core's store, because eviction must never choose one of them.
         if transaction.may_write() {
             let needs_memory = transaction.needs_memory || transaction.has_scripts;

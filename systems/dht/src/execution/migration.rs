@@ -19,6 +19,7 @@ mod target;
 mod transfer;
 
 use super::Engine;
+use super::role::Role;
 use crate::execution::outbox::Shipment;
 use crate::execution::transaction::{Collected, Transaction};
 use crate::keyspace::store::Store;
@@ -45,7 +46,7 @@ const STEP_BYTES_MAX: usize = 32 * 1024;
 
 /// The state of core 0 during one term as the leader.
 #[derive(Debug, Default)]
-pub(super) struct Migration {
+pub(crate) struct Migration {
     term: u64,
     source: Source,
     target: Target,
@@ -105,7 +106,7 @@ impl Engine {
             _ => return,
         };
         self.wake_migration(cx);
-        let Some(migration) = &mut self.migration else { return };
+        let Some(migration) = self.role.migration_mut() else { return };
         if let Some(message) = message {
             migration.inbox.push_back((shard, message));
         } else {
@@ -118,15 +119,18 @@ impl Engine {
     /// If this node is the leader, schedules a step.
     fn wake_migration(&mut self, cx: &mut impl DhtContext) {
         self.end_outdated_migration();
-        if let Some(term) = self.replica.as_ref().and_then(|replica| replica.leadership_term()) {
-            self.migration.get_or_insert_with(|| Box::new(Migration { term, ..Migration::default() }));
+        if let Role::Replica { replica, migration, .. } = &mut self.role
+            && let Some(term) = replica.leadership_term()
+        {
+            migration.get_or_insert_with(|| Box::new(Migration { term, ..Migration::default() }));
             cx.set_timer(Timer::Migration.id(), Duration::ZERO);
         }
     }
 
     fn end_outdated_migration(&mut self) {
-        let term = self.replica.as_ref().and_then(|replica| replica.leadership_term());
-        if let Some(migration) = self.migration.take_if(|migration| Some(migration.term) != term)
+        if let Role::Replica { replica, migration, .. } = &mut self.role
+            && let Some(migration) =
+                migration.take_if(|migration| Some(migration.term) != replica.leadership_term())
             && let Some(attempt) = migration.source.attempt()
         {
             self.instruct_all(&Instruction::End { attempt });
@@ -138,25 +142,25 @@ impl Engine {
     /// before the turn ends. After the call, the caller must deliver the messages that this core has addressed to itself in `outbox`.
     #[inline]
     pub(crate) fn continue_migration(&mut self, cx: &mut impl DhtContext) {
-        if self.migration.is_some() && self.store.is_some() {
+        if self.role.has_migration() && self.store.is_some() {
             self.run_migration_step(None, cx);
         }
     }
 
     fn run_migration_step(&mut self, stores: Option<&mut [Box<Store>]>, cx: &mut impl DhtContext) {
         self.end_outdated_migration();
-        let Some(replica) = self.replica.as_ref().filter(|replica| replica.may_move_slots()) else {
+        let Some(replica) = self.role.replica().filter(|replica| replica.may_move_slots()) else {
             return;
         };
         let Some(map) = replica.stored_map().cloned() else { return };
         let Some(own) = replica.own_shard() else { return };
         let generation = replica.shard_generation();
-        let Some(mut migration) = self.migration.take() else { return };
+        let Some(mut migration) = self.role.migration_slot().and_then(Option::take) else { return };
         let mut step = Step::new(self, stores, &map, own, generation, cx.now());
         migration.advance(&mut step);
         let Step { outgoing, wants_stores, next_wake, .. } = step;
         migration.outgoing.extend(outgoing);
-        let replica = self.replica.as_mut().expect("the step runs on a leader");
+        let replica = self.role.replica_mut().expect("the step runs on a leader");
         migration.outgoing.retain(|Outgoing { to, batch, message }| {
             let is_due = self.journal.is_durable(*batch);
             if is_due {
@@ -169,7 +173,7 @@ impl Engine {
             cx.set_timer_at(Timer::Migration.id(), at);
         }
         let must_collect = wants_stores && !core::mem::replace(&mut migration.awaits_stores, true);
-        self.migration = Some(migration);
+        *self.role.migration_slot().expect("the step runs on a leader") = Some(migration);
         if must_collect {
             self.submit(Transaction::for_migration(self.shard));
         }
@@ -193,12 +197,12 @@ impl Engine {
             MigrationShipment::Instruction(instruction) => self.on_instruction(instruction),
             MigrationShipment::Report { attempt, report } => {
                 self.wake_migration(cx);
-                if let Some(migration) = &mut self.migration {
+                if let Some(migration) = self.role.migration_mut() {
                     migration.source.on_report(from, attempt, report);
                 }
             }
             MigrationShipment::Stores(mut collected) => {
-                self.migration.iter_mut().for_each(|migration| migration.awaits_stores = false);
+                self.role.migration_mut().into_iter().for_each(|migration| migration.awaits_stores = false);
                 self.run_migration_step(Some(&mut collected.stores), cx);
                 self.ship_for_migration(from, MigrationShipment::StoresReturned(collected));
                 self.wake_migration(cx);

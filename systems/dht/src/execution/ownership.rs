@@ -115,7 +115,7 @@ impl Engine {
         self.ownership.unavailable =
             (!unavailable.is_empty()).then(|| SlotSet::from_ranges(unavailable.ranges()));
         self.ownership.version += 1;
-        self.replicated.iter_mut().for_each(|state| state.has_changed = true);
+        self.role.replicated_mut().into_iter().for_each(|state| state.has_changed = true);
     }
 
     pub(super) fn unavailable_slots(&self) -> SlotRanges {

@@ -6,6 +6,7 @@
 //! records, while such a read is running.
 
 use super::Engine;
+use super::role::Role;
 use crate::config::replication::Replication;
 use crate::execution::checks::begin_check;
 use crate::execution::transaction::{SnapshotStart, Transaction};
@@ -36,7 +37,7 @@ pub(crate) struct Replicated {
     pub(crate) view: View,
     /// `None` until the node knows its shard.
     topology: Option<Arc<Topology>>,
-    role: Role,
+    role: RaftRole,
     /// Set if this node's shard was added after the cluster's first shard, or might have been. An added shard gets its ACL users from the
     /// coordinator shard.
     is_added_shard: bool,
@@ -59,7 +60,7 @@ pub(crate) struct Replicated {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Role {
+enum RaftRole {
     #[default]
     Following,
     Leading {
@@ -97,14 +98,14 @@ impl Replicated {
     /// The term in which this core executes writes, or 0 on a follower.
     pub(crate) fn term(&self) -> u64 {
         match self.role {
-            Role::Following => 0,
-            Role::Leading { term } | Role::Pausing { term, .. } => term,
+            RaftRole::Following => 0,
+            RaftRole::Leading { term } | RaftRole::Pausing { term, .. } => term,
         }
     }
 
     /// Whether this core leads, and is not handing over.
     pub(super) fn is_leading(&self) -> bool {
-        matches!(self.role, Role::Leading { .. })
+        matches!(self.role, RaftRole::Leading { .. })
     }
 
     /// Whether this core leads and has a valid lease at `now`. It may then execute all kinds of requests that have arrived by that time.
@@ -115,12 +116,12 @@ impl Replicated {
 
     /// Like [`may_lead`](Self::may_lead), but never renews the lease.
     pub(super) fn leads_under_lease(&self, now: Instant) -> bool {
-        matches!(self.role, Role::Leading { .. }) && now < self.lease.until
+        matches!(self.role, RaftRole::Leading { .. }) && now < self.lease.until
     }
 
     /// Whether this core is a follower whose data are recent enough for a READONLY request that has arrived by `now`.
     pub(crate) fn may_read_stale(&mut self, now: Instant) -> bool {
-        self.role == Role::Following && self.use_lease(now)
+        self.role == RaftRole::Following && self.use_lease(now)
     }
 
     /// Whether this follower has applied every write that was acknowledged before `moment`. If that is unknown, it returns false and
@@ -146,7 +147,7 @@ impl Replicated {
         self.has_changed = true;
     }
 
-    fn set_role(&mut self, role: Role) {
+    fn set_role(&mut self, role: RaftRole) {
         (self.role, self.lease, self.has_changed) = (role, Lease::default(), true);
     }
 
@@ -156,13 +157,13 @@ impl Replicated {
 
     /// Whether a leadership handover is waiting for this core to call `settle`, which it does once its clients have received their replies.
     pub(crate) fn must_settle(&self) -> bool {
-        matches!(self.role, Role::Pausing { round: Some(_), .. })
+        matches!(self.role, RaftRole::Pausing { round: Some(_), .. })
     }
 
     /// During a handover, reports to the replica that this core's clients have received their replies. The caller must already have sent
     /// the effects of this turn to the log.
     pub(crate) fn settle(&mut self, cx: &mut impl DhtContext) {
-        if let Role::Pausing { round, .. } = &mut self.role
+        if let RaftRole::Pausing { round, .. } = &mut self.role
             && let Some(round) = round.take()
         {
             cx.send_to_core(SEQUENCER, Message::ToReplica(ToReplica::Settled { round }));
@@ -175,7 +176,7 @@ impl Engine {
     pub(crate) fn enable_replication(&mut self, config: &Replication) {
         self.recovery.tail_bytes = if self.shard.core == SEQUENCER { config.tail_bytes } else { 0 };
         let is_added_shard = config.shard.is_some() && !config.join.is_empty();
-        self.replicated = Some(Box::new(Replicated { is_added_shard, ..Replicated::default() }));
+        self.role = Role::ReplicatedWorker(Box::new(Replicated { is_added_shard, ..Replicated::default() }));
         self.journal.job_queues = config.job_queues.clone();
         if let Some(store) = &mut self.store {
             store.programs.are_scripts_replicated = true;
@@ -187,11 +188,11 @@ impl Engine {
     /// Returns the shards of the cluster, or `None` if this node is not replicated or is still joining.
     #[inline]
     pub(crate) fn topology(&self) -> Option<&Arc<Topology>> {
-        self.replicated.as_ref()?.topology.as_ref()
+        self.role.replicated()?.topology.as_ref()
     }
 
     pub(crate) fn set_topology(&mut self, topology: Arc<Topology>) {
-        if let Some(state) = &mut self.replicated {
+        if let Some(state) = self.role.replicated_mut() {
             state.is_added_shard = topology.own != ShardId::FIRST && topology.has_several_shards();
             self.journal.events.shard_role = match &*topology.map {
                 _ if !topology.has_several_shards() => ShardRole::Alone,
@@ -222,7 +223,7 @@ impl Engine {
 
     /// Handles a new `View`, which reports the current leader and term. Returns whether this node has stopped being the leader.
     pub(crate) fn on_view(&mut self, view: View, cx: &mut impl DhtContext) -> bool {
-        let Some(state) = &self.replicated else { return false };
+        let Some(state) = self.role.replicated() else { return false };
         let is_deposed = state.view.is_leader() && !(view.is_leader() && view.term == state.view.term);
         if is_deposed {
             // Send the pending effects before the role changes, so that they are labelled with the old term.
@@ -231,10 +232,10 @@ impl Engine {
                 cx.restart("this node has lost the leadership during a long script, so it reloads its data from disk");
             }
         }
-        let Some(state) = &mut self.replicated else { return false };
+        let Some(state) = self.role.replicated_mut() else { return false };
         (state.view, state.has_changed) = (view, true);
         if is_deposed {
-            state.set_role(Role::Following);
+            state.set_role(RaftRole::Following);
             self.apply_role();
         }
         is_deposed
@@ -243,19 +244,19 @@ impl Engine {
     /// Records a new state of the log on a replicated node. If the disk is full, writes that are already waiting for the log keep waiting
     /// and get no error, because they may still be committed.
     pub(super) fn on_replicated_log_state(&mut self, log_state: LogState) {
-        self.replicated.iter_mut().for_each(|state| state.log_state = log_state);
+        self.role.replicated_mut().into_iter().for_each(|state| state.log_state = log_state);
         self.apply_role();
     }
 
     /// Allows or prevents changes of the data, according to the role.
     pub(super) fn apply_role(&mut self) {
-        let role = self.replicated.as_ref().map(|state| state.role);
-        self.journal.is_following = role == Some(Role::Following);
+        let role = self.role.replicated().map(|state| state.role);
+        self.journal.is_following = role == Some(RaftRole::Following);
         self.journal.keeps_expired = self.journal.is_following || self.follows_primary();
         self.journal.are_removals_suspended = self.follows_primary()
             || self.is_client_paused
-            || matches!(role, Some(Role::Following | Role::Pausing { .. }));
-        if let Some(state) = &self.replicated {
+            || matches!(role, Some(RaftRole::Following | RaftRole::Pausing { .. }));
+        if let Some(state) = self.role.replicated() {
             self.journal.term = state.term();
             self.log_state = if self.journal.is_following {
                 LogState::Refusing(StorageError::NotLeader)
@@ -270,8 +271,8 @@ impl Engine {
         &mut self,
         transaction: Box<Transaction>,
     ) -> Option<Box<Transaction>> {
-        match (&mut self.replicated, &self.replica) {
-            (Some(state), Some(replica)) if !replica.directives.is_empty() => {
+        match &mut self.role {
+            Role::Replica { state, replica, .. } if !replica.directives.is_empty() => {
                 state.deferred.push(transaction)
             }
             _ => return Some(transaction),
@@ -281,14 +282,20 @@ impl Engine {
 
     /// At the end of a turn, lets the replica work, and sends its directives to the cores.
     pub(super) fn end_replicated_turn(&mut self, cx: &mut impl DhtContext) {
-        self.replica.iter_mut().for_each(|replica| replica.on_turn_end(self.limits.snapshot_after, cx));
+        self.role
+            .replica_mut()
+            .into_iter()
+            .for_each(|replica| replica.on_turn_end(self.limits.snapshot_after, cx));
         if self.strict_transactions == 0 {
-            while let Some(directive) = self.replica.as_mut().and_then(|replica| replica.directives.pop()) {
+            while let Some(directive) = self.role.replica_mut().and_then(|replica| replica.directives.pop()) {
                 self.distribute(&directive);
                 self.on_directive(directive, cx);
             }
-            for transaction in
-                self.replicated.as_mut().map(|state| core::mem::take(&mut state.deferred)).unwrap_or_default()
+            for transaction in self
+                .role
+                .replicated_mut()
+                .map(|state| core::mem::take(&mut state.deferred))
+                .unwrap_or_default()
             {
                 self.begin_strict_order(transaction);
             }
@@ -296,15 +303,16 @@ impl Engine {
         self.run_directives(cx);
         self.continue_check(cx);
         self.schedule_job_review(cx);
-        if let Some(state) = self.replicated.as_mut().filter(|state| state.lease.renewal == Renewal::Needed) {
+        if let Some(state) = self.role.replicated_mut().filter(|state| state.lease.renewal == Renewal::Needed)
+        {
             state.lease.renewal = Renewal::Requested;
             cx.send_to_core(SEQUENCER, Message::ToReplica(ToReplica::RequestLease));
         }
     }
 
     pub(super) fn on_directive(&mut self, directive: Directive, cx: &mut impl DhtContext) {
-        self.replicated
-            .as_mut()
+        self.role
+            .replicated_mut()
             .expect("only a replicated node has directives")
             .directives
             .push_back(directive);
@@ -312,7 +320,7 @@ impl Engine {
     }
 
     fn run_directives(&mut self, cx: &mut impl DhtContext) {
-        while let (Some(state), Some(store)) = (&mut self.replicated, &mut self.store)
+        while let (Some(state), Some(store)) = (self.role.replicated_mut(), &mut self.store)
             && let Some(directive) = state.directives.pop_front_if(|directive| {
                 // Directives normally wait until no transaction holds or awaits a lock, which may never happen on a busy leader. `Lead` and
                 // `Pause` do not use the store, so they need not wait.
@@ -340,16 +348,16 @@ impl Engine {
                 Directive::BeginSnapshot { number, is_urgent } => {
                     self.begin_follower_snapshot(SnapshotStart { number, is_urgent }, cx)
                 }
-                Directive::Fresh { until } if state.role == Role::Following => {
+                Directive::Fresh { until } if state.role == RaftRole::Following => {
                     state.on_lease(until, cx.now())
                 }
                 Directive::Lead { term, round } if state.view.is_leader() && state.view.term == term => {
-                    state.set_role(Role::Leading { term });
+                    state.set_role(RaftRole::Leading { term });
                     self.apply_role();
                     cx.send_to_core(SEQUENCER, Message::ToReplica(ToReplica::Settled { round }));
                 }
-                Directive::Pause { round } if state.role != Role::Following => {
-                    state.set_role(Role::Pausing { term: state.term(), round: Some(round) });
+                Directive::Pause { round } if state.role != RaftRole::Following => {
+                    state.set_role(RaftRole::Pausing { term: state.term(), round: Some(round) });
                     self.apply_role();
                 }
                 // The role has changed since the replica gave this directive.

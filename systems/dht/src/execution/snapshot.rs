@@ -2,6 +2,7 @@
 //! flight, the core spends one credit for each chunk, and pauses until the sequencer grants more credit.
 
 use super::Engine;
+use super::role::Role;
 use crate::execution::outbox::Shipment;
 use crate::execution::transaction::{SnapshotStart, Transaction};
 use crate::keyspace::effect::{Effect, users, write_library};
@@ -90,7 +91,7 @@ fn begin_copy(store: &mut Store) {
 
 impl Engine {
     pub(crate) fn begin_snapshot(&mut self, number: u64, is_urgent: bool) {
-        if self.replica.as_mut().is_none_or(|replica| replica.begin_snapshot(number, is_urgent)) {
+        if self.role.replica_mut().is_none_or(|replica| replica.begin_snapshot(number, is_urgent)) {
             self.submit(Transaction::for_snapshot(SnapshotStart { number, is_urgent }, self.shard));
         }
     }
@@ -155,9 +156,9 @@ impl Engine {
     }
 
     pub(crate) fn on_snapshot_credit_timer(&mut self, cx: &mut impl DhtContext) {
-        match &mut self.replica {
-            Some(replica) => replica.on_credit_timer(cx),
-            None => self.sequencer().on_credit_timer(cx),
+        match &mut self.role {
+            Role::Replica { replica, .. } => replica.on_credit_timer(cx),
+            role => role.sequencer().on_credit_timer(cx),
         }
     }
 
@@ -179,16 +180,14 @@ impl Engine {
     }
 
     pub(crate) fn on_storage(&mut self, event: StorageEvent, cx: &mut impl DhtContext) {
-        if let Some(replica) = &mut self.replica {
-            return replica.on_storage(event, cx);
-        }
-        match &mut self.sequencer {
-            Some(sequencer) => sequencer.on_storage(event, cx),
-            None if event == StorageEvent::SnapshotAborted => {
+        match &mut self.role {
+            Role::Replica { replica, .. } => replica.on_storage(event, cx),
+            Role::Sequencer(sequencer) => sequencer.on_storage(event, cx),
+            Role::Worker | Role::ReplicatedWorker(_) if event == StorageEvent::SnapshotAborted => {
                 cx.abort_snapshot();
                 self.snapshot.has_own_snapshot = false;
             }
-            None => {}
+            Role::Worker | Role::ReplicatedWorker(_) => {}
         }
     }
 }

@@ -47,7 +47,7 @@ impl Engine {
 
     /// Takes a transaction to its next stop.
     pub(crate) fn submit(&mut self, mut transaction: Box<Transaction>) {
-        if self.replicated.is_some() {
+        if self.role.is_replicated() {
             transaction.generation.get_or_insert_with(|| self.migration_work.generation.clone());
         }
         // On a follower, a transaction with several stops could see a log entry applied on one core but not on another. The transaction

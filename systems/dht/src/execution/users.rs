@@ -17,7 +17,7 @@ impl Engine {
 
     /// Must be called whenever the users of the store may have changed, before the store can be lent again.
     pub(super) fn copy_users(&mut self) {
-        if let (Some(state), Some(store)) = (&mut self.replicated, &self.store)
+        if let (Some(state), Some(store)) = (self.role.replicated_mut(), &self.store)
             && store.programs.version.changes > 0
         {
             self.were_users_outdated |= state.lacks_users() && !Arc::ptr_eq(&store.users.table, &self.users);

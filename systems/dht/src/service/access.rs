@@ -54,7 +54,7 @@ impl DhtCore {
     /// # Panics
     /// Panics if the node is not replicated.
     pub(super) fn view(&self) -> &View {
-        &self.engine.replicated.as_ref().expect("only a replicated node has a view").view
+        &self.engine.role.replicated().expect("only a replicated node has a view").view
     }
 
     pub(super) fn election_timeout(&self) -> Duration {
@@ -81,7 +81,7 @@ impl DhtCore {
     /// Must be called before the requests of an event are read.
     #[inline]
     pub(super) fn check_access(&mut self, session: &mut Session, now: Instant) {
-        if let Some(state) = &mut self.engine.replicated {
+        if let Some(state) = self.engine.role.replicated_mut() {
             self.access.needs_routing = !state.may_lead(now) || session.pipe.is_some() || state.lacks_users();
             self.check_routes(session);
             session.unserved_since.take_if(|_| !self.access.needs_routing);
@@ -107,7 +107,7 @@ impl DhtCore {
 
     /// Whether this node is the leader, and this core has applied the log entries of all earlier leaders.
     pub(super) fn has_leader_data(&self) -> bool {
-        self.engine.replicated.as_ref().is_some_and(|state| state.term() != 0)
+        self.engine.role.replicated().is_some_and(|state| state.term() != 0)
     }
 
     /// On a follower, blocks a session that wants to log in or to read the settings, until this node has applied all acknowledged changes
@@ -124,7 +124,7 @@ impl DhtCore {
             && !self.has_leader_data()
             && !view.lacks_data
             && cx.now().since(since) < self.election_timeout()
-            && self.engine.replicated.as_mut().is_some_and(|state| !state.has_writes_until(since));
+            && self.engine.role.replicated_mut().is_some_and(|state| !state.has_writes_until(since));
         if must_wait {
             session.unserved_since = Some(since);
             session.awaits_access = true;
@@ -195,7 +195,7 @@ impl DhtCore {
     /// If its pipes stayed open, the commands that are blocked on them would pop elements that no client receives.
     fn dismiss_lost_followers(&mut self, new: &View, cx: &mut impl DhtContext) {
         let is_reachable = |view: &View, node| view.member(node).is_some_and(|member| member.is_reachable);
-        let Some(state) = &self.engine.replicated else { return };
+        let Some(state) = self.engine.role.replicated() else { return };
         self.clients.dismiss_pipes(|node| is_reachable(&state.view, node) && !is_reachable(new, node), cx);
     }
 
@@ -207,7 +207,7 @@ impl DhtCore {
     #[inline]
     pub(super) fn end_access_turn(&mut self, cx: &mut impl DhtContext) {
         let is_applying = self.engine.is_applying_primary_batch();
-        let Some(state) = &mut self.engine.replicated else { return };
+        let Some(state) = self.engine.role.replicated_mut() else { return };
         if state.must_settle() && !is_applying && !self.clients.have_running_requests() {
             state.settle(cx);
         }

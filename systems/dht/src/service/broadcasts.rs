@@ -26,7 +26,7 @@ const NO_CLIENT: ReplyTo =
 
 impl DhtCore {
     pub(super) fn inform_broadcaster(&mut self, event: &ShardEvent, cx: &mut impl DhtContext) {
-        let Some(replica) = &mut self.engine.replica else { return };
+        let Some(replica) = self.engine.role.replica_mut() else { return };
         let broadcaster = &mut self.broadcaster;
         match event {
             ShardEvent::Topology(topology) => broadcaster.on_topology(topology),
@@ -52,7 +52,7 @@ impl DhtCore {
 
     pub(super) fn on_outbound_event(&mut self, from: CoreId, event: &Outbound, cx: &mut impl DhtContext) {
         let replica =
-            self.engine.replica.as_mut().expect("only core 0 of a replicated node gets these events");
+            self.engine.role.replica_mut().expect("only core 0 of a replicated node gets these events");
         self.broadcaster.on_event(from, event, replica, cx);
     }
 
@@ -62,7 +62,7 @@ impl DhtCore {
         while self.broadcaster.has_work {
             self.submit_definitions_job(cx.now());
             let deadline =
-                self.broadcaster.flush(self.engine.replica.as_mut().expect("only core 0 broadcasts"), cx);
+                self.broadcaster.flush(self.engine.role.replica_mut().expect("only core 0 broadcasts"), cx);
             cx.set_timer_at(Timer::Broadcast.id(), deadline);
             for (core, count) in self.broadcaster.take_delivered(cx.now()) {
                 self.engine.outbox.ship(core, Shipment::Delivered(count));
@@ -93,7 +93,7 @@ impl DhtCore {
                 "ping" | "quit" | "replication|status" | "replication|recover" | "sharding|status"
             )
         };
-        self.engine.replicated.as_ref().is_some_and(|state| state.lacks_users())
+        self.engine.role.replicated().is_some_and(|state| state.lacks_users())
             && !command.is_some_and(|command| table::resolve(command, words).is_ok_and(is_exempt))
     }
 }

@@ -1,22 +1,103 @@
-//! Finds the component that owns a connection, and passes it the connection's events.
+//! Opens the listeners. Finds the component that owns a connection, and passes it the connection's events.
 
 use super::DhtCore;
 use super::encrypted_pipes::UPGRADE;
 use crate::clients::Port;
 use crate::commands::server_command::Query;
+use crate::log::SEQUENCER;
 use crate::message::DhtContext;
 use crate::stats::metrics_server::PageRoute;
-use machine::{Address, ConnId, Input};
+use machine::{Address, ConnId, DisconnectReason, Input, ListenerId};
 use std::net::SocketAddr;
 use web::HttpEvent;
 
+/// The listeners of this core, each with its port and its configured address.
+#[derive(Debug, Default)]
+pub(super) struct Listeners {
+    clients: Vec<(ListenerId, Port, SocketAddr)>,
+    metrics: Option<ListenerId>,
+    links: Option<ListenerId>,
+}
+
 impl DhtCore {
+    pub(super) fn listen(&mut self, cx: &mut impl DhtContext) {
+        let replication = self.replication.as_ref();
+        let ports = [
+            (Port::Resp, self.config.resp),
+            (Port::FramedText, self.config.frame),
+            (Port::Core, self.config.core_ports.get(self.shard.core.index()).copied()),
+            (Port::ClusterClient, replication.and_then(|config| config.cluster_client_port)),
+            (Port::Sentinel, self.sentinel_port()),
+        ];
+        for (port, at) in ports {
+            self.listeners.clients.extend(at.map(|at| (cx.listen(at), port, at)));
+        }
+        self.listeners.metrics = self.config.metrics.map(|at| cx.listen(at));
+        self.listeners.links =
+            replication.filter(|_| self.shard.core == SEQUENCER).map(|config| cx.listen(config.links));
+    }
+
+    pub(super) fn on_accepted(
+        &mut self,
+        conn: ConnId,
+        listener: ListenerId,
+        from: Address,
+        cx: &mut impl DhtContext,
+    ) {
+        if let Some(&(_, port, at)) = self.listeners.clients.iter().find(|(id, ..)| *id == listener) {
+            self.open_session(conn, from, port, Some(at), cx);
+        } else if Some(listener) == self.listeners.metrics {
+            self.metrics_server.on_open_from(conn, &from, cx);
+        } else if Some(listener) == self.listeners.links {
+            self.engine.role.replica_mut().expect("core 0 has the replica").accept(conn, from, cx);
+        } else {
+            assert_eq!(listener, ListenerId::MOVED, "only pipes are moved before they have a session");
+            self.encrypt_pipe(conn, from, cx);
+        }
+    }
+
+    pub(super) fn on_writable(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
+        if let Some(session) = self.clients.take_by_link(conn) {
+            return self.clients.retry_request(session, cx);
+        }
+        let is_node = !self.clients.on_writable(conn, cx)
+            && !self.metrics_server.on_writable(conn, cx)
+            && self.nodes.on_writable(conn);
+        if is_node {
+            self.clients.is_forwarding_blocked = self.nodes.is_full();
+            self.clients.resume_all(cx);
+        }
+        self.resume_export(conn, cx);
+        self.engine.role.replica_mut().into_iter().for_each(|replica| replica.on_writable(conn));
+    }
+
+    pub(super) fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
+        if self.metrics_server.owns(conn) {
+            self.metrics_server.on_read_closed(conn, cx);
+        } else if let Some(receiver) = self.engine.receiver_of(conn) {
+            receiver.on_close(DisconnectReason::Closed, cx);
+        } else if !self.clients.on_read_closed(conn, cx) {
+            self.on_other_closed(conn, cx);
+        }
+    }
+
+    pub(super) fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl DhtContext) {
+        if self.metrics_server.owns(conn) {
+            self.metrics_server.on_close(conn, reason, cx);
+        } else if let Some(receiver) = self.engine.receiver_of(conn) {
+            receiver.on_close(reason, cx);
+        } else if !self.clients.on_close(conn) {
+            self.on_other_closed(conn, cx);
+        } else if reason == DisconnectReason::BufferLimit {
+            self.engine.stats.counters.overfull_closed += 1;
+        }
+    }
+
     pub(super) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl DhtContext) {
         let before = input.bytes().len();
         let Some(mut session) = self.clients.begin_reading(conn, before, cx) else {
             return self.on_other_bytes(conn, input, cx);
         };
-        self.engine.advance_time(cx.wall_time());
         self.refresh_settings(cx);
         self.check_access(&mut session, cx.now());
         let is_framed = session.is_framed();
@@ -30,7 +111,6 @@ impl DhtCore {
         let unread = input.bytes().len();
         self.engine.stats.counters.bytes_in += (before - unread) as u64;
         self.clients.end_reading(session, before, unread, cx);
-        self.deliver_own_shipments(cx);
     }
 
     pub(super) fn open_session(
@@ -51,14 +131,14 @@ impl DhtCore {
     }
 
     /// Handles the end of a connection to another node.
-    pub(super) fn on_other_closed(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
+    fn on_other_closed(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
         if let Some(session) = self.clients.take_by_link(conn) {
             return self.on_link_closed(session, conn, cx);
         }
         if self.opening_pipes.sources.remove(&conn).is_some() {
             return cx.abort(conn);
         }
-        match self.engine.replica.as_mut().filter(|replica| replica.owns(conn)) {
+        match self.engine.role.replica_mut().filter(|replica| replica.owns(conn)) {
             Some(replica) => replica.close_link(conn, cx),
             None => self.on_node_closed(conn, cx),
         }
@@ -69,7 +149,7 @@ impl DhtCore {
         if let Some(session) = self.clients.take_by_link(conn) {
             return self.on_link_bytes(session, conn, input, cx);
         }
-        if let Some(replica) = self.engine.replica.as_mut().filter(|replica| replica.owns(conn)) {
+        if let Some(replica) = self.engine.role.replica_mut().filter(|replica| replica.owns(conn)) {
             if input.bytes() == UPGRADE
                 && let Some(from) = replica.release(conn)
             {
@@ -89,7 +169,6 @@ impl DhtCore {
             return;
         }
         while let Some(HttpEvent::Request(request)) = self.metrics_server.on_bytes(conn, input, cx) {
-            self.engine.advance_time(cx.wall_time());
             match request.to {
                 PageRoute::Keys => self.query_for_page(Query::KeySurvey, request.id, cx),
                 PageRoute::Replication => self.query_for_page(Query::ClusterStatus, request.id, cx),

@@ -11,7 +11,7 @@ impl<C> DhtService<C> {
     #[doc(hidden)]
     #[must_use]
     pub fn view(&self) -> Option<View> {
-        self.core.engine.replica.as_ref().map(|replica| replica.view())
+        self.core.engine.role.replica().map(|replica| replica.view())
     }
 
     /// For simulations, returns the slots for which this core would admit a write at `now`.

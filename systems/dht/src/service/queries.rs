@@ -263,8 +263,9 @@ impl DhtCore {
             Asker::Client(to) => self.clients.reply_late(to, |reply| results.write(reply), cx),
             Asker::Coordinator(number) => self
                 .engine
-                .replica
-                .iter_mut()
+                .role
+                .replica_mut()
+                .into_iter()
                 .for_each(|replica| replica.report_count(number, results.count, cx)),
             Asker::StatusPage(request) if results.query == Query::ClusterStatus => {
                 // A node without replication has no status, and responds with `null`.
@@ -309,12 +310,17 @@ impl DhtCore {
             Query::KeySurvey => return QueryResult::KeySurvey(self.engine.survey_keys(cx)),
             Query::ClusterStatus => {
                 return QueryResult::Text(
-                    self.engine.replica.iter().map(|replica| replica.view().status_json()).collect(),
+                    self.engine
+                        .role
+                        .replica()
+                        .into_iter()
+                        .map(|replica| replica.view().status_json())
+                        .collect(),
                 );
             }
             Query::ChangeCluster(change) => {
                 if let Some(Err(why)) =
-                    self.engine.replica.as_mut().map(|replica| replica.administer(*change, cx))
+                    self.engine.role.replica_mut().map(|replica| replica.administer(*change, cx))
                 {
                     return QueryResult::Text(why);
                 }

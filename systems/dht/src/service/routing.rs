@@ -202,7 +202,7 @@ impl DhtCore {
         if let Some(route) = self.route_by_pipe(session, need, change, cx) {
             return route;
         }
-        let state = self.engine.replicated.as_mut().expect("only a replicated node routes requests");
+        let state = self.engine.role.replicated_mut().expect("only a replicated node routes requests");
         let may_execute = match need {
             Need::Nothing | Need::AnyNode | Need::Events | Need::NoPipe => return Route::Here,
             Need::RecentData => state.may_lead(cx.now()) || state.may_read_stale(cx.now()),

@@ -17,7 +17,7 @@ const ANONYMOUS_TOPIC_BYTES_MAX: usize = 64;
 impl DhtCore {
     /// Returns this node's view of the cluster, or `None` without replication. The log indexes in the view are not kept up to date.
     pub(super) fn optional_view(&self) -> Option<&View> {
-        self.engine.replicated.as_ref().map(|state| &state.view)
+        self.engine.role.replicated().map(|state| &state.view)
     }
 
     pub(super) fn execute_sentinel_command(
@@ -26,7 +26,7 @@ impl DhtCore {
         command: SentinelCommand<'_>,
         cx: &mut impl DhtContext,
     ) -> Result {
-        let (Some(state), Some(replication)) = (&self.engine.replicated, &self.replication) else {
+        let (Some(state), Some(replication)) = (self.engine.role.replicated(), &self.replication) else {
             unreachable!("only a replicated node has the command")
         };
         let discovery = Discovery {
@@ -99,7 +99,9 @@ impl DhtCore {
     /// Compares a new view with the current one, and publishes the resulting Sentinel events to the subscribers on this core. It must be
     /// called before the new view is stored.
     pub(super) fn announce_view(&mut self, new: &View, cx: &mut impl DhtContext) {
-        let (Some(state), Some(replication)) = (&self.engine.replicated, &self.replication) else { return };
+        let (Some(state), Some(replication)) = (self.engine.role.replicated(), &self.replication) else {
+            return;
+        };
         for (announcer, is_tls) in [(&mut self.announcer, false), (&mut self.tls_announcer, true)] {
             let [old, new] = [&state.view, new].map(|view| view.for_client(is_tls));
             for (channel, message) in announcer.events(&replication.sentinel_name, &old, &new) {

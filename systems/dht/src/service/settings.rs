@@ -175,7 +175,7 @@ impl DhtCore {
         for change in stored.iter().flat_map(|stored| stored.changes()) {
             self.node_settings.changes.retain(|own| !own.has_same_parameter(&change));
         }
-        if let Some(replica) = &mut self.engine.replica {
+        if let Some(replica) = self.engine.role.replica_mut() {
             replica.set_options(&self.config, &self.settings, stored.as_deref(), self.acl.is_open());
         }
         self.clients.limits = self.config.limits;

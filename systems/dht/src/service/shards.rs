@@ -13,7 +13,8 @@ use std::sync::Arc;
 impl DhtCore {
     #[inline]
     pub(super) fn handle_shard_events(&mut self, cx: &mut impl DhtContext) {
-        while let Some(event) = self.engine.replica.as_mut().and_then(|replica| replica.next_shard_event()) {
+        while let Some(event) = self.engine.role.replica_mut().and_then(|replica| replica.next_shard_event())
+        {
             self.inform_broadcaster(&event, cx);
             self.on_shard_event(event, cx);
         }
@@ -49,7 +50,7 @@ impl DhtCore {
     }
 
     pub(super) fn write_shard_metrics(&self, into: &mut machine::Metrics) {
-        if let Some(topology) = self.engine.topology().filter(|_| self.engine.replica.is_some()) {
+        if let Some(topology) = self.engine.topology().filter(|_| self.engine.role.replica().is_some()) {
             crate::stats::shards::write_metrics(topology, into);
             self.broadcaster.write_metrics(topology, into);
         }

@@ -1,6 +1,8 @@
 //! Builds the state of a core from the configuration.
 
+use super::DhtCore;
 use super::access::Access;
+use super::connections::Listeners;
 use super::encrypted_pipes::OpeningPipes;
 use super::exports::Exports;
 use super::invalidations::InvalidationDelivery;
@@ -9,7 +11,6 @@ use super::settings::NodeSettings;
 use super::shutdown::Shutdown;
 use super::slot_changes::SlotChanges;
 use super::snapshots::SnapshotRequests;
-use super::{DhtCore, Listeners};
 use crate::acl::log::AclLog;
 use crate::broadcast::Broadcaster;
 use crate::clients::Clients;
@@ -21,6 +22,7 @@ use crate::config::settings::{FullConfig, Settings};
 use crate::config::tls::TlsSetup;
 use crate::execution::Engine;
 use crate::membership::discovery::Announcer;
+use crate::message::DhtContext;
 use crate::stats::metrics_server;
 use machine::{Instant, Seed, ShardInfo, Slab};
 
@@ -83,5 +85,16 @@ impl DhtCore {
         self.nodes.set_tls(&self.config, &config.tls);
         self.tls = config.tls;
         self.metrics_server.set_tokens(config.page_tokens);
+    }
+
+    /// Begins to serve, once the recovery has ended.
+    pub(super) fn on_ready(&mut self, cx: &mut impl DhtContext) {
+        self.started_at = cx.now();
+        self.snapshots.info.last_second = cx.wall_time().millis() / 1000;
+        self.engine.start(&self.config, self.replication.as_ref(), cx);
+        self.apply_limits(cx);
+        self.refresh_users(cx);
+        self.warn_of_overridden_users();
+        self.listen(cx);
     }
 }

@@ -346,7 +346,11 @@ impl Source {
             obstacle: self.obstacle.map(String::from),
         };
         if self.reported.as_ref() != Some(&progress) {
-            step.engine.replica.iter_mut().for_each(|replica| replica.report_move(progress.clone()));
+            step.engine
+                .role
+                .replica_mut()
+                .into_iter()
+                .for_each(|replica| replica.report_move(progress.clone()));
             self.reported = Some(progress);
         }
     }
@@ -357,7 +361,7 @@ fn log_interruption(target: ShardId, reason: &str, step: &Step<'_>) {
         "a batch of slots for shard {} will be sent again, because {reason}",
         step.map.name_of(target)
     );
-    step.engine.replica.iter().for_each(|replica| replica.inform(&sentence));
+    step.engine.role.replica().into_iter().for_each(|replica| replica.inform(&sentence));
 }
 
 /// Selects the next batch: as many of the first slots of `remaining` as fit into `bytes_max` bytes of memory, but at least one slot.

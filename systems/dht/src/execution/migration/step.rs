@@ -137,7 +137,7 @@ impl<'a> Step<'a> {
     }
 
     pub(super) fn has_link(&self, shard: ShardId) -> bool {
-        self.engine.replica.as_ref().is_some_and(|replica| replica.shard_link(shard).is_some())
+        self.engine.role.replica().is_some_and(|replica| replica.shard_link(shard).is_some())
     }
 
     pub(super) fn send(&mut self, to: ShardId, message: impl Into<Message>) {
