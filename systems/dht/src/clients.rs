@@ -6,6 +6,7 @@ mod client_limits;
 mod follower_waits;
 mod forwarding;
 mod logins;
+mod mobility;
 mod pace;
 mod pause;
 pub(crate) mod pipe;
@@ -25,6 +26,7 @@ mod waits;
 
 use crate::acl::table::UserTable;
 use crate::acl::user::PasswordHash;
+use crate::arrangement::StoreId;
 use crate::commands::server_command::{ClientFilter, Pause};
 use crate::config::{Config, Limits};
 use crate::execution::transaction::WatchedKeys;
@@ -56,14 +58,21 @@ const INPUT_DURING_WAIT_MAX: usize = 1024 * 1024;
 pub(crate) enum Port {
     /// The RESP port that all cores share.
     Resp,
-    /// This core's own RESP port.
-    Core,
+    /// A core's own RESP port, which serves only the keys of one store.
+    Core(StoreId),
     /// The port for clients that use the Redis Cluster protocol. On this port, a replicated node redirects clients instead of forwarding
     /// their requests.
     ClusterClient,
     /// The port on which a replicated node acts only as a Sentinel.
     Sentinel,
     FramedText,
+}
+
+impl Port {
+    #[inline]
+    pub(crate) fn store(self) -> Option<StoreId> {
+        if let Self::Core(store) = self { Some(store) } else { None }
+    }
 }
 
 /// The clients of a core.
@@ -129,6 +138,7 @@ impl Clients {
         address: Address,
         port: Port,
         listener: Option<SocketAddr>,
+        placed_in: Option<u32>,
         cx: &mut impl DhtContext,
     ) -> bool {
         if self.counts.is_full(self.sessions.len(), self.limits.clients_max) {
@@ -148,27 +158,34 @@ impl Clients {
             connected_at: cx.now(),
             is_tls: cx.is_tls(conn),
             purpose: Purpose::Unknown,
+            is_redirect_target: false,
         };
         self.accepted += 1;
         let mut session = Session::new(conn, info, port, &self.limits);
         session.log_out(&self.users);
-        self.sessions.insert(session);
+        session.placed_in = placed_in;
+        self.sessions.insert(Box::new(session));
         true
     }
 
-    /// Takes a session out of [`Sessions`] in order to read its requests. `input` is the number of available bytes. The caller must then
-    /// call [`end_reading`](Self::end_reading).
+    /// Records that the session which was taken out for this event has left for another core.
+    pub(crate) fn on_departure(&mut self) {
+        self.sessions.forget_taken();
+    }
+
+    /// Accepts a session from another core. `must_recheck` closes it if its password is no longer valid.
+    pub(crate) fn on_arrival(&mut self, session: Box<Session>, must_recheck: bool, cx: &mut impl Context) {
+        let conn = session.conn;
+        self.sessions.insert(session);
+        self.refresh_user(conn, must_recheck, cx);
+    }
+
+    /// Begins to read the requests of a session that has been [taken](Self::take). `input` is the number of available bytes. The caller
+    /// must then call [`end_reading`](Self::end_reading).
     #[inline]
-    pub(crate) fn begin_reading(
-        &mut self,
-        conn: ConnId,
-        input: usize,
-        cx: &impl Context,
-    ) -> Option<Box<Session>> {
-        let mut session = self.sessions.take(conn)?;
+    pub(crate) fn begin_reading(&mut self, session: &mut Session, input: usize, cx: &impl Context) {
         session.begin_reading(input, cx.now());
-        self.writer.begin_event(self.reply_room(&session, cx));
-        Some(session)
+        self.writer.begin_event(self.reply_room(session, cx));
     }
 
     /// Puts a session back after reading. The event had `before` bytes of input, of which `unread` remain.
@@ -306,6 +323,10 @@ impl Clients {
         self.sessions
             .unused_copies
             .extend(source.continuations(from, to).map(|marked| marked.continuation.into_value()));
+    }
+
+    pub(crate) fn add_unused_copy(&mut self, copy: Box<dyn Object>) {
+        self.sessions.unused_copies.push(copy);
     }
 
     /// Returns a collection that was copied for a long reply and is no longer needed.

@@ -7,15 +7,20 @@ pub(crate) mod routes;
 pub(crate) mod shard_protocol;
 pub(crate) mod topology;
 
+use crate::arrangement::{Arrangement, StoreId};
 use crate::commands::server_command::ClusterQuery;
 use crate::config::Config;
 use crate::config::nodes::{self, Node};
 use crate::config::tls::TlsSetup;
+use crate::keyspace::store::Store;
+use crate::keyspace::stores::Stores;
 use crate::protocol::errors::{Error, Result};
+use machine::Seed;
 use machine::{Blob, CoreId, NodeId, ShardInfo};
 use prefetch_index::prefetch_index;
 use routes::Routes;
 use state::{Member, Placement, Slot, SlotSet};
+use std::sync::Arc;
 use topology::{Client, ReplyCache, View, static_address};
 use wire::resp::Version;
 
@@ -24,9 +29,15 @@ use wire::resp::Version;
 pub(crate) struct Cluster {
     shard: ShardInfo,
     placement: Placement,
-    pub(crate) own_slots: SlotSet,
-    /// The owning core of each slot. This table is smaller than `placement`, and its entries can be prefetched.
-    cores: Box<[CoreId]>,
+    /// The store of each slot. This table is smaller than `placement`, and its entries can be prefetched.
+    stores: Arc<[StoreId]>,
+    arrangement: Arrangement,
+    /// The number of times that the arrangement has changed. It is the same on all cores.
+    epoch: u32,
+    /// The core that holds each store.
+    holders: Box<[CoreId]>,
+    /// The slots of the stores that this core holds.
+    own_slots: SlotSet,
     /// The *static nodes*: a fixed list from the configuration, among which the keys are divided. It is empty if this node has all keys.
     nodes: Vec<Node>,
     cache: ReplyCache,
@@ -49,34 +60,90 @@ impl Cluster {
         let placement = placement.expect("the number of cores is within the placement's limits");
         let this = (shard.node, shard.core);
         let own_slots = Slot::all().filter(|slot| placement.owner(*slot) == this).collect();
-        let cores = Slot::all().map(|slot| placement.owner(slot).1).collect();
+        // The slots of other nodes are never executed here, so any store will do for them.
+        let store_of = |(node, core): Member| StoreId(if node == shard.node { core.0 } else { 0 });
+        let stores = Slot::all().map(|slot| store_of(placement.owner(slot))).collect();
         Self {
             shard,
             placement,
+            stores,
+            arrangement: Arrangement::spread(shard.cores),
+            epoch: 0,
+            holders: shard.all_cores().collect(),
             own_slots,
-            cores,
             nodes: config.nodes.clone(),
             cache: ReplyCache::default(),
             routes: None,
         }
     }
 
-    /// The node and the core that own a slot.
+    /// Returns the empty store that this core fills during the recovery.
+    pub(crate) fn initial_stores(&self, seed: Seed) -> Stores {
+        Stores::new(Store::new(StoreId(self.shard.core.0), self.own_slots.clone(), seed), self.stores.clone())
+    }
+
+    #[inline]
+    pub(crate) fn arrangement(&self) -> Arrangement {
+        self.arrangement
+    }
+
+    #[inline]
+    pub(crate) fn epoch(&self) -> u32 {
+        self.epoch
+    }
+
+    pub(crate) fn rearrange(&mut self, to: Arrangement) {
+        self.arrangement = to;
+        self.epoch = self.epoch.wrapping_add(1);
+        self.holders = (0..to.cores).map(|store| to.holder(StoreId(store))).collect();
+        self.own_slots = if to.is_holder(self.shard.core) {
+            Slot::all()
+                .filter(|slot| self.core_of(*slot) == self.shard.core && self.is_on_this_node(*slot))
+                .collect()
+        } else {
+            SlotSet::from_ranges([])
+        };
+    }
+
+    /// This core.
+    #[inline]
+    pub(crate) fn own_core(&self) -> CoreId {
+        self.shard.core
+    }
+
+    /// Returns the store on which a command runs that can use any store. It is one of this core's, if there is any.
+    pub(crate) fn nearest_store(&self) -> StoreId {
+        let is_holder = self.arrangement.is_holder(self.shard.core);
+        if is_holder { self.arrangement.first_store(self.shard.core) } else { StoreId(0) }
+    }
+
+    /// The node that owns a slot, and the core whose port serves the slot there.
     #[inline]
     pub(crate) fn owner(&self, slot: Slot) -> Member {
         self.placement.owner(slot)
     }
 
-    /// The core of this node that owns a slot.
+    #[inline]
+    pub(crate) fn store_of(&self, slot: Slot) -> StoreId {
+        self.stores[slot.index()]
+    }
+
+    /// Whether the slots belong to more than one store.
+    #[inline]
+    pub(crate) fn spans_stores(&self, slots: &[Slot]) -> bool {
+        slots.windows(2).any(|pair| self.store_of(pair[0]) != self.store_of(pair[1]))
+    }
+
+    /// The core of this node that holds the store of a slot.
     #[inline]
     pub(crate) fn core_of(&self, slot: Slot) -> CoreId {
-        self.cores[slot.index()]
+        self.holders[usize::from(self.store_of(slot).0)]
     }
 
     /// Prefetches the memory that [`core_of`](Self::core_of) reads.
     #[inline]
     pub(crate) fn prefetch_owner(&self, slot: Slot) {
-        prefetch_index(&self.cores, slot.index());
+        prefetch_index(&self.stores, slot.index());
     }
 
     /// Whether this core owns a slot.
@@ -95,7 +162,7 @@ impl Cluster {
     }
 
     pub(crate) fn own_slot_count(&self) -> usize {
-        self.placement.slots_of((self.shard.node, self.shard.core)).count()
+        Slot::all().filter(|slot| self.is_own(*slot)).count()
     }
 
     /// Returns the reply to a CLUSTER command.

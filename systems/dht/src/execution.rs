@@ -8,6 +8,7 @@
 
 pub(crate) mod blocking;
 pub(crate) mod checks;
+pub(crate) mod common;
 mod deliveries;
 mod distribution;
 mod durability;
@@ -17,6 +18,7 @@ mod exports;
 mod following;
 mod forwarded;
 pub(crate) mod inspection;
+mod invariants;
 mod job_reviews;
 mod last_stop;
 mod locks;
@@ -28,6 +30,7 @@ pub(crate) mod outbox;
 pub(crate) mod ownership;
 mod pipelined_writes;
 mod publishing;
+pub(crate) mod rearrangement;
 pub(crate) mod replicated;
 pub(crate) mod replies;
 mod role;
@@ -44,7 +47,6 @@ mod tracking;
 pub(crate) mod transaction;
 mod users;
 
-use crate::acl::table::UserTable;
 use crate::cluster::Cluster;
 use crate::commands::request::Request;
 use crate::commands::row::{DENYOOM, WRITE};
@@ -55,7 +57,7 @@ use crate::config::{Config, Limits};
 use crate::keyspace::Keyspace;
 use crate::keyspace::directory::TopicKind;
 use crate::keyspace::journal::Journal;
-use crate::keyspace::store::Store;
+use crate::keyspace::stores::Stores;
 use crate::log::SEQUENCER;
 use crate::log::recovery::{Recovery, Summary};
 use crate::log::sequencer::{LogInput, Sequencer};
@@ -67,6 +69,7 @@ use crate::replication::Replica;
 use crate::stats::Stats;
 use crate::stats::core_stats::{CoreStats, StoreStats};
 use checks::CheckSteps;
+use common::{Common, Source};
 use deliveries::Deliveries;
 use durability::HeldReplies;
 use exports::Exports;
@@ -82,13 +85,14 @@ use outbox::{Outbox, Shipment};
 use ownership::{OwnershipView, check_served};
 use pipelined_writes::PipelinedWrites;
 use publishing::OutgoingEvents;
+use rearrangement::Rearrangement;
 use role::Role;
 use scripts::Scripts;
 use settings::SettingSources;
 use snapshot::SnapshotCopy;
 use state::Slot;
 use state::table::EntryLocation;
-use std::sync::Arc;
+use state::table::Object;
 use survey::Surveys;
 use tracked_requests::execute_tracked;
 use transaction::{Admission, Transaction};
@@ -102,12 +106,13 @@ pub(crate) struct Engine {
     settings: Settings,
     pub(crate) setting_sources: SettingSources,
     pub(crate) cluster: Cluster,
-    /// `None` while a transaction has borrowed the store. The whole core is locked then.
-    store: Option<Box<Store>>,
-    /// The store's statistics at the moment when a transaction last borrowed the store. They are reported while `store` is `None`.
+    /// This is empty if the arrangement gives this core no stores, and while a transaction has borrowed them. In the second case, the whole
+    /// core is locked.
+    pub(crate) stores: Stores,
+    /// The statistics of the stores at the moment when a transaction last borrowed them. They are reported until the stores return.
     lent_stats: StoreStats,
-    /// This core's copy of the store's user table.
-    pub(crate) users: Arc<UserTable>,
+    pub(crate) common: Common,
+    rearrangement: Rearrangement,
     /// Whether the latest change to the users came from the leader's log. If so, clients may have logged in against a stale user table.
     pub(crate) were_users_outdated: bool,
     journal: Journal,
@@ -121,8 +126,8 @@ pub(crate) struct Engine {
     /// A transaction normally visits cores in ascending order, but `shorten_route` may reverse that order to save a message. After a
     /// reversed transaction has found its keys locked, this many further reversals are skipped.
     reversal_backoff: u8,
-    /// Transactions that will serve blocked clients (waiters). They are started once the current execution has put this core's store back
-    /// into `store`.
+    /// Transactions that will serve blocked clients (waiters). They are started once the current execution has put this core's stores back
+    /// into `stores`.
     #[allow(clippy::vec_box, reason = "a transaction keeps its box wherever it goes")]
     wakes: Vec<Box<Transaction>>,
     scripts: Scripts,
@@ -165,10 +170,11 @@ impl Engine {
             encoding: EncodingParameters::default(),
             settings: Settings::default(),
             setting_sources: SettingSources::default(),
-            store: Some(Box::new(Store::new(shard.core, cluster.own_slots.clone(), seed))),
+            stores: cluster.initial_stores(seed),
             lent_stats: StoreStats::default(),
             cluster,
-            users: Arc::default(),
+            common: Common::default(),
+            rearrangement: Rearrangement::default(),
             were_users_outdated: false,
             journal,
             now: WallTime::default(),
@@ -205,7 +211,7 @@ impl Engine {
     }
 
     pub(crate) fn recover(&mut self, stored: Recovered<'_>) {
-        self.recovery.read(stored, self.store.as_mut().expect(AT_HOME));
+        self.recovery.read(stored, &mut self.stores);
     }
 
     /// Ends the recovery. On core 0, it then starts the sequencer or the replica.
@@ -215,9 +221,8 @@ impl Engine {
         replication: Option<&Replication>,
         cx: &mut impl DhtContext,
     ) {
-        let store = self.store.as_mut().expect(AT_HOME);
-        let stored = self.recovery.take_replicated(store);
-        self.recovered = core::mem::take(&mut self.recovery).finish(store);
+        let stored = self.recovery.take_replicated(&mut self.stores);
+        self.recovered = core::mem::take(&mut self.recovery).finish(&mut self.stores);
         self.note_history(replication);
         if self.recovered.unreadable > 0 {
             cx.fail("the log has records that this version does not recognize; `dht check` counts them");
@@ -236,11 +241,10 @@ impl Engine {
         }
     }
 
-    fn configure_store(&mut self) {
-        self.copy_settings();
-        self.pass_settings_to_store();
-        self.copy_users();
-        self.copy_upstream();
+    /// Must be called whenever stores have arrived on this core, before they are used or lent again.
+    fn configure_stores(&mut self) {
+        self.copy_common(Source::ThisNode);
+        self.pass_settings_to_stores();
         self.run_instructions();
     }
 
@@ -249,21 +253,34 @@ impl Engine {
         self.now = self.now.max(now);
     }
 
-    /// Returns the store, or `None` while a transaction has borrowed it.
+    /// Whether a transaction has borrowed this core's stores.
     #[inline]
-    pub(crate) fn store(&self) -> Option<&Store> {
-        self.store.as_deref()
+    pub(crate) fn has_lent_stores(&self) -> bool {
+        self.stores.is_empty() && self.cluster.arrangement().is_holder(self.shard.core)
     }
 
-    #[inline]
-    pub(crate) fn store_mut(&mut self) -> Option<&mut Store> {
-        self.store.as_deref_mut()
+    /// Frees a large value in steps. The stores must not be lent.
+    pub(crate) fn discard(&mut self, object: Box<dyn Object>) {
+        if self.stores.is_empty() {
+            self.outbox.ship(SEQUENCER, Shipment::Discard(object));
+        } else {
+            self.stores[0].discard(object);
+        }
     }
 
-    /// Whether a running transaction limits each client of this core to one outstanding request.
+    /// The number of changes that this core has made or applied.
+    pub(crate) fn changes(&self) -> u64 {
+        self.journal.changes
+    }
+
+    pub(crate) fn is_following(&self) -> bool {
+        self.journal.is_following
+    }
+
+    /// Whether each client of this core is limited to one outstanding request.
     #[inline]
     pub(crate) fn is_order_strict(&self) -> bool {
-        self.strict_transactions > 0
+        self.strict_transactions > 0 || self.rearrangement.is_holding()
     }
 
     /// Whether this core can execute a request on one key now.
@@ -273,14 +290,9 @@ impl Engine {
             && self.locks.allows(request.slot, request.command.may_change_keys())
     }
 
-    /// Whether no transaction holds or awaits a lock on this core.
-    pub(crate) fn is_unlocked(&self) -> bool {
-        self.locks.is_idle()
-    }
-
     /// Whether this core can execute a request on these slots now.
     pub(crate) fn can_execute_on(&self, slots: &[Slot]) -> bool {
-        self.locks.is_idle() && slots.iter().all(|slot| self.cluster.is_own(*slot))
+        self.locks.is_idle() && !self.stores.is_empty() && slots.iter().all(|slot| self.cluster.is_own(*slot))
     }
 
     /// Executes a request whose keys are on this core and not locked, and appends its reply.
@@ -303,7 +315,7 @@ impl Engine {
                 self.admit_write(command.has(DENYOOM).then_some(|| request.bytes()))?;
             }
             let is_served = self.serves(request.slot);
-            let mut keyspace = Keyspace::new(self.store.as_mut_slice(), &mut self.journal, self.now);
+            let mut keyspace = Keyspace::new(&mut self.stores, &mut self.journal, self.now);
             if !is_served {
                 check_served(request, &keyspace)?;
             }
@@ -347,7 +359,8 @@ impl Engine {
         match shipment {
             Shipment::Replies(replies) => return Some(replies),
             Shipment::Requests(requests) => self.execute_forwarded(from, &requests),
-            Shipment::Transaction(transaction) => self.submit(transaction),
+            Shipment::Transaction(transaction) => self.advance(transaction),
+            Shipment::Common(common, source) => self.adopt_common(*common, source),
             Shipment::Release(release) => self.on_release(*release, cx),
             Shipment::BeginStrictOrder(transaction) => self
                 .defer_behind_directives(transaction)
@@ -381,6 +394,10 @@ impl Engine {
             | Shipment::Blocked(..)
             | Shipment::WaitEnded(_)
             | Shipment::ClientLoad(_)
+            | Shipment::Rearrangement(_)
+            | Shipment::LoadRequest
+            | Shipment::Load(_)
+            | Shipment::Discard(_)
             | Shipment::Displaced(..)
             | Shipment::Acl(_) => {
                 unreachable!("the service receives these shipments")
@@ -409,23 +426,25 @@ impl Engine {
         self.publish_memory_use(cx);
         self.schedule_maintenance(cx);
         self.schedule_resume(cx);
+        self.stores.end_review();
     }
 
     /// Returns the counters of the execution layer and of the layers below it.
     pub(crate) fn report(&self) -> CoreStats {
-        let mut stats =
-            self.stats.report(self.store().map_or_else(|| self.lent_stats.clone(), StoreStats::of));
+        let stores =
+            if self.has_lent_stores() { self.lent_stats.clone() } else { StoreStats::of(self.stores.iter()) };
+        let mut stats = self.stats.report(stores, self.journal.counters);
         stats.slots = self.cluster.own_slot_count() as u64;
-        if let Some(Store { waiters, .. }) = self.store() {
-            stats.blocking_keys = waiters.count_keys(|_| true);
-            stats.blocking_keys_on_deletion = waiters.count_keys(|condition| condition.wanted.is_none());
+        for waiters in self.stores.iter().map(|store| &store.waiters) {
+            stats.blocking_keys += waiters.count_keys(|_| true);
+            stats.blocking_keys_on_deletion += waiters.count_keys(|condition| condition.wanted.is_none());
+            stats.waiter_queues += waiters.queue_count();
         }
         stats.replicaof = self.replicaof_status();
         stats.log_held = self.held.len() as u64;
         stats.topics = [TopicKind::Channel, TopicKind::Pattern, TopicKind::ShardChannel]
             .map(|kind| self.journal.events.directory.topics(kind).len() as u64);
         stats.tracking_prefixes = self.journal.invalidations.prefixes.len() as u64;
-        stats.waiter_queues = self.store().map_or(0, |store| store.waiters.queue_count());
         stats.log_undone = self.recovered.undone;
         stats.is_log_refused =
             matches!(self.log_state, LogState::Refusing(error) if error != StorageError::NotLeader);
@@ -441,8 +460,6 @@ impl Engine {
         stats
     }
 }
-
-const AT_HOME: &str = "the store is not lent while its core is unlocked";
 
 /// Calls the function of a data command. Single requests, transactions and scripts all execute their commands through this function.
 #[inline]

@@ -39,6 +39,7 @@ pub(crate) mod slot_scan;
 pub(crate) mod snapshot;
 pub(crate) mod sorted_sets;
 pub(crate) mod store;
+pub(crate) mod stores;
 pub(crate) mod streams;
 mod strings;
 pub(crate) mod tracked_keys;
@@ -50,6 +51,7 @@ mod users;
 pub(crate) mod waiters;
 mod watches;
 
+use crate::arrangement::StoreId;
 use crate::config::keyspace_events::Class;
 use crate::values::ValueRef;
 use effect::Effect;
@@ -60,6 +62,7 @@ use saved_keys::Part;
 use state::table::{Detached, EntryLocation, Place};
 use state::{Entry, Slot, Table};
 use store::Store;
+use stores::Stores;
 
 /// The latest expiry, in milliseconds, that the table can represent.
 const EXPIRY_MAX_MS: u64 = u64::MAX / 1000 - 1;
@@ -72,8 +75,8 @@ pub(crate) fn expiry_at(at_ms: i64) -> WallTime {
 /// The data that a command can use. The clock does not advance while the command runs.
 #[derive(Debug)]
 pub(crate) struct Keyspace<'a> {
-    /// Usually this contains only the store of the executing core. For a command on all keys, it contains the stores of all cores.
-    stores: &'a mut [Box<Store>],
+    /// Usually these are the stores of the executing core. For a command on all keys, they are the stores of all cores.
+    stores: &'a mut Stores,
     journal: &'a mut Journal,
     /// The time at which keys and fields are checked for expiry.
     pub(crate) now: WallTime,
@@ -84,8 +87,10 @@ pub(crate) struct Keyspace<'a> {
     pub(crate) database: u8,
     /// Identifies the client for WATCH.
     pub(crate) client: u64,
-    /// A scan continues on the next core only if that core's number is below this value.
+    /// A scan continues in the next store only if that store's number is below this value.
     pub(crate) scan_end: u16,
+    /// If set, commands on all keys see only this store, because the client is connected to that store's port.
+    pub(crate) port: Option<StoreId>,
     /// Set if the request comes from a cluster client. Such a client sends a change of the functions or users to every port that it knows,
     /// so the same request may already have been executed.
     pub(crate) may_be_repeated: bool,
@@ -119,7 +124,7 @@ impl Key<'_> {
 
 impl<'a> Keyspace<'a> {
     #[inline]
-    pub(crate) fn new(stores: &'a mut [Box<Store>], journal: &'a mut Journal, now: WallTime) -> Self {
+    pub(crate) fn new(stores: &'a mut Stores, journal: &'a mut Journal, now: WallTime) -> Self {
         Self {
             stores,
             journal,
@@ -128,6 +133,7 @@ impl<'a> Keyspace<'a> {
             database: 0,
             client: 0,
             scan_end: 0,
+            port: None,
             may_be_repeated: false,
             has_other_nodes: false,
             has_copies: false,
@@ -140,30 +146,38 @@ impl<'a> Keyspace<'a> {
         self.key_in_slot(name, Slot::of(name))
     }
 
+    #[inline]
     fn key_in_slot<'k>(&self, name: &'k [u8], slot: Slot) -> Key<'k> {
-        // If no store owns the slot, the key is on loan from another core. There is then only one store, which holds the key temporarily.
-        let store = self.stores.iter().position(|store| store.slots.contains(slot)).unwrap_or(0);
-        let location = self.stores[store].locate(slot, name);
-        Key { name, location, store: store as u16, database: self.database }
+        let store = self.stores.index_of(slot);
+        Key {
+            name,
+            location: self.stores[store].locate(slot, name),
+            store: store as u16,
+            database: self.database,
+        }
     }
 
     /// Whether one of the stores owns a key.
     pub(crate) fn owns(&self, name: &[u8]) -> bool {
         let slot = Slot::of(name);
-        self.stores.iter().any(|store| store.slots.contains(slot))
+        self.stores.of_slot(slot).slots.contains(slot)
     }
 
-    /// Locates a key whose slot is known. Returns `None` unless the keyspace has exactly one store.
+    /// Locates a key whose slot is known.
     #[inline]
-    pub(crate) fn locate(&self, slot: Slot, name: &[u8]) -> Option<EntryLocation> {
-        let [store] = &*self.stores else { return None };
-        Some(store.locate(slot, name))
+    pub(crate) fn locate(&self, slot: Slot, name: &[u8]) -> EntryLocation {
+        self.stores.of_slot(slot).locate(slot, name)
     }
 
-    /// Returns a key in the selected database, given the location that `locate` has returned. The keyspace must have only one store.
+    /// Returns a key in the selected database, given the location that `locate` has returned.
     #[inline]
     pub(crate) fn located_key<'k>(&self, name: &'k [u8], location: EntryLocation) -> Key<'k> {
-        Key { name, location, store: 0, database: self.database }
+        Key { name, location, store: self.stores.index_of(location.slot()) as u16, database: self.database }
+    }
+
+    /// Returns the stores that a command on all keys covers.
+    fn reached(&self) -> impl Iterator<Item = &Store> {
+        self.stores.iter().filter(|store| self.port.is_none_or(|port| port == store.id))
     }
 
     #[inline]
@@ -265,18 +279,24 @@ impl<'a> Keyspace<'a> {
     /// Removes all keys of one database.
     pub(crate) fn flush(&mut self, database: u8) {
         self.stores[0].moving.flushed_at = Some(self.now);
-        for store in self.stores.iter_mut().filter(|store| !store.databases.table(database).is_empty()) {
+        let reached = self.stores.iter_mut().filter(|store| self.port.is_none_or(|port| port == store.id));
+        for store in reached.filter(|store| !store.databases.table(database).is_empty()) {
             let count = store.databases.table(database).len();
             self.journal
                 .record_for_all(count, &Effect::Flush { database, slots: &effect::bitmap(&store.slots) });
             store.flush(database);
+            store.waiters.signal_all(database, &mut self.journal.ready);
         }
     }
 
     /// Exchanges two databases. The keyspace must have the stores of all cores.
     pub(crate) fn swap(&mut self, one: u8, other: u8) {
         self.journal.record_for_all(1, &Effect::Swap(one, other));
-        self.stores.iter_mut().for_each(|store| store.swap(one, other));
+        for store in self.stores.iter_mut() {
+            store.swap(one, other);
+            store.waiters.signal_all(one, &mut self.journal.ready);
+            store.waiters.signal_all(other, &mut self.journal.ready);
+        }
     }
 
     /// Starts watching a key on behalf of `self.client`.
@@ -343,7 +363,7 @@ impl<'a> Keyspace<'a> {
         if self.journal.keeps_expired {
             return None;
         }
-        self.store(key).counters.expired += 1;
+        self.journal.counters.expired += 1;
         self.as_expiry(key, |keyspace| {
             keyspace.remove_at(key, place);
             keyspace.notify(Class::EXPIRED, "expired", key);
@@ -375,14 +395,14 @@ impl<'a> Keyspace<'a> {
         }
         let store = &mut self.stores[usize::from(key.store)];
         store.preserve(key.database, key.location);
-        store.signal_change(key.database, key.name, &mut self.journal.invalidations);
+        store.signal_change(key.database, key.name, self.journal);
         self.journal.begin_key(key.database, key.location.slot(), key.name);
         self.journal.record(effect);
     }
 
     #[inline]
     fn count_look_up(&mut self, key: Key<'_>, is_hit: bool) {
-        let counters = &mut self.store(key).counters;
+        let counters = &mut self.journal.counters;
         if is_hit {
             counters.hits += 1;
         } else {

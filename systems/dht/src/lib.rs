@@ -13,13 +13,14 @@
 //! - Only the core that holds a value touches it.
 //! - A connection never makes a core buffer more than its [limits](Limits) allow.
 //!
-//! The modules are layers, each of which uses only those before it: `protocol`, `timer`, `acl`, `config`, `membership`, `shard_map`,
-//! `values`, `keyspace`, `rdb`, `commands`, `stats`, `message`, `log`, `replicaof`, `replication`, `broadcast`, `cluster`, `execution`,
+//! The modules are layers, each of which uses only those before it: `protocol`, `timer`, `arrangement`, `acl`, `config`, `membership`,
+//! `shard_map`, `values`, `keyspace`, `rdb`, `commands`, `stats`, `message`, `log`, `replicaof`, `replication`, `broadcast`, `cluster`, `execution`,
 //! `clients` and `service`. None of these modules deals directly with sockets, threads, clocks or files.
 
 #![forbid(unsafe_code)]
 
 mod acl;
+mod arrangement;
 mod broadcast;
 mod clients;
 mod cluster;
@@ -41,6 +42,8 @@ mod stats;
 mod timer;
 mod values;
 
+#[doc(hidden)]
+pub use arrangement::Spread;
 pub use config::access_control::{AccessControl, AclFile};
 pub use config::eviction_policy::EvictionPolicy;
 pub use config::keyspace_events::KeyspaceEvents;

@@ -26,6 +26,8 @@ pub enum Message {
     QueryDone {
         id: u64,
         result: QueryResult,
+        /// The sender's stamp at the time of its answer, if all cores were asked.
+        stamp: Option<Stamp>,
     },
     /// When core 0 receives a CONFIG SET or CLIENT PAUSE from another core, it broadcasts the query again. After concurrent changes, all
     /// cores thus end up with the same values.
@@ -69,6 +71,17 @@ pub enum QueryResult {
     /// The runtime's counters, which the asking core collects itself.
     Runtime(Box<RuntimeStats>),
     AclLog(Vec<AclLogEntry>),
+    /// The core and the connection of a client.
+    Client(u16, u64),
+}
+
+/// Reveals whether the answers to a query are *torn*: a store or a session has moved meanwhile, so that it is missing or counted twice.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Stamp {
+    /// The epoch of the arrangement.
+    pub epoch: u32,
+    /// The XOR of the hashed IDs of all sessions that have left or reached the core. Over all cores, each finished move cancels itself.
+    pub moves: u64,
 }
 
 /// The client load of the sending core.

@@ -38,9 +38,11 @@ mod shards;
 mod shutdown;
 mod slot_changes;
 mod snapshots;
+mod spreading;
 mod startup;
 mod tracking;
 mod transactions;
+mod transfers;
 
 use crate::acl::failed_logins::LoginSource;
 use crate::acl::log::AclLog;
@@ -82,6 +84,8 @@ use settings::NodeSettings;
 use shutdown::Shutdown;
 use slot_changes::SlotChanges;
 use snapshots::SnapshotRequests;
+use spreading::Spreading;
+use transfers::Transfers;
 
 /// One core's share of the hash table and of its clients.
 pub type Dht = DhtService<Config>;
@@ -132,6 +136,9 @@ struct DhtCore {
     exports: Exports,
     metrics_server: MetricsServer,
     shutdown: Shutdown,
+    spreading: Spreading,
+    transfers: Transfers,
+    checks_invariants: bool,
 }
 
 impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
@@ -145,7 +152,7 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     fn start(config: &C, cx: &mut impl Context<Message = Message>) -> Self {
         let config: FullConfig = config.clone().into();
         let mut core = DhtCore::new(&config.base, cx.shard(), cx.seed());
-        core.configure(config);
+        core.configure(config, cx.seed());
         Self { core, config_type: PhantomData }
     }
 
@@ -176,6 +183,10 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
             Opened::Dialled => {}
             Opened::Pipe(..) => unreachable!("this service starts no processes"),
         });
+    }
+
+    fn on_transfer(&mut self, conn: Option<ConnId>, state: Parcel, cx: &mut impl Context<Message = Message>) {
+        self.core.on_event(cx, |core, cx| core.on_transfer(conn, state, cx));
     }
 
     #[inline]
@@ -233,16 +244,21 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     fn on_metrics(&mut self, ticket: Ticket, cores: &[Metrics], cx: &mut impl Context<Message = Message>) {
         self.core.on_event(cx, |core, cx| {
             if !core.metrics_server.on_metrics(ticket, cores, cx) {
-                core.on_query_result(ticket.0, QueryResult::Runtime(Box::new(RuntimeStats::read(cores))), cx);
+                core.on_query_result(
+                    ticket.0,
+                    QueryResult::Runtime(Box::new(RuntimeStats::read(cores))),
+                    None,
+                    cx,
+                );
             }
         });
     }
 
     fn on_event_timed(&mut self, timing: EventTiming, cx: &mut impl Context<Message = Message>) {
         let core = &mut self.core;
-        let memory = core.engine.store().map_or(0, |store| store.bytes());
+        core.engine.stores.measure();
         let client = |conn| core.clients.address_and_name(conn);
-        core.engine.stats.event_timed(timing, cx.clocks(), cx.sent_bytes(), memory, client);
+        core.engine.stats.event_timed(timing, cx.clocks(), cx.sent_bytes(), client);
     }
 
     fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context<Message = Message>) {
@@ -305,7 +321,7 @@ impl DhtCore {
             Timer::CheckStep => self.engine.on_check_timer(),
             Timer::JobReview => self.engine.on_job_review_timer(),
             // The work of these timers is done at the end of the turn.
-            Timer::Migration | Timer::SlotDrain => {}
+            Timer::Migration | Timer::SlotDrain | Timer::LoadWindow => {}
             Timer::Replica => {
                 self.engine.role.replica_mut().into_iter().for_each(|replica| replica.on_timer(cx))
             }
@@ -319,7 +335,7 @@ impl DhtCore {
     fn on_message(&mut self, from: CoreId, message: Message, cx: &mut impl DhtContext) {
         match message {
             Message::Query { id, query } => self.answer_core(from, id, &query, cx),
-            Message::QueryDone { id, result } => self.on_query_result(id, result, cx),
+            Message::QueryDone { id, result, stamp } => self.on_query_result(id, result, stamp, cx),
             Message::Repeat(query) => _ = self.answer(&query, cx),
             Message::MemoryUse(memory) => self.engine.on_memory_use(from, memory),
             Message::ToSequencer(message) => self.engine.on_sequencer_request(from, message, cx),
@@ -362,7 +378,10 @@ impl DhtCore {
                 self.engine.on_snapshot_ended(number, error.is_none(), cx);
                 self.on_snapshot_ended(error, took_ms, cx);
             }
-            FromSequencer::SnapshotBegan => _ = self.snapshots.began_at.get_or_insert(cx.now()),
+            FromSequencer::SnapshotBegan => {
+                self.snapshots.began_at.get_or_insert(cx.now());
+                self.engine.on_snapshot_began();
+            }
             FromSequencer::BeginCheck(cutoff) => {
                 self.engine.submit_check(machine::WallTime::from_micros(cutoff))
             }

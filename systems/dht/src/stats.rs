@@ -1,5 +1,6 @@
 //! This core's statistics (counters, command times, SLOWLOG and LATENCY), and their output in INFO and `/metrics`.
 
+pub(crate) mod arrangement;
 mod command_times;
 pub(crate) mod core_stats;
 pub(crate) mod info;
@@ -16,10 +17,12 @@ pub(crate) mod slow_request;
 pub(crate) mod slowlog;
 
 use crate::acl::denial::Denial;
+use crate::arrangement::load::Work;
 use crate::commands::request::Request;
 use crate::commands::row::{Command, FAST, Handler};
 use crate::commands::table::COMMANDS;
 use crate::config::Limits;
+use crate::keyspace::journal::Counters;
 use crate::protocol::errors::Error;
 use command_times::CommandTimes;
 use core_stats::{CoreStats, StoreStats};
@@ -37,6 +40,7 @@ pub(crate) struct Stats {
     /// The totals at the last CONFIG RESETSTAT.
     before_reset: CoreStats,
     times: CommandTimes,
+    pub(crate) work: Work,
     pub(crate) slow_request: SlowRequest,
     pub(crate) slowlog: Slowlog,
     pub(crate) latency: LatencyMonitor,
@@ -52,6 +56,7 @@ impl Stats {
             counters: CoreStats::new(shard.core),
             before_reset: CoreStats::new(shard.core),
             times: CommandTimes::new(),
+            work: Work::default(),
             slow_request: SlowRequest::new(),
             slowlog: Slowlog::new(shard),
             latency: LatencyMonitor::default(),
@@ -94,18 +99,19 @@ impl Stats {
         self.times.reset();
     }
 
-    /// Returns these counters combined with the store's. The caller adds the counters of the other components.
+    /// Returns these counters combined with those of the stores and the journal. The caller adds the counters of the other components.
     pub(crate) fn report(
         &self,
-        StoreStats { databases, bytes, counters, programs, tracking_keys, tracking_items }: StoreStats,
+        StoreStats { stores, keys, bytes, bytes_peak, programs, tracking_keys, tracking_items }: StoreStats,
+        counters: Counters,
     ) -> CoreStats {
         let before = &self.before_reset;
         CoreStats {
             nanos: self.times.nanos.clone(),
-            keys: databases.iter().map(|(keys, _)| keys).sum(),
-            databases,
+            keys,
+            stores,
             bytes,
-            bytes_peak: self.counters.bytes_peak.max(bytes),
+            bytes_peak,
             tracking_keys,
             tracking_items,
             hits: counters.hits - before.hits,
@@ -187,15 +193,14 @@ impl Stats {
         }
     }
 
-    /// Records the duration of the event that has just ended. `sent` is the total of bytes that this core has sent,
-    /// `memory` is the current size of keys and values, and `client` returns a client's address and name.
+    /// Records the duration of the event that has just ended. `sent` is the total of bytes that this core has sent, and `client` returns
+    /// a client's address and name.
     #[inline]
     pub(crate) fn event_timed(
         &mut self,
         timing: EventTiming,
         now: Now,
         sent: u64,
-        memory: usize,
         client: impl FnOnce(ConnId) -> (String, Vec<u8>),
     ) {
         let (count, last) = self.times.end_event(timing.took);
@@ -207,8 +212,11 @@ impl Stats {
             bytes_in: self.counters.bytes_in - read_before,
             bytes_out: sent - sent_before,
         };
+        self.work.commands += traffic.commands;
+        if count > 0 {
+            self.work.executing += timing.took;
+        }
         self.counters.recent.add(now.at, traffic);
-        self.counters.bytes_peak = self.counters.bytes_peak.max(memory as u64);
         let took_us = u64::try_from(timing.took.as_micros()).unwrap_or(u64::MAX);
         let took_ms = took_us / 1000;
         if count > 0 && self.slowlog.is_slow(took_us) {

@@ -59,10 +59,12 @@ pub(crate) enum Timer {
     SlotDrain,
     /// Closes incoming pipes on which the other node has not sent its authentication token in time.
     OpeningPipes,
+    /// Wakes core 0 of a node that is not gathered, so that it measures the load at the end of the turn.
+    LoadWindow,
 }
 
 impl Timer {
-    const ALL: [Self; 26] = [
+    const ALL: [Self; 27] = [
         Self::Maintenance,
         Self::Nodes,
         Self::IdleClients,
@@ -89,6 +91,7 @@ impl Timer {
         Self::Migration,
         Self::SlotDrain,
         Self::OpeningPipes,
+        Self::LoadWindow,
     ];
 
     pub(crate) const fn id(self) -> TimerId {

@@ -27,6 +27,7 @@ const TABLE: &[Layers] = &[
         parts: &[
             "protocol",
             "timer",
+            "arrangement",
             "acl",
             "config",
             "membership",

@@ -30,7 +30,7 @@ use cli::network::ports::{Guard, Ports};
 use cli::options::{self, Common};
 use cli::process::logs::{self, Level};
 use cli::security::auth;
-use dht::{Announce, Config, DhtWithSettings, Durability, FullConfig, Limits};
+use dht::{Announce, Config, DhtWithSettings, Durability, FullConfig, Limits, Spread};
 use exchange::import::first_start::RedisFiles;
 use limits::LimitOptions;
 pub(crate) use listeners::FRAME_PORT;
@@ -88,6 +88,10 @@ struct Serve {
     /// cores. Pipelines are then much slower
     #[arg(long, env = "RINGWISE_STRICT_PIPELINES")]
     strict_pipelines: bool,
+    /// When the server uses more than one core. With `auto`, one core does all the work for as long as that is fastest. With `always`,
+    /// each core always has an equal share of the keys and of the connections
+    #[arg(long, env = "RINGWISE_SPREAD", value_name = "auto|always", default_value = "auto", value_parser = spread)]
+    spread: Spread,
     #[command(flatten)]
     cluster: static_nodes::Options,
     #[command(flatten)]
@@ -192,6 +196,16 @@ impl Serve {
     }
 }
 
+fn spread(text: &str) -> Result<Spread, &'static str> {
+    match text {
+        "auto" => Ok(Spread::Auto),
+        "always" => Ok(Spread::Always),
+        // For tests. The mean interval between changes is half the maximum.
+        "random" => Ok(Spread::Random(core::time::Duration::from_millis(100))),
+        _ => Err("use auto or always"),
+    }
+}
+
 /// Runs the program and exits.
 pub fn main() -> ! {
     options::run("dht", |cli: Cli| match cli.what {
@@ -290,6 +304,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
         [&[listeners.resp], &config.core_ports[..], listeners.cluster_clients.as_slice()].concat();
     let mut config = FullConfig::new(config, settings);
     config.acl = Some(acl);
+    config.spread = args.spread;
     config.page_tokens = args.acl.page_tokens(&args.limits)?;
     config.replication =
         key.zip(listeners.links).map(|(key, links)| args.replication.config(key, links)).transpose()?;

@@ -25,6 +25,8 @@ pub(crate) struct ClientInfo {
     pub(crate) connected_at: Instant,
     pub(crate) is_tls: bool,
     pub(crate) purpose: Purpose,
+    /// Another client has named this client after CLIENT TRACKING REDIRECT.
+    pub(crate) is_redirect_target: bool,
 }
 
 /// Whether a client uses a replicated node as a Sentinel or as a data server. The node acts as both.
@@ -69,6 +71,7 @@ impl ClientInfo {
         let is_text =
             |wanted: &Option<String>, text: String| wanted.as_ref().is_none_or(|wanted| *wanted == text);
         !filter.is_none
+            && filter.except != Some(self.id)
             && filter.ids.as_ref().is_none_or(|ids| ids.contains(&self.id))
             && is_text(&filter.address, self.address.to_string())
             && is_text(&filter.listener, self.listener.map_or_else(String::new, |at| at.to_string()))

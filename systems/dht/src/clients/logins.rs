@@ -69,28 +69,29 @@ impl Clients {
             let old = &session.info.user;
             self.users.get(&*old.name).is_none_or(|new| !Arc::ptr_eq(old, new))
         });
-        for conn in &changed {
-            let Some(mut session) = self.sessions.take(*conn) else { continue };
-            let old = &session.info.user;
-            let new = self.users.get(&*old.name).filter(|new| new.id == old.id).cloned();
-            let must_recheck = were_outdated && !session.must_authenticate;
-            let is_revoked =
-                new.as_ref().is_none_or(|new| must_recheck && !new.accepts(session.info.password));
-            session.set_user(new.unwrap_or_else(|| old.revoked().into()));
-            // If the default user needs no password, clients that have yet to authenticate are logged in as that user. Pipes are excluded:
-            // if the leader has rejected a pipe's login, the pipe must not continue as the default user.
-            if session.must_authenticate && session.origin == Origin::Direct && self.users.is_open() {
-                session.require_authentication(false);
-            }
-            // An opaque pipe forwards every request, including AUTH, so only the leader knows the client's current user. If that user is
-            // revoked, the leader closes the pipe.
-            let is_opaque = session.pipe.as_ref().is_some_and(|pipe| pipe.is_opaque());
-            if (is_revoked && !is_opaque) || session.has_forbidden_subscription() {
-                session.is_closing = true;
-                self.cancel_wait(&mut session);
-            }
-            self.release(session, cx);
-        }
+        changed.iter().for_each(|conn| self.refresh_user(*conn, were_outdated, cx));
         changed
+    }
+
+    pub(super) fn refresh_user(&mut self, conn: ConnId, were_outdated: bool, cx: &mut impl Context) {
+        let Some(mut session) = self.sessions.take(conn) else { return };
+        let old = &session.info.user;
+        let new = self.users.get(&*old.name).filter(|new| new.id == old.id).cloned();
+        let must_recheck = were_outdated && !session.must_authenticate;
+        let is_revoked = new.as_ref().is_none_or(|new| must_recheck && !new.accepts(session.info.password));
+        session.set_user(new.unwrap_or_else(|| old.revoked().into()));
+        // If the default user needs no password, clients that have yet to authenticate are logged in as that user. Pipes are excluded:
+        // if the leader has rejected a pipe's login, the pipe must not continue as the default user.
+        if session.must_authenticate && session.origin == Origin::Direct && self.users.is_open() {
+            session.require_authentication(false);
+        }
+        // An opaque pipe forwards every request, including AUTH, so only the leader knows the client's current user. If that user is
+        // revoked, the leader closes the pipe.
+        let is_opaque = session.pipe.as_ref().is_some_and(|pipe| pipe.is_opaque());
+        if (is_revoked && !is_opaque) || session.has_forbidden_subscription() {
+            session.is_closing = true;
+            self.cancel_wait(&mut session);
+        }
+        self.release(session, cx);
     }
 }

@@ -6,6 +6,13 @@ use crate::clients::session::Session;
 use crate::protocol::reply_counter::Farewell;
 use machine::{ConnId, Context};
 
+impl Session {
+    /// Closes the leader's end of a pipe, so that the node at the other end routes the client's next request anew.
+    pub(crate) fn dismiss_pipe(&mut self) {
+        (self.origin, self.is_closing) = (Origin::EndingPipe(Farewell::Retry), true);
+    }
+}
+
 impl Clients {
     /// Gives a session's pipe a new link, which is the pipe's connection to the leader.
     pub(crate) fn link(&mut self, session: &mut Session, link: Link) {
@@ -75,7 +82,7 @@ impl Clients {
     ) {
         for conn in self.sessions.conns(is_dismissed) {
             let Some(mut session) = self.sessions.take(conn) else { continue };
-            (session.origin, session.is_closing) = (Origin::EndingPipe(Farewell::Retry), true);
+            session.dismiss_pipe();
             self.cancel_wait(&mut session);
             self.release(session, cx);
         }

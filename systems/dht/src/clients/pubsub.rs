@@ -3,6 +3,7 @@
 //! A message is encoded once for each version of RESP. The runtime gathers everything that a turn writes to a connection into one send.
 
 use super::Clients;
+use crate::clients::Port;
 use crate::clients::session::Session;
 use crate::keyspace::directory::{TopicChange, TopicKind};
 use crate::keyspace::events::Event;
@@ -30,7 +31,7 @@ enum Audience {
 impl Audience {
     fn includes(self, session: &Session) -> bool {
         match self {
-            Self::Users => !(session.must_authenticate || session.is_at_sentinel_port),
+            Self::Users => !(session.must_authenticate || session.port == Port::Sentinel),
             Self::Anyone { is_tls } => session.info.is_tls == is_tls,
         }
     }

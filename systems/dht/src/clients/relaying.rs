@@ -16,7 +16,7 @@ impl Session {
     /// Returns the properties that determine which node addresses the client receives in redirects and CLUSTER replies.
     pub(crate) fn as_cluster_client<'a>(&self, tls: &'a TlsSetup) -> Client<'a> {
         Client {
-            is_at_core_port: self.is_at_core_port,
+            port: self.port.store(),
             host: self.info.listener.map(|at| at.ip()),
             tls: self.info.is_tls.then_some(tls),
             server_name: None,

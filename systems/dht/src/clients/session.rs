@@ -74,8 +74,9 @@ pub(crate) struct Session {
     pub(crate) is_sentinel_client: bool,
     /// The client is another node. Its requests are for this node's keys and are never forwarded.
     pub(crate) is_node: bool,
-    pub(crate) is_at_core_port: bool,
-    pub(crate) is_at_sentinel_port: bool,
+    pub(crate) port: Port,
+    /// The epoch of the arrangement for which the session's core was chosen.
+    pub(crate) placed_in: Option<u32>,
     /// The client has to authenticate before it can do anything else. Changed by
     /// [`require_authentication`](Self::require_authentication).
     pub(crate) must_authenticate: bool,
@@ -120,6 +121,8 @@ pub(crate) struct Multi {
     pub(crate) deferred: Buffer,
     /// At least one queued command uses a key that this core does not own, or is not a plain command on keys.
     pub(crate) needs_transaction: bool,
+    /// The epoch of the arrangement at the time of MULTI. `needs_transaction` is valid only in that epoch.
+    pub(crate) epoch: u32,
     /// A CLIENT command that may turn tracking on has been queued. EXEC executes that command only after the commands on keys, which would
     /// be too late to track their reads. So every read that is queued after the CLIENT command is tracked as a precaution.
     pub(crate) tracks_all_reads: bool,
@@ -185,7 +188,7 @@ impl Session {
         let (bulk_max, request_max) = (limits.value_max, limits.request_max);
         let reader = || Reader::new(resp::Limits { bulk_max, request_max, ..resp::Limits::default() });
         let protocol = match port {
-            Port::Resp | Port::Core | Port::ClusterClient | Port::Sentinel => {
+            Port::Resp | Port::Core(_) | Port::ClusterClient | Port::Sentinel => {
                 Protocol::Resp { reader: reader(), version: Version::Two }
             }
             Port::FramedText => Protocol::FramedText,
@@ -215,8 +218,8 @@ impl Session {
             accepts_stale_reads: false,
             is_sentinel_client: port == Port::Sentinel,
             is_node: false,
-            is_at_core_port: port == Port::Core,
-            is_at_sentinel_port: port == Port::Sentinel,
+            port,
+            placed_in: None,
             must_authenticate: false,
             is_restricted: false,
             database: 0,
@@ -269,7 +272,7 @@ impl Session {
         !(self.must_authenticate
             | self.is_restricted
             | self.routing.needs_placement
-            | self.is_at_sentinel_port)
+            | (self.port == Port::Sentinel))
             && (self.multi.is_none() & self.subscriptions.is_none() & !self.has_caching)
             && self.reply_mode == ReplyMode::On
     }
@@ -459,8 +462,9 @@ impl Session {
 
     /// Whether the session has state that is valid only while this node is the leader.
     pub(crate) fn depends_on_leader(&self) -> bool {
-        let is_local =
-            |name: &Arc<[u8]>| self.is_at_sentinel_port || is_sentinel_topic(name, self.is_sentinel_client);
+        let is_local = |name: &Arc<[u8]>| {
+            self.port == Port::Sentinel || is_sentinel_topic(name, self.is_sentinel_client)
+        };
         let has_topics = self
             .subscriptions
             .as_ref()

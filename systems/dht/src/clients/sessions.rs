@@ -50,12 +50,12 @@ impl Sessions {
         self.waiting_bytes
     }
 
-    pub(super) fn insert(&mut self, session: Session) {
+    pub(super) fn insert(&mut self, session: Box<Session>) {
         let index = session.conn.index();
         if index >= self.entries.len() {
             self.entries.resize_with(index + 1, || None);
         }
-        if self.entries[index].replace(Box::new(session)).is_none() {
+        if self.entries[index].replace(session).is_none() {
             self.len += 1;
         }
     }
@@ -80,6 +80,11 @@ impl Sessions {
         let index = session.conn.index();
         self.waiting_bytes += session.waiting.bytes();
         self.entries[index] = Some(session);
+    }
+
+    /// Stops counting a session that was taken out and has moved to another core.
+    pub(super) fn forget_taken(&mut self) {
+        self.len -= 1;
     }
 
     /// Discards a session that was taken out.

@@ -16,6 +16,7 @@
 //! whenever they connect. The replies are therefore cached for each address, until the epoch (version) of the slot map changes.
 
 use super::listing::{ListedNode, Listing, id_of, push_range};
+use crate::arrangement::StoreId;
 use crate::commands::server_command::ClusterQuery;
 use crate::config::nodes::Node;
 use crate::config::tls::TlsSetup;
@@ -43,7 +44,8 @@ pub(super) struct View<'a> {
 /// The properties of a client's connection that determine the addresses in a reply.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Client<'a> {
-    pub(crate) is_at_core_port: bool,
+    /// The store at whose port the client is connected, if any.
+    pub(crate) port: Option<StoreId>,
     /// The local address to which the client has connected, if it is known.
     pub(crate) host: Option<IpAddr>,
     /// Present if the client uses TLS.
@@ -56,7 +58,7 @@ pub(crate) struct Client<'a> {
 struct ReplyKey {
     query: ClusterQuery<'static>,
     version: Version,
-    is_at_core_port: bool,
+    port: Option<StoreId>,
     is_tls: bool,
     own_host: Option<String>,
 }
@@ -93,7 +95,7 @@ impl ReplyCache {
         let key = ReplyKey {
             query,
             version,
-            is_at_core_port: view.client.is_at_core_port,
+            port: view.client.port,
             is_tls: view.client.tls.is_some(),
             own_host: view.own_host(),
         };
@@ -158,7 +160,7 @@ impl View<'_> {
 
     /// The id of the node that this connection is connected to.
     fn own_id(&self) -> String {
-        let core = if self.names_cores() && self.client.is_at_core_port { self.shard.core.0 } else { SHARED };
+        let core = self.client.port.filter(|_| self.names_cores()).map_or(SHARED, |store| store.0);
         id(self.shard.node.0, core)
     }
 
@@ -198,7 +200,7 @@ impl View<'_> {
 
     /// Returns the nodes of CLUSTER NODES, which always include the node that the client is connected to.
     fn listed(&self) -> Vec<ListedNode> {
-        let lists_cores = self.names_cores() && (self.client.is_at_core_port || self.config.nodes.len() <= 1);
+        let lists_cores = self.names_cores() && (self.client.port.is_some() || self.config.nodes.len() <= 1);
         let owners = self.owners(lists_cores);
         let own_id = self.own_id();
         let shared = self.shared_address().filter(|_| owners.iter().all(|owner| owner.id != own_id));

@@ -97,7 +97,7 @@ pub(super) fn write_all(elements: &[impl AsRef<[u8]>], reply: &mut Reply<'_>) {
 }
 
 fn store_of_cursor(args: &Args<'_>) -> Option<StoreOf> {
-    parse_cursor(args.at(1)).ok().map(|cursor| StoreOf::Scan(Cursor::from(cursor).core))
+    parse_cursor(args.at(1)).ok().map(|cursor| StoreOf::Scan(Cursor::from(cursor).store))
 }
 
 fn scan(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {

@@ -272,6 +272,8 @@ pub enum Query {
         /// Whether the request has the old form `CLIENT KILL address`, which replies with OK or an error instead of a count.
         is_old_form: bool,
     },
+    /// Finds the client with this ID for CLIENT TRACKING REDIRECT, and keeps it on its core from then on.
+    FindClient(u64),
     /// CLIENT UNBLOCK.
     Unblock {
         id: u64,
@@ -306,6 +308,20 @@ impl Query {
     /// change.
     pub(crate) fn changes_all_cores(&self) -> bool {
         matches!(self, Self::Configure(_) | Self::Pause(_))
+    }
+
+    /// Whether the result is wrong if a store or a session moves between the answers of two cores.
+    pub(crate) fn depends_on_placement(&self) -> bool {
+        matches!(
+            self,
+            Self::Info(_)
+                | Self::MemoryStats
+                | Self::ListClients(_)
+                | Self::KillClients { .. }
+                | Self::FindClient(_)
+                | Self::CountKeys(_)
+                | Self::CountBytes(_)
+        )
     }
 }
 
@@ -342,6 +358,8 @@ pub struct ClientFilter {
     pub age_min_s: u64,
     /// The filter excludes the client that sent the command.
     pub skip_self: bool,
+    /// The ID of a client that has already been dealt with.
+    pub except: Option<u64>,
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]

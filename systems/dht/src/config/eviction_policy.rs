@@ -50,7 +50,7 @@ policies! {
     AllKeysRandom = "allkeys-random",
     /// Evicts a random key with an expiry.
     VolatileRandom = "volatile-random",
-    /// Chooses a database at random, and evicts the key in it that expires first.
+    /// Evicts the key that expires first.
     VolatileTtl = "volatile-ttl",
 }
 
@@ -65,6 +65,15 @@ impl EvictionPolicy {
     #[must_use]
     pub const fn is_volatile(self) -> bool {
         matches!(self, Self::VolatileLru | Self::VolatileLfu | Self::VolatileRandom | Self::VolatileTtl)
+    }
+
+    /// Returns how many of `keys` keys the policy may evict, given that `expiring` of them have an expiry.
+    pub(crate) fn evictable(self, keys: u64, expiring: u64) -> u64 {
+        match self {
+            Self::NoEviction => 0,
+            _ if self.is_volatile() => expiring,
+            _ => keys,
+        }
     }
 
     /// Returns the access statistic that the table must keep for this policy.

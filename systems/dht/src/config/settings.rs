@@ -1,6 +1,7 @@
 //! The settings that are not part of [`Config`] and [`Limits`](super::Limits). Those two structs are in the released API, where a new field
 //! would be a breaking change.
 
+use crate::arrangement::Spread;
 use crate::config::Config;
 use crate::config::access_control::AccessControl;
 use crate::config::keyspace_events::KeyspaceEvents;
@@ -25,6 +26,12 @@ pub struct FullConfig {
     pub acl: Option<AccessControl>,
     /// The tokens that the status page and the metrics require. By default, they require none.
     pub page_tokens: web::Tokens,
+    /// When the node uses more than one core.
+    #[doc(hidden)]
+    pub spread: Spread,
+    /// For simulations. If this is set, the service panics after any event that leaves its state inconsistent.
+    #[doc(hidden)]
+    pub checks_invariants: bool,
 }
 
 impl FullConfig {
@@ -38,6 +45,8 @@ impl FullConfig {
             replication: None,
             acl: None,
             page_tokens: web::Tokens::default(),
+            spread: Spread::default(),
+            checks_invariants: false,
         }
     }
 }

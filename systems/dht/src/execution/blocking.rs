@@ -19,7 +19,7 @@ use crate::execution::replies::{self, Header, Kind};
 use crate::execution::tracked_requests::execute_tracked;
 use crate::execution::transaction::Transaction;
 use crate::keyspace::Keyspace;
-use crate::keyspace::store::Store;
+use crate::keyspace::stores::Stores;
 use crate::keyspace::waiters::{WaitToken, Waiter};
 use crate::message::LogState;
 use crate::protocol::buffer::Buffer;
@@ -59,7 +59,7 @@ impl Engine {
         {
             return false;
         }
-        let mut keyspace = Keyspace::new(self.store.as_mut_slice(), &mut self.journal, self.now);
+        let mut keyspace = Keyspace::new(&mut self.stores, &mut self.journal, self.now);
         let is_ready =
             keyspace.has_free_element(keyspace.key(request.words[1]).in_database(request.database));
         // The look-up may have set the journal's flag that delays a reply until the log is durable. Clear the flag, because no reply
@@ -84,28 +84,23 @@ impl Engine {
             }
             admission = self.admit_write(request.command.has(DENYOOM).then_some(|| request.bytes()));
         }
-        let mut store = self.store.take();
-        let waiter =
-            self.attempt_first(request, admission, (self.shard.core, user, None), store.as_mut_slice(), into);
-        self.store = store;
+        let mut stores = core::mem::take(&mut self.stores);
+        let waiter = self.attempt_first(request, admission, (self.shard.core, user, None), &mut stores, into);
+        self.stores = stores;
         let must_wait = self.end_direct_execution();
         waiter.map_or(FirstAttempt::Replied { must_wait }, FirstAttempt::Blocked)
     }
 
     /// Makes the first attempt of a transaction's blocking command. It is called on the last core that the transaction visits.
-    pub(super) fn begin_wait(
-        &mut self,
-        transaction: &Transaction,
-        token: &WaitToken,
-        stores: &mut [Box<Store>],
-    ) {
+    pub(super) fn begin_wait(&mut self, transaction: &Transaction, token: &WaitToken, stores: &mut Stores) {
         let home = transaction.home;
         let user = transaction.user.as_ref().expect("a blocking command has its user");
         let mut buffer = core::mem::take(self.outbox.replies(home));
         let start = buffer.end();
         request::for_each(&transaction.requests, |request| {
             self.stats.work_for_core(request, home);
-            let header = Header { to: request.reply_to, kind: Kind::EndWait, is_write: transaction.writes };
+            let header =
+                Header { to: request.reply_to, kind: Kind::EndWait, is_write: transaction.has(WRITE) };
             let waiter = replies::write(header, &mut buffer, |into| {
                 self.attempt_first(
                     request,
@@ -129,7 +124,7 @@ impl Engine {
         request: &Request<'_>,
         admission: Result,
         (home, user, token): (CoreId, &Arc<User>, Option<&WaitToken>),
-        stores: &mut [Box<Store>],
+        stores: &mut Stores,
         into: &mut Buffer,
     ) -> Option<Arc<Waiter>> {
         let mut keyspace = Keyspace::new(stores, &mut self.journal, self.now);
@@ -165,25 +160,25 @@ impl Engine {
     /// Serves the waiters of this core's ready keys outside a transaction.
     #[inline]
     pub(super) fn serve_own_waiters(&mut self) {
-        if self.store.as_ref().is_some_and(|store| store.waiters.has_ready_keys()) {
-            self.serve_from_own_store();
+        if self.journal.has_ready_keys() {
+            self.serve_from_own_stores();
         }
     }
 
     #[inline(never)]
-    fn serve_from_own_store(&mut self) {
-        let mut store = self.store.take();
-        self.serve_waiters(store.as_mut_slice(), None);
-        self.store = store;
+    fn serve_from_own_stores(&mut self) {
+        let mut stores = core::mem::take(&mut self.stores);
+        self.serve_waiters(&mut stores, None);
+        self.stores = stores;
         // Start these transactions now, so that they lock their keys before the next command can take an element.
         for wake in core::mem::take(&mut self.wakes) {
-            self.submit(wake);
+            self.advance(wake);
         }
     }
 
     /// Serves the waiters of all ready keys. If this happens within a transaction, `holder` is that transaction. Afterwards, the caller
     /// must start the transactions in `self.wakes`.
-    pub(super) fn serve_waiters(&mut self, stores: &mut [Box<Store>], holder: Option<&Transaction>) {
+    pub(super) fn serve_waiters(&mut self, stores: &mut Stores, holder: Option<&Transaction>) {
         while let Some((database, name)) = Keyspace::new(stores, &mut self.journal, self.now).take_ready_key()
         {
             let key = Keyspace::new(stores, &mut self.journal, self.now).key(&name).in_database(database);
@@ -212,7 +207,7 @@ impl Engine {
         waiter: &Waiter,
         request: &Request<'_>,
         name: &[u8],
-        stores: &mut [Box<Store>],
+        stores: &mut Stores,
         holder: Option<&Transaction>,
     ) -> Wake {
         // The user's ACL rules may have changed since the command blocked. The client's core cancels a blocked command that the new rules
@@ -234,12 +229,7 @@ impl Engine {
         let mut keyspace = Keyspace::new(stores, &mut self.journal, self.now);
         if !is_usable(name) || !destination.is_none_or(is_usable) {
             if keyspace.begin_waking(keyspace.key(name).in_database(waiter.database)) {
-                self.wakes.push(Transaction::for_wake(
-                    waiter.database,
-                    name,
-                    destination,
-                    self.router(false),
-                ));
+                self.wakes.push(Transaction::for_wake(waiter.database, name, destination, &self.cluster));
             }
             return Wake::Deferred;
         }

@@ -4,10 +4,11 @@
 use super::Engine;
 use crate::execution::outbox::Shipment;
 use crate::execution::snapshot::{STEP_BYTES, STEP_ENTRIES};
-use crate::execution::transaction::Transaction;
+use crate::execution::transaction::{Purpose, Transaction};
 use crate::keyspace::checksum::Checksum;
 use crate::keyspace::snapshot::Snapshot;
 use crate::keyspace::store::Store;
+use crate::keyspace::stores::Stores;
 use crate::log::SEQUENCER;
 use crate::log::export::rebuild::rebuild;
 use crate::message::{DhtContext, Message, ToReplica};
@@ -23,13 +24,24 @@ const STEP_INTERVAL: Duration = Duration::from_millis(1);
 /// Identifies the `run_blocking` call in which a pool thread hashes large values.
 pub(crate) const CHECK_WORK: Ticket = Ticket(1);
 
-#[derive(Debug, Default)]
-pub(super) struct CheckSteps {
-    /// The timer is set, or a pool thread is working.
-    is_waiting: bool,
-    /// A check's `cutoff`, and the sum of hashes that a pool thread has computed for that check. The cutoff is the time by which the check
-    /// must finish, and also serves as its id.
-    from_pool: Option<(WallTime, u64)>,
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum CheckSteps {
+    #[default]
+    Idle,
+    /// The timer is set.
+    Paused,
+    /// A pool thread is working.
+    Hashing,
+    /// A step has ended. If a pool thread has run it, this has the check's cutoff and the sum of the hashes. The cutoff is the time by which
+    /// the check must finish, and also serves as its id.
+    Due(Option<(WallTime, u64)>),
+}
+
+impl CheckSteps {
+    /// Whether a part of a checksum is outside its store.
+    pub(super) fn is_hashing(self) -> bool {
+        matches!(self, Self::Hashing | Self::Due(Some(_)))
+    }
 }
 
 pub(super) fn begin_check(store: &mut Store, cutoff: WallTime) {
@@ -67,51 +79,57 @@ fn hash_value(seed: u64, value: ValueRef<'_>) -> u64 {
 impl Engine {
     /// On the leader, starts the transaction that begins a check on all cores at the same moment.
     pub(crate) fn submit_check(&mut self, cutoff: WallTime) {
-        self.submit(Transaction::for_check(cutoff, self.shard));
+        self.submit(Transaction::for_stores(Purpose::BeginCheck(cutoff), &self.cluster));
     }
 
-    pub(super) fn begin_check_on(&mut self, stores: &mut [Box<Store>], cutoff: WallTime) {
+    pub(super) fn begin_check_on(&mut self, stores: &mut Stores, cutoff: WallTime) {
         stores.iter_mut().for_each(|store| begin_check(store, cutoff));
         self.send_effects();
         let term = self.role.replicated().map_or(0, |state| state.term());
         self.outbox.ship(SEQUENCER, Shipment::CheckPoint { cutoff, term });
     }
 
-    /// At the end of a turn, schedules the next step of the check, or reports its result.
+    /// At the end of a turn, schedules the next step of the check, or reports the results. The stores are checked one after the other.
     pub(super) fn continue_check(&mut self, cx: &mut impl DhtContext) {
-        let Some(store) = self.store.as_mut().filter(|_| !self.check_steps.is_waiting) else { return };
-        let Some(check) = &mut store.check else { return };
-        let cutoff = check.output.cutoff;
-        if let Some((_, sum)) = self.check_steps.from_pool.take().filter(|(of, _)| *of == cutoff) {
-            check.output.sum = check.output.sum.wrapping_add(sum);
+        let mut from_pool = match self.check_steps {
+            CheckSteps::Idle if self.stores.changed().any(|store| store.check.is_some()) => None,
+            CheckSteps::Due(from_pool) if !self.has_lent_stores() => from_pool,
+            _ => return,
+        };
+        self.check_steps = CheckSteps::Idle;
+        for store in self.stores.iter_mut() {
+            let Some(check) = &mut store.check else { continue };
+            let cutoff = check.output.cutoff;
+            if let Some((_, sum)) = from_pool.take().filter(|(of, _)| *of == cutoff) {
+                check.output.sum = check.output.sum.wrapping_add(sum);
+            }
+            if self.now >= cutoff {
+                store.end_check();
+            } else if let Some(hash_large) = check.output.take_large() {
+                self.check_steps = CheckSteps::Hashing;
+                return cx
+                    .run_blocking(CHECK_WORK, Work::new(move || Parcel::new((cutoff, hash_large()), 0)));
+            } else if check.has_scanned_all() {
+                let checksum = ToReplica::Checksum { check: cutoff.micros(), sum: check.output.sum };
+                cx.send_to_core(SEQUENCER, Message::ToReplica(checksum));
+                store.end_check();
+            } else {
+                self.check_steps = CheckSteps::Paused;
+                return cx.set_timer(Timer::CheckStep.id(), STEP_INTERVAL);
+            }
         }
-        if self.now >= cutoff {
-            return store.end_check();
-        } else if let Some(hash_large) = check.output.take_large() {
-            cx.run_blocking(CHECK_WORK, Work::new(move || Parcel::new((cutoff, hash_large()), 0)));
-        } else if check.has_scanned_all() {
-            cx.send_to_core(
-                SEQUENCER,
-                Message::ToReplica(ToReplica::Checksum { check: cutoff.micros(), sum: check.output.sum }),
-            );
-            return store.end_check();
-        } else {
-            cx.set_timer(Timer::CheckStep.id(), STEP_INTERVAL);
-        }
-        self.check_steps.is_waiting = true;
     }
 
     pub(crate) fn on_check_timer(&mut self) {
-        self.check_steps.is_waiting = false;
-        if let Some(Store { check: Some(check), databases, .. }) = self.store.as_deref_mut() {
+        self.check_steps = CheckSteps::Due(None);
+        if let Some(Store { check: Some(check), databases, .. }) =
+            self.stores.find_mut(|store| store.check.is_some())
+        {
             check.scan_some(databases, STEP_ENTRIES, STEP_BYTES);
         }
     }
 
     pub(crate) fn on_check_work_done(&mut self, result: Parcel) {
-        self.check_steps = CheckSteps {
-            is_waiting: false,
-            from_pool: Some(result.open().expect("the work returns a cutoff and a sum")),
-        };
+        self.check_steps = CheckSteps::Due(Some(result.open().expect("the work returns a cutoff and a sum")));
     }
 }

@@ -1,4 +1,4 @@
-//! Sends directives from core 0 to the other cores. A directive is an instruction from the replica, for example to apply the effects of a
+//! Sends directives from core 0 to the other holders. A directive is an instruction from the replica, for example to apply the effects of a
 //! log entry. Effects on keys go only to the cores that own those keys, so that one write does not wake every core of a follower.
 //!
 //! A log entry also carries a time, which advances the clock of each core that receives the entry. The remaining cores are sent the latest
@@ -25,7 +25,17 @@ impl Engine {
         }
         let clock = state.unsent_time.take().map(|time| Directive::Apply { effects: Arc::default(), time });
         for directive in clock.iter().chain([directive]) {
-            self.shard.other_cores().for_each(|core| ship(core, directive));
+            self.cluster.arrangement().holders().skip(1).for_each(|core| ship(core, directive));
+        }
+    }
+
+    /// Passes a directive about the role or the lease on to the cores without stores. Core 0 does this when it carries the directive out,
+    /// because those cores depend on core 0 for the users and the settings that earlier directives have changed.
+    pub(super) fn relay(&mut self, directive: &Directive) {
+        if matches!(directive, Directive::Fresh { .. } | Directive::Lead { .. } | Directive::Pause { .. }) {
+            for core in self.cluster.arrangement().cores_without_stores() {
+                self.outbox.ship(core, Shipment::Directive(directive.clone()));
+            }
         }
     }
 
@@ -34,7 +44,7 @@ impl Engine {
         let mut owners = Cores::new();
         // Once half of the cores need the effects, stop searching and send the effects to all cores. Decoding the rest would cost more than
         // it could save.
-        while owners.len() < usize::from(self.shard.cores / 2) {
+        while owners.len() < usize::from(self.cluster.arrangement().data_cores / 2) {
             match Effect::read(&mut effects)?.scope() {
                 Scope::NewKey(slot) => {
                     let owner = self.cluster.core_of(slot);

@@ -35,7 +35,7 @@ impl Engine {
         } else {
             Ok(())
         };
-        let mut keyspace = Keyspace::new(self.store.as_mut_slice(), &mut self.journal, self.now);
+        let mut keyspace = Keyspace::new(&mut self.stores, &mut self.journal, self.now);
         let opening = Reply::write(into, format, |reply| {
             open(queued.count, &WatchedKeys::new(), admission, &mut keyspace, reply).map(drop)
         });
@@ -94,7 +94,7 @@ pub(super) fn execute_one(
         }
         check_served(request, keyspace)?;
         let first_key = request.command.has_one_key.then(|| keyspace.locate(request.slot, request.words[1]));
-        call(request, limits, first_key.flatten(), keyspace, reply)?;
+        call(request, limits, first_key, keyspace, reply)?;
         reply.check_length(if has_room { usize::MAX } else { SHORT_REPLY_MAX })
     })
 }

@@ -35,9 +35,10 @@ impl Executor<'_> {
         into: &mut Buffer,
     ) -> Result<Mark, Interrupted> {
         self.keyspace.scan_end = transaction.scan_end;
-        self.keyspace.may_be_repeated = transaction.is_at_core_port || transaction.is_from_cluster_client;
+        self.keyspace.may_be_repeated = transaction.is_from_cluster_client;
+        self.keyspace.port = transaction.extent.only();
         let start = into.end();
-        if transaction.has_scripts && self.environment.control.is_none() {
+        if transaction.has_scripts() && self.environment.control.is_none() {
             self.keyspace.begin_undo();
         }
         let result = match &transaction.purpose {

@@ -2,19 +2,22 @@
 //!
 //! As with a snapshot, a transaction that holds all stores begins the copy on every core at the same moment. After that, the client's core
 //! requests one part at a time from the cores, whenever the connection has room for more output. Keys that a core has copied but not yet
-//! sent wait in its *backlog*. An export shares nothing with the server's own snapshots, so neither waits for the other.
+//! sent wait in its *backlog*. An export shares nothing with the server's own snapshots, so neither waits for the other. The stores do not
+//! move between cores during an export.
 
 use super::Engine;
+use crate::arrangement::StoreId;
 use crate::execution::outbox::{ExportPart, Remaining, Shipment};
-use crate::execution::transaction::{Order, Transaction};
+use crate::execution::transaction::{Extent, Order, Purpose, Transaction};
 use crate::keyspace::export::{Backlog, Chunk, ExportId};
 use crate::keyspace::snapshot::{Output as _, Snapshot};
 use crate::keyspace::store::Store;
+use crate::keyspace::stores::Stores;
 use crate::message::{DhtContext, ExportRequest};
 use crate::rdb::write::{LargeKeyWriter, encode_libraries, write_entry};
 use crate::timer::Timer;
 use core::time::Duration;
-use machine::{CoreId, Instant};
+use machine::Instant;
 
 /// The maximum number of exports that run at once. Each running export must copy a key before the first write to that key.
 const EXPORTS_MAX: usize = 4;
@@ -24,7 +27,7 @@ const STEP_BYTES: usize = 64 * 1024;
 /// The maximum number of backlog bytes in one part. Sending a part is cheap for this core, but the client's core must compute the part's
 /// checksum.
 const PART_BYTES: usize = 512 * 1024;
-/// A core's backlog is limited to its share of the hard `client-output-buffer-limit` for the client class `replica`, but may always hold
+/// A store's backlog is limited to its share of the hard `client-output-buffer-limit` for the client class `replica`, but may always hold
 /// this many bytes. The value must be high enough that the scan alone, without concurrent writes, never fills the backlog.
 const BACKLOG_LIMIT_MIN: usize = 8 * 1024 * 1024;
 /// The interval at which requests are retried while a transaction has borrowed the store.
@@ -39,14 +42,19 @@ pub(super) struct Exports {
 }
 
 impl Engine {
-    /// Begins an export of the keys of `cores`. The first [`ExportPart`] reports the outcome.
-    pub(crate) fn begin_export(&mut self, id: ExportId, cores: impl Iterator<Item = CoreId>, now: Instant) {
-        let mut transaction = Transaction::for_export(id, cores);
+    /// Begins an export of the keys of all stores, or of `only` one. The first [`ExportPart`] reports the outcome.
+    pub(crate) fn begin_export(&mut self, id: ExportId, only: Option<StoreId>, now: Instant) {
+        let mut transaction = Transaction::for_stores(Purpose::BeginExport(id), &self.cluster);
+        transaction.route_to_stores(only.map_or(Extent::All, Extent::Only), &self.cluster);
         transaction.order = Order::Optimistic { began_at: now };
         self.submit(transaction);
     }
 
-    pub(super) fn begin_export_on(&mut self, stores: &mut [Box<Store>], id: ExportId) {
+    pub(super) fn begin_export_on(&mut self, transaction: &Transaction, stores: &mut Stores, id: ExportId) {
+        let libraries = encode_libraries(&stores[0].programs.libraries);
+        let only = transaction.extent.only();
+        let mut stores =
+            Vec::from_iter(stores.iter_mut().filter(|store| only.is_none_or(|only| only == store.id)));
         if stores.iter().any(|store| store.exports.len() >= EXPORTS_MAX) {
             return self.outbox.ship(id.home, Shipment::Export(id, ExportPart::Refused));
         }
@@ -54,12 +62,15 @@ impl Engine {
             0 => usize::MAX,
             limit => (limit as usize / stores.len()).max(BACKLOG_LIMIT_MIN),
         };
-        for store in stores.iter_mut() {
+        for store in &mut stores {
             store.exports.push(Snapshot::new(Backlog::new(id, write_entry, backlog_max)));
         }
-        let has_field_expiries = stores.iter().any(|store| store.has_field_expiries());
-        let libraries = encode_libraries(&stores[0].programs.libraries);
-        self.outbox.ship(id.home, Shipment::Export(id, ExportPart::Began { has_field_expiries, libraries }));
+        let began = ExportPart::Began {
+            has_field_expiries: stores.iter().any(|store| store.has_field_expiries()),
+            libraries,
+            holders: transaction.stops.iter().map(|stop| stop.core).collect(),
+        };
+        self.outbox.ship(id.home, Shipment::Export(id, began));
     }
 
     /// Queues a request for the next turn, so that clients are served between two steps.
@@ -74,19 +85,21 @@ impl Engine {
     }
 
     pub(crate) fn on_export_timer(&mut self, cx: &mut impl DhtContext) {
-        let Some(store) = &mut self.store else {
+        if self.has_lent_stores() {
             return cx.set_timer(Timer::ExportStep.id(), RETRY_INTERVAL);
-        };
+        }
         for (id, request) in core::mem::take(&mut self.exports.requests) {
             match request {
                 ExportRequest::Pull => {
-                    if let Some(part) = self.exports.next_part(id, store) {
+                    if let Some(part) = self.exports.next_part(id, &mut self.stores) {
                         self.outbox.ship(id.home, Shipment::Export(id, part));
                     }
                 }
                 ExportRequest::End => {
-                    self.exports.end_large_key(id, store);
-                    store.end_export(id);
+                    for store in self.stores.iter_mut() {
+                        self.exports.end_large_key(id, store);
+                        store.end_export(id);
+                    }
                 }
             }
         }
@@ -94,8 +107,24 @@ impl Engine {
 }
 
 impl Exports {
-    /// Runs one step. Returns `None` if the export has ended.
-    fn next_part(&mut self, id: ExportId, store: &mut Store) -> Option<ExportPart> {
+    /// Runs one step on the store with the largest backlog. Returns `None` if the export has ended.
+    fn next_part(&mut self, id: ExportId, stores: &mut Stores) -> Option<ExportPart> {
+        let urgency = |store: &Store| {
+            let backlog = &store.exports.iter().find(|export| export.output.id == id)?.output;
+            Some((backlog.has_overflowed, backlog.bytes()))
+        };
+        let store = stores.iter_mut().max_by_key(|store| urgency(store))?;
+        let mut part = self.next_part_of(id, store)?;
+        if let ExportPart::Keys { remaining: remaining @ Remaining::Nothing, .. } = &mut part {
+            store.end_export(id);
+            if stores.iter().any(|store| urgency(store).is_some()) {
+                *remaining = Remaining::Keys;
+            }
+        }
+        Some(part)
+    }
+
+    fn next_part_of(&mut self, id: ExportId, store: &mut Store) -> Option<ExportPart> {
         let export = store.exports.iter_mut().find(|export| export.output.id == id)?;
         if export.output.has_overflowed {
             return Some(ExportPart::Overflowed);

@@ -10,9 +10,8 @@ use crate::config::replication::Replication;
 use crate::config::{Config, Durability};
 use crate::execution::outbox::{ReplicaOfEvent, Shipment};
 use crate::execution::replies::{self, Header, Kind};
-use crate::execution::transaction::Transaction;
-use crate::keyspace::store::Store;
-use crate::keyspace::upstream::Upstream;
+use crate::execution::transaction::{Purpose, Transaction};
+use crate::keyspace::stores::Stores;
 use crate::log::SEQUENCER;
 use crate::membership::member_list::FOUNDER;
 use crate::message::{DhtContext, LogState};
@@ -24,7 +23,6 @@ use crate::stats::replicaof::ReplicaOfStatus;
 use crate::timer::Timer;
 use core::time::Duration;
 use machine::{ConnId, Instant};
-use std::sync::Arc;
 
 const READ_ONLY: Error = Error::new("READONLY You can't write against a read only replica.");
 const LOADING: Error = Error::new("LOADING Redis is loading the dataset in memory");
@@ -35,8 +33,6 @@ const NOT_A_NEW_CLUSTER: Error = Error::new(
 
 #[derive(Debug, Default)]
 pub(super) struct Following {
-    /// This core's copy of `Store::upstream`. The copy stays available while the store is lent to a transaction.
-    upstream: Arc<Upstream>,
     /// Commands with any of these flags are refused.
     pub(super) refused: Flags,
     /// Set from start-up if the configuration specifies a primary. It is cleared once the node has either stored that primary with its data
@@ -59,7 +55,7 @@ impl Following {
     pub(super) fn check(&self, flags: Flags) -> Result {
         match self.refused & flags {
             0 => Ok(()),
-            _ if self.upstream.is_loading() => Err(LOADING),
+            _ if self.refused & READONLY != 0 => Err(LOADING),
             _ => Err(READ_ONLY),
         }
     }
@@ -84,28 +80,15 @@ impl Engine {
     }
 
     pub(crate) fn primary(&self) -> Option<&Primary> {
-        self.following.upstream.primary.as_ref()
+        self.common.upstream.primary.as_ref()
     }
 
-    /// Refreshes the copy of `Store::upstream`. Must be called whenever the original may have changed, before the store is used or lent
-    /// again.
-    pub(super) fn copy_upstream(&mut self) {
+    pub(super) fn update_refusals(&mut self) {
+        let upstream = &self.common.upstream;
         let state = &mut self.following;
-        if let Some(store) =
-            self.store.as_ref().filter(|store| !Arc::ptr_eq(&store.upstream, &state.upstream))
-        {
-            state.upstream = store.upstream.clone();
-            self.update_refusals();
-        }
-    }
-
-    fn update_refusals(&mut self) {
-        let state = &mut self.following;
-        let follows =
-            state.upstream.primary.is_some() || (state.is_starting && !state.upstream.is_set_by_command);
+        let follows = upstream.primary.is_some() || (state.is_starting && !upstream.is_set_by_command);
         state.must_unblock_clients |= follows && state.refused == 0;
-        state.refused =
-            if follows { WRITE } else { 0 } | if state.upstream.is_loading() { READONLY } else { 0 };
+        state.refused = if follows { WRITE } else { 0 } | if upstream.is_loading() { READONLY } else { 0 };
         if self.shard.core == SEQUENCER && (follows || state.configured.is_some()) {
             state.receiver.get_or_insert_default();
         }
@@ -137,9 +120,11 @@ impl Engine {
         request::for_each(&transaction.requests, |request| {
             is_refused |= self.check_replica_allows(request.command).is_err()
         });
-        transaction.writes |= is_refused;
+        if is_refused {
+            transaction.flags |= WRITE;
+        }
         transaction.admission.log = match self.log_state {
-            _ if is_refused || transaction.has_scripts => self.following.check(WRITE).err(),
+            _ if is_refused || transaction.has_scripts() => self.following.check(WRITE).err(),
             LogState::Refusing(error) => Some(error.into()),
             LogState::Open | LogState::Congested => None,
         };
@@ -165,7 +150,7 @@ impl Engine {
 
     /// Applies a batch of the primary's changes, on the last core that the batch's transaction visits. The resulting effects are sent to
     /// core 0 first, and then the batch is returned there.
-    pub(super) fn apply_primary_batch(&mut self, mut batch: Box<Batch>, stores: &mut [Box<Store>]) {
+    pub(super) fn apply_primary_batch(&mut self, mut batch: Box<Batch>, stores: &mut Stores) {
         match self.log_state {
             LogState::Refusing(error) => batch.outcome = Outcome::Refused(error.into()),
             _ if batch.term != self.journal.term => {
@@ -202,7 +187,7 @@ impl Engine {
         let is_logged = applied.is_some() && config.durability != Durability::Memory;
         let log_batch = if is_logged { self.request_durability() } else { 0 };
         let node = Node {
-            upstream: &self.following.upstream,
+            upstream: &self.common.upstream,
             config,
             settings: &self.settings.replica_of,
             journal: &self.journal,
@@ -221,9 +206,9 @@ impl Engine {
                     && state == LogState::Open
                     && self.role.replicated_mut().is_none_or(|replicated| replicated.may_lead(cx.now()))
                 {
-                    self.submit(Transaction::for_primary_batch(
-                        receiver.take_batch(self.journal.term),
-                        self.shard,
+                    self.submit(Transaction::for_stores(
+                        Purpose::PrimaryBatch(receiver.take_batch(self.journal.term)),
+                        &self.cluster,
                     ));
                 }
             }
@@ -249,7 +234,7 @@ impl Engine {
             Ok("OK")
         } else if has_joined || self.following.has_history {
             Err(NOT_A_NEW_CLUSTER)
-        } else if self.following.upstream.is_set_by_command {
+        } else if self.common.upstream.is_set_by_command {
             Err("a REPLICAOF command has overridden it; remove it from the configuration".into())
         } else {
             let change = RoleChange::Follow(primary);
@@ -289,8 +274,8 @@ impl Engine {
 
     /// Returns the status of REPLICAOF on core 0, and `None` on all other cores.
     pub(crate) fn replicaof_status(&self) -> Option<ReplicaOfStatus> {
-        let Following { upstream, receiver, last_turn_at, .. } = &self.following;
-        let status = receiver.as_ref().map(|receiver| receiver.status(upstream, *last_turn_at));
+        let Following { receiver, last_turn_at, .. } = &self.following;
+        let status = receiver.as_ref().map(|receiver| receiver.status(&self.common.upstream, *last_turn_at));
         let is_receiver = !self.journal.is_following;
         (self.shard.core == SEQUENCER).then(|| ReplicaOfStatus { is_receiver, ..status.unwrap_or_default() })
     }

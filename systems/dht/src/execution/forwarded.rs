@@ -4,10 +4,12 @@ use super::Engine;
 use crate::commands::request::{Decoded, Request};
 use crate::commands::row::{ON_FIELD, WRITE};
 use crate::execution::replies::{self, Header, Kind};
+use crate::execution::transaction::Transaction;
 use crate::keyspace::field_prefetch::prefetch_fields;
 use crate::protocol::buffer::{Buffer, Mark};
 use machine::CoreId;
 use smallvec::SmallVec;
+use state::Table;
 use state::table::{EntryLocation, PREFETCH_MAX, Warming};
 
 impl Engine {
@@ -15,6 +17,9 @@ impl Engine {
     /// must already have reserved a place for the reply in the client's queue of replies, unless the client has disconnected.
     #[inline]
     pub(crate) fn forward(&mut self, request: &Request<'_>) {
+        if self.rearrangement.is_holding() {
+            return self.submit(Transaction::for_command(request, self.shard.core, self.router(None)));
+        }
         let owner = self.cluster.core_of(request.slot);
         if owner == self.shard.core {
             return self.wait_for_lock(owner, request);
@@ -28,42 +33,36 @@ impl Engine {
     pub(super) fn execute_forwarded(&mut self, from: CoreId, requests: &Buffer) {
         let mut position = Mark::default();
         let mut words = Vec::with_capacity(4 * PREFETCH_MAX);
-        let mut group: SmallVec<[Decoded<'_>; PREFETCH_MAX]> = SmallVec::new();
-        let mut locations: SmallVec<[EntryLocation; PREFETCH_MAX]> = SmallVec::new();
+        let mut group: SmallVec<[(Decoded<'_>, Option<EntryLocation>); PREFETCH_MAX]> = SmallVec::new();
         let mut replies = core::mem::take(self.outbox.replies(from));
         while position != requests.end() {
+            let mut keys: SmallVec<[(&Table, EntryLocation); PREFETCH_MAX]> = SmallVec::new();
             let mut warming = Warming::default();
-            let mut table = None;
             let mut has_fields = false;
             while group.len() < PREFETCH_MAX
                 && let Some(decoded) = Decoded::next(requests, &mut position, &mut words)
             {
                 let request = decoded.request(&words);
-                table = self.store.as_ref().map(|store| store.databases.table(request.database));
-                if let Some(table) = table {
-                    locations.push(table.aim(request.slot, request.words[1]));
-                    table.warm_along(&locations, &mut warming);
+                let key = self.stores.locate(request.database, request.slot, request.words[1]);
+                if let Some(key) = key {
+                    keys.push(key);
+                    warming.advance(&keys);
                 }
                 has_fields |= request.command.has(ON_FIELD);
-                group.push(decoded);
+                group.push((decoded, key.map(|(_, location)| location)));
             }
-            if let Some(table) = table {
-                table.warm_rest(&locations, warming);
-                if has_fields {
-                    prefetch_fields(
-                        table,
-                        group.iter().zip(&locations).filter_map(|(decoded, location)| {
-                            let request = decoded.request(&words);
-                            Some((*location, request.command.key_and_field(request.words)?))
-                        }),
-                    );
-                }
+            warming.finish(&keys);
+            if has_fields {
+                prefetch_fields(group.iter().zip(&keys).filter_map(|((decoded, _), key)| {
+                    let request = decoded.request(&words);
+                    Some((*key, request.command.key_and_field(request.words)?))
+                }));
             }
-            for (index, decoded) in group.drain(..).enumerate() {
-                self.execute_for(from, &decoded.request(&words), locations.get(index).copied(), &mut replies);
+            drop(keys);
+            for (decoded, location) in group.drain(..) {
+                self.execute_for(from, &decoded.request(&words), location, &mut replies);
             }
             words.clear();
-            locations.clear();
         }
         self.outbox.add_replies(from, replies);
     }

@@ -30,17 +30,17 @@ impl Engine {
     pub(crate) fn move_stage(&self) -> Option<MoveStage> {
         if !self.role.has_migration() {
             None
-        } else if self.ownership.stored.release.is_some() {
+        } else if self.common.ownership.release.is_some() {
             Some(MoveStage::Released)
         } else if !self.ownership.closed.is_empty() {
             Some(MoveStage::Closed)
         } else {
-            let import = self.ownership.stored.import.as_ref()?;
+            let import = self.common.ownership.import.as_ref()?;
             Some(if import.is_prepared { MoveStage::Prepared } else { MoveStage::Copying })
         }
     }
 
     pub(crate) fn is_importing(&self, key: &[u8]) -> bool {
-        self.ownership.stored.import.as_ref().is_some_and(|import| import.slots.contains_key(key))
+        self.common.ownership.import.as_ref().is_some_and(|import| import.slots.contains_key(key))
     }
 }

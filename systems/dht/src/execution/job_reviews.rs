@@ -23,7 +23,7 @@ impl Engine {
     /// Sets the timer if there are pending jobs. The first review of a term happens at once.
     #[inline]
     pub(super) fn schedule_job_review(&mut self, cx: &mut impl DhtContext) {
-        if self.store().is_none_or(|store| store.pending_jobs.is_empty()) || !self.may_review_jobs() {
+        if self.stores.changed().all(|store| store.pending_jobs.is_empty()) || !self.may_review_jobs() {
             return;
         }
         let is_new_term = self.job_reviews.term != self.journal.term;
@@ -41,12 +41,12 @@ impl Engine {
 
     pub(crate) fn on_job_review_timer(&mut self) {
         self.job_reviews.has_timer = false;
-        if self.store.is_none() || !self.may_review_jobs() {
+        if self.stores.is_empty() || !self.may_review_jobs() {
             return;
         }
         // Do not increment the age counters while the log is stalled, because the replies that deliver the jobs may still be held back.
         let has_progressed = self.journal.is_durable(self.job_reviews.batch);
-        let mut keyspace = Keyspace::new(self.store.as_mut_slice(), &mut self.journal, self.now);
+        let mut keyspace = Keyspace::new(&mut self.stores, &mut self.journal, self.now);
         keyspace.requeue_jobs(|slot| self.locks.is_unheld(slot));
         if has_progressed {
             keyspace.age_jobs();

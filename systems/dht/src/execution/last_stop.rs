@@ -1,36 +1,42 @@
 //! The last stop of a [transaction](crate::execution::transaction), that is, the last core that it visits. This core executes the
 //! transaction's requests and returns the borrowed keys.
 
-use super::{AT_HOME, Engine};
+use super::Engine;
+use super::common::Source;
+use crate::commands::row::{CHANGES_USERS, DENYOOM, PUBSUB, WRITE};
 use crate::execution::executor::{Executor, Interrupted};
 use crate::execution::locks::Access;
 use crate::execution::outbox::Shipment;
 use crate::execution::replies::{self, Header, Kind};
 use crate::execution::script_host::{BUDGET, Environment};
-use crate::execution::transaction::{Collected, Order, Purpose, Release, Retry, Transaction};
+use crate::execution::transaction::{Attempt, Collected, Order, Purpose, Release, Retry, Transaction};
 use crate::keyspace::Keyspace;
-use crate::keyspace::store::Store;
+use crate::keyspace::stores::Stores;
 use crate::protocol::buffer::{Buffer, Mark};
+use crate::stats::core_stats::StoreStats;
 
 impl Engine {
     /// Executes a transaction at its last stop, and then releases its locks on all cores that it has visited.
     pub(super) fn finish(&mut self, mut transaction: Box<Transaction>) {
         self.advance_time(transaction.now);
-        transaction.writes |= transaction.changes_users && self.role.is_replicated();
+        if transaction.has(CHANGES_USERS) && self.role.is_replicated() {
+            transaction.flags |= WRITE;
+        }
         // Evict before the borrowed keys are inserted into this core's store, because eviction must never choose one of them.
         if transaction.may_write() {
-            let needs_memory = transaction.needs_memory || transaction.has_scripts;
+            let needs_memory = transaction.has(DENYOOM) || transaction.has_scripts();
             transaction.admission = self.admit(needs_memory.then(|| transaction.requests.len()));
         }
         if self.follows_primary() {
             self.admit_on_replica(&mut transaction);
         }
-        let mut stores: Vec<Box<Store>> =
-            transaction.stops.iter_mut().filter_map(|stop| stop.store.take()).collect();
-        let mut own = self.store.take().expect(AT_HOME);
+        let mut stores = Stores::default();
         let (_, earlier) = transaction.stops.split_last_mut().expect("a transaction has a stop");
-        earlier.iter_mut().flat_map(|stop| &mut stop.loans).for_each(|loan| own.accept(loan));
-        stores.push(own);
+        for stop in earlier {
+            stop.stores.take().into_iter().for_each(|lent| stores.append(*lent));
+            stop.loans.iter_mut().for_each(|loan| self.stores.of_slot_mut(loan.slot).accept(loan));
+        }
+        stores.append(core::mem::take(&mut self.stores));
         self.surveys.record_all(&transaction.requests);
         let mut collected = Collected { transaction, stores, changes: self.journal.changes };
         let Collected { transaction, stores, .. } = &mut collected;
@@ -38,7 +44,8 @@ impl Engine {
             Purpose::PrimaryBatch(ref mut batch) => self.apply_primary_batch(core::mem::take(batch), stores),
             Purpose::BeginSnapshot(start) => self.begin_snapshot_on(stores, start),
             Purpose::BeginCheck(cutoff) => self.begin_check_on(stores, cutoff),
-            Purpose::BeginExport(id) => self.begin_export_on(stores, id),
+            Purpose::BeginExport(id) => self.begin_export_on(transaction, stores, id),
+            Purpose::Rearrange(plan) => return self.hand_out(collected, plan),
             Purpose::Migration => return self.lend_stores_to_migration(collected),
             Purpose::Wait(ref token) if token.is_abandoned() => {}
             Purpose::Wait(ref token) => self.begin_wait(transaction, token, stores),
@@ -46,7 +53,7 @@ impl Engine {
                 let mut keyspace = Keyspace::new(stores, &mut self.journal, self.now);
                 keyspace.end_waking(keyspace.key(key).in_database(database));
             }
-            Purpose::Commands | Purpose::Exec { .. } if transaction.needs_thread => {
+            Purpose::Commands | Purpose::Exec { .. } if transaction.attempt == Attempt::OnThread => {
                 return self.move_to_thread(collected);
             }
             Purpose::Commands | Purpose::Exec { .. } => return self.execute_rest(collected, true),
@@ -69,7 +76,7 @@ impl Engine {
             self.serve_waiters(stores, Some(transaction));
             match result {
                 Ok(next) => transaction.position = next,
-                Err((Retry::OnThread, _)) if transaction.has_all_stores(self.shard) => {
+                Err((Retry::OnThread, _)) if transaction.has_all_stores() => {
                     return self.move_to_thread(collected);
                 }
                 Err(interrupted) => return self.conclude(collected, Some(interrupted)),
@@ -80,9 +87,9 @@ impl Engine {
                 return self.conclude(collected, Some((Retry::AfterWaiters, next)));
             }
         }
-        if transaction.blocks_client() && !transaction.has_server_commands {
+        if transaction.blocks_client && !transaction.has_server_commands {
             let header = Header { to: transaction.client(), kind: Kind::Unblock, is_write: false };
-            if self.holds_events() && (transaction.publishes || transaction.has_scripts) {
+            if self.holds_events() && (transaction.has(PUBSUB) || transaction.has_scripts()) {
                 // Keep the client blocked until the log is durable. Otherwise its next request could publish on another core, and overtake
                 // the messages that are waiting on this core.
                 let mut entry = Buffer::default();
@@ -98,7 +105,7 @@ impl Engine {
     fn execute_unit(
         &mut self,
         transaction: &Transaction,
-        stores: &mut [Box<Store>],
+        stores: &mut Stores,
         budget: &mut u64,
         into: &mut Buffer,
     ) -> Result<Mark, Interrupted> {
@@ -109,7 +116,7 @@ impl Engine {
                 limits: &self.limits,
                 stats: &mut self.stats,
                 admission: &transaction.admission,
-                scope: (!transaction.has_all_stores(self.shard)).then_some(&holds),
+                scope: (!transaction.has_all_stores()).then_some(&holds),
                 control: None,
                 user: transaction.user.as_deref(),
                 budget: *budget,
@@ -142,6 +149,12 @@ impl Engine {
         self.outbox.add_replies(transaction.home, buffer);
     }
 
+    /// Must be called before the collected stores leave this core.
+    pub(super) fn keep_stats_of(&mut self, collected: &Stores) {
+        let first = self.cluster.arrangement().first_store(self.shard.core);
+        self.lent_stats = StoreStats::of(collected.iter().filter(|store| store.id >= first));
+    }
+
     /// Returns the borrowed keys and releases all locks. If a script was interrupted, the rest of the transaction starts again.
     pub(super) fn conclude(
         &mut self,
@@ -149,26 +162,28 @@ impl Engine {
         retry: Option<Interrupted>,
     ) {
         self.serve_waiters(&mut stores, Some(&transaction));
-        let mut own = stores.pop().expect("this core's store is the last");
+        let arrangement = self.cluster.arrangement();
+        self.stores = stores.split_off(arrangement.first_store(self.shard.core));
         let has_changed = self.journal.changes != changes;
         let snapshot =
             if let Purpose::BeginSnapshot(start) = transaction.purpose { Some(start) } else { None };
         let lock = transaction.stops.pop().and_then(|last| last.lock);
         for mut stop in transaction.stops.drain(..).rev() {
-            stop.store = stores.pop();
-            stop.loans.iter_mut().for_each(|loan| own.lend(loan));
+            if transaction.access == Access::Store {
+                stop.stores = Some(Box::new(stores.split_off(arrangement.first_store(stop.core))));
+            }
+            stop.loans.iter_mut().for_each(|loan| self.stores.of_slot_mut(loan.slot).lend(loan));
             let wakes = self.wakes.extract_if(.., |wake| wake.stops[0].core == stop.core).collect();
             self.release(Release { stop, now: self.now, has_changed, snapshot, wakes }, transaction.access);
         }
-        self.store = Some(own);
-        self.copy_users();
-        self.copy_upstream();
-        self.copy_settings();
-        self.run_instructions();
+        if transaction.access == Access::Store {
+            self.share_common(Source::ThisNode);
+            self.run_instructions();
+        }
         core::mem::take(&mut self.wakes).into_iter().for_each(|wake| self.hand_over(wake));
         lock.into_iter().for_each(|lock| self.locks.release(lock));
         if let Some((retry, script)) = retry {
-            transaction.escalate(retry, script, self.shard);
+            transaction.escalate(retry, script, &self.cluster);
             self.retry_after_events(transaction);
         } else if transaction.order == Order::Strict {
             self.shard.all_cores().for_each(|core| self.outbox.ship(core, Shipment::EndStrictOrder));

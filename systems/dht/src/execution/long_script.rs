@@ -12,7 +12,7 @@ use crate::execution::outbox::{LongScriptEvent, Shipment};
 use crate::execution::replies::{self, Header, Kind};
 use crate::execution::script_control::ScriptControl;
 use crate::execution::script_host::Environment;
-use crate::execution::transaction::{Collected, Purpose, Transaction};
+use crate::execution::transaction::{Attempt, Collected, Purpose, Transaction};
 use crate::keyspace::Keyspace;
 use crate::keyspace::journal::Journal;
 use crate::message::{DhtContext, LogState};
@@ -20,7 +20,6 @@ use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
 use crate::stats::Stats;
-use crate::stats::core_stats::{ProgramStats, StoreStats};
 use crate::timer::Timer;
 use machine::{Instant, Parcel, Ticket, WallTime, Work};
 use std::sync::Arc;
@@ -54,8 +53,8 @@ impl Engine {
     /// Moves a transaction's next command, or its whole EXEC, to a pool thread. The transaction must hold all stores.
     #[cold]
     pub(super) fn move_to_thread(&mut self, mut collected: Collected) {
-        collected.transaction.needs_thread = false;
-        self.lent_stats = StoreStats::of(collected.stores.last().expect("this core's store is the last"));
+        collected.transaction.attempt = Attempt::Ordinary;
+        self.keep_stats_of(&collected.stores);
         let control = Arc::<ScriptControl>::default();
         self.announce(LongScriptEvent::Began(control.clone()));
         let (journal, stats) = (self.journal.fork(), Stats::new(self.shard));
@@ -132,7 +131,7 @@ impl Engine {
         self.send_replies(transaction, buffer, start);
         self.serve_waiters(stores, Some(transaction));
         self.execute_rest(collected, false);
-        self.configure_store();
+        self.configure_stores();
         self.continue_migration(cx);
         self.run_granted();
     }
@@ -158,6 +157,7 @@ impl Engine {
                 for transaction in self.locks.withdraw(|transaction| transaction.can_be_refused()) {
                     self.refuse(&transaction, &error);
                 }
+                self.refuse_parked(&error);
             }
             LongScriptEvent::Ended => (script.control, script.is_busy) = (None, false),
         }
@@ -183,7 +183,7 @@ impl Engine {
                 Reply::write(into, header.to.format, |_| Err(error.clone()))
             });
         });
-        if kind == Kind::Reply && transaction.blocks_client() {
+        if kind == Kind::Reply && transaction.blocks_client {
             replies::write(
                 Header { to: transaction.client(), kind: Kind::Unblock, is_write: false },
                 into,
@@ -221,15 +221,15 @@ impl Engine {
         } else {
             writer.null();
         }
-        let programs = self.store().map_or(self.lent_stats.programs, ProgramStats::of);
+        let (libraries, functions) = self.common.libraries;
         writer.bulk(b"engines");
         writer.map(1);
         writer.bulk(b"LUA");
         writer.map(2);
         writer.bulk(b"libraries_count");
-        writer.integer(programs.libraries as i64);
+        writer.integer(libraries as i64);
         writer.bulk(b"functions_count");
-        writer.integer(programs.functions as i64);
+        writer.integer(functions as i64);
         Ok(())
     }
 

@@ -2,12 +2,12 @@
 
 use super::Engine;
 use crate::keyspace::Keyspace;
-use crate::keyspace::store::Store;
+use crate::keyspace::stores::Stores;
 use crate::message::DhtContext;
 use crate::timer::Timer;
 use core::time::Duration;
 use machine::{Instant, WallTime};
-use state::table::{Compactor, purge_free_pages};
+use state::table::purge_free_pages;
 
 /// The pause between steps while work is left.
 const BUSY_INTERVAL: Duration = Duration::from_millis(1);
@@ -29,28 +29,19 @@ pub(super) struct Maintenance {
     due: Option<Instant>,
     /// The last step left work behind.
     has_backlog: bool,
-    compactor: Compactor,
     /// The time at which a step last freed a large amount of memory. It is cleared once the allocator has returned that memory.
     freed_at: Option<WallTime>,
 }
 
 impl Maintenance {
-    #[inline]
-    fn next_to_compact(&mut self, store: &Store) -> Option<usize> {
-        self.compactor.next_table(store.databases.numbers().map(|database| store.databases.table(database)))
-    }
-
     /// Frees the memory of removed data. Once all of it is freed, compacts the live data instead. Returns whether some removed data has yet
     /// to be freed.
-    fn reclaim(&mut self, store: &mut Store, now: WallTime) -> bool {
-        let had_garbage = store.has_garbage();
-        let has_garbage = store.free_some();
+    fn reclaim(&mut self, stores: &mut Stores, now: WallTime) -> bool {
+        let had_garbage = stores.iter().any(|store| store.has_garbage());
+        let has_garbage = stores.iter_mut().any(|store| store.free_some());
         // Compaction waits until all removed data is freed. Until then, that data occupies pages that compaction could not empty.
-        let table = self.next_to_compact(store).filter(|_| !has_garbage);
-        if let Some(database) = table {
-            self.compactor.step(store.databases.table_mut(database as u8));
-        }
-        if had_garbage || table.is_some() {
+        let has_compacted = !has_garbage && stores.iter_mut().any(|store| store.compact_some());
+        if had_garbage || has_compacted {
             self.freed_at = Some(now);
         }
         // Purging in every step keeps each purge short.
@@ -70,24 +61,26 @@ impl Engine {
         self.apply_role();
     }
 
-    /// Sets the timer if there is work, or moves it to an earlier time.
+    /// Sets the timer if there is work, or moves it to an earlier time. Stores that have not changed have had their effect on the timer.
     #[inline]
     pub(super) fn schedule_maintenance(&mut self, cx: &mut impl DhtContext) {
-        let Some(store) = &self.store else { return };
-        let must_compact = self.maintenance.next_to_compact(store).is_some();
-        let wait = if self.maintenance.has_backlog
-            || must_compact
-            || store.has_garbage()
-            || store.tracked.is_sweeping()
-            || self.must_evict()
-        {
+        if self.stores.is_empty() {
+            return;
+        }
+        let mut is_busy = self.maintenance.has_backlog || self.must_evict();
+        for index in self.stores.changed_indexes() {
+            let store = &mut self.stores[index];
+            is_busy |=
+                store.next_to_compact().is_some() || store.has_garbage() || store.tracked.is_sweeping();
+        }
+        let wait = if is_busy {
             BUSY_INTERVAL
         } else {
-            let expiry_wait =
-                store.next_expiry().filter(|_| !self.journal.are_removals_suspended).map(|expiry| {
-                    let wait = Duration::from_micros(expiry.micros().saturating_sub(cx.wall_time().micros()));
-                    wait.clamp(EXPIRY_WAIT_MIN, EXPIRY_WAIT_MAX)
-                });
+            let next_expiry = self.stores.changed().filter_map(|store| store.next_expiry()).min();
+            let expiry_wait = next_expiry.filter(|_| !self.journal.are_removals_suspended).map(|expiry| {
+                let wait = Duration::from_micros(expiry.micros().saturating_sub(cx.wall_time().micros()));
+                wait.clamp(EXPIRY_WAIT_MIN, EXPIRY_WAIT_MAX)
+            });
             let purge_wait = self.maintenance.freed_at.map(|_| PURGE_WAIT);
             let Some(wait) = expiry_wait.into_iter().chain(purge_wait).min() else { return };
             wait
@@ -101,13 +94,18 @@ impl Engine {
 
     pub(crate) fn on_maintenance_timer(&mut self) {
         self.maintenance.due = None;
-        let Some(store) = &mut self.store else { return };
-        Keyspace::new(core::slice::from_mut(store), &mut self.journal, self.now).expire_some();
-        store.tracked.sweep_some(&mut self.journal.invalidations);
-        self.maintenance.has_backlog = self.maintenance.reclaim(store, self.now)
-            || store
-                .next_expiry()
-                .is_some_and(|expiry| expiry <= self.now && !self.journal.are_removals_suspended);
+        if self.stores.is_empty() {
+            return;
+        }
+        self.stores.mark_all();
+        Keyspace::new(&mut self.stores, &mut self.journal, self.now).expire_some();
+        if let Some(store) = self.stores.find_mut(|store| store.tracked.is_sweeping()) {
+            store.tracked.sweep_some(&mut self.journal.invalidations);
+        }
+        let has_expired =
+            self.stores.iter().filter_map(|store| store.next_expiry()).any(|expiry| expiry <= self.now);
+        self.maintenance.has_backlog = self.maintenance.reclaim(&mut self.stores, self.now)
+            || (has_expired && !self.journal.are_removals_suspended);
         for _ in 0..EVICTIONS_MAX {
             if !(self.must_evict() && self.evict()) {
                 break;

@@ -1,11 +1,12 @@
 //! The memory limit of the node.
 //!
-//! Each core broadcasts its memory use whenever the amount has changed by a small fraction of the limit, so every core knows the total
-//! without a query. Redis chooses its victims from all keys with equal probability. To approximate that, keys are evicted on the cores that
+//! Each holder reports its memory use to the active cores whenever the amount has changed by a small fraction of the limit, so they know
+//! the total without a query. Redis chooses its victims from all keys with equal probability. To approximate that, keys are evicted on the cores that
 //! have the most evictable keys, not on the cores that use the most memory. A core that holds one huge value is therefore not singled out.
 
 use super::Engine;
 use crate::keyspace::Keyspace;
+use crate::keyspace::stores::Stores;
 use crate::message::{DhtContext, MemoryUse, Message};
 use crate::protocol::errors::{Error, Result};
 use crate::shard_map::slot_ranges::SlotRanges;
@@ -45,27 +46,53 @@ impl Engine {
         others.evictable = others.evictable + now.evictable - before.evictable;
     }
 
+    pub(super) fn memory_use_of(&self, stores: &Stores) -> MemoryUse {
+        let size = stores.size();
+        MemoryUse { bytes: size.bytes, evictable: size.evictable(self.limits.policy) }
+    }
+
+    /// Replaces all earlier reports by the memory use of each holder of a new arrangement. An inactive core gets no updates, so it keeps no
+    /// numbers either, and leaves the limit to the holders.
+    pub(super) fn reset_memory_uses(&mut self, holders: &[MemoryUse]) {
+        self.memory = MemoryLimit::new(self.shard);
+        if self.cluster.arrangement().active().any(|core| core == self.shard.core) {
+            for (core, memory) in self.shard.all_cores().zip(holders) {
+                if core == self.shard.core {
+                    self.memory.published = *memory
+                } else {
+                    self.on_memory_use(core, *memory)
+                }
+            }
+        }
+    }
+
     #[inline]
     pub(super) fn publish_memory_use(&mut self, cx: &mut impl DhtContext) {
-        if self.limits.memory_max == 0 || self.shard.cores == 1 {
+        let arrangement = self.cluster.arrangement();
+        // A report that is sent during a change could arrive after the numbers of the new arrangement.
+        if self.limits.memory_max == 0 || arrangement.is_gathered() || self.rearrangement.is_holding() {
             return;
         }
         let now = MemoryUse { bytes: self.own_bytes(), evictable: self.own_evictable() };
         let before = self.memory.published;
-        let step = self.limits.memory_max / PUBLISH_STEPS / u64::from(self.shard.cores);
+        let step = self.limits.memory_max / PUBLISH_STEPS / u64::from(arrangement.data_cores);
         if now.bytes.abs_diff(before.bytes) > step
             || now.evictable.abs_diff(before.evictable) > before.evictable / 16
         {
             self.memory.published = now;
-            self.shard.other_cores().for_each(|core| cx.send_to_core(core, Message::MemoryUse(now)));
+            arrangement
+                .active()
+                .filter(|core| *core != self.shard.core)
+                .for_each(|core| cx.send_to_core(core, Message::MemoryUse(now)));
         }
     }
 
     #[inline]
     fn own_bytes(&self) -> u64 {
-        match &self.store {
-            Some(store) => store.bytes() as u64 + self.memory.lent_bytes,
-            None => self.lent_stats.bytes,
+        if self.has_lent_stores() {
+            self.lent_stats.bytes
+        } else {
+            self.stores.size().bytes + self.memory.lent_bytes
         }
     }
 
@@ -73,20 +100,24 @@ impl Engine {
     /// to the entries. While the store is lent, all slots of the shard are assumed to be equally large.
     pub(crate) fn count_bytes_in(&self, slots: &SlotRanges) -> u64 {
         let assigned = self.topology().and_then(|topology| topology.map.shard(topology.own));
-        let weigh = |slots: &SlotRanges| match &self.store {
-            Some(store) => {
-                let tables = store.databases.iter().map(|(_, table)| table).filter(|table| !table.is_empty());
-                tables.flat_map(|table| slots.slots().map(|slot| table.slot_bytes(slot))).sum()
+        let weigh = |slots: &SlotRanges| {
+            if self.has_lent_stores() {
+                return assigned.map_or(0, |own| own.slots.intersection(slots).len());
             }
-            None => assigned.map_or(0, |own| own.slots.intersection(slots).len()),
+            let tables = |slot| {
+                self.stores.of_slot(slot).databases.iter().map(move |(_, table)| table.slot_bytes(slot))
+            };
+            slots.slots().filter(|slot| self.cluster.is_own(*slot)).flat_map(tables).sum()
         };
         (self.own_bytes() as f64 * weigh(slots) as f64 / weigh(&SlotRanges::all()).max(1) as f64) as u64
     }
 
     fn own_evictable(&self) -> u64 {
-        self.store
-            .as_ref()
-            .map_or(self.memory.published.evictable, |store| store.evictable(self.limits.policy))
+        if self.has_lent_stores() {
+            self.memory.published.evictable
+        } else {
+            self.stores.size().evictable(self.limits.policy)
+        }
     }
 
     /// The bytes by which the node would exceed its limit if it allocated `more` additional bytes.
@@ -95,10 +126,12 @@ impl Engine {
         (self.own_bytes() + self.memory.others.bytes + more).saturating_sub(self.limits.memory_max)
     }
 
-    /// Whether this core has at least roughly the average number of evictable keys. At least one core always meets this condition.
+    /// Whether this core's stores have at least roughly the average number of evictable keys. At least one core always meets this condition.
     fn has_most_evictable(&self) -> bool {
         let own = self.own_evictable();
-        own > 0 && own * u64::from(self.shard.cores) * 8 >= (own + self.memory.others.evictable) * 7
+        own > 0
+            && own * u64::from(self.shard.cores) * 8
+                >= (own + self.memory.others.evictable) * self.stores.len() as u64 * 7
     }
 
     /// Fails if a write of `bytes` bytes would exceed the limit and eviction cannot help.
@@ -118,6 +151,7 @@ impl Engine {
     /// A write frees at most twice its own size and leaves the rest to the maintenance timer. Twice the size is enough for eviction to keep
     /// up with writes. The bound ensures that no single write is delayed for long if `maxmemory` has just been lowered.
     pub(super) fn make_room(&mut self, bytes: u64) -> Result {
+        self.stores.measure();
         let needed = bytes + WRITE_OVERHEAD;
         let excess = self.excess(needed);
         if excess == 0 {
@@ -141,7 +175,7 @@ impl Engine {
 
     /// Evicts one key. Returns false if none could be found.
     pub(super) fn evict(&mut self) -> bool {
-        let mut keyspace = Keyspace::new(self.store.as_mut_slice(), &mut self.journal, self.now);
+        let mut keyspace = Keyspace::new(&mut self.stores, &mut self.journal, self.now);
         keyspace.evict(self.limits.policy, |slot| self.locks.is_held(slot))
     }
 }

@@ -21,15 +21,14 @@ mod transfer;
 use super::Engine;
 use super::role::Role;
 use crate::execution::outbox::Shipment;
-use crate::execution::transaction::{Collected, Transaction};
-use crate::keyspace::store::Store;
+use crate::execution::transaction::{Collected, Purpose, Transaction};
+use crate::keyspace::stores::Stores;
 use crate::log::SEQUENCER;
 use crate::message::DhtContext;
 use crate::protocol::archive;
 use crate::replication::shards::ShardEvent;
 use crate::replication::shards::protocol::Channel;
 use crate::shard_map::ShardId;
-use crate::stats::core_stats::StoreStats;
 use crate::timer::Timer;
 use core::time::Duration;
 use machine::CoreId;
@@ -133,7 +132,7 @@ impl Engine {
                 migration.take_if(|migration| Some(migration.term) != replica.leadership_term())
             && let Some(attempt) = migration.source.attempt()
         {
-            self.instruct_all(&Instruction::End { attempt });
+            self.instruct(Instruction::End { attempt });
         }
     }
 
@@ -142,12 +141,12 @@ impl Engine {
     /// before the turn ends. After the call, the caller must deliver the messages that this core has addressed to itself in `outbox`.
     #[inline]
     pub(crate) fn continue_migration(&mut self, cx: &mut impl DhtContext) {
-        if self.role.has_migration() && self.store.is_some() {
+        if self.role.has_migration() && !self.stores.is_empty() {
             self.run_migration_step(None, cx);
         }
     }
 
-    fn run_migration_step(&mut self, stores: Option<&mut [Box<Store>]>, cx: &mut impl DhtContext) {
+    fn run_migration_step(&mut self, stores: Option<&mut Stores>, cx: &mut impl DhtContext) {
         self.end_outdated_migration();
         let Some(replica) = self.role.replica().filter(|replica| replica.may_move_slots()) else {
             return;
@@ -175,14 +174,14 @@ impl Engine {
         let must_collect = wants_stores && !core::mem::replace(&mut migration.awaits_stores, true);
         *self.role.migration_slot().expect("the step runs on a leader") = Some(migration);
         if must_collect {
-            self.submit(Transaction::for_migration(self.shard));
+            self.submit(Transaction::for_stores(Purpose::Migration, &self.cluster));
         }
     }
 
     /// Lends the collected stores to core 0. This core's pending effects are sent first, so core 0 has the effects of all earlier commands
     /// when the stores arrive.
     pub(super) fn lend_stores_to_migration(&mut self, collected: Collected) {
-        self.lent_stats = StoreStats::of(collected.stores.last().expect("this core's store is the last"));
+        self.keep_stats_of(&collected.stores);
         self.send_effects();
         self.ship_for_migration(SEQUENCER, MigrationShipment::Stores(collected));
     }
@@ -194,11 +193,11 @@ impl Engine {
         cx: &mut impl DhtContext,
     ) {
         match shipment {
-            MigrationShipment::Instruction(instruction) => self.on_instruction(instruction),
+            MigrationShipment::Instruction(instruction) => self.instruct(instruction),
             MigrationShipment::Report { attempt, report } => {
                 self.wake_migration(cx);
                 if let Some(migration) = self.role.migration_mut() {
-                    migration.source.on_report(from, attempt, report);
+                    migration.source.on_report(attempt, report);
                 }
             }
             MigrationShipment::Stores(mut collected) => {
@@ -209,7 +208,7 @@ impl Engine {
             }
             MigrationShipment::StoresReturned(collected) => {
                 self.conclude(collected, None);
-                self.configure_store();
+                self.configure_stores();
                 self.run_granted();
             }
         }

@@ -3,8 +3,10 @@
 use crate::acl::denial::Denial;
 use crate::acl::failed_logins::LoginSource;
 use crate::acl::log::AclLogEntry;
-use crate::commands::tracking::TrackingOptions;
+use crate::arrangement::load::CoreLoad;
+use crate::execution::common::{Common, Source};
 use crate::execution::migration::shipment::MigrationShipment;
+use crate::execution::rearrangement::RearrangementMessage;
 use crate::execution::script_control::ScriptControl;
 use crate::execution::transaction::{Release, Transaction};
 use crate::keyspace::directory::TopicChange;
@@ -15,12 +17,12 @@ use crate::keyspace::waiters::Waiter;
 use crate::log::sequencer::LogInput;
 use crate::message::{ClientLoad, DhtContext, Message};
 use crate::protocol::buffer::Buffer;
-use crate::protocol::reply::ReplyTo;
 use crate::replicaof::Order;
 use crate::replicaof::batch::Batch;
 use crate::replication::directive::Directive;
 use crate::shard_map::topology::Topology;
 use machine::{ConnId, CoreId, Parcel, ShardInfo, WallTime};
+use state::table::Object;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -47,6 +49,14 @@ pub(crate) enum Shipment {
     /// A wait has ended, so the receiver can remove the waiter from the queues of its own keys.
     WaitEnded(Arc<Waiter>),
     ClientLoad(ClientLoad),
+    /// New common values for a core without stores.
+    Common(Box<Common>, Source),
+    /// A core without stores passes a large value to core 0, which frees it in steps.
+    Discard(Box<dyn Object>),
+    /// Core 0 asks for the receiver's `Load` since the previous request.
+    LoadRequest,
+    Load(CoreLoad),
+    Rearrangement(RearrangementMessage),
     Migration(Box<MigrationShipment>),
     LongScript(LongScriptEvent),
     /// An event for the receiver's subscribers.
@@ -97,34 +107,12 @@ pub(crate) enum TrackingMessage {
     /// Invalidations for the tracking clients of the receiver.
     Invalidate(Vec<Invalidation>),
     /// On the sending core, this broadcast prefix has gained its first client or lost its last client.
-    Prefix {
-        prefix: Box<[u8]>,
-        is_registered: bool,
-    },
-    /// A CLIENT TRACKING has given the client ID `id` as its REDIRECT target. This message asks the receiving core for that client's
-    /// connection.
-    FindClient {
-        id: u64,
-        reply_to: ReplyTo,
-        options: Box<TrackingOptions>,
-    },
-    ClientFound {
-        target: Option<ConnId>,
-        reply_to: ReplyTo,
-        options: Box<TrackingOptions>,
-    },
+    Prefix { prefix: Box<[u8]>, is_registered: bool },
     /// An invalidation for the client `source` on the sending core. That client redirects its invalidations to the client `target` on the
     /// receiving core.
-    Redirected {
-        source: ConnId,
-        target: ConnId,
-        keys: InvalidKeys,
-    },
+    Redirected { source: ConnId, target: ConnId, keys: InvalidKeys },
     /// The target of a `Redirected` has disconnected.
-    RedirectFailed {
-        source: ConnId,
-        target: ConnId,
-    },
+    RedirectFailed { source: ConnId, target: ConnId },
 }
 
 /// The keys of an invalidation message. `None` stands for all keys.
@@ -148,6 +136,8 @@ pub(crate) enum ExportPart {
         has_field_expiries: bool,
         /// The function libraries, in the RDB format.
         libraries: Vec<u8>,
+        /// The cores that have the keys.
+        holders: VecDeque<CoreId>,
     },
     /// Too many exports are running.
     Refused,
@@ -204,6 +194,11 @@ impl Shipment {
                 Self::Release(_)
                 | Self::ClientLoad(_)
                 | Self::EndStrictOrder
+                | Self::Common(..)
+                | Self::Discard(_)
+                | Self::LoadRequest
+                | Self::Load(_)
+                | Self::Rearrangement(_)
                 | Self::Delivered(_)
                 | Self::CheckPoint { .. }
                 | Self::Tracking(_)
@@ -314,6 +309,11 @@ impl Outbox {
         let destination = &mut self.destinations[self.own.index()];
         destination.close_replies();
         destination.shipments.pop_front()
+    }
+
+    pub(super) fn has_none_for_own_core(&self) -> bool {
+        let Destination { shipments, replies, .. } = &self.destinations[self.own.index()];
+        shipments.is_empty() && replies.is_empty()
     }
 
     pub(crate) fn flush(&mut self, cx: &mut impl DhtContext) {

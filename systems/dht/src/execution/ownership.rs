@@ -14,7 +14,6 @@ use crate::protocol::errors::{Error, Result};
 use crate::shard_map::ShardId;
 use crate::shard_map::slot_ranges::SlotRanges;
 use state::{Slot, SlotSet};
-use std::sync::Arc;
 
 pub(crate) const SLOT_HAS_MOVED: Error =
     Error::new("TRYAGAIN the slot has moved to another shard, and the command was not executed");
@@ -29,7 +28,6 @@ pub(crate) enum SlotState {
 
 #[derive(Debug, Default)]
 pub(super) struct OwnershipView {
-    pub(super) stored: Arc<Ownership>,
     /// The slots that admit no requests, because the leader is about to release them.
     pub(super) closed: SlotRanges,
     /// The slots that admit no requests, because they may have left the shard before its recovery.
@@ -73,11 +71,11 @@ impl Engine {
 
     /// Returns the shard from which slots are arriving.
     pub(crate) fn source_of_arriving_slots(&self) -> Option<ShardId> {
-        self.ownership.stored.import.as_ref().filter(|import| import.is_prepared).map(|import| import.source)
+        self.common.ownership.import.as_ref().filter(|import| import.is_prepared).map(|import| import.source)
     }
 
     fn arriving_slots(&self) -> Option<&SlotRanges> {
-        self.ownership.stored.import.as_ref().filter(|import| import.is_prepared).map(|import| &import.slots)
+        self.common.ownership.import.as_ref().filter(|import| import.is_prepared).map(|import| &import.slots)
     }
 
     /// Returns the shard that serves a slot whose state is [`Elsewhere`](SlotState::Elsewhere). Returns `None` if no other shard is known
@@ -96,16 +94,9 @@ impl Engine {
         self.ownership.version
     }
 
-    /// Must be called whenever `Store::ownership` may have changed, before the store is used or lent again.
-    #[inline]
-    pub(super) fn copy_ownership(&mut self) {
-        if let Some(store) =
-            self.store.as_ref().filter(|store| !Arc::ptr_eq(&store.ownership, &self.ownership.stored))
-        {
-            let old = core::mem::replace(&mut self.ownership.stored, store.ownership.clone());
-            self.dismiss_clients_of(&self.ownership.stored.absent.without(&old.absent));
-            self.update_slot_states();
-        }
+    pub(super) fn on_ownership_changed(&mut self, old: &Ownership) {
+        self.dismiss_clients_of(&self.common.ownership.absent.without(&old.absent));
+        self.update_slot_states();
     }
 
     /// Recomputes the states of the slots, and lets waiting clients try again.
@@ -119,20 +110,20 @@ impl Engine {
     }
 
     pub(super) fn unavailable_slots(&self) -> SlotRanges {
-        let OwnershipView { stored, closed, doubtful, .. } = &self.ownership;
-        self.absent_slots(stored).union(closed).union(doubtful)
+        let OwnershipView { closed, doubtful, .. } = &self.ownership;
+        self.absent_slots(&self.common.ownership).union(closed).union(doubtful)
     }
 
     /// If the shard was recovered and its ownership is not verified yet, returns the slots that it has in its log, but that another shard
     /// may serve according to the map. A write to such a slot could be dropped later.
     pub(super) fn doubtful_slots(&self) -> Option<SlotRanges> {
         let topology = self.topology()?;
-        if self.ownership.stored.is_verified(topology.state(topology.own)?.generation) {
+        if self.common.ownership.is_verified(topology.state(topology.own)?.generation) {
             return None;
         }
         let moving = topology.map.current_move().map(|order| order.slots.clone()).unwrap_or_default();
         let certain = topology.map.shard(topology.own)?.slots.without(&moving);
-        Some(self.absent_slots(&self.ownership.stored).union(&certain).complement())
+        Some(self.absent_slots(&self.common.ownership).union(&certain).complement())
     }
 
     /// Returns the slots that this shard does not serve. A shard that was added to an existing cluster serves no slots until it has logged
@@ -153,18 +144,23 @@ impl Engine {
     /// Handles slots that have left this shard. Each command that is blocked on a key of these slots is sent back to its client's core. The
     /// keys of these slots are invalidated in client-side caches.
     fn dismiss_clients_of(&mut self, lost: &SlotRanges) {
-        let Some(store) = self.store.as_mut().filter(|_| !lost.is_empty()) else { return };
-        for waiter in store.waiters.iter() {
-            request::for_each(&waiter.request, |request| {
-                if request.command.keys_of(request.words).any(|key| lost.contains_key(key))
-                    && waiter.token.take()
-                {
-                    self.outbox.ship(waiter.home, Shipment::Displaced(request.reply_to.conn, waiter.clone()));
-                }
-            });
+        if lost.is_empty() {
+            return;
         }
-        store.waiters.remove_keys(|key| lost.contains_key(key));
-        store.tracked.begin_sweep(lost);
+        for store in self.stores.iter_mut() {
+            for waiter in store.waiters.iter() {
+                request::for_each(&waiter.request, |request| {
+                    if request.command.keys_of(request.words).any(|key| lost.contains_key(key))
+                        && waiter.token.take()
+                    {
+                        self.outbox
+                            .ship(waiter.home, Shipment::Displaced(request.reply_to.conn, waiter.clone()));
+                    }
+                });
+            }
+            store.waiters.remove_keys(|key| lost.contains_key(key));
+            store.tracked.begin_sweep(lost);
+        }
         self.journal.invalidations.invalidate_broadcasts(self.shard.core);
     }
 }

@@ -115,9 +115,9 @@ impl Engine {
         Arc::make_mut(&mut self.journal.events.directory).apply(core, change);
     }
 
-    /// If `is_restricted` is true, PUBSUB reports only the subscribers of this core. Otherwise it reports the subscribers of all cores.
-    pub(crate) fn report_own_subscribers(&mut self, is_restricted: bool) {
-        self.journal.events.reported_core = is_restricted.then_some(self.shard.core);
+    /// Makes PUBSUB report only the subscribers of one core, or with `None` those of all cores.
+    pub(crate) fn report_subscribers_of(&mut self, core: Option<CoreId>) {
+        self.journal.events.reported_core = core;
     }
 
     /// Whether a client of any core has sent MONITOR.

@@ -6,6 +6,7 @@
 //! records, while such a read is running.
 
 use super::Engine;
+use super::common::Source;
 use super::role::Role;
 use crate::config::replication::Replication;
 use crate::execution::checks::begin_check;
@@ -22,7 +23,6 @@ use crate::shard_map::slot_ranges::SlotRanges;
 use crate::shard_map::topology::Topology;
 use core::time::Duration;
 use machine::{Instant, WallTime};
-use state::Slot;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -93,6 +93,10 @@ impl Replicated {
     #[inline]
     pub(crate) fn lacks_users(&self) -> bool {
         self.is_added_shard && !self.has_shared_users
+    }
+
+    pub(super) fn has_directives(&self) -> bool {
+        !self.directives.is_empty()
     }
 
     /// The term in which this core executes writes, or 0 on a follower.
@@ -178,7 +182,7 @@ impl Engine {
         let is_added_shard = config.shard.is_some() && !config.join.is_empty();
         self.role = Role::ReplicatedWorker(Box::new(Replicated { is_added_shard, ..Replicated::default() }));
         self.journal.job_queues = config.job_queues.clone();
-        if let Some(store) = &mut self.store {
+        for store in self.stores.iter_mut() {
             store.programs.are_scripts_replicated = true;
             store.users.is_replicated = true;
         }
@@ -202,7 +206,7 @@ impl Engine {
             state.topology = Some(topology);
             state.has_changed = true;
         }
-        if !self.ownership.stored.is_logged || self.doubtful_slots().is_some() {
+        if !self.common.ownership.is_logged || self.doubtful_slots().is_some() {
             self.update_slot_states();
         }
     }
@@ -210,15 +214,15 @@ impl Engine {
     /// Returns the number of this core's keys in `slots`, which must belong to this shard. While a transaction has borrowed the store, the
     /// result is an estimate.
     pub(crate) fn count_keys_in(&self, slots: &SlotRanges) -> u64 {
-        let Some(store) = self.store() else {
+        if self.has_lent_stores() {
             let own = self.topology().and_then(|topology| topology.map.shard(topology.own));
-            let keys: u64 = self.lent_stats.databases.iter().map(|(keys, _)| keys).sum();
-            return keys * slots.len() as u64 / own.map_or(1, |own| own.slots.len().max(1) as u64);
+            return self.lent_stats.keys * slots.len() as u64
+                / own.map_or(1, |own| own.slots.len().max(1) as u64);
+        }
+        let tables = |slot| {
+            self.stores.of_slot(slot).databases.iter().map(move |(_, table)| table.slot_len(slot) as u64)
         };
-        let tables = store.databases.iter().map(|(_, table)| table).filter(|table| !table.is_empty());
-        tables
-            .flat_map(|table| slots.iter().filter_map(Slot::new).map(|slot| table.slot_len(slot) as u64))
-            .sum()
+        slots.slots().filter(|slot| self.cluster.is_own(*slot)).flat_map(tables).sum()
     }
 
     /// Handles a new `View`, which reports the current leader and term. Returns whether this node has stopped being the leader.
@@ -250,6 +254,8 @@ impl Engine {
 
     /// Allows or prevents changes of the data, according to the role.
     pub(super) fn apply_role(&mut self) {
+        // Expiry and job reviews may have been suspended.
+        self.stores.mark_all();
         let role = self.role.replicated().map(|state| state.role);
         self.journal.is_following = role == Some(RaftRole::Following);
         self.journal.keeps_expired = self.journal.is_following || self.follows_primary();
@@ -286,7 +292,7 @@ impl Engine {
             .replica_mut()
             .into_iter()
             .for_each(|replica| replica.on_turn_end(self.limits.snapshot_after, cx));
-        if self.strict_transactions == 0 {
+        if !self.is_order_strict() {
             while let Some(directive) = self.role.replica_mut().and_then(|replica| replica.directives.pop()) {
                 self.distribute(&directive);
                 self.on_directive(directive, cx);
@@ -320,30 +326,34 @@ impl Engine {
     }
 
     fn run_directives(&mut self, cx: &mut impl DhtContext) {
-        while let (Some(state), Some(store)) = (self.role.replicated_mut(), &mut self.store)
+        while !self.has_lent_stores()
+            && let Some(state) = self.role.replicated_mut()
             && let Some(directive) = state.directives.pop_front_if(|directive| {
                 // Directives normally wait until no transaction holds or awaits a lock, which may never happen on a busy leader. `Lead` and
                 // `Pause` do not use the store, so they need not wait.
                 matches!(directive, Directive::Lead { .. } | Directive::Pause { .. }) || self.locks.is_idle()
             })
         {
+            if self.shard.core == SEQUENCER {
+                self.relay(&directive);
+            }
+            let state = self.role.replicated_mut().expect("the role has not changed");
             match directive {
                 Directive::Apply { effects, time } => {
-                    if apply_on_follower(&effects, store).is_none() {
-                        cx.fail("the leader has sent changes that this version does not recognize: upgrade this node");
+                    match apply_on_follower(&effects, &mut self.stores) {
+                        Some(changes) => self.stats.work.commands += changes,
+                        None => cx.fail("the leader has sent changes that this version does not recognize: upgrade this node"),
                     }
-                    self.were_users_outdated |= !Arc::ptr_eq(&store.users.table, &self.users);
-                    self.copy_users();
-                    self.copy_upstream();
-                    self.copy_settings();
-                    self.copy_ownership();
+                    self.on_effects_applied(Source::Leader);
                     self.journal.changes += u64::from(!effects.is_empty());
                     self.advance_time(time.min(cx.wall_time() + CLOCK_LEAD_MAX));
                 }
-                Directive::BeginCheck { cutoff } => begin_check(store, cutoff),
+                Directive::BeginCheck { cutoff } => {
+                    self.stores.iter_mut().for_each(|store| begin_check(store, cutoff))
+                }
                 Directive::Clear => {
-                    store.clear();
-                    self.copy_ownership();
+                    self.stores.iter_mut().for_each(|store| store.clear());
+                    self.on_effects_applied(Source::Leader);
                 }
                 Directive::BeginSnapshot { number, is_urgent } => {
                     self.begin_follower_snapshot(SnapshotStart { number, is_urgent }, cx)

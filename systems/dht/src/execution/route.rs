@@ -1,22 +1,20 @@
 //! Creates [transactions](super::transaction), and computes the cores that they visit.
 
+use crate::arrangement::StoreId;
 use crate::cluster::Cluster;
 use crate::commands::request::{self, Request};
-use crate::commands::row::{
-    CHANGES_USERS, DENYOOM, Handler, IRREVERSIBLE, PUBSUB, READONLY, Reach, StoreOf, WRITE,
-};
+use crate::commands::row::{Handler, IRREVERSIBLE, READONLY, Reach, StoreOf};
 use crate::config::Limits;
 use crate::execution::locks::Access;
 use crate::execution::transaction::{
-    Admission, Order, Purpose, Queued, Retry, SnapshotStart, Stop, Transaction, UndeclaredKeys, WatchedKeys,
+    Admission, Attempt, Extent, Order, Purpose, Queued, Retry, ScriptUse, Stop, Transaction, UndeclaredKeys,
+    WatchedKeys,
 };
-use crate::keyspace::export::ExportId;
 use crate::keyspace::loan::Loan;
 use crate::keyspace::waiters::WaitToken;
 use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::reply::ReplyTo;
-use crate::replicaof::batch::Batch;
-use machine::{CoreId, ShardInfo, WallTime};
+use machine::{CoreId, WallTime};
 use state::Slot;
 
 /// The information that is needed to compute a transaction's route.
@@ -24,38 +22,34 @@ use state::Slot;
 pub(crate) struct Router<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) limits: &'a Limits,
-    pub(crate) shard: ShardInfo,
     pub(crate) undeclared: &'a UndeclaredKeys,
-    /// Whether the client is connected to this core's own port instead of the port that all cores share.
-    pub(crate) is_at_core_port: bool,
+    /// The store at whose port the client is connected, if any.
+    pub(crate) port: Option<StoreId>,
 }
 
 impl Transaction {
-    fn new(purpose: Purpose, home: CoreId, access: Access) -> Box<Self> {
+    fn new(purpose: Purpose, access: Access, cluster: &Cluster) -> Box<Self> {
         Box::new(Self {
             purpose,
-            home,
+            home: cluster.own_core(),
             requests: Buffer::default(),
             position: Mark::default(),
             access,
             stops: Vec::new(),
             next_stop: 0,
-            has_turned_back: false,
+            epoch: cluster.epoch(),
+            extent: Extent::All,
+            attempt: Attempt::Ordinary,
             order: Order::Unchecked,
             is_pipelined: false,
-            writes: false,
-            needs_memory: false,
+            blocks_client: false,
+            flags: 0,
+            scripts: ScriptUse::None,
             has_server_commands: false,
-            has_scripts: false,
             user: None,
-            changes_users: false,
-            publishes: false,
-            scripts_may_write: false,
-            needs_thread: false,
             undeclared: None,
             admission: Admission::default(),
             scan_end: 0,
-            is_at_core_port: false,
             is_from_cluster_client: false,
             now: WallTime::default(),
             saw_pending_write: false,
@@ -65,23 +59,24 @@ impl Transaction {
 
     /// Returns the transaction for one data command of a client of core `home`.
     pub(crate) fn for_command(request: &Request<'_>, home: CoreId, router: Router<'_>) -> Box<Self> {
-        let mut transaction = Self::new(Purpose::Commands, home, Access::Shared);
+        let mut transaction = Self::new(Purpose::Commands, Access::Shared, router.cluster);
+        transaction.home = home;
         request.encode(&mut transaction.requests);
         transaction.is_pipelined = request.is_pipelined;
         let mut loans = Vec::new();
         transaction.add(request, &mut loans, router);
         match request.command.handler {
             Handler::Stores(_, reach) if transaction.access == Access::Store => {
-                transaction.route_to_stores(request, reach, router)
+                transaction.route_by_reach(request, reach, router)
             }
-            _ => transaction.route_to_keys(loans, router),
+            _ => transaction.route_to_keys(loans, router.cluster),
         }
         transaction
     }
 
     /// Returns the transaction for the first attempt of a blocking command.
     pub(crate) fn for_wait(request: &Request<'_>, token: WaitToken, router: Router<'_>) -> Box<Self> {
-        let mut transaction = Self::for_command(request, router.shard.core, router);
+        let mut transaction = Self::for_command(request, router.cluster.own_core(), router);
         transaction.purpose = Purpose::Wait(token);
         // The waiter must be added to the queues of the keys themselves, so the transaction borrows the keys instead of copying them.
         transaction.access = Access::Exclusive;
@@ -97,15 +92,13 @@ impl Transaction {
         database: u8,
         key: &[u8],
         destination: Option<&[u8]>,
-        router: Router<'_>,
+        cluster: &Cluster,
     ) -> Box<Self> {
         let mut transaction =
-            Self::new(Purpose::Wake { database, key: key.into() }, router.shard.core, Access::Exclusive);
-        transaction.route_to_keys(
-            [key].into_iter().chain(destination).map(|key| Loan::new(Slot::of(key), key)).collect(),
-            router,
-        );
-        if transaction.stops[0].core != router.cluster.core_of(Slot::of(key)) {
+            Self::new(Purpose::Wake { database, key: key.into() }, Access::Exclusive, cluster);
+        let loans = [key].into_iter().chain(destination).map(|key| Loan::new(Slot::of(key), key));
+        transaction.route_to_keys(loans.collect(), cluster);
+        if transaction.stops[0].core != cluster.core_of(Slot::of(key)) {
             transaction.stops.reverse();
         }
         transaction
@@ -119,10 +112,10 @@ impl Transaction {
         retry: Option<Retry>,
         router: Router<'_>,
     ) -> Box<Self> {
-        let mut transaction = Self::new(Purpose::Commands, router.shard.core, Access::Exclusive);
+        let mut transaction = Self::new(Purpose::Commands, Access::Exclusive, router.cluster);
         transaction.route(requests, Vec::new(), is_pipelined, router);
         if let Some(retry) = retry {
-            transaction.escalate(retry, Mark::default(), router.shard);
+            transaction.escalate(retry, Mark::default(), router.cluster);
         }
         transaction
     }
@@ -138,26 +131,25 @@ impl Transaction {
         // The core that executes the EXEC also removes the watches, so the watches must travel there with their keys. Only exclusive access
         // moves a key with its watches. Shared access copies just the value.
         let access = if watched.is_empty() { Access::Shared } else { Access::Exclusive };
-        let mut transaction =
-            Self::new(Purpose::Exec { reply_to, count, watched }, router.shard.core, access);
+        let mut transaction = Self::new(Purpose::Exec { reply_to, count, watched }, access, router.cluster);
         transaction.route(requests, loans, is_pipelined, router);
-        if transaction.has_scripts && flags & IRREVERSIBLE != 0 {
-            transaction.escalate(Retry::OnThread, Mark::default(), router.shard);
+        if transaction.has_scripts() && flags & IRREVERSIBLE != 0 {
+            transaction.escalate(Retry::OnThread, Mark::default(), router.cluster);
         }
         transaction
     }
 
     /// Prepares a transaction that holds no locks for another attempt with all stores. `script` is the position of the interrupted script.
-    pub(super) fn escalate(&mut self, retry: Retry, script: Mark, shard: ShardInfo) {
+    pub(super) fn escalate(&mut self, retry: Retry, script: Mark, cluster: &Cluster) {
         if retry == Retry::UndeclaredKey {
             self.undeclared = request::with(&self.requests, script, UndeclaredKeys::digest);
         }
         let mut rest = Buffer::default();
         self.requests.copy(core::mem::take(&mut self.position), self.requests.end(), &mut rest);
         self.requests = rest;
-        self.needs_thread = retry == Retry::OnThread;
+        self.attempt = if retry == Retry::OnThread { Attempt::OnThread } else { Attempt::Ordinary };
         self.access = Access::Store;
-        self.stops = shard.all_cores().map(Stop::new).collect();
+        self.route_to_stores(Extent::All, cluster);
         self.next_stop = 0;
     }
 
@@ -166,57 +158,47 @@ impl Transaction {
         self.requests = requests;
         self.is_pipelined = is_pipelined;
         if self.access == Access::Store {
-            self.stops = router.shard.all_cores().map(Stop::new).collect();
+            self.route_to_stores(Extent::All, router.cluster);
         } else {
-            self.route_to_keys(loans, router);
+            self.route_to_keys(loans, router.cluster);
         }
     }
 
-    pub(super) fn for_snapshot(start: SnapshotStart, shard: ShardInfo) -> Box<Self> {
-        let mut transaction = Self::new(Purpose::BeginSnapshot(start), shard.core, Access::Store);
-        transaction.stops = shard.all_cores().map(Stop::new).collect();
+    /// Returns a transaction without requests that collects all stores.
+    pub(super) fn for_stores(purpose: Purpose, cluster: &Cluster) -> Box<Self> {
+        let mut transaction = Self::new(purpose, Access::Store, cluster);
+        transaction.route_to_stores(Extent::All, cluster);
         transaction
     }
 
-    pub(super) fn for_primary_batch(batch: Box<Batch>, shard: ShardInfo) -> Box<Self> {
-        let mut transaction = Self::new(Purpose::PrimaryBatch(batch), shard.core, Access::Store);
-        transaction.stops = shard.all_cores().map(Stop::new).collect();
-        transaction
-    }
-
-    pub(super) fn for_check(cutoff: WallTime, shard: ShardInfo) -> Box<Self> {
-        let mut transaction = Self::new(Purpose::BeginCheck(cutoff), shard.core, Access::Store);
-        transaction.stops = shard.all_cores().map(Stop::new).collect();
-        transaction
-    }
-
-    pub(super) fn for_migration(shard: ShardInfo) -> Box<Self> {
-        let mut transaction = Self::new(Purpose::Migration, shard.core, Access::Store);
-        transaction.stops = shard.all_cores().map(Stop::new).collect();
-        transaction
-    }
-
-    pub(super) fn for_export(id: ExportId, cores: impl Iterator<Item = CoreId>) -> Box<Self> {
-        let mut transaction = Self::new(Purpose::BeginExport(id), id.home, Access::Store);
-        transaction.stops = cores.map(Stop::new).collect();
-        transaction
+    /// Computes the stops again, because the stores have moved.
+    #[cold]
+    pub(super) fn reroute(&mut self, cluster: &Cluster) {
+        assert_eq!(self.next_stop, 0, "no store moves while a transaction holds a lock");
+        self.epoch = cluster.epoch();
+        if self.access == Access::Store {
+            self.route_to_stores(self.extent, cluster);
+        } else {
+            let loans = self.stops.drain(..).flat_map(|stop| stop.loans).collect();
+            self.route_to_keys(loans, cluster);
+        }
     }
 
     fn add(&mut self, request: &Request<'_>, loans: &mut Vec<Loan>, router: Router<'_>) {
         let command = request.command;
-        self.writes |= command.has(WRITE);
-        self.changes_users |= command.has(CHANGES_USERS);
-        self.publishes |= command.has(PUBSUB);
-        self.needs_memory |= command.has(DENYOOM);
+        self.flags |= command.flags;
         let needs_stores = match command.handler {
             Handler::Keys(_) | Handler::Blocking(_) | Handler::Stores(..) => {
                 command.needs_stores(request.words)
             }
             Handler::Script(_) => {
-                self.has_scripts = true;
-                self.scripts_may_write |= !command.has(READONLY);
+                self.scripts = self.scripts.max(if command.has(READONLY) {
+                    ScriptUse::ReadOnly
+                } else {
+                    ScriptUse::MayWrite
+                });
                 self.access = self.access.max(Access::Exclusive);
-                router.shard.cores == 1 || router.undeclared.contains(request)
+                router.cluster.arrangement().data_cores == 1 || router.undeclared.contains(request)
             }
             Handler::Server(_) | Handler::Container => {
                 self.has_server_commands = true;
@@ -234,8 +216,8 @@ impl Transaction {
         }
     }
 
-    fn route_to_keys(&mut self, mut loans: Vec<Loan>, router: Router<'_>) {
-        let core_of = |loan: &Loan| router.cluster.core_of(loan.slot);
+    fn route_to_keys(&mut self, mut loans: Vec<Loan>, cluster: &Cluster) {
+        let core_of = |loan: &Loan| cluster.core_of(loan.slot);
         loans.sort_unstable_by(|one, other| {
             (core_of(one), one.slot).cmp(&(core_of(other), other.slot)).then_with(|| one.key.cmp(&other.key))
         });
@@ -248,33 +230,38 @@ impl Transaction {
             }
         }
         if self.stops.is_empty() {
-            self.stops.push(Stop::new(router.shard.core));
+            self.stops.push(Stop::new(cluster.arrangement().holder(cluster.nearest_store())));
         }
     }
 
-    fn route_to_stores(&mut self, request: &Request<'_>, reach: Reach, router: Router<'_>) {
-        self.is_at_core_port = router.is_at_core_port;
-        let own = router.shard.core;
-        let only = match reach {
-            Reach::Node | Reach::NodeIf(_) => None,
-            _ if router.is_at_core_port => Some(own),
-            Reach::Port => None,
-            Reach::One(select) => Some(match select(&request.args(router.limits, None)) {
-                Some(StoreOf::Slot(slot)) => router.cluster.core_of(slot),
-                Some(StoreOf::Scan(core)) if core < router.shard.cores.into() => {
-                    self.scan_end = router.shard.cores;
-                    CoreId(core as u16)
-                }
-                // The argument is invalid, or refers to a core that does not exist. Execute the command on this core, where it will report
-                // the error or find no keys.
-                Some(StoreOf::Scan(_)) | None => own,
-            }),
+    fn route_by_reach(&mut self, request: &Request<'_>, reach: Reach, router: Router<'_>) {
+        let Router { cluster, port, .. } = router;
+        self.is_from_cluster_client = port.is_some();
+        let stores = cluster.arrangement().cores;
+        let extent = match (reach, port) {
+            (Reach::Node | Reach::NodeIf(_), _) | (Reach::Port, None) => Extent::All,
+            (_, Some(store)) => Extent::Only(store),
+            (Reach::One(select), None) => {
+                Extent::HolderOf(match select(&request.args(router.limits, None)) {
+                    Some(StoreOf::Slot(slot)) => cluster.store_of(slot),
+                    Some(StoreOf::Scan(store)) if store < stores.into() => {
+                        self.scan_end = stores;
+                        StoreId(store as u16)
+                    }
+                    // The argument is invalid, or refers to a store that does not exist. The command will report the error or find no keys.
+                    Some(StoreOf::Scan(_)) | None => cluster.nearest_store(),
+                })
+            }
         };
-        self.stops = router
-            .shard
-            .all_cores()
-            .filter(|core| only.is_none_or(|only| only == *core))
-            .map(Stop::new)
-            .collect();
+        self.route_to_stores(extent, cluster);
+    }
+
+    pub(super) fn route_to_stores(&mut self, extent: Extent, cluster: &Cluster) {
+        let arrangement = cluster.arrangement();
+        self.extent = extent;
+        self.stops = match extent {
+            Extent::All => arrangement.holders().map(Stop::new).collect(),
+            Extent::HolderOf(store) | Extent::Only(store) => vec![Stop::new(arrangement.holder(store))],
+        };
     }
 }

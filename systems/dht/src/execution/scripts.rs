@@ -20,9 +20,10 @@ pub(super) struct Scripts {
 impl Engine {
     /// Whether [`execute_script`](Self::execute_script) can be used for a request whose declared keys are in `slots`.
     pub(crate) fn can_execute_script(&self, request: &Request<'_>, slots: &[Slot]) -> bool {
-        // With several cores, a pipelined script needs a transaction, because only a transaction records the slots of its pipelined writes.
+        // With several holders, a pipelined script needs a transaction, because only a transaction records the slots of its pipelined writes.
         self.can_execute_on(slots)
-            && (self.shard.cores == 1 || !(request.is_pipelined || self.scripts.undeclared.contains(request)))
+            && (self.cluster.arrangement().data_cores == 1
+                || !(request.is_pipelined || self.scripts.undeclared.contains(request)))
     }
 
     /// Runs a script without a transaction, and appends its reply. The script can use any key that this core owns.
@@ -47,14 +48,14 @@ impl Engine {
             limits: &self.limits,
             stats: &mut self.stats,
             admission: &admission,
-            scope: (self.shard.cores > 1).then_some(&is_own),
+            scope: (self.cluster.arrangement().data_cores > 1).then_some(&is_own),
             control: None,
             user,
             budget: BUDGET,
             warn: self.scripts.warn,
             call_reply: &mut self.scripts.call_reply,
         };
-        let mut keyspace = Keyspace::new(self.store.as_mut_slice(), &mut self.journal, self.now);
+        let mut keyspace = Keyspace::new(&mut self.stores, &mut self.journal, self.now);
         keyspace.has_other_nodes = self.cluster.has_other_nodes();
         let start = into.end();
         keyspace.begin_undo();

@@ -1,13 +1,15 @@
-//! This core's part of a snapshot: it copies its store in small steps, and sends the chunks to the sequencer. To limit the chunks in
+//! This core's part of a snapshot: it copies its stores in small steps, and sends the chunks to the sequencer. To limit the chunks in
 //! flight, the core spends one credit for each chunk, and pauses until the sequencer grants more credit.
 
 use super::Engine;
 use super::role::Role;
+use crate::arrangement::StoreId;
 use crate::execution::outbox::Shipment;
-use crate::execution::transaction::{SnapshotStart, Transaction};
+use crate::execution::transaction::{Purpose, SnapshotStart, Transaction};
 use crate::keyspace::effect::{Effect, users, write_library};
 use crate::keyspace::snapshot::{Effects, Snapshot};
 use crate::keyspace::store::Store;
+use crate::keyspace::stores::Stores;
 use crate::log::SEQUENCER;
 use crate::log::sequencer::LogInput;
 use crate::message::DhtContext;
@@ -49,10 +51,23 @@ pub(super) struct SnapshotCopy {
 
 impl SnapshotCopy {
     pub(super) fn begin(&mut self, start: SnapshotStart, changes: u64) {
-        self.current = Some(start);
-        self.credit = CREDIT;
+        self.continue_with(Some(start));
+        self.mark_start(changes);
+    }
+
+    fn mark_start(&mut self, changes: u64) {
         self.changes_at_start = changes;
         (self.keys, self.keys_ahead, self.memory_peak) = (0, 0, 0);
+    }
+
+    pub(super) fn current(&self) -> Option<SnapshotStart> {
+        self.current
+    }
+
+    /// Takes over the copying of the stores that have moved to this core.
+    pub(super) fn continue_with(&mut self, start: Option<SnapshotStart>) {
+        self.current = start;
+        self.credit = CREDIT;
     }
 
     pub(super) fn report(&self, changes: u64, stats: &mut CoreStats) {
@@ -69,7 +84,7 @@ fn begin_copy(store: &mut Store) {
     store.begin_ownership_copy(&mut output.effects);
     store.pending_jobs.write(|_| true, &mut output.effects);
     // All stores have the same users, libraries and scripts, so only the first one copies them.
-    if store.core == SEQUENCER {
+    if store.id == StoreId(0) {
         if let Some(changes) = store.users.snapshot() {
             Effect::ChangeUsers(&users::encode(&changes)).write(&mut output.effects);
         }
@@ -92,20 +107,23 @@ fn begin_copy(store: &mut Store) {
 impl Engine {
     pub(crate) fn begin_snapshot(&mut self, number: u64, is_urgent: bool) {
         if self.role.replica_mut().is_none_or(|replica| replica.begin_snapshot(number, is_urgent)) {
-            self.submit(Transaction::for_snapshot(SnapshotStart { number, is_urgent }, self.shard));
+            self.submit(Transaction::for_stores(
+                Purpose::BeginSnapshot(SnapshotStart { number, is_urgent }),
+                &self.cluster,
+            ));
         }
     }
 
-    /// On a follower, begins the copy in this core's store. All cores do this at the same position in the log.
+    /// On a follower, begins the copy in this core's stores. All cores do this at the same position in the log.
     pub(super) fn begin_follower_snapshot(&mut self, start: SnapshotStart, cx: &mut impl DhtContext) {
-        begin_copy(self.store.as_mut().expect(super::AT_HOME));
+        self.stores.iter_mut().for_each(begin_copy);
         self.snapshot.begin(start, self.journal.changes);
         cx.set_timer(Timer::SnapshotStep.id(), Duration::ZERO);
     }
 
     /// Begins the copy in the stores of all cores, and marks this moment in the log.
-    pub(super) fn begin_snapshot_on(&mut self, stores: &mut [Box<Store>], start: SnapshotStart) {
-        stores.iter_mut().for_each(|store| begin_copy(store));
+    pub(super) fn begin_snapshot_on(&mut self, stores: &mut Stores, start: SnapshotStart) {
+        stores.iter_mut().for_each(begin_copy);
         self.send_effects();
         self.outbox.ship(SEQUENCER, Shipment::Log(LogInput::SnapshotPoint(start.number)));
         self.snapshot.begin(start, self.journal.changes);
@@ -114,27 +132,34 @@ impl Engine {
     /// At the end of a turn, sends the copied data, and sets the timer for the next step.
     #[inline]
     pub(super) fn schedule_snapshot_step(&mut self, cx: &mut impl DhtContext) {
-        let (Some(start), Some(store)) = (self.snapshot.current, &mut self.store) else { return };
+        let Some(start) = self.snapshot.current.filter(|_| !self.stores.is_empty()) else { return };
         let copy = &mut self.snapshot;
-        let is_copying_import = store.is_copying_import();
-        let Some(snapshot) = store.snapshot.as_mut().filter(|_| start.number > copy.ended) else {
-            copy.current = None;
-            return store.end_snapshot();
-        };
-        (copy.keys, copy.keys_ahead) = (snapshot.output.keys, snapshot.keys_ahead);
-        copy.memory_peak = copy.memory_peak.max(snapshot.memory() as u64);
-        let is_last = snapshot.is_complete() && !is_copying_import;
-        if is_last || snapshot.output.effects.len() >= STEP_BYTES {
-            let effects = core::mem::take(&mut snapshot.output.effects);
-            self.outbox.ship(
-                SEQUENCER,
-                Shipment::Log(LogInput::SnapshotChunk { number: start.number, effects, is_last }),
-            );
-            copy.credit -= 1;
+        let mut memory = 0;
+        for store in self.stores.iter_mut() {
+            let is_copying_import = store.is_copying_import();
+            let Some(snapshot) = store.snapshot.as_mut().filter(|_| start.number > copy.ended) else {
+                store.end_snapshot();
+                continue;
+            };
+            copy.keys += core::mem::take(&mut snapshot.output.keys);
+            copy.keys_ahead += core::mem::take(&mut snapshot.keys_ahead);
+            memory += snapshot.memory() as u64;
+            let is_last = snapshot.is_complete() && !is_copying_import;
+            if is_last || snapshot.output.effects.len() >= STEP_BYTES {
+                let effects = core::mem::take(&mut snapshot.output.effects);
+                self.outbox.ship(
+                    SEQUENCER,
+                    Shipment::Log(LogInput::SnapshotChunk { number: start.number, effects, is_last }),
+                );
+                copy.credit -= 1;
+            }
+            if is_last {
+                store.end_snapshot();
+            }
         }
-        if is_last {
+        copy.memory_peak = copy.memory_peak.max(memory);
+        if self.stores.iter().all(|store| store.snapshot.is_none()) {
             copy.current = None;
-            store.end_snapshot();
         } else if copy.credit > 0 && !core::mem::replace(&mut copy.has_timer, true) {
             cx.set_timer(
                 Timer::SnapshotStep.id(),
@@ -145,7 +170,7 @@ impl Engine {
 
     pub(crate) fn on_snapshot_timer(&mut self) {
         self.snapshot.has_timer = false;
-        let Some(store) = self.store.as_deref_mut() else { return };
+        let Some(store) = self.stores.find_mut(|store| store.snapshot.is_some()) else { return };
         if store.is_copying_import() {
             store.copy_import(STEP_ENTRIES, STEP_BYTES);
         } else if let Some(snapshot) = &mut store.snapshot
@@ -159,6 +184,13 @@ impl Engine {
         match &mut self.role {
             Role::Replica { replica, .. } => replica.on_credit_timer(cx),
             role => role.sequencer().on_credit_timer(cx),
+        }
+    }
+
+    /// A core without stores takes no part in a snapshot, but the snapshot includes the changes that the core has made earlier.
+    pub(crate) fn on_snapshot_began(&mut self) {
+        if !self.cluster.arrangement().is_holder(self.shard.core) {
+            self.snapshot.mark_start(self.journal.changes);
         }
     }
 

@@ -1,12 +1,13 @@
 //! A core's part in a [transaction](crate::execution::transaction): the core locks its keys, lends them to the transaction, and takes them
 //! back afterwards. Each core that a transaction visits is called a stop.
 
-use super::{AT_HOME, Engine};
+use super::Engine;
+use crate::arrangement::StoreId;
 use crate::commands::request::Request;
 use crate::execution::locks::Access;
 use crate::execution::outbox::Shipment;
 use crate::execution::route::Router;
-use crate::execution::transaction::{Order, Purpose, Release, Stop, Transaction};
+use crate::execution::transaction::{Attempt, Order, Purpose, Release, Stop, Transaction};
 use crate::message::DhtContext;
 use crate::stats::core_stats::StoreStats;
 use machine::CoreId;
@@ -17,20 +18,14 @@ use state::Slot;
 const REVERSAL_BACKOFF: u8 = 64;
 
 impl Engine {
-    pub(crate) fn router(&self, is_at_core_port: bool) -> Router<'_> {
-        Router {
-            cluster: &self.cluster,
-            limits: &self.limits,
-            shard: self.shard,
-            undeclared: &self.scripts.undeclared,
-            is_at_core_port,
-        }
+    pub(crate) fn router(&self, port: Option<StoreId>) -> Router<'_> {
+        Router { cluster: &self.cluster, limits: &self.limits, undeclared: &self.scripts.undeclared, port }
     }
 
     /// Queues a single-key request until the lock on its slot is released.
     #[cold]
     pub(super) fn wait_for_lock(&mut self, home: CoreId, request: &Request<'_>) {
-        self.submit(Transaction::for_command(request, home, self.router(false)));
+        self.advance(Transaction::for_command(request, home, self.router(None)));
     }
 
     /// If a new transaction visits two cores and the second is this core, reverses the route so that it starts here. The other core then
@@ -45,10 +40,34 @@ impl Engine {
         }
     }
 
-    /// Takes a transaction to its next stop.
+    /// Prepares the transaction of a client of this core. Returns whether the client's further requests must wait for it.
+    pub(crate) fn decide_blocking(&self, transaction: &mut Transaction) -> bool {
+        // A transaction that is parked may get a route with several stops.
+        transaction.blocks_client = transaction.could_be_overtaken() || self.rearrangement.is_holding();
+        transaction.blocks_client
+    }
+
+    /// Starts a new transaction. It waits if the arrangement is about to change.
     pub(crate) fn submit(&mut self, mut transaction: Box<Transaction>) {
+        self.join_generation(&mut transaction);
+        // A change waits for a long script, and so would a parked request that should get the error BUSY.
+        let may_wait = self.check_busy().is_ok() || !transaction.can_be_refused();
+        let ready = if may_wait { self.rearrangement.park(transaction) } else { Some(transaction) };
+        ready.into_iter().for_each(|transaction| self.advance(transaction));
+    }
+
+    #[inline]
+    fn join_generation(&self, transaction: &mut Transaction) {
         if self.role.is_replicated() {
             transaction.generation.get_or_insert_with(|| self.migration_work.generation.clone());
+        }
+    }
+
+    /// Takes a transaction to its next stop.
+    pub(super) fn advance(&mut self, mut transaction: Box<Transaction>) {
+        self.join_generation(&mut transaction);
+        if transaction.epoch != self.cluster.epoch() {
+            transaction.reroute(&self.cluster);
         }
         // On a follower, a transaction with several stops could see a log entry applied on one core but not on another. The transaction
         // therefore uses `Order::Strict`, during which the follower applies no entries.
@@ -56,6 +75,7 @@ impl Engine {
             && transaction.order != Order::Strict
             && transaction.next_stop == 0
             && transaction.stops.len() > 1
+            && !matches!(transaction.purpose, Purpose::Rearrange(_))
         {
             transaction.order = Order::Strict;
             return self.outbox.ship(CoreId(0), Shipment::BeginStrictOrder(transaction));
@@ -71,20 +91,20 @@ impl Engine {
         }
         self.scripts.undeclared.learn_from(&transaction);
         let is_last = transaction.next_stop + 1 == transaction.stops.len();
-        if is_last && transaction.has_turned_back {
+        if is_last && transaction.attempt == Attempt::TurnedBack {
             self.reversal_backoff = REVERSAL_BACKOFF;
         }
         let is_free = match transaction.access {
-            // A script may take the stores to a pool thread, and a migration takes them to core 0. The stores are then away after this call
-            // returns, so such transactions always take the lock.
+            // A script may take the stores to a pool thread, and a migration or a rearrangement takes them to other cores. The stores are
+            // then away after this call returns, so such transactions always take the lock.
             Access::Store => {
                 self.locks.is_idle()
-                    && !transaction.has_scripts
-                    && !matches!(transaction.purpose, Purpose::Migration)
+                    && !transaction.has_scripts()
+                    && !matches!(transaction.purpose, Purpose::Migration | Purpose::Rearrange(_))
             }
             access => {
                 let is_allowed = |slot| self.locks.allows(slot, access == Access::Exclusive);
-                self.store.is_some() && stop.loans.iter().all(|loan| is_allowed(loan.slot))
+                !self.stores.is_empty() && stop.loans.iter().all(|loan| is_allowed(loan.slot))
             }
         };
         if is_last && is_free {
@@ -122,11 +142,19 @@ impl Engine {
 
     pub(super) fn run_granted(&mut self) {
         while let Some((lock, transaction)) = self.locks.next_granted() {
+            if transaction.epoch != self.cluster.epoch() {
+                self.locks.release(lock);
+                self.advance(transaction);
+                continue;
+            }
             let Some(mut transaction) = self.check_order(transaction) else {
                 self.locks.release(lock);
                 continue;
             };
             transaction.stops[transaction.next_stop].lock = Some(lock);
+            if let Purpose::Rearrange(plan) = &mut transaction.purpose {
+                self.contribute_to(plan);
+            }
             if transaction.next_stop + 1 == transaction.stops.len() {
                 self.finish(transaction);
                 continue;
@@ -174,8 +202,8 @@ impl Engine {
     fn restart_in_ascending_order(&mut self, mut transaction: Box<Transaction>) {
         self.release_passed_stops(&mut transaction);
         transaction.stops.reverse();
-        transaction.has_turned_back = true;
-        self.submit(transaction);
+        transaction.attempt = Attempt::TurnedBack;
+        self.advance(transaction);
     }
 
     fn release_passed_stops(&mut self, transaction: &mut Transaction) {
@@ -199,40 +227,39 @@ impl Engine {
         if next < self.shard.cores {
             self.outbox.ship(CoreId(next), Shipment::BeginStrictOrder(transaction));
         } else {
-            self.submit(transaction);
+            self.advance(transaction);
         }
     }
 
     fn lend(&mut self, stop: &mut Stop, access: Access) {
-        let store = self.store.as_mut().expect(AT_HOME);
-        let bytes = store.bytes();
+        let bytes = self.stores.size().bytes;
         for loan in &mut stop.loans {
             self.journal.observe(loan.slot);
+            let store = self.stores.of_slot_mut(loan.slot);
             if access == Access::Shared { store.lend_copy(loan, self.now) } else { store.lend(loan) }
         }
-        stop.lent_bytes = bytes.saturating_sub(store.bytes()) as u64;
+        stop.lent_bytes = bytes.saturating_sub(self.stores.size().bytes);
         self.memory.lent_bytes += stop.lent_bytes;
         if access == Access::Store {
             self.journal.observe_all();
-            self.lent_stats = StoreStats::of(store);
-            stop.store = self.store.take();
+            self.lent_stats = StoreStats::of(self.stores.iter());
+            stop.stores = Some(Box::new(core::mem::take(&mut self.stores)));
         }
     }
 
     pub(super) fn on_release(&mut self, release: Release, cx: &mut impl DhtContext) {
         let Release { mut stop, now, has_changed, snapshot, wakes } = release;
-        let returns_store = stop.store.is_some();
+        let returns_stores = stop.stores.is_some();
         self.advance_time(now);
-        if let Some(store) = stop.store.take() {
-            self.store = Some(store);
-            self.configure_store();
+        if let Some(stores) = stop.stores.take() {
+            self.stores = *stores;
+            self.configure_stores();
             if has_changed {
                 self.journal.add_barrier(None);
             }
         }
-        let store = self.store.as_mut().expect(AT_HOME);
         for loan in &mut stop.loans {
-            store.accept(loan);
+            self.stores.of_slot_mut(loan.slot).accept(loan);
             if has_changed {
                 self.journal.add_barrier(Some(loan.slot));
             }
@@ -243,7 +270,7 @@ impl Engine {
         }
         wakes.into_iter().for_each(|wake| self.hand_over(wake));
         self.locks.release(stop.lock.expect("every stop but the last has a lock"));
-        if returns_store {
+        if returns_stores {
             self.continue_migration(cx);
         }
         self.run_granted();

@@ -31,6 +31,11 @@ impl Surveys {
         }
     }
 
+    /// Forgets the surveys of stores that have moved.
+    pub(super) fn abandon(&mut self) {
+        *self = Self::default();
+    }
+
     pub(super) fn record_all(&mut self, requests: &Buffer) {
         if self.running.is_some() {
             request::for_each(requests, |request| self.record(request));
@@ -41,10 +46,11 @@ impl Surveys {
 impl Engine {
     /// Returns the result of the last survey, if it is recent, and begins a new survey unless a survey is already running.
     pub(crate) fn survey_keys(&mut self, cx: &mut impl DhtContext) -> Option<KeyReport> {
-        if self.surveys.running.is_none()
-            && let Some(store) = &mut self.store
-        {
-            let random = Keyspace::new(core::slice::from_mut(store), &mut self.journal, self.now).random();
+        if !self.cluster.arrangement().is_holder(self.shard.core) {
+            return Some(KeyReport::default());
+        }
+        if self.surveys.running.is_none() && !self.stores.is_empty() {
+            let random = Keyspace::new(&mut self.stores, &mut self.journal, self.now).random();
             self.surveys.running = Some(Box::new(KeySurvey::new(self.now, random)));
             cx.set_timer(Timer::Survey.id(), STEP_INTERVAL);
         }
@@ -58,8 +64,7 @@ impl Engine {
 
     pub(crate) fn on_survey_timer(&mut self, cx: &mut impl DhtContext) {
         let Some(survey) = &mut self.surveys.running else { return };
-        let is_scanned =
-            self.store.as_ref().is_some_and(|store| survey.scan_some(&store.databases, self.now));
+        let is_scanned = !self.stores.is_empty() && survey.scan_some(&self.stores, self.now);
         match DURATION_MIN_MS.saturating_sub(survey.duration_ms(self.now)) {
             _ if !is_scanned => cx.set_timer(Timer::Survey.id(), STEP_INTERVAL),
             0 => {

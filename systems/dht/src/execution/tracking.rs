@@ -25,12 +25,16 @@ impl Engine {
         Arc::make_mut(&mut self.journal.invalidations.prefixes).set(prefix, core, is_registered);
     }
 
-    /// If this core tracks more keys than its share of `tracking-table-max-keys`, invalidates keys until it is within that share.
+    /// If a store tracks more keys than its share of `tracking-table-max-keys`, invalidates keys until it is within that share.
     #[inline]
     pub(crate) fn limit_tracked_keys(&mut self) {
         let node_max = self.settings.tracked_keys_max;
-        if let Some(store) = self.store.as_mut().filter(|store| store.tracked.len() > 0 && node_max > 0) {
-            let share = node_max.saturating_sub(self.shard.core.index()).div_ceil(self.shard.cores.into());
+        for index in self.stores.changed_indexes() {
+            if self.stores[index].tracked.len() == 0 || node_max == 0 {
+                continue;
+            }
+            let store = &mut self.stores[index];
+            let share = node_max.saturating_sub(store.id.0.into()).div_ceil(self.shard.cores.into());
             store.tracked.shrink_to(share, &mut self.journal.invalidations);
         }
     }

@@ -1,27 +1,28 @@
 //! A transaction consists of commands that are executed together, and of the route along which it collects their keys.
 //!
 //! The transaction visits the cores that own its keys, in ascending order of core number. Each of these cores is a *stop*. At each stop,
-//! the transaction takes a lock and borrows the keys, or the whole store if a command needs all keys. The last core executes the ordinary
+//! the transaction takes a lock and borrows the keys, or all the core's stores if a command needs all keys. The last core executes the ordinary
 //! command functions, logs their effects, and sends the borrowed keys back to each owner in a [`Release`]. MGET, RENAME, FLUSHALL and EXEC
 //! all use this mechanism. Because one core logs all effects together, a crash can never leave such a command partly applied. There is one
 //! exception to the ascending order: a route over two cores may be descending. To avoid a deadlock, the transaction then never waits for a
 //! lock at its second stop.
 
 use crate::acl::user::User;
+use crate::arrangement::{Arrangement, StoreId};
 use crate::cluster::Cluster;
 use crate::commands::request::{self, Request};
-use crate::commands::row::{Flags, INTERNAL};
+use crate::commands::row::{CHANGES_USERS, DENYOOM, Flags, INTERNAL, PUBSUB, WRITE};
 use crate::execution::locks::Access;
 use crate::keyspace::export::ExportId;
 use crate::keyspace::loan::Loan;
-use crate::keyspace::store::Store;
+use crate::keyspace::stores::Stores;
 use crate::keyspace::waiters::WaitToken;
 use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::ReplyTo;
 use crate::replicaof::batch::Batch;
 use machine::id::Key;
-use machine::{CoreId, Instant, ShardInfo, WallTime};
+use machine::{CoreId, Instant, WallTime};
 use state::Slot;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -49,33 +50,31 @@ pub(crate) struct Transaction {
     /// The start of the requests that have not been executed yet.
     pub(super) position: Mark,
     pub(super) access: Access,
+    /// The stores that the transaction needs if its `access` is `Store`.
+    pub(super) extent: Extent,
     pub(super) stops: Vec<Stop>,
+    /// The epoch of the arrangement for which the stops were computed.
+    pub(super) epoch: u32,
     /// The index of the stop that the transaction is at or travelling to.
     pub(super) next_stop: usize,
-    /// The transaction has found its keys locked at the second stop of a descending route, and has started again in ascending order.
-    pub(super) has_turned_back: bool,
+    pub(super) attempt: Attempt,
     pub(crate) order: Order,
     /// An earlier request of the same client had no reply yet when the transaction began.
     pub(super) is_pipelined: bool,
-    pub(super) writes: bool,
-    pub(super) needs_memory: bool,
+    /// No further request of the client is read until the transaction has been executed.
+    pub(super) blocks_client: bool,
+    /// The union of the commands' flags. Commands that scripts call are not considered.
+    pub(super) flags: Flags,
+    pub(super) scripts: ScriptUse,
     /// The transaction contains connection or server commands, so its reply is assembled on the client's core.
     pub(super) has_server_commands: bool,
-    pub(super) has_scripts: bool,
     /// The user whose rules restrict the commands of scripts, if any. This field is always set for a blocking command.
     pub(crate) user: Option<Arc<User>>,
-    pub(super) changes_users: bool,
-    /// Whether one of the commands may publish a message. Commands that scripts call are not considered.
-    pub(super) publishes: bool,
-    pub(super) scripts_may_write: bool,
-    /// The next request is executed on a pool thread.
-    pub(super) needs_thread: bool,
     /// The digest of a script that has used an undeclared key. The digest is recorded on every core of the route.
     pub(super) undeclared: Option<u64>,
     pub(super) admission: Admission,
-    /// A scan continues on the next core only if that core's number is below this value.
+    /// A scan continues in the next store only if that store's number is below this value.
     pub(super) scan_end: u16,
-    pub(super) is_at_core_port: bool,
     pub(crate) is_from_cluster_client: bool,
     /// The latest wall-clock time among the cores that the transaction has visited.
     pub(super) now: WallTime,
@@ -110,6 +109,46 @@ pub(super) enum Purpose {
     BeginCheck(WallTime),
     /// Lends all stores to a step of the [migration](super::migration).
     Migration,
+    /// Collects the stores for a [change of the arrangement](super::rearrangement).
+    Rearrange(Plan),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Plan {
+    pub(super) to: Arrangement,
+    /// The snapshot that the old holders have not finished copying.
+    pub(super) snapshot: Option<SnapshotStart>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Extent {
+    All,
+    /// The command selects this store by its arguments, and may see the other stores of the same core.
+    HolderOf(StoreId),
+    /// The client is connected to the port of this store, and must see no other store.
+    Only(StoreId),
+}
+
+impl Extent {
+    pub(super) fn only(self) -> Option<StoreId> {
+        if let Self::Only(store) = self { Some(store) } else { None }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Attempt {
+    Ordinary,
+    /// The transaction has found its keys locked at the second stop of a descending route, and has started again in ascending order.
+    TurnedBack,
+    /// The next request is executed on a pool thread.
+    OnThread,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ScriptUse {
+    None,
+    ReadOnly,
+    MayWrite,
 }
 
 /// How a transaction avoids seeing a later write of a pipeline without an earlier one.
@@ -137,15 +176,15 @@ pub(super) struct Stop {
     pub(super) core: CoreId,
     /// The transaction's keys that this core owns, without duplicates and sorted by slot.
     pub(super) loans: Vec<Loan>,
-    pub(super) store: Option<Box<Store>>,
+    pub(super) stores: Option<Box<Stores>>,
     pub(super) lock: Option<Key>,
-    /// By how many bytes the core's store shrank when it lent these keys.
+    /// By how many bytes the core's stores shrank when it lent these keys.
     pub(super) lent_bytes: u64,
 }
 
 impl Stop {
     pub(super) fn new(core: CoreId) -> Self {
-        Self { core, loans: Vec::new(), store: None, lock: None, lent_bytes: 0 }
+        Self { core, loans: Vec::new(), stores: None, lock: None, lent_bytes: 0 }
     }
 
     /// Returns a new, unvisited stop with the same core and keys.
@@ -155,11 +194,11 @@ impl Stop {
     }
 }
 
-/// A transaction at its last stop, with the stores that it uses. This core's store is the last one, and holds the borrowed keys.
+/// A transaction at its last stop, with the stores that it uses. This core's stores come last, and hold the borrowed keys.
 #[derive(Debug)]
 pub(crate) struct Collected {
     pub(super) transaction: Box<Transaction>,
-    pub(super) stores: Vec<Box<Store>>,
+    pub(super) stores: Stores,
     /// The journal's change counter before the execution.
     pub(super) changes: u64,
 }
@@ -239,12 +278,20 @@ impl Transaction {
     /// transaction at a later stop or in a script's second attempt. They could also overtake the messages that the transaction publishes.
     /// Finally, the further requests may depend on a connection command in the transaction, such as SELECT, or on a user that the
     /// transaction changes.
-    pub(crate) fn blocks_client(&self) -> bool {
+    pub(super) fn could_be_overtaken(&self) -> bool {
         self.stops.len() > 1
             || self.has_server_commands
-            || self.has_scripts
-            || self.publishes
-            || self.changes_users
+            || self.has_scripts()
+            || self.has(PUBSUB | CHANGES_USERS)
+    }
+
+    /// Whether a command has any of these flags.
+    pub(super) fn has(&self, flags: Flags) -> bool {
+        self.flags & flags != 0
+    }
+
+    pub(super) fn has_scripts(&self) -> bool {
+        self.scripts != ScriptUse::None
     }
 
     /// Returns the reply address of the transaction's client. The transaction must have a client.
@@ -257,16 +304,16 @@ impl Transaction {
     }
 
     pub(super) fn may_write(&self) -> bool {
-        self.writes || self.scripts_may_write
+        self.has(WRITE) || self.scripts == ScriptUse::MayWrite
     }
 
     /// Fails if the transaction's commands must be refused. Commands that scripts call are checked separately.
     pub(super) fn check_admission(&self) -> Result {
-        if self.writes { self.admission.check(self.needs_memory) } else { Ok(()) }
+        if self.has(WRITE) { self.admission.check(self.has(DENYOOM)) } else { Ok(()) }
     }
 
-    pub(super) fn has_all_stores(&self, shard: ShardInfo) -> bool {
-        self.access == Access::Store && self.stops.len() == usize::from(shard.cores)
+    pub(super) fn has_all_stores(&self) -> bool {
+        self.access == Access::Store && self.extent == Extent::All
     }
 
     /// Whether the transaction may change `key` while it executes at its last stop. Among that core's own keys, it may change any key in

@@ -14,7 +14,7 @@ impl Keyspace<'_> {
 
     /// Marks a key as ready, which means that its waiters will be retried. Any change that WATCH would detect marks its key automatically.
     pub(crate) fn signal_waiters(&mut self, key: Key<'_>) {
-        self.store(key).waiters.signal(key.database, key.name);
+        self.stores[usize::from(key.store)].waiters.signal(key.database, key.name, &mut self.journal.ready);
     }
 
     /// Records that a transaction will serve the waiters of a key. Returns false if such a transaction has already been started.
@@ -35,11 +35,10 @@ impl Keyspace<'_> {
 
     /// Returns the database and the name of the next ready key, and removes its mark.
     pub(crate) fn take_ready_key(&mut self) -> Option<(u8, Box<[u8]>)> {
-        self.stores.iter_mut().find_map(|store| {
-            let (database, key) = store.waiters.ready.pop_front()?;
-            store.waiters.queues.get_mut(&key).into_iter().for_each(|queue| queue.ready &= !(1 << database));
-            Some((database, key))
-        })
+        let (database, name) = self.journal.ready.pop_front()?;
+        let queue = self.store(self.key(&name)).waiters.queues.get_mut(&name);
+        queue.into_iter().for_each(|queue| queue.ready &= !(1 << database));
+        Some((database, name))
     }
 
     /// Searches the key's queue from `position` on, and returns the first waiter that the key's current value may satisfy. Advances

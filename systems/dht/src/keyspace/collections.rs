@@ -79,7 +79,7 @@ impl Keyspace<'_> {
         if self.journal.undo.is_some() {
             self.save_part(key, part);
         }
-        let store = &mut *self.stores[usize::from(key.store)];
+        let store = &mut self.stores[usize::from(key.store)];
         store.preserve(key.database, key.location);
         let table = store.databases.table_mut(key.database);
         let entry = place.map(|place| table.entry_at(place, self.now));
@@ -130,7 +130,7 @@ impl Keyspace<'_> {
             }
         };
         if journal.has_changed && journal.is_watched {
-            store.signal_change(key.database, key.name, &mut self.journal.invalidations);
+            store.signal_change(key.database, key.name, self.journal);
         }
         match place {
             // The removal is not logged. When recovery applies the logged effects, the collection becomes empty and is removed in the same

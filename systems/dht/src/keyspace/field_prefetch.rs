@@ -12,15 +12,14 @@ use smallvec::SmallVec;
 use state::Table;
 use state::table::{EntryLocation, PREFETCH_MAX};
 
-/// Prefetches the field that each request accesses. A request is given as the location of its key, the key, and the field name.
+/// Prefetches the field that each request accesses. A request is given as the table and the location of its key, the key, and the field name.
 #[inline(never)]
 pub(crate) fn prefetch_fields<'r>(
-    table: &Table,
-    requests: impl Iterator<Item = (EntryLocation, [&'r [u8]; 2])>,
+    requests: impl Iterator<Item = ((&'r Table, EntryLocation), [&'r [u8]; 2])>,
 ) {
     let mut searches: SmallVec<[FieldSearch<'_>; PREFETCH_MAX]> = SmallVec::new();
     let mut previous = None;
-    for (location, [key, field]) in requests {
+    for ((table, location), [key, field]) in requests {
         let value = match previous {
             Some((previous, value)) if previous == key => value,
             _ => table

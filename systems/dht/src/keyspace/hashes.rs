@@ -103,7 +103,7 @@ impl Keyspace<'_> {
                 journal.notify(Class::HASH, "hexpired");
             })
         })?;
-        self.store(key).counters.expired_fields += expired;
+        self.journal.counters.expired_fields += expired;
         Ok(())
     }
 }

@@ -30,7 +30,7 @@ impl Keyspace<'_> {
     /// Keeps an element that the client has just popped from a job queue.
     pub(crate) fn add_pending_job(&mut self, key: Key<'_>, end: End, element: Box<[u8]>) {
         if self.store(key).pending_jobs.is_full() {
-            self.store(key).counters.unprotected_jobs += 1;
+            self.journal.counters.unprotected_jobs += 1;
             return;
         }
         let consumer = self.consumer();
@@ -56,10 +56,17 @@ impl Keyspace<'_> {
         Some(job)
     }
 
+    fn select_jobs(
+        &mut self,
+        is_selected: impl Fn(Consumer, &mut Job) -> bool,
+    ) -> Vec<(Box<[u8]>, Consumer)> {
+        self.stores.iter_mut().flat_map(|store| store.pending_jobs.select(&is_selected)).collect()
+    }
+
     /// Increments the `age` of each pending job that this leader has popped, and removes the jobs whose grace period is over.
     pub(crate) fn age_jobs(&mut self) {
         let term = self.journal.term;
-        let expired = self.stores[0].pending_jobs.select(|consumer, job| {
+        let expired = self.select_jobs(|consumer, job| {
             job.age = job.age.filter(|_| consumer.term == term).map(|age| age + 1);
             job.age == Some(AGE_MAX)
         });
@@ -73,8 +80,7 @@ impl Keyspace<'_> {
         let term = self.journal.term;
         // A job without an age was read from the log, so an earlier leader popped it. Comparing terms is not enough, because term numbers
         // are reused after a cluster has been recovered from a lost majority.
-        let inherited =
-            self.stores[0].pending_jobs.select(|consumer, job| consumer.term != term || job.age.is_none());
+        let inherited = self.select_jobs(|consumer, job| consumer.term != term || job.age.is_none());
         for (name, consumer) in inherited {
             let key = self.key(&name);
             if is_unlocked(key.location.slot())
@@ -84,7 +90,7 @@ impl Keyspace<'_> {
                     list.push(job.end, &job.element);
                     list.notify(if job.end == End::Front { "lpush" } else { "rpush" });
                 });
-                self.store(key).counters.requeued_jobs += u64::from(pushed.is_ok());
+                self.journal.counters.requeued_jobs += u64::from(pushed.is_ok());
             }
         }
     }

@@ -11,7 +11,34 @@ use crate::keyspace::effect::{self, Effect};
 use crate::keyspace::events::Events;
 use crate::keyspace::invalidations::Invalidations;
 use crate::keyspace::saved_keys::SavedKeys;
+use crate::keyspace::waiters::ReadyKeys;
 use state::{Entry, Slot};
+
+/// Event counts of a core since start-up.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Counters {
+    pub(crate) hits: u64,
+    pub(crate) misses: u64,
+    pub(crate) expired: u64,
+    pub(crate) expired_fields: u64,
+    pub(crate) evicted: u64,
+    pub(crate) evicted_scripts: u64,
+    pub(crate) requeued_jobs: u64,
+    pub(crate) unprotected_jobs: u64,
+}
+
+impl Counters {
+    fn add(&mut self, other: Self) {
+        self.hits += other.hits;
+        self.misses += other.misses;
+        self.expired += other.expired;
+        self.expired_fields += other.expired_fields;
+        self.evicted += other.evicted;
+        self.evicted_scripts += other.evicted_scripts;
+        self.requeued_jobs += other.requeued_jobs;
+        self.unprotected_jobs += other.unprotected_jobs;
+    }
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
@@ -51,6 +78,8 @@ pub(crate) struct Journal {
     /// The value of `notify-keyspace-events`.
     pub(crate) notifications: KeyspaceEvents,
     pub(crate) invalidations: Invalidations,
+    pub(super) ready: ReadyKeys,
+    pub(crate) counters: Counters,
 }
 
 /// A position within the current batch.
@@ -181,6 +210,16 @@ impl Journal {
         }
     }
 
+    /// Whether a change has made a key ready whose waiters have not been served yet.
+    #[inline]
+    pub(crate) fn has_ready_keys(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    pub(crate) fn is_undoable(&self) -> bool {
+        self.undo.is_some()
+    }
+
     pub(super) fn begin_undo(&mut self) {
         let start =
             Position { bytes: self.effects.len(), changes: self.changes, events: self.events.count() };
@@ -215,6 +254,8 @@ impl Journal {
         self.changes += fork.changes;
         self.events.merge(fork.events);
         self.invalidations.merge(fork.invalidations);
+        self.ready.append(&mut fork.ready);
+        self.counters.add(fork.counters);
         self.add_barrier(None);
     }
 

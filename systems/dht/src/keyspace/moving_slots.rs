@@ -28,7 +28,7 @@ impl Keyspace<'_> {
 
     #[inline]
     pub(crate) fn serves_all_slots(&self) -> bool {
-        self.stores[0].ownership.absent.is_empty()
+        self.stores.first().is_none_or(|store| store.ownership.absent.is_empty())
     }
 }
 
@@ -61,7 +61,7 @@ impl Store {
         Box::new(Self {
             databases: self.databases.new_sibling(),
             stream_chunk_max: self.stream_chunk_max,
-            ..Self::new(self.core, self.slots.clone(), Seed::new(self.random.next_u64()))
+            ..Self::new(self.id, self.slots.clone(), Seed::new(self.random.next_u64()))
         })
     }
 

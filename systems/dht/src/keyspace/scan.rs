@@ -9,28 +9,28 @@ const DRAWS_MAX: usize = 1024;
 /// A position in the keys of a node.
 ///
 /// The client receives the cursor as one number, so no core has to remember a scan. The low 32 bits are the position within the slot, the
-/// next 14 bits are the slot, and the remaining bits are the core. With up to 128 cores the number stays below 2^53, so clients that store
+/// next 14 bits are the slot, and the remaining bits are the store. With up to 128 cores the number stays below 2^53, so clients that store
 /// it as a double represent it exactly.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Cursor {
-    pub(crate) core: u64,
+    pub(crate) store: u64,
     pub(crate) slot: Slot,
     pub(crate) within_slot: u64,
 }
 
 const SLOT_AT: u32 = 32;
-const CORE_AT: u32 = SLOT_AT + 14;
+const STORE_AT: u32 = SLOT_AT + 14;
 
 impl From<u64> for Cursor {
     fn from(number: u64) -> Self {
         let slot = Slot::new((number >> SLOT_AT) as u16 % Slot::COUNT as u16).unwrap_or_default();
-        Self { core: number >> CORE_AT, slot, within_slot: number & u64::from(u32::MAX) }
+        Self { store: number >> STORE_AT, slot, within_slot: number & u64::from(u32::MAX) }
     }
 }
 
 impl From<Cursor> for u64 {
     fn from(cursor: Cursor) -> Self {
-        cursor.core << CORE_AT | u64::from(cursor.slot.number()) << SLOT_AT | cursor.within_slot
+        cursor.store << STORE_AT | u64::from(cursor.slot.number()) << SLOT_AT | cursor.within_slot
     }
 }
 
@@ -39,12 +39,13 @@ impl Keyspace<'_> {
     /// Returns the next cursor, or `None` at the end. A key that exists from the start to the end of a scan is visited exactly once.
     pub(crate) fn scan(&self, cursor: Cursor, mut visit: impl FnMut(&Entry<'_>) -> bool) -> Option<Cursor> {
         let mut goes_on = true;
-        for store in self.stores.iter().filter(|store| u64::from(store.core.0) >= cursor.core) {
-            let core = u64::from(store.core.0);
+        for store in self.reached().filter(|store| u64::from(store.id.0) >= cursor.store) {
+            let id = u64::from(store.id.0);
             let table = store.databases.table(self.database);
-            let mut next = if core == cursor.core { cursor } else { Cursor { core, ..Cursor::default() } };
+            let mut next =
+                if id == cursor.store { cursor } else { Cursor { store: id, ..Cursor::default() } };
             while let Some(slot) = table.occupied_from(next.slot) {
-                next = if slot == next.slot { next } else { Cursor { core, slot, within_slot: 0 } };
+                next = if slot == next.slot { next } else { Cursor { store: id, slot, within_slot: 0 } };
                 if !goes_on {
                     return Some(next);
                 }
@@ -56,21 +57,21 @@ impl Keyspace<'_> {
                 }
             }
         }
-        let core = self.stores.last().map_or(0, |store| u64::from(store.core.0)).max(cursor.core) + 1;
-        (core < self.scan_end.into()).then_some(Cursor { core, ..Cursor::default() })
+        let id = self.reached().last().map_or(0, |store| u64::from(store.id.0)).max(cursor.store) + 1;
+        (id < self.scan_end.into()).then_some(Cursor { store: id, ..Cursor::default() })
     }
 
     /// The number of keys in the selected database. Expired keys are removed first, but that work is bounded, so the result may include
     /// some expired keys.
     pub(crate) fn count_keys(&mut self) -> usize {
-        (0..self.stores.len()).for_each(|store| self.expire_keys(store, self.database));
-        self.stores.iter().map(|store| store.databases.table(self.database).len()).sum()
+        self.expire_keys(self.database);
+        self.reached().map(|store| store.databases.table(self.database).len()).sum()
     }
 
     pub(crate) fn random_key(&mut self) -> Option<Vec<u8>> {
         let mut random = self.random();
         for _ in 0..DRAWS_MAX {
-            let tables = || self.stores.iter().map(|store| store.databases.table(self.database));
+            let tables = || self.reached().map(|store| store.databases.table(self.database));
             let mut index =
                 random.below(tables().map(|table| table.len() as u64).sum::<u64>().max(1)) as usize;
             let table =
@@ -91,13 +92,13 @@ impl Keyspace<'_> {
 
     /// The number of keys of a slot. A cluster has only database 0.
     pub(crate) fn count_slot_keys(&self, slot: Slot) -> usize {
-        self.stores.iter().map(|store| store.databases.table(0).slot_len(slot)).sum()
+        self.reached().map(|store| store.databases.table(0).slot_len(slot)).sum()
     }
 
     /// Returns at most `count` keys of a slot.
     pub(crate) fn slot_keys(&self, slot: Slot, count: usize) -> Vec<Vec<u8>> {
         let mut keys = Vec::new();
-        for table in self.stores.iter().map(|store| store.databases.table(0)) {
+        for table in self.reached().map(|store| store.databases.table(0)) {
             let mut cursor = 0;
             while keys.len() < count {
                 cursor = table.scan(slot, cursor, self.now, |entry| keys.push(entry.key.to_vec()));

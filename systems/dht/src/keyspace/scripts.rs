@@ -12,9 +12,10 @@ use std::sync::Arc;
 const EVICTABLE_MAX: usize = 500;
 
 impl Keyspace<'_> {
-    /// The programs of the executing core.
+    /// The programs of the executing core. A core that holds several stores uses the interpreter of only one of them.
     pub(crate) fn programs(&mut self) -> &mut Programs {
-        &mut self.stores.last_mut().expect("a keyspace has a store").programs
+        let last = self.stores.len() - 1;
+        &mut self.stores[last].programs
     }
 
     /// Adds a script that is never evicted. The keyspace must have the stores of all cores.
@@ -31,7 +32,7 @@ impl Keyspace<'_> {
     /// Adds a new script that may be evicted later. The keyspace must have the stores of all cores.
     pub(crate) fn cache_script(&mut self, script: &Arc<Script>) {
         let victim = (self.programs().evictable.len() >= EVICTABLE_MAX).then(|| self.least_recent_script());
-        self.stores[0].counters.evicted_scripts += u64::from(victim.is_some());
+        self.journal.counters.evicted_scripts += u64::from(victim.is_some());
         for store in self.stores.iter_mut() {
             if let Some(sha) = &victim {
                 store.programs.evictable.remove(sha);

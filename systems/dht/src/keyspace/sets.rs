@@ -137,14 +137,14 @@ mod tests {
     use crate::keyspace::apply::apply;
     use crate::keyspace::journal::Journal;
     use crate::keyspace::store::Store;
+    use crate::keyspace::stores::Stores;
     use crate::values::set_algebra::intersection;
-    use machine::{CoreId, Seed, WallTime};
-    use state::Slot;
+    use machine::{Seed, WallTime};
 
     const NAMES: [&[u8]; 3] = [b"a", b"b", b"c"];
 
     /// Returns the members of each set. The members of a large set are sorted first, because their stored order depends on the hash seed.
-    fn contents(stores: &mut [Box<Store>]) -> [Vec<Vec<u8>>; 3] {
+    fn contents(stores: &mut Stores) -> [Vec<Vec<u8>>; 3] {
         let mut journal = Journal::default();
         let mut keyspace = Keyspace::new(stores, &mut journal, WallTime::default());
         NAMES.map(|name| {
@@ -160,7 +160,7 @@ mod tests {
     #[test]
     fn applying_the_effects_gives_the_same_sets_in_the_same_order() {
         for seed in 0..30 {
-            let new_store = |seed| [Box::new(Store::new(CoreId(0), Slot::all().collect(), Seed::new(seed)))];
+            let new_store = |seed| Stores::from(Store::whole(Seed::new(seed)));
             let [mut stores, mut replayed] = [seed, seed + 100].map(new_store);
             let mut journal = Journal::new(Durability::Batch);
             let mut keyspace = Keyspace::new(&mut stores, &mut journal, WallTime::default());
@@ -180,7 +180,7 @@ mod tests {
             }
             let common = intersection(&mut keyspace.sets(&keys[..2]).unwrap(), seed);
             keyspace.store_set(keys[2], common).unwrap();
-            apply(&journal.take_batch().1, &mut replayed[0]).unwrap();
+            apply(&journal.take_batch().1, &mut replayed).unwrap();
             assert!(contents(&mut stores) == contents(&mut replayed), "seed {seed}");
         }
     }

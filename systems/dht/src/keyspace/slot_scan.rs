@@ -65,7 +65,7 @@ impl Keyspace<'_> {
             if !goes_on || !self.serves(slot) {
                 return Some(SlotCursor { slot, ..SlotCursor::default() });
             }
-            let Some(store) = self.stores.iter().find(|store| store.slots.contains(slot)) else { continue };
+            let store = self.stores.of_slot(slot);
             let table = state::hash::hash64(b"scan", store.hash_seed) & TABLE_MASK;
             let mut within_slot =
                 if (slot, table) == (start.slot, start.table) { start.within_slot } else { 0 };

@@ -1,5 +1,7 @@
-//! Everything that one core keeps about its keys. A command on all keys borrows the whole store from each core.
+//! Everything that is kept about the keys of one core's slots. A store can move to another core, and a command on all keys borrows all
+//! stores.
 
+use crate::arrangement::StoreId;
 use crate::config::DATABASES;
 use crate::config::encoding_parameters::EncodingParameters;
 use crate::config::stored_settings::StoredSettings;
@@ -11,6 +13,7 @@ use crate::keyspace::ownership::Ownership;
 use crate::keyspace::pending_jobs::PendingJobs;
 use crate::keyspace::programs::Programs;
 use crate::keyspace::snapshot::{Effects, Output, Snapshot};
+use crate::keyspace::stores::Size;
 use crate::keyspace::tracked_keys::TrackedKeys;
 use crate::keyspace::upstream::Upstream;
 use crate::keyspace::user_store::UserStore;
@@ -18,8 +21,8 @@ use crate::keyspace::waiters::Waiters;
 use crate::keyspace::watches::Watches;
 use crate::shard_map::slot_ranges::SlotRanges;
 use crate::values::{self, ValueRef};
-use machine::{CoreId, Rng, Seed, WallTime};
-use state::table::{Detached, EntryLocation, Object, Place};
+use machine::{Rng, Seed, WallTime};
+use state::table::{Compactor, Detached, EntryLocation, Object, Place};
 use state::{Slot, SlotSet, Table};
 use std::sync::Arc;
 
@@ -45,23 +48,9 @@ macro_rules! for_each_snapshot {
     };
 }
 
-/// Event counts since start-up.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Counters {
-    pub(crate) hits: u64,
-    pub(crate) misses: u64,
-    pub(crate) expired: u64,
-    pub(crate) expired_fields: u64,
-    pub(crate) evicted: u64,
-    pub(crate) evicted_scripts: u64,
-    pub(crate) requeued_jobs: u64,
-    pub(crate) unprotected_jobs: u64,
-}
-
 #[derive(Debug)]
 pub(crate) struct Store {
-    pub(crate) core: CoreId,
-    /// The slots that the core owns.
+    pub(crate) id: StoreId,
     pub(crate) slots: SlotSet,
     /// The slots that the whole shard owns. This value is the same in every store.
     pub(crate) ownership: Arc<Ownership>,
@@ -83,7 +72,10 @@ pub(crate) struct Store {
     pub(crate) exports: Vec<Snapshot<Backlog>>,
     /// The checksum that is being computed, if there is one.
     pub(crate) check: Option<Box<Snapshot<Checksum>>>,
-    pub(crate) counters: Counters,
+    /// The size at the last call of [`Stores::measure`](super::stores::Stores::measure), and the most bytes that any call has found.
+    pub(super) measured: Size,
+    pub(crate) bytes_peak: u64,
+    pub(super) compactor: Compactor,
     pub(super) random: Rng,
     /// The hash seed for the tables of large hashes.
     pub(super) hash_seed: u64,
@@ -160,9 +152,9 @@ impl Garbage {
 }
 
 impl Store {
-    pub(crate) fn new(core: CoreId, slots: SlotSet, seed: Seed) -> Self {
+    pub(crate) fn new(id: StoreId, slots: SlotSet, seed: Seed) -> Self {
         Self {
-            core,
+            id,
             slots,
             ownership: Arc::default(),
             moving: Moving::default(),
@@ -179,13 +171,20 @@ impl Store {
             snapshot: None,
             exports: Vec::new(),
             check: None,
-            counters: Counters::default(),
+            measured: Size::default(),
+            bytes_peak: 0,
+            compactor: Compactor::default(),
             random: seed.stream("samples"),
             hash_seed: seed.stream("fields").next_u64(),
             hll_sparse_max: EncodingParameters::default().hll_sparse_max(),
             stream_chunk_max: EncodingParameters::default().stream_chunk_max(),
             garbage: Garbage::default(),
         }
+    }
+
+    /// Creates a store with all slots, for work on data outside a running node.
+    pub(crate) fn whole(seed: Seed) -> Self {
+        Self::new(StoreId(0), Slot::all().collect(), seed)
     }
 
     /// The memory that counts towards the limit, in bytes.
@@ -275,7 +274,6 @@ impl Store {
     pub(crate) fn flush(&mut self, database: u8) {
         let table = Arc::new(self.databases.take(database));
         self.watches.touch_all(database, |key| contains(&table, key));
-        self.waiters.signal_all(database);
         self.field_expiries[usize::from(database)] = FieldExpiries::default();
         for_each_snapshot!(self, |snapshot| snapshot.adopt(database, &table));
         self.garbage.add_table(table);
@@ -308,8 +306,6 @@ impl Store {
             |key: &[u8]| [one, other].iter().any(|database| contains(self.databases.table(*database), key));
         self.watches.touch_all(one, exists);
         self.watches.touch_all(other, exists);
-        self.waiters.signal_all(one);
-        self.waiters.signal_all(other);
         self.databases.swap(one, other);
         self.field_expiries.swap(usize::from(one), usize::from(other));
         for_each_snapshot!(self, |snapshot| snapshot.swap(one, other));

@@ -1,7 +1,8 @@
 //! Records reads in the table of [tracked keys](super::tracked_keys), and signals changes to everything that waits for them.
 
 use super::Keyspace;
-use crate::keyspace::invalidations::{Invalidation, Invalidations, Tracker};
+use crate::keyspace::invalidations::{Invalidation, Tracker};
+use crate::keyspace::journal::Journal;
 use crate::keyspace::store::Store;
 use crate::keyspace::tracked_keys::TrackedKeys;
 use machine::CoreId;
@@ -10,13 +11,14 @@ impl Store {
     /// Handles a change of a key: marks its watches as changed, signals the commands that are blocked on it, and invalidates it in the
     /// caches of clients.
     #[inline]
-    pub(super) fn signal_change(&mut self, database: u8, key: &[u8], invalidations: &mut Invalidations) {
+    pub(super) fn signal_change(&mut self, database: u8, key: &[u8], journal: &mut Journal) {
+        let invalidations = &mut journal.invalidations;
         // Add the counts, so that checking all of them takes only one branch.
         if self.watches.len() + self.waiters.queues.len() + self.tracked.len() + invalidations.prefixes.len()
             > 0
         {
             self.watches.touch(database, key);
-            self.waiters.signal(database, key);
+            self.waiters.signal(database, key, &mut journal.ready);
             self.tracked.invalidate(key, invalidations.writer, invalidations);
             invalidations.broadcast(key, invalidations.writer);
         }

@@ -125,8 +125,7 @@ mod tests {
     use super::*;
     use crate::keyspace::journal::Journal;
     use crate::keyspace::store::Store;
-    use machine::{CoreId, Seed, WallTime};
-    use state::Slot;
+    use machine::{Seed, WallTime};
 
     const KEYS: u8 = 24;
 
@@ -148,7 +147,7 @@ mod tests {
     #[test]
     fn rollback_restores_sorted_sets_from_scores_and_copies() {
         let mut random = Seed::new(1).stream("changes");
-        let mut stores = [Box::new(Store::new(CoreId(0), Slot::all().collect(), Seed::new(0)))];
+        let mut stores = Store::whole(Seed::new(0)).into();
         let mut journal = Journal::default();
         let keyspace = &mut Keyspace::new(&mut stores, &mut journal, WallTime::from_millis(1));
         for changes in (1..600).step_by(30) {

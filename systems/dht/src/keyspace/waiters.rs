@@ -89,15 +89,13 @@ pub(super) struct Queue {
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
     pub(super) queues: BTreeMap<Box<[u8]>, Queue>,
-    pub(super) ready: VecDeque<(u8, Box<[u8]>)>,
 }
 
-impl Waiters {
-    #[inline]
-    pub(crate) fn has_ready_keys(&self) -> bool {
-        !self.ready.is_empty()
-    }
+/// The keys that are marked as ready, each with its database. One queue covers all stores, because waiters are served in the order in
+/// which their keys became ready.
+pub(super) type ReadyKeys = VecDeque<(u8, Box<[u8]>)>;
 
+impl Waiters {
     /// Counts the keys that have a waiter whose condition matches `filter`.
     pub(crate) fn count_keys(&self, filter: impl Fn(&Condition) -> bool) -> u64 {
         let count_databases = |queue: &Queue| {
@@ -124,18 +122,18 @@ impl Waiters {
 
     /// Marks a key as ready if it has waiters.
     #[inline]
-    pub(super) fn signal(&mut self, database: u8, key: &[u8]) {
+    pub(super) fn signal(&mut self, database: u8, key: &[u8], ready: &mut ReadyKeys) {
         if !self.queues.is_empty()
             && let Some(queue) = self.queues.get_mut(key)
             && queue.mark_ready(database)
         {
-            self.ready.push_back((database, key.into()));
+            ready.push_back((database, key.into()));
         }
     }
 
-    pub(super) fn signal_all(&mut self, database: u8) {
+    pub(super) fn signal_all(&mut self, database: u8, ready: &mut ReadyKeys) {
         for (key, queue) in &mut self.queues {
-            self.ready.extend(queue.mark_ready(database).then(|| (database, key.clone())));
+            ready.extend(queue.mark_ready(database).then(|| (database, key.clone())));
         }
     }
 

@@ -8,12 +8,13 @@ mod stream_requests;
 
 use crate::keyspace::databases::visit_slot;
 use crate::keyspace::store::Store;
+use crate::keyspace::stores::Stores;
 use crate::log::recovery::Recovery;
 use crate::log::replicated::Placement;
 use crate::rdb::write::file::FileWriter;
 use crate::rdb::write::{encode_libraries, write_entry};
 use crate::values::ValueRef;
-use machine::{CoreId, Recovered, Seed, WallTime};
+use machine::{Recovered, Seed, WallTime};
 pub(super) use rebuild::rebuild;
 use state::{Entry, Slot};
 pub use stream_requests::StreamRequests;
@@ -51,7 +52,7 @@ const VALUE_MAX: usize = 512 * 1024 * 1024;
 /// All keys of a node, recovered from its snapshots and logs.
 #[derive(Debug)]
 pub struct Restored {
-    store: Box<Store>,
+    store: Stores,
     recovery: Recovery,
     last_snapshot: u64,
     placement: Option<Placement>,
@@ -61,7 +62,7 @@ pub struct Restored {
 
 impl Default for Restored {
     fn default() -> Self {
-        let store = Box::new(Store::new(CoreId(0), Slot::all().collect(), Seed::new(0)));
+        let store = Store::whole(Seed::new(0)).into();
         Self {
             store,
             recovery: Recovery::default(),
@@ -128,7 +129,7 @@ impl Restored {
 
     /// Returns the code of each function library.
     pub fn libraries(&self) -> impl Iterator<Item = &[u8]> {
-        self.store.programs.libraries.iter().map(|library| &*library.code)
+        self.store[0].programs.libraries.iter().map(|library| &*library.code)
     }
 
     /// Encodes the keys that have not expired at `now` as an RDB file, and passes the file's bytes to `write`. Returns the number of keys.
@@ -141,7 +142,7 @@ impl Restored {
         mut write: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<u64, E> {
         let mut file = FileWriter::default();
-        let libraries = encode_libraries(&self.store.programs.libraries);
+        let libraries = encode_libraries(&self.store[0].programs.libraries);
         write(&file.begin(self.stores().any(Store::has_field_expiries), &libraries, now))?;
         let mut keys = Ok(0);
         let mut bytes = Vec::new();
@@ -159,7 +160,7 @@ impl Restored {
     }
 
     fn stores(&self) -> impl Iterator<Item = &Store> {
-        [&*self.store].into_iter().chain(&self.other_shards)
+        self.store.iter().chain(&self.other_shards)
     }
 
     fn each_entry(&self, mut visit: impl FnMut(u8, &Entry<'_>) -> bool) {

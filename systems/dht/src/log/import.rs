@@ -23,6 +23,7 @@ use crate::config::Limits;
 use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, visit_slot};
 use crate::keyspace::journal::Journal;
 use crate::keyspace::store::Store;
+use crate::keyspace::stores::Stores;
 use crate::keyspace::{Keyspace, expiry_at};
 use crate::protocol::buffer::Buffer;
 use crate::protocol::reply::{Reply, ReplyFormat};
@@ -31,7 +32,7 @@ use crate::rdb::read::store::store;
 use crate::rdb::read::value::Decoded;
 use crate::values::ValueRef;
 use logged_commands::Translation;
-use machine::{CoreId, Seed, WallTime};
+use machine::{Seed, WallTime};
 use state::{Expiry, Slot, Value};
 use std::collections::BTreeMap;
 
@@ -45,7 +46,7 @@ const VALUE_MAX: usize = 512 * 1024 * 1024;
 #[derive(Debug)]
 pub struct Loader {
     /// Redis can have more databases than one store holds, so each database gets its own store and uses that store's table 0.
-    stores: BTreeMap<u64, Box<Store>>,
+    stores: BTreeMap<u64, Stores>,
     selected: u64,
     journal: Journal,
     limits: Limits,
@@ -91,7 +92,7 @@ impl Loader {
             return Err(Failure::Unsupported(format!("the input uses more than {DATABASES_MAX} databases")));
         }
         // All stores get the same seed and thus hash keys alike, which lets `swap_tables` exchange their tables.
-        let new = || Box::new(Store::new(CoreId(0), Slot::all().collect(), Seed::new(self.now.micros())));
+        let new = || Store::whole(Seed::new(self.now.micros())).into();
         self.stores.entry(database).or_insert_with(new);
         Ok(())
     }
@@ -112,7 +113,7 @@ impl Loader {
     /// Returns the function libraries that the commands have loaded.
     #[must_use]
     pub fn libraries(&self) -> Vec<LoadedLibrary> {
-        self.stores[&0].programs.libraries.iter().cloned().map(LoadedLibrary).collect()
+        self.stores[&0][0].programs.libraries.iter().cloned().map(LoadedLibrary).collect()
     }
 
     /// Whether the key `name` exists in the selected database.
@@ -155,7 +156,7 @@ impl Loader {
         let database_option =
             || (3..words.len() - 1).rfind(|index| words[*index].eq_ignore_ascii_case(b"DB"));
         match command.name {
-            "flushall" => self.stores.values_mut().for_each(|store| store.flush(0)),
+            "flushall" => self.stores.values_mut().for_each(|store| store[0].flush(0)),
             "swapdb" => self.swap_tables((database_of(words[1])?, 0), (database_of(words[2])?, 0))?,
             "move" => self.with_other_database(command, words, 2, false)?,
             "copy" => match database_option() {
@@ -209,7 +210,7 @@ impl Loader {
         self.create_store(other.0)?;
         let mut first = self.stores.remove(&one.0).expect(STORE_EXISTS);
         if let Some(second) = self.stores.get_mut(&other.0) {
-            core::mem::swap(first.databases.table_mut(one.1), second.databases.table_mut(other.1));
+            core::mem::swap(first[0].databases.table_mut(one.1), second[0].databases.table_mut(other.1));
         }
         self.stores.insert(one.0, first);
         Ok(())
@@ -318,7 +319,7 @@ impl Loader {
     }
 
     fn store(&mut self) -> &mut Store {
-        self.stores.get_mut(&self.selected).expect(STORE_EXISTS)
+        &mut self.stores.get_mut(&self.selected).expect(STORE_EXISTS)[0]
     }
 
     fn keyspace(&mut self) -> Keyspace<'_> {
@@ -329,8 +330,8 @@ impl Loader {
 const STORE_EXISTS: &str = "a database gets its store before it is used";
 
 /// Returns a keyspace in which nothing expires, but in which commands still see `now` as the current time.
-fn frozen_keyspace<'a>(store: &'a mut Box<Store>, journal: &'a mut Journal, now: WallTime) -> Keyspace<'a> {
-    let mut keyspace = Keyspace::new(core::slice::from_mut(store), journal, BEFORE_ANY_EXPIRY);
+fn frozen_keyspace<'a>(store: &'a mut Stores, journal: &'a mut Journal, now: WallTime) -> Keyspace<'a> {
+    let mut keyspace = Keyspace::new(store, journal, BEFORE_ANY_EXPIRY);
     keyspace.clock_ms = now.millis();
     keyspace
 }

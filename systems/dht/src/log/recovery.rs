@@ -3,6 +3,7 @@
 
 use crate::keyspace::apply::apply;
 use crate::keyspace::store::Store;
+use crate::keyspace::stores::Stores;
 use crate::log::history::History;
 use crate::log::legacy;
 use crate::log::record::{self, Record, RecordReader};
@@ -46,7 +47,7 @@ impl Summary {
 }
 
 impl Recovery {
-    pub(crate) fn read(&mut self, stored: Recovered<'_>, store: &mut Box<Store>) {
+    pub(crate) fn read(&mut self, stored: Recovered<'_>, store: &mut Stores) {
         let (Recovered::Record(bytes) | Recovered::SnapshotPart(bytes)) = stored;
         let summary = &mut self.summary;
         summary.pieces += 1;
@@ -56,10 +57,10 @@ impl Recovery {
         }
         if record::is_legacy(bytes) {
             summary.has_data = true;
-            let Store { slots, databases, .. } = &mut **store;
+            let Store { slots, databases, .. } = &mut store[0];
             return self.legacy.get_or_insert_default().read(stored, |slot| slots.contains(slot), databases);
         }
-        self.finish_legacy(store);
+        self.finish_legacy(&mut store[0]);
         match bytes {
             [record::MEMBERSHIP | record::PLACED_MEMBERSHIP, ..] => self.read_membership(bytes, store),
             [record::GROUP, record @ ..] => {
@@ -75,7 +76,7 @@ impl Recovery {
         }
     }
 
-    fn read_effects(&mut self, record: &[u8], store: &mut Box<Store>) {
+    fn read_effects(&mut self, record: &[u8], store: &mut Stores) {
         match self.reader.read(record) {
             Some(Record::Effects(effects)) => {
                 self.summary.has_data |= !effects.is_empty();
@@ -86,7 +87,7 @@ impl Recovery {
                 self.summary =
                     Summary { last_snapshot: number, snapshot_bytes: 0, log_bytes: 0, ..self.summary };
                 self.replicated = None;
-                store.clear();
+                store[0].clear();
             }
             None => self.summary.unreadable += 1,
         }
@@ -95,7 +96,7 @@ impl Recovery {
     /// Reads a membership record. If the log already has a Raft group, the record starts a new group in its place. That happens when the
     /// operator recovers a cluster that has lost its majority. The new cluster keeps every entry of the old one, committed or not. A record
     /// whose node number is 0 means that the node has left a shard in which it never held keys.
-    fn read_membership(&mut self, bytes: &[u8], store: &mut Box<Store>) {
+    fn read_membership(&mut self, bytes: &[u8], store: &mut Stores) {
         self.apply_all_entries(store);
         let earlier = self.replicated.take().and_then(|stored| stored.entries.placement);
         let Some((membership, mut placement)) = Membership::read(bytes) else {
@@ -104,8 +105,8 @@ impl Recovery {
         };
         if membership.node == 0 {
             self.summary.has_data = false;
-            store.settings = None;
-            return store.clear();
+            store[0].settings = None;
+            return store[0].clear();
         }
         // `apply_all_entries` has also applied the old group's uncommitted entries, which may have held a newer shard map than the map in
         // this record.
@@ -122,7 +123,7 @@ impl Recovery {
         self.replicated = Some(Stored { entries, group });
     }
 
-    fn apply_committed(&mut self, store: &mut Box<Store>) {
+    fn apply_committed(&mut self, store: &mut Stores) {
         let Some(Stored { entries, group }) = &mut self.replicated else { return };
         while let Some((index, term, entry)) = group.next_committed(self.tail_bytes) {
             let is_valid = match entries.read(index, term, &entry) {
@@ -136,28 +137,28 @@ impl Recovery {
         }
     }
 
-    fn apply_all_entries(&mut self, store: &mut Box<Store>) {
+    fn apply_all_entries(&mut self, store: &mut Stores) {
         self.replicated.iter_mut().for_each(|stored| stored.group.commit_all());
         self.apply_committed(store);
     }
 
     /// Applies the entries that are known to be committed, and returns the state from which the node's Raft group continues.
-    pub(crate) fn take_replicated(&mut self, store: &mut Box<Store>) -> Option<Stored> {
+    pub(crate) fn take_replicated(&mut self, store: &mut Stores) -> Option<Stored> {
         self.apply_committed(store);
         self.replicated.take()
     }
 
     /// Applies all entries, as [`finish`](Self::finish) does, and returns the node's shard and its last shard map.
-    pub(super) fn last_placement(&mut self, store: &mut Box<Store>) -> Option<Placement> {
+    pub(super) fn last_placement(&mut self, store: &mut Stores) -> Option<Placement> {
         self.apply_all_entries(store);
         self.replicated.as_ref()?.entries.placement.clone()
     }
 
     /// Ends the recovery. If the log has a Raft group that the caller has not [taken](Self::take_replicated), all entries of the group are
     /// applied, committed or not. The reason is that the last acknowledged writes are usually not yet marked as committed in the log.
-    pub(crate) fn finish(mut self, store: &mut Box<Store>) -> Summary {
+    pub(crate) fn finish(mut self, store: &mut Stores) -> Summary {
         self.apply_all_entries(store);
-        self.finish_legacy(store);
+        self.finish_legacy(&mut store[0]);
         self.summary
     }
 

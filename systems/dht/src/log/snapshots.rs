@@ -60,8 +60,8 @@ struct Current {
     is_point_unconfirmed: bool,
     /// Whether the copy is paused because another node, to which this snapshot is being sent, cannot accept more data yet.
     is_throttled: bool,
-    /// The number of cores that have sent their last chunk.
-    complete_cores: u16,
+    /// The number of stores whose last chunk has arrived. A node has one store for each core.
+    complete_stores: u16,
     is_committing: bool,
     bytes: u64,
     record: RecordWriter,
@@ -196,7 +196,7 @@ impl Snapshots {
             current.record.finish(|part| cx.write_snapshot(part));
         }
         if is_last {
-            current.complete_cores += 1;
+            current.complete_stores += 1;
             self.commit_if_ready(cx);
         } else {
             current.owed_credit.push(from);
@@ -243,7 +243,7 @@ impl Snapshots {
             && let Some((point, _)) = current.point
             && current.is_point_durable
             && !current.is_point_unconfirmed
-            && current.complete_cores == cx.shard().cores
+            && current.complete_stores == cx.shard().cores
             && !core::mem::replace(&mut current.is_committing, true)
         {
             cx.commit_snapshot(point);

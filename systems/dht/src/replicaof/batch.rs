@@ -12,7 +12,7 @@ use crate::config::eviction_policy::EvictionPolicy;
 use crate::config::{DATABASES, Limits};
 use crate::keyspace::databases::BEFORE_ANY_EXPIRY;
 use crate::keyspace::journal::Journal;
-use crate::keyspace::store::Store;
+use crate::keyspace::stores::Stores;
 use crate::keyspace::upstream::{Contents, Position, Upstream};
 use crate::keyspace::{Keyspace, expiry_at};
 use crate::log::import::logged_commands::{Translation, translate};
@@ -86,13 +86,13 @@ impl Batch {
 
     pub(crate) fn apply(
         &mut self,
-        stores: &mut [Box<Store>],
+        stores: &mut Stores,
         journal: &mut Journal,
         limits: &Limits,
         stats: &mut Stats,
         now: WallTime,
     ) {
-        let memory = stores.iter().map(|store| store.bytes() as u64).sum();
+        let memory = stores.size().bytes;
         let mut keyspace = Keyspace::new(stores, journal, BEFORE_ANY_EXPIRY);
         keyspace.clock_ms = now.millis();
         let work = self.work.take().expect("a batch has work");

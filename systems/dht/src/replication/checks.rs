@@ -23,7 +23,7 @@ const DURATION_MAX: Duration = Duration::from_secs(30 * 60);
 pub(super) struct Checks {
     /// The time of the last check, or of this node's start.
     last_at: Option<Instant>,
-    /// The check in progress: its cutoff, the total of the checksums reported so far, and the number of cores that have reported.
+    /// The check in progress: its cutoff, the total of the checksums reported so far, and the number of stores that they cover.
     partial: (u64, u64, u16),
     /// The cutoff that identifies the last complete check, and this node's checksum in that check.
     pub(super) result: Option<(u64, u64)>,

@@ -58,7 +58,7 @@ impl DhtCore {
             }
             AclCommand::Load => self.use_acl_file(session, |file| (file.read)(&file.path).map(Some), cx),
             AclCommand::Save => {
-                let users = self.engine.users.clone();
+                let users = self.engine.common.users.clone();
                 let now = cx.now();
                 let save = move |file: &AclFile| {
                     file.save(now, &file::write(&users, rule_context(false))?).map(|()| None)
@@ -71,7 +71,7 @@ impl DhtCore {
     /// `ACL DRYRUN user command [argument …]`.
     fn dry_run(&mut self, session: &mut Session, args: Args<'_>) -> Result {
         let not_found = |kind, index| format!("ERR {kind} '{}' not found", shown(args.at(index)));
-        let user = self.engine.users.get(args.at(1)).ok_or_else(|| not_found("User", 1))?;
+        let user = self.engine.common.users.get(args.at(1)).ok_or_else(|| not_found("User", 1))?;
         let words = &args.words[2..];
         let resolved = table::find(words[0]).map(|command| table::resolve(command, words));
         let known =
@@ -156,14 +156,15 @@ impl DhtCore {
         // The client's next request must wait for this change. `submit` blocks the client, but if this command is part of an EXEC, the end
         // of the EXEC unblocks it too early. `is_at_barrier` holds back the next request until all replies have arrived.
         session.is_at_barrier = true;
-        self.submit(session, Transaction::for_command(&request, self.shard.core, self.engine.router(false)));
+        self.submit(session, Transaction::for_command(&request, self.shard.core, self.engine.router(None)));
     }
 
     /// Warns if the users in the replicated data differ from the users in the configuration. The replicated users take precedence, which
     /// would surprise an operator who has just edited the configuration. Call this function after recovery.
     pub(super) fn warn_of_overridden_users(&self) {
         const NAMES_MAX: usize = 10;
-        let (Some(store), Some(warn), 0) = (self.engine.store(), self.config.warn, self.shard.core.0) else {
+        let (Some(store), Some(warn), 0) = (self.engine.stores.first(), self.config.warn, self.shard.core.0)
+        else {
             return;
         };
         let names: Vec<&str> = store.users.overridden().take(NAMES_MAX).map(|user| &*user.name).collect();

@@ -27,7 +27,7 @@ impl DhtCore {
     ) {
         if !self.engine.can_execute_on(slots) && !self.engine.can_pop_first_list(&request) {
             let token = WaitToken::default();
-            let router = self.engine.router(session.is_at_core_port);
+            let router = self.engine.router(session.port.store());
             let mut transaction = Transaction::for_wait(&request, token.clone(), router);
             transaction.user = Some(session.info.user.clone());
             self.submit(session, transaction);
@@ -48,7 +48,10 @@ impl DhtCore {
     /// For each wait that has ended, notifies the cores that own the awaited keys, so that those cores remove the waiter from their queues.
     #[inline]
     pub(super) fn remove_ended_waiters(&mut self, cx: &mut impl DhtContext) {
-        while let Some(waiter) = self.clients.take_ended_wait() {
+        // During a change of the arrangement, the owners may change before they get the notice.
+        while !self.engine.is_rearranging()
+            && let Some(waiter) = self.clients.take_ended_wait()
+        {
             let mut owners = Cores::new();
             request::for_each(&waiter.request, |request| {
                 let keys = &request.words[waiter.condition.keys.clone()];

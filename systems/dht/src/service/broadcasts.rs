@@ -81,7 +81,7 @@ impl DhtCore {
         };
         let words = [b"", id.as_bytes(), argument];
         let request = Request::internal(&COMMANDS[command], &words, NO_CLIENT);
-        self.engine.submit(Transaction::for_command(&request, self.shard.core, self.engine.router(false)));
+        self.engine.submit(Transaction::for_command(&request, self.shard.core, self.engine.router(None)));
     }
 
     /// Whether a request must wait until this node has the users of the cluster, which may be stricter than the configured ones. A few

@@ -2,6 +2,7 @@
 
 use super::DhtCore;
 use super::encrypted_pipes::UPGRADE;
+use crate::arrangement::{Spread, StoreId};
 use crate::clients::Port;
 use crate::commands::server_command::Query;
 use crate::log::SEQUENCER;
@@ -25,12 +26,18 @@ impl DhtCore {
         let ports = [
             (Port::Resp, self.config.resp),
             (Port::FramedText, self.config.frame),
-            (Port::Core, self.config.core_ports.get(self.shard.core.index()).copied()),
+            (
+                Port::Core(StoreId(self.shard.core.0)),
+                self.config.core_ports.get(self.shard.core.index()).copied(),
+            ),
             (Port::ClusterClient, replication.and_then(|config| config.cluster_client_port)),
             (Port::Sentinel, self.sentinel_port()),
         ];
         for (port, at) in ports {
-            self.listeners.clients.extend(at.map(|at| (cx.listen(at), port, at)));
+            let Some(at) = at else { continue };
+            let is_fixed = self.spreading.mode == Spread::Always || port.store().is_some();
+            let listener = if is_fixed { cx.listen(at) } else { cx.listen_through_first_core(at) };
+            self.listeners.clients.push((listener, port, at));
         }
         self.listeners.metrics = self.config.metrics.map(|at| cx.listen(at));
         self.listeners.links =
@@ -94,10 +101,10 @@ impl DhtCore {
     }
 
     pub(super) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl DhtContext) {
+        let Some(session) = self.clients.take(conn) else { return self.on_other_bytes(conn, input, cx) };
+        let Some(mut session) = self.place_session(session, cx) else { return };
         let before = input.bytes().len();
-        let Some(mut session) = self.clients.begin_reading(conn, before, cx) else {
-            return self.on_other_bytes(conn, input, cx);
-        };
+        self.clients.begin_reading(&mut session, before, cx);
         self.refresh_settings(cx);
         self.check_access(&mut session, cx.now());
         let is_framed = session.is_framed();
@@ -123,7 +130,7 @@ impl DhtCore {
     ) {
         // A wildcard listener has several addresses, so use the one that the client connected to.
         let at = cx.local_address(conn).or(at);
-        if self.clients.on_open(conn, from, port, at, cx) {
+        if self.clients.on_open(conn, from, port, at, self.initial_placement(port), cx) {
             self.engine.stats.counters.accepted += 1;
         } else {
             self.engine.stats.counters.rejected += 1;

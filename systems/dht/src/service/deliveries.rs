@@ -12,7 +12,7 @@ use machine::CoreId;
 
 impl DhtCore {
     pub(super) fn on_shipment(&mut self, from: CoreId, shipment: Shipment, cx: &mut impl DhtContext) {
-        let shipment = match shipment {
+        match shipment {
             Shipment::Export(id, part) => return self.on_export_part(id, part, cx),
             Shipment::Blocked(conn, waiter) => {
                 self.clients.on_blocked_late(conn, waiter, cx);
@@ -31,10 +31,15 @@ impl DhtCore {
                 return;
             }
             Shipment::Tracking(message) => return self.on_tracking_message(from, *message, cx),
-            other => other,
-        };
-        if let Some(replies) = self.engine.on_shipment(from, shipment, cx) {
-            self.deliver(&replies, cx);
+            Shipment::Discard(copy) => return self.clients.add_unused_copy(copy),
+            Shipment::LoadRequest => return self.report_load(cx),
+            Shipment::Load(load) => return self.on_load(from, load, cx),
+            Shipment::Rearrangement(message) => self.on_rearrangement_message(message, cx),
+            other => {
+                if let Some(replies) = self.engine.on_shipment(from, other, cx) {
+                    self.deliver(&replies, cx);
+                }
+            }
         }
         self.refresh_users(cx);
         self.clients.is_order_strict = self.engine.is_order_strict();

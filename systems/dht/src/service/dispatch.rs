@@ -4,6 +4,7 @@ use super::DhtCore;
 use super::acknowledgements::postpone_wait;
 use super::cluster_commands::explain_administration;
 use super::pubsub::check_subscriber;
+use crate::clients::Port;
 use crate::clients::session::Session;
 use crate::commands::needs::PIPE_COMMAND;
 use crate::commands::request::Request;
@@ -14,7 +15,7 @@ use crate::message::DhtContext;
 use crate::protocol::buffer::Mark;
 use crate::protocol::errors::{Error, NOAUTH, Result};
 use crate::protocol::reply::ReplyFormat;
-use machine::Blob;
+use machine::{Blob, CoreId};
 use smallvec::{SmallVec, smallvec};
 use state::Slot;
 use state::table::EntryLocation;
@@ -26,7 +27,7 @@ pub(super) struct Parsed<'r> {
     pub(super) command: Option<&'static Command>,
     pub(super) words: &'r [&'r [u8]],
     pub(super) blob: Option<&'r Blob>,
-    /// The result of [`DhtCore::locate`].
+    /// The result of [`DhtCore::locate_key`].
     pub(super) key: (Slot, Option<EntryLocation>),
 }
 
@@ -58,7 +59,7 @@ impl DhtCore {
         words: &[&[u8]],
     ) -> bool {
         if self.clients.pause.is_some()
-            && !session.is_at_sentinel_port
+            && session.port != Port::Sentinel
             && self.postpone_in_pause(session, command, words)
         {
             return true;
@@ -116,13 +117,13 @@ impl DhtCore {
         cx: &mut impl DhtContext,
     ) -> Result {
         let words = parsed.words;
-        if let Some(command) = parsed.command.filter(|_| session.is_at_sentinel_port) {
+        if let Some(command) = parsed.command.filter(|_| session.port == Port::Sentinel) {
             return self.execute_at_sentinel_port(session, command, parsed, cx);
         }
         let Some(command) =
             parsed.command.filter(|command| !command.has(REPLICATED) || self.replication.is_some())
         else {
-            if words[0] == PIPE_COMMAND && self.replication.is_some() && !session.is_at_sentinel_port {
+            if words[0] == PIPE_COMMAND && self.replication.is_some() && session.port != Port::Sentinel {
                 return self.accept_preamble(session, &words[1..]);
             }
             // A web page can make a browser send an HTTP request to any port. Such a request must not read or change any data, so the
@@ -153,10 +154,10 @@ impl DhtCore {
             command.keys_of(words).map(Slot::of).collect()
         };
         let tls = || session.info.is_tls.then_some(&self.tls);
-        self.engine.cluster.check_slots(&slots, session.is_at_core_port, tls)?;
+        self.engine.cluster.check_slots(&slots, session.port.store().is_some(), tls)?;
         if command.has(PUBSUB) {
             let slots: SmallVec<[Slot; 16]> = command.shard_channels_of(words).map(Slot::of).collect();
-            self.engine.cluster.check_slots(&slots, session.is_at_core_port, tls)?;
+            self.engine.cluster.check_slots(&slots, session.port.store().is_some(), tls)?;
         }
         if session.is_subscribed() {
             check_subscriber(session, command)?;
@@ -168,6 +169,7 @@ impl DhtCore {
         let mut request =
             Request { slot: slots.first().copied().unwrap_or_default(), ..parsed.request(command, session) };
         session.forwarding.expect_reply_to(command);
+        self.engine.stats.work.crossing += u64::from(self.engine.cluster.spans_stores(&slots));
         if self.is_routed(session) || self.continues_cluster_scan(session, command, words) {
             let Some(command) = self.route_to_shard(session, &request, cx)? else { return Ok(()) };
             request.command = command;
@@ -179,11 +181,11 @@ impl DhtCore {
             self.show_to_monitors(session, &request);
         }
         match command.handler {
-            Handler::Keys(_) if command.has(PUBSUB) && self.engine.store().is_some() => {
+            Handler::Keys(_) if command.has(PUBSUB) && !self.engine.has_lent_stores() => {
                 // A cluster client adds up the PUBSUB replies of all ports, so a core's own port reports only that core's subscribers.
-                self.engine.report_own_subscribers(session.is_at_core_port);
+                self.engine.report_subscribers_of(session.port.store().map(|store| CoreId(store.0)));
                 self.execute_here(session, request, None);
-                self.engine.report_own_subscribers(false);
+                self.engine.report_subscribers_of(None);
             }
             Handler::Server(_) | Handler::Container => self.execute_server_request(session, &request, cx),
             Handler::Script(name) => self.start_script(session, request, name, &slots),
@@ -201,7 +203,7 @@ impl DhtCore {
                 // wait until the change is complete.
                 session.is_at_barrier |= command.has(NOSCRIPT) && self.is_routed(session);
                 let reply_to = session.reserve_reply();
-                let router = self.engine.router(session.is_at_core_port);
+                let router = self.engine.router(session.port.store());
                 self.submit(
                     session,
                     Transaction::for_command(&Request { reply_to, ..request }, self.shard.core, router),
@@ -256,8 +258,8 @@ impl DhtCore {
     }
 
     pub(super) fn submit(&mut self, session: &mut Session, mut transaction: Box<Transaction>) {
-        session.is_in_transaction = transaction.blocks_client();
-        transaction.is_from_cluster_client = session.routing.is_cluster_client;
+        session.is_in_transaction = self.engine.decide_blocking(&mut transaction);
+        transaction.is_from_cluster_client |= session.routing.is_cluster_client;
         transaction.order = Order::Optimistic { began_at: session.last_request_at };
         if let Some(user) = session.restricted_user() {
             transaction.user = Some(user.clone());

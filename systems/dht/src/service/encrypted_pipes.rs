@@ -11,7 +11,7 @@ use crate::clients::Port;
 use crate::message::DhtContext;
 use crate::timer::Timer;
 use core::time::Duration;
-use machine::{Address, ConnId, CoreId, Input, Instant, TlsRole};
+use machine::{Address, ConnId, Input, Instant, TlsRole};
 use std::collections::BTreeMap;
 use wire::cluster_auth::PROOF;
 use wire::link_tls::LinkTls;
@@ -29,7 +29,6 @@ const OPENING_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct OpeningPipes {
     /// The source address and the deadline of each pipe.
     pub(super) sources: BTreeMap<ConnId, (Address, Instant)>,
-    last_core: u16,
 }
 
 impl OpeningPipes {
@@ -52,8 +51,7 @@ impl DhtCore {
         if self.replication.as_ref().is_none_or(|config| config.link_tls == LinkTls::Off) {
             return cx.abort(conn);
         }
-        self.opening_pipes.last_core = (self.opening_pipes.last_core + 1) % self.shard.cores;
-        let core = CoreId(self.opening_pipes.last_core);
+        let core = self.choose_core(Port::Resp);
         if core == self.shard.core || !cx.move_connection(conn, &from, core) {
             self.encrypt_pipe(conn, from, cx);
         }

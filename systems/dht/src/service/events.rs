@@ -11,6 +11,9 @@ impl DhtCore {
         self.engine.advance_time(cx.wall_time());
         handle(self, cx);
         self.deliver_own_shipments(cx);
+        if self.checks_invariants {
+            self.engine.check_invariants();
+        }
     }
 
     /// Ends a turn. Each phase depends on those before it, for the reasons that their comments give.
@@ -34,6 +37,7 @@ impl DhtCore {
         self.deliver_own_shipments(cx);
         self.push_postponed_invalidations(cx);
         self.engine.continue_migration(cx);
+        self.continue_spreading(cx);
         self.deliver_own_shipments(cx);
     }
 
@@ -44,10 +48,10 @@ impl DhtCore {
         self.end_abandoned_tracking();
         self.end_abandoned_watches(cx);
         self.remove_ended_waiters(cx);
-        while let Some(store) = self.engine.store_mut()
+        while !self.engine.has_lent_stores()
             && let Some(copy) = self.clients.take_unused_copy()
         {
-            store.discard(copy);
+            self.engine.discard(copy);
         }
     }
 

@@ -40,6 +40,7 @@ struct Export {
     reply_to: ReplyTo,
     end_mark: String,
     file: FileWriter,
+    omits_keys: bool,
     /// The cores that still have keys to export. The next part is requested from the first core in the queue.
     cores: VecDeque<CoreId>,
     /// The total bytes that the client has accepted, and the time at which that total last changed. This is set only while the connection
@@ -81,13 +82,8 @@ impl DhtCore {
         let id = ExportId { home: self.shard.core, number: self.exports.last_number };
         let mut random = cx.seed().stream(&format!("export {}", id.number));
         let end_mark = (0..40).map(|_| char::from(b'a' + random.below(26) as u8)).collect();
-        // A cluster client reads the port of every core, so a core's own port exports only that core's keys.
-        let is_included = |core: &CoreId| !session.is_at_core_port || *core == id.home;
-        let mut cores: VecDeque<CoreId> = self.shard.all_cores().filter(is_included).collect();
-        self.engine.begin_export(id, cores.iter().copied(), session.last_request_at);
-        if options.omits_keys {
-            cores.clear();
-        }
+        // A cluster client reads the port of every core, so a core's own port exports only the keys of its store.
+        self.engine.begin_export(id, session.port.store(), session.last_request_at);
         session.is_at_barrier = true;
         let reply_to = session.reserve_reply();
         let file = FileWriter::default();
@@ -96,7 +92,8 @@ impl DhtCore {
             reply_to,
             end_mark,
             file,
-            cores,
+            omits_keys: options.omits_keys,
+            cores: VecDeque::new(),
             blocked: None,
         });
         if self.exports.running.len() == 1 {
@@ -120,7 +117,10 @@ impl DhtCore {
                 return self.clients.reply_late(reply_to, |_| Err(TOO_MANY), cx);
             }
             ExportPart::Overflowed => return self.abort_export(index, Some(OVERFLOWED), cx),
-            ExportPart::Began { has_field_expiries, libraries } => {
+            ExportPart::Began { has_field_expiries, libraries, holders } => {
+                if !export.omits_keys {
+                    export.cores = holders;
+                }
                 parts.push(format!("$EOF:{}\r\n", export.end_mark).into_bytes());
                 parts.push(export.file.begin(
                     has_field_expiries && !export.cores.is_empty(),

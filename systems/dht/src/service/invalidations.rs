@@ -44,13 +44,6 @@ impl DhtCore {
             TrackingMessage::Prefix { prefix, is_registered } => {
                 self.engine.set_broadcast_prefix(&prefix, from, is_registered)
             }
-            TrackingMessage::FindClient { id, reply_to, options } => {
-                let target = self.clients.find(|session| session.info.id == id).pop();
-                self.engine.send_tracking(from, TrackingMessage::ClientFound { target, reply_to, options });
-            }
-            TrackingMessage::ClientFound { target, reply_to, options } => {
-                self.on_client_found(reply_to, *options, from, target, cx)
-            }
             TrackingMessage::Redirected { source, target, keys } => match self.clients.get(target) {
                 Some(_) => self.push_tracking(target, Push::Redirected(keys), cx),
                 None => self.engine.send_tracking(from, TrackingMessage::RedirectFailed { source, target }),

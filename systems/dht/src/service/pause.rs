@@ -47,7 +47,7 @@ impl DhtCore {
     fn may_write(&self, command: &Command, words: &[&[u8]]) -> bool {
         let flags = || {
             let Handler::Script(name) = command.handler else { return None };
-            let programs = || self.engine.store().map(|store| &store.programs);
+            let programs = || self.engine.stores.first().map(|store| &store.programs);
             match name {
                 ProgramName::Body => scripting::script_flags(words[1]).ok(),
                 ProgramName::Sha => programs()?.script_flags(&parse_sha(words[1])?),

@@ -115,9 +115,9 @@ impl DhtCore {
     /// Applies changed user definitions to the sessions. It must not be called while a session is taken out of `Clients`.
     #[inline]
     pub(super) fn refresh_users(&mut self, cx: &mut impl DhtContext) {
-        if !Arc::ptr_eq(&self.engine.users, &self.clients.users) {
+        if !Arc::ptr_eq(&self.engine.common.users, &self.clients.users) {
             let were_outdated = core::mem::take(&mut self.engine.were_users_outdated);
-            for conn in self.clients.set_users(self.engine.users.clone(), were_outdated, cx) {
+            for conn in self.clients.set_users(self.engine.common.users.clone(), were_outdated, cx) {
                 self.check_blocked_permission(conn, cx);
             }
         }

@@ -178,7 +178,7 @@ impl DhtCore {
         if !is_accepted && session.routing.entry_node.is_some() {
             // End the pipe instead of replying. A repeated preamble has no reply, so an error would be mistaken for the reply to the next
             // request, and that request would run with the previous user and database.
-            (session.origin, session.is_closing) = (Origin::EndingPipe(Farewell::Retry), true);
+            session.dismiss_pipe();
             return Ok(());
         }
         if !is_accepted {

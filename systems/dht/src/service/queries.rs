@@ -2,13 +2,15 @@
 
 use super::DhtCore;
 use crate::acl::log::AclLogEntry;
+use crate::arrangement::StoreId;
 use crate::clients::client_info::Purpose;
 use crate::clients::session::Session;
 use crate::commands::permissions::allows_on_all_keys;
 use crate::commands::server_command::{LatencyQuery, Query};
 use crate::commands::table::{COMMANDS, id_of};
+use crate::commands::tracking::TrackingOptions;
 use crate::log::SEQUENCER;
-use crate::message::{DhtContext, Message, QueryResult};
+use crate::message::{DhtContext, Message, QueryResult, Stamp};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::{Reply, ReplyTo};
 use crate::shard_map::request::ShardRequest;
@@ -20,12 +22,16 @@ use crate::stats::metrics_server;
 use crate::stats::replication;
 use crate::stats::slowlog::{self, SlowEvent};
 use machine::id::Key;
-use machine::{CoreId, Instant, Ticket};
+use machine::{ConnId, CoreId, Instant, Ticket};
 use web::RequestId;
 
 const SCAN: usize = id_of("scan");
 pub(super) const NOT_REPLICATED: Error =
     Error::new("ERR this server is not replicated: start it with --key-file");
+
+/// A query whose answers are torn is repeated at most this often. A move takes only a few turns, so the first repetition nearly always
+/// succeeds. After the last one, a client that was moving may be missing from the result.
+const REPEATS_MAX: u16 = 1000;
 
 /// A query that waits for results.
 #[derive(Debug)]
@@ -33,12 +39,15 @@ pub(super) struct PendingQuery {
     asker: Asker,
     missing: usize,
     results: Results,
+    repeats: u16,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 enum Asker {
     Client(ReplyTo),
     StatusPage(RequestId),
+    /// A CLIENT TRACKING with REDIRECT.
+    Tracker(ReplyTo, Box<TrackingOptions>),
     /// The shard that coordinates the moving of slots, which needs a count of keys or bytes for its plan. The number identifies its
     /// request.
     Coordinator(u64),
@@ -58,6 +67,8 @@ struct Results {
     latency: Vec<LatencySeries>,
     /// The key statistics for the status page, merged from all cores. It is `None` if any core has not collected them yet.
     keys: Option<KeyReport>,
+    client: Option<(CoreId, ConnId)>,
+    stamps: Vec<Stamp>,
 }
 
 impl Results {
@@ -73,6 +84,8 @@ impl Results {
             acl_log: Vec::new(),
             latency: Vec::new(),
             keys: Some(KeyReport::default()),
+            client: None,
+            stamps: Vec::new(),
         }
     }
 
@@ -90,7 +103,20 @@ impl Results {
             }
             QueryResult::KeySurvey(None) => self.keys = None,
             QueryResult::Runtime(runtime) => self.server.runtime = Some(*runtime),
+            QueryResult::Client(core, conn) => self.client = Some((CoreId(core), ConnId::from_bits(conn))),
         }
+    }
+
+    fn are_torn(&self) -> bool {
+        self.query.depends_on_placement()
+            && (self.stamps.windows(2).any(|pair| pair[0].epoch != pair[1].epoch)
+                || self.stamps.iter().fold(0, |moves, stamp| moves ^ stamp.moves) != 0)
+    }
+
+    /// Discards the answers, except that killed clients stay counted.
+    fn restart(&mut self) {
+        let count = if matches!(self.query, Query::KillClients { .. }) { self.count } else { 0 };
+        *self = Self { count, ..Self::new(self.query.clone(), core::mem::take(&mut self.server)) };
     }
 
     fn write(self, reply: &mut Reply<'_>) -> Result {
@@ -133,7 +159,7 @@ impl Results {
                     replication::write_role(view.as_deref(), &mut reply.resp());
                 }
             }
-            Query::KeySurvey | Query::CountKeys(_) | Query::CountBytes(_) => {
+            Query::KeySurvey | Query::FindClient(_) | Query::CountKeys(_) | Query::CountBytes(_) => {
                 unreachable!("no client sends this query")
             }
         }
@@ -157,11 +183,16 @@ impl DhtCore {
         if matches!(query, Query::ClusterStatus | Query::ChangeCluster(_)) && self.replication.is_none() {
             return Err(NOT_REPLICATED);
         }
-        let mut results = Results::new(query.clone(), self.server_info(session.is_at_core_port, cx.now()));
+        let mut results = Results::new(query.clone(), self.server_info(session.port.store(), cx.now()));
         results.server.is_sentinel = session.info.purpose == Purpose::Sentinel;
         results.server.is_cluster |= session.routing.is_cluster_client;
         results.server.is_tls = session.info.is_tls;
         results.add(self.answer(&query, cx));
+        results.stamps.push(self.stamp());
+        if let Query::KillClients { filter, .. } = &mut results.query {
+            // The requesting client is dealt with below, and not again if the query is repeated.
+            filter.except = Some(session.info.id);
+        }
         // The requesting client's session has been taken out of `Clients` for this event, so `answer` did not include it.
         match &query {
             Query::Info(_) => results.cores[0].tracking_clients += u64::from(session.tracking.is_some()),
@@ -186,7 +217,12 @@ impl DhtCore {
         }
         let id = self
             .queries
-            .insert(PendingQuery { asker: Asker::Client(session.reserve_reply()), missing, results })
+            .insert(PendingQuery {
+                asker: Asker::Client(session.reserve_reply()),
+                missing,
+                results,
+                repeats: 0,
+            })
             .to_bits();
         session.is_at_barrier |= query.changes_all_cores();
         let message = Message::Query { id, query };
@@ -209,6 +245,16 @@ impl DhtCore {
         self.query_for(Asker::Coordinator(number), query, cx);
     }
 
+    pub(super) fn find_redirect_target(
+        &mut self,
+        id: u64,
+        reply_to: ReplyTo,
+        options: Box<TrackingOptions>,
+        cx: &mut impl DhtContext,
+    ) {
+        self.query_for(Asker::Tracker(reply_to, options), Query::FindClient(id), cx);
+    }
+
     /// Passes a request to the replica on core 0. The replica answers with JSON, as it does for REPLICATION STATUS.
     pub(super) fn change_shards(
         &mut self,
@@ -223,23 +269,23 @@ impl DhtCore {
                     .into(),
             );
         }
-        let results = Results::new(Query::ClusterStatus, self.server_info(false, cx.now()));
+        let results = Results::new(Query::ClusterStatus, self.server_info(None, cx.now()));
         let asker = Asker::Client(session.reserve_reply());
-        let id = self.queries.insert(PendingQuery { asker, missing: 1, results }).to_bits();
+        let id = self.queries.insert(PendingQuery { asker, missing: 1, results, repeats: 0 }).to_bits();
         session.is_at_barrier = true;
         cx.send_to_core(SEQUENCER, Message::ChangeShards { id, request });
         Ok(())
     }
 
     fn query_for(&mut self, asker: Asker, query: Query, cx: &mut impl DhtContext) {
-        let results = Results::new(query.clone(), self.server_info(false, cx.now()));
-        let missing = usize::from(self.shard.cores);
-        let id = self.queries.insert(PendingQuery { asker, missing, results }).to_bits();
-        self.shard
-            .other_cores()
-            .for_each(|core| cx.send_to_core(core, Message::Query { id, query: query.clone() }));
-        let own = self.answer(&query, cx);
-        self.on_query_result(id, own, cx);
+        let results = Results::new(query, self.server_info(None, cx.now()));
+        self.ask_all_cores(PendingQuery { asker, missing: 0, results, repeats: 0 }, cx);
+    }
+
+    fn ask_all_cores(&mut self, pending: PendingQuery, cx: &mut impl DhtContext) {
+        let query = pending.results.query.clone();
+        let id = self.queries.insert(PendingQuery { missing: self.shard.cores.into(), ..pending }).to_bits();
+        cx.send_to_all_cores(Message::Query { id, query });
     }
 
     pub(super) fn answer_core(&mut self, from: CoreId, id: u64, query: &Query, cx: &mut impl DhtContext) {
@@ -247,19 +293,33 @@ impl DhtCore {
         if self.shard.core == CoreId(0) && query.changes_all_cores() {
             self.shard.other_cores().for_each(|core| cx.send_to_core(core, Message::Repeat(query.clone())));
         }
-        cx.send_to_core(from, Message::QueryDone { id, result });
+        cx.send_to_core(from, Message::QueryDone { id, result, stamp: Some(self.stamp()) });
     }
 
-    pub(super) fn on_query_result(&mut self, id: u64, result: QueryResult, cx: &mut impl DhtContext) {
+    pub(super) fn on_query_result(
+        &mut self,
+        id: u64,
+        result: QueryResult,
+        stamp: Option<Stamp>,
+        cx: &mut impl DhtContext,
+    ) {
         let key = Key::from_bits(id);
         let Some(query) = self.queries.get_mut(key) else { return };
         query.results.add(result);
+        query.results.stamps.extend(stamp);
         query.missing -= 1;
         if query.missing > 0 {
             return;
         }
-        let Some(PendingQuery { asker, results, .. }) = self.queries.remove(key) else { return };
+        let Some(mut pending) = self.queries.remove(key) else { return };
+        if pending.results.are_torn() && pending.repeats < REPEATS_MAX {
+            pending.repeats += 1;
+            pending.results.restart();
+            return self.ask_all_cores(pending, cx);
+        }
+        let PendingQuery { asker, results, .. } = pending;
         match asker {
+            Asker::Tracker(to, options) => self.on_client_found(to, *options, results.client, cx),
             Asker::Client(to) => self.clients.reply_late(to, |reply| results.write(reply), cx),
             Asker::Coordinator(number) => self
                 .engine
@@ -294,6 +354,11 @@ impl DhtCore {
             Query::ListClients(filter) => return QueryResult::Text(self.clients.list(filter, cx.now())),
             Query::KillClients { filter, .. } => {
                 return QueryResult::Count(self.clients.kill(filter, cx) as u64);
+            }
+            Query::FindClient(id) => {
+                if let Some(conn) = self.pin_redirect_target(*id, cx) {
+                    return QueryResult::Client(self.shard.core.0, conn.to_bits());
+                }
             }
             Query::Unblock { id, is_error } => {
                 let error = is_error.then(|| "UNBLOCKED client unblocked via CLIENT UNBLOCK".into());
@@ -334,6 +399,7 @@ impl DhtCore {
             Query::ResetStats => {
                 let current = self.core_stats();
                 self.engine.stats.reset(current);
+                self.engine.stores.iter_mut().for_each(|store| store.bytes_peak = 0);
             }
             Query::Configure(changes) => self.configure_node(changes, cx),
         }
@@ -344,12 +410,13 @@ impl DhtCore {
     pub(super) fn core_stats(&self) -> CoreStats {
         let mut stats = self.engine.report();
         self.clients.report(&mut stats);
+        stats.arrangement = self.arrangement_stats();
         stats.forwarded = self.nodes.forwarded;
         stats.forward_failures = self.nodes.failed;
         stats
     }
 
-    pub(super) fn server_info(&self, is_at_core_port: bool, now: Instant) -> ServerInfo {
+    pub(super) fn server_info(&self, port_store: Option<StoreId>, now: Instant) -> ServerInfo {
         let running_seconds = self.snapshots.began_at.map(|began_at| now.since(began_at).as_secs());
         ServerInfo {
             pid: self.config.pid,
@@ -361,11 +428,10 @@ impl DhtCore {
             cores: self.shard.cores,
             durability: self.config.durability,
             snapshots: SnapshotInfo { running_seconds, ..self.snapshots.info },
-            is_cluster: is_at_core_port,
-            is_at_core_port,
+            is_cluster: port_store.is_some(),
+            port_store,
             is_sentinel: false,
             is_tls: false,
-            core: self.shard.core.0,
             runtime: None,
         }
     }

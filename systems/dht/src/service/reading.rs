@@ -14,8 +14,8 @@ use crate::message::DhtContext;
 use machine::blob::BLOB_MIN;
 use machine::{Blob, Input, Piece};
 use smallvec::SmallVec;
-use state::Slot;
 use state::table::{EntryLocation, PREFETCH_MAX, Warming};
+use state::{Slot, Table};
 use wire::Outcome;
 use wire::resp::{self, split_short};
 
@@ -92,7 +92,7 @@ impl DhtCore {
         self.engine.stats.slow_request.weigh(used, &input.bytes()[..used]);
         let blob = consume(input, used, request.blob());
         if !words.is_empty() {
-            let key = self.locate(command, &words);
+            let key = self.locate_key(command, &words);
             self.dispatch(session, Parsed { command, words: &words, blob: blob.as_ref(), key }, cx);
         }
     }
@@ -105,38 +105,37 @@ impl DhtCore {
         let mut words = [&[][..]; BATCH_WORDS];
         let mut word_count = 0;
         let mut batch: SmallVec<[ReadAhead; PREFETCH_MAX]> = SmallVec::new();
-        let mut locations: SmallVec<[EntryLocation; PREFETCH_MAX]> = SmallVec::new();
+        let mut keys: SmallVec<[(&Table, EntryLocation); PREFETCH_MAX]> = SmallVec::new();
         let mut warming = Warming::default();
         let mut has_fields = false;
-        let table = self.engine.store().map(|store| store.databases.table(session.database));
         while batch.len() < PREFETCH_MAX
             && let Some((count, used)) = split_short(rest, &limits, &mut words[word_count..])
         {
             let request = &words[word_count..][..count];
             let command = table::find(request[0]);
-            let key = self.locate(command, request);
-            if let (Some(table), Some(location)) = (table, key.1) {
-                locations.push(location);
-                table.warm_along(&locations, &mut warming);
+            let (slot, located) = self.locate(command, request, session.database);
+            let key = (slot, located.map(|(_, location)| location));
+            if let Some(located) = located {
+                keys.push(located);
+                warming.advance(&keys);
                 has_fields |= command.is_some_and(|command| command.has(ON_FIELD));
             }
             batch.push(ReadAhead { command, words: count as u16, bytes: used as u32, key });
             word_count += count;
             rest = &rest[used..];
         }
-        if let Some(table) = table.filter(|_| locations.len() >= PREFETCH_MIN) {
-            table.warm_rest(&locations, warming);
+        if keys.len() >= PREFETCH_MIN {
+            warming.finish(&keys);
             if has_fields {
-                let mut rest = &words[..];
-                prefetch_fields(
-                    table,
-                    batch.iter().filter_map(|request| {
-                        let words = rest.split_off(..usize::from(request.words))?;
-                        Some((request.key.1?, request.command?.key_and_field(words)?))
-                    }),
-                );
+                let (mut rest, mut keys) = (&words[..], keys.iter());
+                prefetch_fields(batch.iter().filter_map(|request| {
+                    let words = rest.split_off(..usize::from(request.words))?;
+                    let key = request.key.1.and_then(|_| keys.next())?;
+                    Some((*key, request.command?.key_and_field(words)?))
+                }));
             }
         }
+        drop(keys);
         let mut words = &words[..];
         for request in &batch {
             let own_words;
@@ -161,7 +160,23 @@ impl DhtCore {
 
     /// For a command on one key, returns the key's slot and, if this core owns the key, its location in the hash table.
     #[inline]
-    pub(super) fn locate(&self, command: Option<&Command>, words: &[&[u8]]) -> (Slot, Option<EntryLocation>) {
+    pub(super) fn locate_key(
+        &self,
+        command: Option<&Command>,
+        words: &[&[u8]],
+    ) -> (Slot, Option<EntryLocation>) {
+        let (slot, located) = self.locate(command, words, 0);
+        (slot, located.map(|(_, location)| location))
+    }
+
+    /// Like [`locate_key`](Self::locate_key), but also returns the table of the key in `database`.
+    #[inline]
+    fn locate(
+        &self,
+        command: Option<&Command>,
+        words: &[&[u8]],
+        database: u8,
+    ) -> (Slot, Option<(&Table, EntryLocation)>) {
         let (Some(Command { has_one_key: true, .. }), Some(key)) = (command, words.get(1)) else {
             return Default::default();
         };
@@ -170,28 +185,29 @@ impl DhtCore {
             self.engine.cluster.prefetch_owner(slot);
             return (slot, None);
         }
-        (slot, self.engine.store().map(|store| store.locate(slot, key)))
+        (slot, self.engine.stores.locate(database, slot, key))
     }
 
     /// Prefetches the keys of several connections that have each sent one request. The keys of a pipeline are prefetched when its batch is
     /// read instead.
     pub(super) fn prefetch_single_requests(&self, coming: &[&[u8]]) {
-        let Some(store) = self.engine.store().filter(|_| coming.len() >= PREFETCH_MIN) else { return };
-        // This assumes database 0. For a client that has selected another database, the prefetch is useless but harmless.
-        let table = store.databases.table(0);
-        let mut locations: SmallVec<[EntryLocation; PREFETCH_MAX]> = SmallVec::new();
+        if coming.len() < PREFETCH_MIN || self.engine.stores.is_empty() {
+            return;
+        }
+        let mut keys: SmallVec<[(&Table, EntryLocation); PREFETCH_MAX]> = SmallVec::new();
         let mut warming = Warming::default();
         let mut words = [&[][..]; REQUEST_WORDS];
         for bytes in coming.iter().take(PREFETCH_MAX) {
             if let Some((count, used)) = split_short(bytes, &resp::Limits::default(), &mut words)
                 && used == bytes.len()
-                && let (_, Some(location)) = self.locate(table::find(words[0]), &words[..count])
+// This assumes database 0. For a client that has selected another database, the prefetch is useless but harmless.
+&& let (_, Some(key)) = self.locate(table::find(words[0]), &words[..count], 0)
             {
-                locations.push(location);
-                table.warm_along(&locations, &mut warming);
+                keys.push(key);
+                warming.advance(&keys);
             }
         }
-        table.warm_rest(&locations, warming);
+        warming.finish(&keys);
     }
 }
 

@@ -5,6 +5,7 @@
 
 use super::DhtCore;
 use super::placement::Place;
+use crate::clients::Port;
 use crate::clients::pipe::{Origin, Phase};
 use crate::clients::relay::{Target, WatchState};
 use crate::clients::session::Session;
@@ -13,7 +14,6 @@ use crate::commands::row::Command;
 use crate::commands::table;
 use crate::message::DhtContext;
 use crate::protocol::errors::Error;
-use crate::protocol::reply_counter::Farewell;
 use machine::{ConnId, Input};
 
 const JOINING: Error =
@@ -58,7 +58,7 @@ impl DhtCore {
         cx: &mut impl DhtContext,
     ) -> bool {
         if session.routing.entry_node.is_some() && !self.view().is_leader() {
-            (session.origin, session.is_closing) = (Origin::EndingPipe(Farewell::Retry), true);
+            session.dismiss_pipe();
             return true;
         }
         let resolved = command
@@ -71,7 +71,9 @@ impl DhtCore {
         };
         let route = match resolved.filter(|_| self.is_routed(session)) {
             // The Sentinel port forwards only SENTINEL FAILOVER, and needs the cluster's users only for a login.
-            _ if session.is_at_sentinel_port && !command.is_some_and(|command| is_login(command, words)) => {
+            _ if session.port == Port::Sentinel
+                && !command.is_some_and(|command| is_login(command, words)) =>
+            {
                 let is_failover = resolved.is_some_and(|command| command.name == "sentinel|failover");
                 self.route(session, if is_failover { need } else { Need::NoPipe }, Change::None, cx)
             }

@@ -35,9 +35,10 @@ impl DhtCore {
         let batch = &mut self.scripts;
         if batch.count == 0 && self.engine.can_execute_script(&request, slots) {
             // The entry of the first key is loaded into the CPU cache while the interpreter starts.
-            if let (Some(store), Some(slot)) = (self.engine.store(), slots.first()) {
-                store.databases.table(request.database).prefetch(&[store.locate(*slot, request.words[3])]);
-            }
+            let first = slots
+                .first()
+                .and_then(|slot| self.engine.stores.locate(request.database, *slot, request.words[3]));
+            first.into_iter().for_each(|(table, location)| table.prefetch(&[location]));
             let start = self.clients.writer.buffer.end();
             let user = session.restricted_user().map(|user| &**user);
             match self.engine.execute_script(&request, name, user, &mut self.clients.writer.buffer) {
@@ -69,7 +70,7 @@ impl DhtCore {
     #[inline(never)]
     fn submit_scripts(&mut self, session: &mut Session) {
         let ScriptBatch { requests, is_pipelined, retry, .. } = core::mem::take(&mut self.scripts);
-        let router = self.engine.router(session.is_at_core_port);
+        let router = self.engine.router(session.port.store());
         self.submit(session, Transaction::for_scripts(requests, is_pipelined, retry, router));
     }
 }

@@ -1,6 +1,7 @@
 //! Lets Sentinel clients find the leader: SENTINEL, its events, and the few commands that such a client may use without a password.
 
 use super::DhtCore;
+use crate::clients::Port;
 use crate::clients::session::Session;
 use crate::commands::needs::is_sentinel_topic;
 use crate::commands::row::Command;
@@ -33,7 +34,7 @@ impl DhtCore {
             view: &state.view.for_client(session.info.is_tls),
             name: &replication.sentinel_name,
             listener: session.info.listener,
-            is_at_sentinel_port: session.is_at_sentinel_port,
+            is_at_sentinel_port: session.port == Port::Sentinel,
         };
         match command {
             SentinelCommand::Ask { query, name } => {

@@ -99,7 +99,7 @@ impl DhtCore {
         now: Instant,
     ) -> Result {
         let port = self.sentinel_port().map_or(0, |at| at.port());
-        let server = ServerInfo { port, tls_port: None, is_sentinel: true, ..self.server_info(false, now) };
+        let server = ServerInfo { port, tls_port: None, is_sentinel: true, ..self.server_info(None, now) };
         let discovery = Discovery {
             view: &self.view().for_client(session.info.is_tls),
             name: self.sentinel_name(),

@@ -1,6 +1,7 @@
 //! Executes connection commands and server commands.
 
 use super::DhtCore;
+use crate::clients::Port;
 use crate::clients::session::Session;
 use crate::commands::args::Args;
 use crate::commands::request::Request;
@@ -118,7 +119,7 @@ impl DhtCore {
                 return Ok(());
             }
             ServerCommand::KillScript { is_function } => self.engine.kill_script(is_function)?,
-            ServerCommand::Tracking(command) => return self.execute_tracking_command(session, command),
+            ServerCommand::Tracking(command) => return self.execute_tracking_command(session, command, cx),
             ServerCommand::FunctionStats => {
                 let _ = self
                     .clients
@@ -183,10 +184,10 @@ impl DhtCore {
             Version::Two => 2,
             Version::Three => 3,
         };
-        let is_sentinel = session.is_at_sentinel_port;
+        let is_sentinel = session.port == Port::Sentinel;
         let mode = if is_sentinel {
             "sentinel"
-        } else if session.is_at_core_port || session.routing.is_cluster_client {
+        } else if session.port.store().is_some() || session.routing.is_cluster_client {
             "cluster"
         } else {
             "standalone"

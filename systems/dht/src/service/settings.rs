@@ -95,7 +95,7 @@ impl DhtCore {
     /// Finds a member by its `MemberView::stores_settings`. Once the shard has stored settings, every member must support them, so the
     /// result is `None`.
     fn member_with_support(&self, support: Option<bool>) -> Option<&MemberView> {
-        let view = self.optional_view().filter(|_| self.engine.setting_sources.stored.is_none())?;
+        let view = self.optional_view().filter(|_| self.engine.common.settings.is_none())?;
         view.members.iter().find(|member| member.stores_settings == support)
     }
 
@@ -170,7 +170,7 @@ impl DhtCore {
         node.limits = self.config.limits;
         let values = self.engine.configure(node);
         self.copy_values(values);
-        let stored = self.engine.setting_sources.stored.clone();
+        let stored = self.engine.common.settings.clone();
         // When a stored setting is removed, the node must return to its configuration, and not to an earlier CONFIG SET.
         for change in stored.iter().flat_map(|stored| stored.changes()) {
             self.node_settings.changes.retain(|own| !own.has_same_parameter(&change));
@@ -195,7 +195,7 @@ impl DhtCore {
     /// Warns of each stored setting that has begun to differ from the configuration. The stored value takes precedence, which would
     /// surprise an operator who has just edited the configuration.
     fn warn_of_overridden_settings(&mut self) {
-        let Some(stored) = &self.engine.setting_sources.stored else { return };
+        let Some(stored) = &self.engine.common.settings else { return };
         let Values { limits, settings, encoding } = &self.node_settings.configured;
         let config = Config { limits: *limits, ..Config::default() };
         let configured = parameters::all(&config, settings, *encoding, "", &self.tls);

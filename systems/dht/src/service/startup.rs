@@ -11,6 +11,8 @@ use super::settings::NodeSettings;
 use super::shutdown::Shutdown;
 use super::slot_changes::SlotChanges;
 use super::snapshots::SnapshotRequests;
+use super::spreading::Spreading;
+use super::transfers::Transfers;
 use crate::acl::log::AclLog;
 use crate::broadcast::Broadcaster;
 use crate::clients::Clients;
@@ -64,12 +66,17 @@ impl DhtCore {
             exports: Exports::default(),
             metrics_server: metrics_server::new(&config.host_names),
             shutdown: Shutdown::Running { saves: true },
+            spreading: Spreading::default(),
+            transfers: Transfers::default(),
+            checks_invariants: false,
             config,
         }
     }
 
     /// Applies the parts of the configuration that [`Config`] has no fields for.
-    pub(super) fn configure(&mut self, config: FullConfig) {
+    pub(super) fn configure(&mut self, config: FullConfig, seed: Seed) {
+        self.spreading = Spreading::new(config.spread, self.shard, seed);
+        self.checks_invariants = config.checks_invariants;
         self.replication = config.replication;
         self.node_settings.configured.settings = config.settings.clone();
         self.restore_node_settings();
@@ -96,5 +103,6 @@ impl DhtCore {
         self.refresh_users(cx);
         self.warn_of_overridden_users();
         self.listen(cx);
+        self.begin_spreading(cx);
     }
 }

@@ -16,18 +16,14 @@ impl DhtCore {
         &mut self,
         session: &mut Session,
         command: TrackingCommand,
+        cx: &mut impl DhtContext,
     ) -> Result {
         match command {
             TrackingCommand::Configure(options) => match options.redirect {
                 None => self.configure_tracking(session, *options, None)?,
                 Some(id) => {
-                    // The ID determines the core, but only that core knows whether the client exists.
-                    let core = CoreId(((id - 1) % u64::from(self.shard.cores)) as u16);
                     session.is_at_barrier = true;
-                    self.engine.send_tracking(
-                        core,
-                        TrackingMessage::FindClient { id, reply_to: session.reserve_reply(), options },
-                    );
+                    self.find_redirect_target(id, session.reserve_reply(), options, cx);
                     return Ok(());
                 }
             },
@@ -54,18 +50,26 @@ impl DhtCore {
         self.reply_resp(session, |writer| writer.ok())
     }
 
-    /// Completes a CLIENT TRACKING with REDIRECT. `target` is the connection on `core` that has the client ID given after REDIRECT, or
+    /// Returns the connection of the client with this ID, and keeps that client on this core.
+    pub(super) fn pin_redirect_target(&mut self, id: u64, cx: &mut impl DhtContext) -> Option<ConnId> {
+        let conn = self.clients.find(|session| session.info.id == id).pop()?;
+        let mut session = self.clients.take(conn)?;
+        session.info.is_redirect_target = true;
+        self.clients.release(session, cx);
+        Some(conn)
+    }
+
+    /// Completes a CLIENT TRACKING with REDIRECT. `target` is the core and the connection that have the client ID given after REDIRECT, or
     /// `None` if there is no such client.
     pub(super) fn on_client_found(
         &mut self,
         reply_to: ReplyTo,
         options: TrackingOptions,
-        core: CoreId,
-        target: Option<ConnId>,
+        target: Option<(CoreId, ConnId)>,
         cx: &mut impl DhtContext,
     ) {
         let Some(mut session) = self.clients.take(reply_to.conn) else { return };
-        let redirect = options.redirect.zip(target).map(|(id, conn)| Redirect { id, core, conn });
+        let redirect = options.redirect.zip(target).map(|(id, (core, conn))| Redirect { id, core, conn });
         let result = if redirect.is_some() {
             self.configure_tracking(&mut session, options, redirect)
         } else {

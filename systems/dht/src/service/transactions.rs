@@ -97,7 +97,11 @@ impl DhtCore {
         if session.multi.is_some() {
             return Err("ERR MULTI calls can not be nested".into());
         }
-        let multi = session.multi.insert(Box::new(Multi { database: session.database, ..Multi::default() }));
+        let multi = session.multi.insert(Box::new(Multi {
+            database: session.database,
+            epoch: self.engine.cluster.epoch(),
+            ..Multi::default()
+        }));
         multi.queued.requests.bytes.reserve_exact(QUEUE_BYTES_FIRST);
         Ok(())
     }
@@ -121,7 +125,7 @@ impl DhtCore {
             self.end_multi(session);
             return Err(error.aborts_exec());
         }
-        let Multi { queued, deferred, needs_transaction, has_failed, forwarded_abort, .. } =
+        let Multi { queued, deferred, needs_transaction, epoch, has_failed, forwarded_abort, .. } =
             *session.multi.take().ok_or("ERR EXEC without MULTI")?;
         if has_failed {
             self.unwatch(session);
@@ -136,7 +140,8 @@ impl DhtCore {
             }
         }
         let is_pipelined = session.is_pipelining();
-        if !needs_transaction && session.watched.is_empty() && self.engine.is_unlocked() {
+        let has_own_keys = !needs_transaction && epoch == self.engine.cluster.epoch();
+        if has_own_keys && session.watched.is_empty() && self.engine.can_execute_on(&[]) {
             let buffer = &mut self.clients.writer.buffer;
             let start = buffer.end();
             let must_wait = self.engine.execute_queued(&queued, session.format(), is_pipelined, buffer);
@@ -147,7 +152,7 @@ impl DhtCore {
         session.deferred =
             (!deferred.is_empty()).then(|| Box::new(Deferred { requests: deferred, ..Deferred::default() }));
         let watched = core::mem::take(&mut session.watched);
-        let router = self.engine.router(session.is_at_core_port);
+        let router = self.engine.router(session.port.store());
         self.submit(session, Transaction::for_exec(reply_to, queued, watched, is_pipelined, router));
         Ok(())
     }

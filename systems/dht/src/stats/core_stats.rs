@@ -1,8 +1,9 @@
 //! The counters of one core, which are sent to the core that executes INFO.
 
 use crate::commands::table::COMMANDS;
-use crate::keyspace::store::{Counters, Store};
+use crate::keyspace::store::Store;
 use crate::membership::view::View;
+use crate::stats::arrangement::ArrangementStats;
 use crate::stats::recent_traffic::RecentTraffic;
 use crate::stats::replicaof::ReplicaOfStatus;
 use machine::CoreId;
@@ -20,8 +21,7 @@ pub struct CoreStats {
     pub core: u16,
     pub slots: u64,
     pub keys: u64,
-    /// For each database, the number of keys and the number of keys with an expiry.
-    pub databases: Vec<(u64, u64)>,
+    pub stores: Vec<StoreKeys>,
     /// The memory used by keys and values, in bytes.
     pub bytes: u64,
     pub connections: u64,
@@ -117,9 +117,19 @@ pub struct CoreStats {
     pub view: Option<View>,
     /// The state of REPLICAOF. Only core 0 reports it.
     pub replicaof: Option<ReplicaOfStatus>,
+    /// Only core 0 reports the arrangement.
+    pub arrangement: Option<ArrangementStats>,
 }
 
-/// The scripts and functions of a core. The three counts are the same on all cores.
+/// The keys of one of the stores that a core holds.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoreKeys {
+    pub store: u16,
+    /// For each database, the number of keys and the number of keys with an expiry.
+    pub databases: Vec<(u64, u64)>,
+}
+
+/// The scripts and functions of a core. The three counts are the same on all cores that hold stores.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProgramStats {
     pub scripts: u64,
@@ -130,42 +140,42 @@ pub struct ProgramStats {
     pub function_vm_bytes: u64,
 }
 
-impl ProgramStats {
-    pub(crate) fn of(Store { programs, .. }: &Store) -> Self {
-        let (script_vm_bytes, function_vm_bytes) = programs.interpreter.memory();
-        Self {
-            scripts: programs.script_count() as u64,
-            libraries: programs.libraries.iter().len() as u64,
-            functions: programs.libraries.function_count() as u64,
-            script_vm_bytes: script_vm_bytes as u64,
-            function_vm_bytes: function_vm_bytes as u64,
-        }
-    }
-}
-
-/// The part of the statistics that a store keeps. Its counters are never reset.
+/// The part of the statistics that is read from the stores of a core.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StoreStats {
-    pub(crate) databases: Vec<(u64, u64)>,
+    pub(super) stores: Vec<StoreKeys>,
+    pub(crate) keys: u64,
     pub(crate) bytes: u64,
-    pub(super) counters: Counters,
+    pub(super) bytes_peak: u64,
     pub(super) tracking_keys: u64,
     pub(super) tracking_items: u64,
-    pub(crate) programs: ProgramStats,
+    pub(super) programs: ProgramStats,
 }
 
 impl StoreStats {
-    pub(crate) fn of(store: &Store) -> Self {
+    pub(crate) fn of<'a>(stores: impl Iterator<Item = &'a Store>) -> Self {
+        let mut stats = Self::default();
+        stores.for_each(|store| stats.add(store));
+        stats
+    }
+
+    fn add(&mut self, store: &Store) {
         let databases =
             store.databases.iter().map(|(_, table)| (table.len() as u64, table.expiring() as u64)).collect();
-        Self {
-            databases,
-            bytes: store.bytes() as u64,
-            counters: store.counters,
-            tracking_keys: store.tracked.len() as u64,
-            tracking_items: store.tracked.items() as u64,
-            programs: ProgramStats::of(store),
-        }
+        self.stores.push(StoreKeys { store: store.id.0, databases });
+        self.keys += store.databases.len() as u64;
+        self.bytes += store.bytes() as u64;
+        self.bytes_peak += store.bytes_peak.max(store.bytes() as u64);
+        self.tracking_keys += store.tracked.len() as u64;
+        self.tracking_items += store.tracked.items() as u64;
+        let (script_vm_bytes, function_vm_bytes) = store.programs.interpreter.memory();
+        self.programs = ProgramStats {
+            scripts: store.programs.script_count() as u64,
+            libraries: store.programs.libraries.iter().len() as u64,
+            functions: store.programs.libraries.function_count() as u64,
+            script_vm_bytes: self.programs.script_vm_bytes + script_vm_bytes as u64,
+            function_vm_bytes: self.programs.function_vm_bytes + function_vm_bytes as u64,
+        };
     }
 }
 

@@ -1,6 +1,7 @@
 //! Formats the replies to INFO and MEMORY STATS.
 
 use crate::acl::denial::Reason;
+use crate::arrangement::StoreId;
 use crate::commands::server_command::InfoSections;
 use crate::commands::table::COMMANDS;
 use crate::config::{Durability, Limits, REDIS_VERSION};
@@ -26,16 +27,14 @@ pub(crate) struct ServerInfo {
     pub(crate) cores: u16,
     pub(crate) durability: Durability,
     pub(crate) snapshots: SnapshotInfo,
-    /// The client is connected to a core's own port.
-    pub(crate) is_at_core_port: bool,
+    /// The store at whose port the client is connected, if any.
+    pub(crate) port_store: Option<StoreId>,
     /// The client is treated as a cluster client.
     pub(crate) is_cluster: bool,
     /// The client uses this node as a Sentinel.
     pub(crate) is_sentinel: bool,
     /// The client uses TLS.
     pub(crate) is_tls: bool,
-    /// The core that the client is connected to.
-    pub(crate) core: u16,
     /// The runtime's counters, if the requested sections need them.
     pub(crate) runtime: Option<RuntimeStats>,
 }
@@ -295,12 +294,17 @@ fn stats(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     line(text, "core_hops", sum(cores, |stats| stats.forwarded_to_core));
 }
 
-fn cpu(text: &mut String, info: &ServerInfo, _: &[CoreStats]) {
+fn cpu(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     let runtime = info.runtime.as_ref();
     let seconds = |micros: Option<u64>| format!("{:.6}", micros.unwrap_or(0) as f64 / 1e6);
     line(text, "used_cpu_sys", seconds(runtime.map(|runtime| runtime.cpu_system_us)));
     line(text, "used_cpu_user", seconds(runtime.map(|runtime| runtime.cpu_user_us)));
     line(text, "cores", info.cores);
+    for (name, value) in
+        cores.iter().flat_map(|stats| stats.arrangement).flat_map(|stats| stats.info_fields())
+    {
+        line(text, name, value);
+    }
 }
 
 fn replication(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
@@ -395,13 +399,13 @@ fn cluster(text: &mut String, info: &ServerInfo, _: &[CoreStats]) {
     line(text, "cluster_enabled", u8::from(info.limits.cluster_enabled));
 }
 
-/// A core's own port reports only that core's keys, as DBSIZE does, because a cluster client treats each such port as a node, and adds up
+/// A core's own port reports only the keys of its store, as DBSIZE does, because a cluster client treats each such port as a node, and adds up
 /// their counts.
 fn keyspace(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
-    let cores: Vec<_> =
-        cores.iter().filter(|stats| !info.is_at_core_port || stats.core == info.core).collect();
-    for database in 0..cores.iter().map(|stats| stats.databases.len()).max().unwrap_or(0) {
-        let of_cores = cores.iter().filter_map(|stats| stats.databases.get(database));
+    let stores = cores.iter().flat_map(|stats| &stats.stores);
+    let stores = stores.filter(|keys| info.port_store.is_none_or(|store| store.0 == keys.store));
+    for database in 0..stores.clone().map(|keys| keys.databases.len()).max().unwrap_or(0) {
+        let of_cores = stores.clone().filter_map(|stats| stats.databases.get(database));
         let (keys, expires) = of_cores.fold((0, 0), |sum, core| (sum.0 + core.0, sum.1 + core.1));
         if keys > 0 {
             let _ = write!(text, "db{database}:keys={keys},expires={expires},avg_ttl=0\r\n");
@@ -449,7 +453,8 @@ mod tests {
     fn cores_are_summed_up_and_shown_one_by_one() {
         let core = |core, keys| {
             let databases = vec![(keys, 0), (0, 0), (keys, 1)];
-            CoreStats { core, keys, databases, hits: 2, ..CoreStats::default() }
+            let stores = vec![crate::stats::core_stats::StoreKeys { store: core, databases }];
+            CoreStats { core, keys, stores, hits: 2, ..CoreStats::default() }
         };
         let info = ServerInfo { port: 6379, ..ServerInfo::default() };
         let all = text(&InfoSections::Default, &info, vec![core(1, 5), core(0, 3)]);

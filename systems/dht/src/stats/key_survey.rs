@@ -3,7 +3,7 @@
 //! Keeping these figures up to date would slow down every write. So they are collected only while the page asks for them. A *survey* scans
 //! the keys in bounded steps, and takes a random sample of the key accesses during that scan.
 
-use crate::keyspace::databases::Databases;
+use crate::keyspace::stores::Stores;
 use crate::values::{Type, ValueRef};
 use core::cmp::Reverse;
 use machine::{Rng, WallTime};
@@ -94,6 +94,8 @@ fn shortened(name: &[u8]) -> Vec<u8> {
 pub(crate) struct KeySurvey {
     report: KeyReport,
     began_at: WallTime,
+    /// The index of the store that is being scanned.
+    store: usize,
     database: u8,
     slot: Option<Slot>,
     within_slot: u64,
@@ -109,6 +111,7 @@ impl KeySurvey {
         Self {
             report: KeyReport::default(),
             began_at: now,
+            store: 0,
             database: 0,
             slot,
             within_slot: 0,
@@ -130,9 +133,14 @@ impl KeySurvey {
     }
 
     /// Continues the scan. Returns whether it has seen all keys.
-    pub(crate) fn scan_some(&mut self, databases: &Databases, now: WallTime) -> bool {
+    pub(crate) fn scan_some(&mut self, stores: &Stores, now: WallTime) -> bool {
         let mut seen = 0;
-        while databases.numbers().contains(&self.database) {
+        while self.store < stores.len() {
+            let databases = &stores[self.store].databases;
+            if !databases.numbers().contains(&self.database) {
+                (self.store, self.database) = (self.store + 1, 0);
+                continue;
+            }
             if seen >= STEP_ENTRIES {
                 return false;
             }

@@ -74,6 +74,7 @@ pub(crate) fn write(stats: &CoreStats, into: &mut Metrics) {
         stats.snapshot_bytes as i64,
     );
     into.gauge("ringwise_dht_slots", "hash slots owned", stats.slots as i64);
+    stats.arrangement.iter().for_each(|arrangement| arrangement.write_metrics(into));
     if let Some(view) = &stats.view {
         replication::write_metrics(view, into);
     }

@@ -6,10 +6,10 @@
 use crate::model::{Database, Model};
 use crate::resp::{Reply, Request};
 use crate::workload::Workload;
-use crate::{NODE, config_with_frames, wall_ms};
-use dht::{Dht, Limits};
+use crate::{Dht, NODE, config_with_frames, node_setup, wall_ms};
+use dht::Limits;
 use machine::{DisconnectReason, Rng, Seed};
-use sim::{BrokenGuarantees, Client, Counts, Faults, Setup, Simulation, for_seeds};
+use sim::{BrokenGuarantees, Client, Counts, Faults, Simulation, for_seeds};
 use std::time::Duration;
 use wire::resp::Version;
 
@@ -78,10 +78,10 @@ fn simulation(seed: u64, faults: Faults, broken: BrokenGuarantees) -> Simulation
     let mut draw = Seed::new(seed).stream("setup");
     let (pending_max, buffered_max) = (draw.between(2, 40) as usize, draw.between(64, 65_536) as usize);
     let config = config_with_frames(Limits { pending_max, buffered_max, ..Limits::default() });
-    let mut setup = Setup::new(config).cores(1 + draw.below(8) as u16).faults(faults).lies(broken);
+    let mut setup = node_setup(config).cores(1 + draw.below(8) as u16).faults(faults).lies(broken);
     setup.limits.output_high = draw.between(200, 100_000) as usize;
     setup.limits.output_low = setup.limits.output_high / 4;
-    setup.config.limits.output.normal.hard = draw.between(0, 10_000);
+    setup.config.base.limits.output.normal.hard = draw.between(0, 10_000);
     Simulation::new(seed, setup)
 }
 

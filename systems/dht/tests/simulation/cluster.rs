@@ -1,12 +1,12 @@
 //! Tests what a server reports about cluster mode and about its request rate. The simulations have no faults.
 
-use crate::{ask, check, config};
-use dht::{Dht, Limits};
-use sim::{Client, Setup, Simulation};
+use crate::{Dht, ask, check, config, node_setup};
+use dht::Limits;
+use sim::{Client, Simulation};
 use std::time::Duration;
 
 fn simulation(limits: Limits) -> Simulation<Dht> {
-    Simulation::new(7, Setup::new(config(limits)).cores(3))
+    Simulation::new(7, node_setup(config(limits)).cores(3))
 }
 
 #[test]

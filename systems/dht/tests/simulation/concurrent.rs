@@ -1,12 +1,12 @@
 //! Runs clients that send random requests on the same keys at the same time, and records their requests and replies as a history.
 
-use crate::NODE;
 use crate::dump::dump;
 use crate::history::{Action, Ending, History, OPERATIONS_MAX, Operations, Required};
 use crate::model::{HOUR_MS, Model};
 use crate::resp::{Connection, Reply, Request};
 use crate::workload::Workload;
-use dht::{Config, Dht, Durability};
+use crate::{Dht, NODE};
+use dht::{Durability, FullConfig};
 use machine::{Instant, Seed};
 use sim::{Setup, Simulation};
 use std::collections::VecDeque;
@@ -78,8 +78,8 @@ struct Client {
 }
 
 impl Run {
-    pub(crate) fn new(seed: u64, setup: Setup<Config>, disturbances: Disturbances) -> Self {
-        let durability = setup.config.durability;
+    pub(crate) fn new(seed: u64, setup: Setup<FullConfig>, disturbances: Disturbances) -> Self {
+        let durability = setup.config.base.durability;
         let simulation = Simulation::new(seed, setup);
         let now_ms = crate::wall_ms(&simulation);
         Self {

@@ -4,7 +4,7 @@
 use crate::concurrent::{Disturbances, Run};
 use crate::history::{OPERATIONS_MAX, Required};
 use crate::{NODE, crash, durable_config, fails, racing_setup};
-use dht::{Config, Durability};
+use dht::{Durability, FullConfig};
 use sim::{BrokenGuarantees, Counts, Faults, Setup, for_seeds};
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ enum Promise {
     Everything,
 }
 
-fn setup(seed: u64, durability: Durability) -> Setup<Config> {
+fn setup(seed: u64, durability: Durability) -> Setup<FullConfig> {
     racing_setup(seed, durable_config(seed, durability))
 }
 
@@ -31,11 +31,11 @@ fn disturbances(seed: u64) -> Disturbances {
     Disturbances { clock_jump, disconnect: 5, snapshot: 30, pause: 60, full_disk: 0 }
 }
 
-fn run(seed: u64, setup: Setup<Config>, promise: Promise) -> Run {
+fn run(seed: u64, setup: Setup<FullConfig>, promise: Promise) -> Run {
     run_with(seed, setup, promise, disturbances(seed))
 }
 
-fn run_with(seed: u64, setup: Setup<Config>, promise: Promise, disturbances: Disturbances) -> Run {
+fn run_with(seed: u64, setup: Setup<FullConfig>, promise: Promise, disturbances: Disturbances) -> Run {
     crash_repeatedly(Run::new(seed, setup, disturbances), promise)
 }
 

@@ -1,15 +1,15 @@
 //! Snapshots, shutdowns and restarts in fixed scenarios. `crashes` and `replay` test them with random requests.
 
-use crate::{NODE, ask, check, config, racing_setup};
-use dht::{Config, Dht, Durability, Limits};
-use sim::{Client, Setup, Simulation, for_seeds};
+use crate::{Dht, NODE, ask, check, config, node_setup, racing_setup};
+use dht::{Config, Durability, Limits};
+use sim::{Client, Simulation, for_seeds};
 use std::time::Duration;
 
 /// A simulation without faults, in which no snapshot starts automatically.
 fn calm_simulation(seed: u64, cores: u16, durability: Durability) -> Simulation<Dht> {
     let limits = Limits { snapshot_after: 0, ..Limits::default() };
     let config = Config { durability, has_data: true, ..config(limits) };
-    Simulation::new(seed, Setup::new(config).all_logs().cores(cores))
+    Simulation::new(seed, node_setup(config).all_logs().cores(cores))
 }
 
 fn set_many(simulation: &mut Simulation<Dht>, client: Client, count: usize) {

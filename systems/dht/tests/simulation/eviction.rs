@@ -1,10 +1,10 @@
 //! Many seeded simulations with too little memory. Under every policy, the limit must hold and each write must be executed or refused. A
 //! read must return the last written value, or null if that value may have been evicted.
 
-use crate::{NODE, ask, check, config};
-use dht::{Dht, EvictionPolicy, Limits};
+use crate::{Dht, NODE, ask, check, config, node_setup};
+use dht::{EvictionPolicy, Limits};
 use machine::{Rng, Seed};
-use sim::{Client, Faults, Setup, Simulation, for_seeds};
+use sim::{Client, Faults, Simulation, for_seeds};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ fn run(seed: u64) -> i64 {
     let policy = EvictionPolicy::ALL[1 + rng.below(EvictionPolicy::ALL.len() as u64 - 1) as usize];
     let memory_max = u64::from(cores) * rng.between(150 << 10, 400 << 10);
     let config = config(Limits { memory_max, policy, ..Limits::default() });
-    let setup = Setup::new(config).cores(cores).faults(Faults::rough());
+    let setup = node_setup(config).cores(cores).faults(Faults::rough());
     let mut simulation: Simulation<Dht> = Simulation::new(seed, setup);
     let client = simulation.client();
     let mut model = BTreeMap::new();
@@ -99,7 +99,7 @@ const LIMIT: i64 = 1 << 20;
 /// Starts a node with one to four cores, and returns it with a client.
 fn start(seed: u64, memory_max: i64, policy: EvictionPolicy) -> (Simulation<Dht>, Client) {
     let config = config(Limits { memory_max: memory_max as u64, policy, ..Limits::default() });
-    let mut simulation = Simulation::new(seed, Setup::new(config).cores(1 + (seed % 4) as u16));
+    let mut simulation = Simulation::new(seed, node_setup(config).cores(1 + (seed % 4) as u16));
     let client = simulation.client();
     (simulation, client)
 }

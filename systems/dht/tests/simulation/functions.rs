@@ -1,13 +1,13 @@
 //! Function libraries in the log, in snapshots and in FUNCTION DUMP.
 
-use crate::{NODE, ask, check, config};
-use dht::{Config, Dht, Durability, Limits};
-use sim::{Client, Setup, Simulation};
+use crate::{Dht, NODE, ask, check, config, node_setup};
+use dht::{Config, Durability, Limits};
+use sim::{Client, Simulation};
 
 fn simulation(cores: u16) -> Simulation<Dht> {
     let limits = Limits { snapshot_after: 0, ..Limits::default() };
     let config = Config { durability: Durability::Sync, has_data: true, ..config(limits) };
-    Simulation::new(1, Setup::new(config).all_logs().cores(cores))
+    Simulation::new(1, node_setup(config).all_logs().cores(cores))
 }
 
 /// Loads a library whose only function has the same name and returns `result`.

@@ -1,15 +1,15 @@
 //! Tests limits, shutdown, authentication, and commands that query all cores. The simulations have no faults.
 
-use crate::{NODE, ask, check, config_with_frames};
+use crate::{Dht, NODE, ask, check, config_with_frames, node_setup};
 use dht::auth::Users;
-use dht::{Config, Dht, EvictionPolicy, Limits};
-use sim::{Client, Setup, Simulation};
+use dht::{Config, EvictionPolicy, Limits};
+use sim::{Client, Simulation};
 use std::time::Duration;
 
 const GETS: &str = "commands_total{command=\"get\"}";
 
 fn simulation(cores: u16, limits: Limits) -> Simulation<Dht> {
-    Simulation::new(7, Setup::new(config_with_frames(limits)).cores(cores))
+    Simulation::new(7, node_setup(config_with_frames(limits)).cores(cores))
 }
 
 fn metric(simulation: &Simulation<Dht>, name: &str) -> i64 {
@@ -294,7 +294,7 @@ fn simulation_with_users() -> Simulation<Dht> {
     let core_ports = (0..2).map(|core| ([127, 0, 0, 1], 7000 + core).into()).collect();
     let users = Users::read("sesame\nalice:wonder\n").expect("valid users");
     let config = Config { core_ports, users, ..config_with_frames(Limits::default()) };
-    Simulation::new(7, Setup::new(config).cores(2))
+    Simulation::new(7, node_setup(config).cores(2))
 }
 
 #[test]

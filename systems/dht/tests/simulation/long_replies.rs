@@ -57,7 +57,7 @@ fn a_long_reply_keeps_its_place_and_ignores_later_changes() {
         let (key, add, reads) = CASES[seed as usize % CASES.len()];
         let durability = if seed % 2 == 0 { Durability::Sync } else { Durability::Batch };
         let mut simulation =
-            Simulation::<dht::Dht>::new(seed, racing_setup(seed, durable_config(seed, durability)));
+            Simulation::<crate::Dht>::new(seed, racing_setup(seed, durable_config(seed, durability)));
         let mut connection = Connection::open(&mut simulation);
         let additions: Vec<_> = (0..ELEMENTS).map(|n| Request::command(&add(n))).collect();
         connection.ask(&mut simulation, &additions);
@@ -75,7 +75,7 @@ fn a_long_reply_keeps_its_place_and_ignores_later_changes() {
 #[test]
 fn a_short_range_of_a_large_list_counts_only_its_own_bytes_as_unread() {
     let limits = dht::Limits { clients_memory: dht::MemoryShare::Bytes(16 << 20), ..dht::Limits::default() };
-    let mut simulation = Simulation::<dht::Dht>::new(1, sim::Setup::new(crate::config(limits)));
+    let mut simulation = Simulation::<crate::Dht>::new(1, crate::node_setup(crate::config(limits)));
     let additions: Vec<_> = (0..8 * ELEMENTS).map(|n| Request::command(&CASES[0].1(n))).collect();
     let mut observer = Connection::open(&mut simulation);
     observer.ask(&mut simulation, &additions);
@@ -89,8 +89,10 @@ fn a_short_range_of_a_large_list_counts_only_its_own_bytes_as_unread() {
 #[test]
 fn an_unread_reply_is_not_written_ahead() {
     for (_, add, reads) in CASES {
-        let mut simulation =
-            Simulation::<dht::Dht>::new(1, sim::Setup::new(crate::config(dht::Limits::default())).cores(2));
+        let mut simulation = Simulation::<crate::Dht>::new(
+            1,
+            crate::node_setup(crate::config(dht::Limits::default())).cores(2),
+        );
         let additions: Vec<_> = (0..8 * ELEMENTS).map(|n| Request::command(&add(n))).collect();
         let mut observer = Connection::open(&mut simulation);
         observer.ask(&mut simulation, &additions);

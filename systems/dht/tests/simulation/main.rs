@@ -39,7 +39,7 @@ mod waitaof;
 mod waiters;
 mod workload;
 
-use dht::{Config, Dht, Durability, Limits};
+use dht::{Config, DhtWithSettings as Dht, Durability, FullConfig, Limits, Settings, Spread};
 use machine::{NodeId, Seed};
 use sim::{Client, Faults, Setup, Simulation};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -63,8 +63,25 @@ fn durable_config(seed: u64, durability: Durability) -> Config {
     Config { durability, has_data: true, ..config(Limits { snapshot_after, ..Limits::default() }) }
 }
 
+/// Returns the configuration of a node that checks its invariants, and that changes its arrangement at random moments while it has work.
+/// The seed chooses between changes during most requests and rare changes.
+fn restless(seed: u64, config: Config) -> FullConfig {
+    let mut config = FullConfig::new(config, Settings::default());
+    let micros = [1000, 200, 5000, 50_000][Seed::new(seed).stream("spread").below(4) as usize];
+    config.spread = Spread::Random(Duration::from_micros(micros));
+    config.checks_invariants = true;
+    config
+}
+
+/// A [`restless`] node.
+fn node_setup(config: Config) -> Setup<FullConfig> {
+    let mut config = restless(0, config);
+    config.spread = Spread::Random(Duration::from_millis(2));
+    Setup::new(config)
+}
+
 /// A node with 1 to 8 cores. For most seeds the network is faster than the cores, so that requests race inside the node.
-fn racing_setup(seed: u64, config: Config) -> Setup<Config> {
+fn racing_setup(seed: u64, config: Config) -> Setup<FullConfig> {
     let racing = Faults {
         delay: (Duration::from_micros(1), Duration::from_micros(20)),
         stall: 0,
@@ -76,7 +93,7 @@ fn racing_setup(seed: u64, config: Config) -> Setup<Config> {
         ..Faults::rough()
     };
     let faults = if seed % 7 == 6 { Faults::rough() } else { racing };
-    Setup::new(config).all_logs().cores(1 + (seed % 8) as u16).faults(faults)
+    Setup::new(restless(seed, config)).all_logs().cores(1 + (seed % 8) as u16).faults(faults)
 }
 
 /// Cuts the power or kills the process, and waits until the clients have received all that was sent to them.

@@ -1,9 +1,9 @@
 //! Tests MSET, MSETNX and EXEC on keys of several cores when memory is short. A command must store all of its values or none, even while
 //! other clients fill the memory. Each command writes a unique value, so reading the keys shows whether that command was executed.
 
-use crate::config;
-use dht::{Dht, EvictionPolicy, Limits};
-use sim::{Client, Faults, Setup, Simulation, for_seeds};
+use crate::{Dht, config, node_setup};
+use dht::{EvictionPolicy, Limits};
+use sim::{Client, Faults, Simulation, for_seeds};
 
 const SEEDS: u64 = 60;
 const ROUNDS: usize = 40;
@@ -44,7 +44,7 @@ fn run(seed: u64, policy: EvictionPolicy) -> [usize; 2] {
     let limits = Limits { memory_max: u64::from(cores) * (96 << 10), policy, ..Limits::default() };
     let faults = if seed.is_multiple_of(2) { Faults::none() } else { Faults::rough() };
     let mut simulation: Simulation<Dht> =
-        Simulation::new(seed, Setup::new(config(limits)).cores(cores).faults(faults));
+        Simulation::new(seed, node_setup(config(limits)).cores(cores).faults(faults));
     let (client, filler) = (simulation.client(), simulation.client());
     let mut outcomes = [0, 0];
     for round in 0..ROUNDS {
@@ -119,7 +119,7 @@ fn used_memory(simulation: &mut Simulation<Dht>, client: Client) -> usize {
 
 #[test]
 fn the_index_of_field_expiries_is_counted() {
-    let mut simulation: Simulation<Dht> = Simulation::new(0, Setup::new(config(Limits::default())).cores(2));
+    let mut simulation: Simulation<Dht> = Simulation::new(0, node_setup(config(Limits::default())).cores(2));
     let client = simulation.client();
     let mut for_each_key = |command: &str, rest: &str| {
         for key in 0..200 {
@@ -140,7 +140,7 @@ fn the_index_of_field_expiries_is_counted() {
 
 #[test]
 fn a_list_that_has_shrunk_is_packed_again_and_keeps_its_expiry() {
-    let mut simulation: Simulation<Dht> = Simulation::new(0, Setup::new(config(Limits::default())));
+    let mut simulation: Simulation<Dht> = Simulation::new(0, node_setup(config(Limits::default())));
     let client = simulation.client();
     let dialog = [
         (&*format!("RPUSH list{}", " element".repeat(1000)), ":1000"),

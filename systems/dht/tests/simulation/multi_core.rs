@@ -1,9 +1,9 @@
 //! Tests that commands on keys of several cores are atomic. No client may see a partly executed MSET, MSETNX, RENAME or DEL, regardless of
 //! how requests are pipelined, split and delayed.
 
-use crate::{ask, config, racing_setup};
-use dht::{Dht, Limits};
-use sim::{Client, Faults, Setup, Simulation, for_seeds};
+use crate::{Dht, ask, config, node_setup, racing_setup};
+use dht::Limits;
+use sim::{Client, Faults, Simulation, for_seeds};
 use std::time::Duration;
 
 const SEEDS: u64 = 100;
@@ -105,7 +105,7 @@ fn commands_on_several_cores_are_atomic() {
 #[test]
 fn a_transaction_of_a_closed_client_leaves_no_lock() {
     for_seeds(SEEDS, |seed| {
-        let setup = Setup::new(config(Limits::default())).cores(3).faults(Faults::rough());
+        let setup = node_setup(config(Limits::default())).cores(3).faults(Faults::rough());
         let mut simulation: Simulation<Dht> = Simulation::new(seed, setup);
         for _ in 0..5 {
             let closed = simulation.client();

@@ -5,9 +5,9 @@
 //! number, so a misplaced reply is detected. A request that failed, or whose client lost its connection, may have been
 //! executed, or may still be executed later. The outcome of every other request is known.
 
-use crate::{ask_for_a_second as ask, check};
+use crate::{Dht, ask_for_a_second as ask, check, node_setup};
 use dht::nodes::{Node, fingerprint, placement};
-use dht::{Config, Dht, Limits};
+use dht::{Config, FullConfig, Limits};
 use machine::{NodeId, Rng};
 use sim::{BrokenGuarantees, Client, Counts, Faults, Setup, Simulation, for_seeds};
 use state::Slot;
@@ -31,7 +31,7 @@ fn nodes(count: u16, cores: u16) -> Vec<Node> {
     (0..count).map(|id| Node { frame: at(id, FRAME), resp: Some(at(id, RESP)), cores }).collect()
 }
 
-fn setup(count: u16, cores: u16) -> Setup<Config> {
+fn setup(count: u16, cores: u16) -> Setup<FullConfig> {
     let config = Config {
         resp: Some(([0, 0, 0, 0], RESP).into()),
         frame: Some(([0, 0, 0, 0], FRAME).into()),
@@ -39,7 +39,7 @@ fn setup(count: u16, cores: u16) -> Setup<Config> {
         limits: Limits { pending_max: 20, ..Limits::default() },
         ..Config::default()
     };
-    Setup::new(config).nodes(count).cores(cores)
+    node_setup(config).nodes(count).cores(cores)
 }
 
 /// A client that connects again when its connection is lost, and the possible values of its keys.

@@ -4,8 +4,8 @@
 //! request at a time. Once a read has seen write `n`, that read and all later reads must reflect every write up to `n`.
 
 use crate::resp::{Connection, Reply, Request};
-use crate::{config, fails, racing_setup};
-use dht::{Config, Dht, Durability, Limits};
+use crate::{Dht, config, fails, racing_setup};
+use dht::{Config, Durability, Limits};
 use machine::Rng;
 use sim::{Simulation, for_seeds};
 

@@ -1,9 +1,9 @@
 //! Tests that published messages arrive in order, and only after the preceding writes are visible and logged. Also tests subscribers that
 //! do not read.
 
-use crate::{NODE, ask, check, config, crash, durable_config, racing_setup};
-use dht::{Config, Dht, Durability, Limits, OutputLimits};
-use sim::{Client, Setup, Simulation, for_seeds};
+use crate::{Dht, NODE, ask, check, config, crash, durable_config, node_setup, racing_setup};
+use dht::{Config, Durability, Limits, OutputLimits};
+use sim::{Client, Simulation, for_seeds};
 use std::time::Duration;
 
 const MESSAGES: usize = 60;
@@ -107,7 +107,7 @@ fn a_subscriber_that_does_not_read_is_closed_and_delays_nobody() {
     for (cores, bytes) in [(1, 10_000), (3, 20_000)] {
         let output = OutputLimits::default().changed("pubsub 1mb 0 0").expect("valid limits");
         let mut simulation =
-            Simulation::new(1, Setup::new(config(Limits { output, ..Limits::default() })).cores(cores));
+            Simulation::new(1, node_setup(config(Limits { output, ..Limits::default() })).cores(cores));
         let [stalled, healthy] = [(); 2].map(|()| subscriber(&mut simulation));
         simulation.stall(stalled);
         let publisher = simulation.client();
@@ -125,7 +125,7 @@ fn a_subscriber_that_does_not_read_is_closed_and_delays_nobody() {
 #[test]
 fn the_idle_timeout_spares_subscribers_and_monitors() {
     let mut simulation =
-        Simulation::new(1, Setup::new(config(Limits { idle_max_s: 2, ..Limits::default() })).cores(2));
+        Simulation::new(1, node_setup(config(Limits { idle_max_s: 2, ..Limits::default() })).cores(2));
     let (subscriber, monitor, other) =
         (subscriber(&mut simulation), simulation.client(), simulation.client());
     check(&mut simulation, monitor, &[("MONITOR", "+OK")]);
@@ -138,7 +138,7 @@ fn the_idle_timeout_spares_subscribers_and_monitors() {
 #[test]
 fn an_expiry_on_a_sleeping_core_reaches_a_new_subscriber() {
     for_seeds(8, |seed| {
-        let mut simulation = Simulation::new(seed, Setup::new(config(Limits::default())).cores(4));
+        let mut simulation = Simulation::new(seed, node_setup(config(Limits::default())).cores(4));
         let client = simulation.client();
         let set = format!("SET key{seed} value PX 50");
         check(&mut simulation, client, &[("CONFIG SET notify-keyspace-events Ex", "+OK"), (&set, "+OK")]);

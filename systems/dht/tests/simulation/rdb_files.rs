@@ -2,10 +2,10 @@
 //! servers.
 
 use crate::resp::{Connection, Request};
-use crate::{check, config, racing_setup};
+use crate::{Dht, check, config, node_setup, racing_setup};
+use dht::Limits;
 use dht::rdb::crc64;
-use dht::{Dht, Limits};
-use sim::{Client, Setup, Simulation, for_seeds};
+use sim::{Client, Simulation, for_seeds};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -72,7 +72,7 @@ fn each_file_has_a_prefix_of_a_pipeline_that_overwrites_and_flushes_all_keys() {
 #[test]
 fn a_slow_reader_gets_the_whole_file_and_a_stalled_reader_is_closed() {
     const KEYS: usize = 20_000;
-    let mut simulation = Simulation::new(1, Setup::new(config(Limits::default())).cores(2));
+    let mut simulation = Simulation::new(1, node_setup(config(Limits::default())).cores(2));
     Connection::open(&mut simulation).ask(&mut simulation, &set_all(KEYS, &"x".repeat(60)));
     let [slow, stalled] = [(); 2].map(|()| open_reader(&mut simulation));
     simulation.slow_down(slow, 10_000);

@@ -4,8 +4,8 @@ use crate::dump::{differences, dump};
 use crate::model::HOUR_MS;
 use crate::resp::{Bytes, Connection, Reply, Request};
 use crate::workload::Workload;
-use crate::{NODE, crash, durable_config, racing_setup, wall_ms};
-use dht::{Config, Dht, Durability, EvictionPolicy};
+use crate::{Dht, NODE, crash, durable_config, racing_setup, wall_ms};
+use dht::{Config, Durability, EvictionPolicy};
 use machine::Seed;
 use sim::{Counts, Simulation, for_seeds};
 use std::collections::BTreeSet;
@@ -92,7 +92,7 @@ fn send_pipelines(simulation: &mut Simulation<Dht>, workload: &mut Workload) {
 fn restart_unlimited(simulation: &mut Simulation<Dht>, config: &Config) {
     let mut config = config.clone();
     config.limits.memory_max = 0;
-    simulation.reload(config);
+    simulation.reload(crate::restless(simulation.seed(), config));
     simulation.restart(NODE);
 }
 
@@ -132,7 +132,7 @@ fn replaying_the_log_restores_the_live_data() {
             restart_unlimited(&mut simulation, &config);
             let differences = differences(&live, &dump(&mut simulation));
             assert!(differences.is_empty(), "the recovered data differ:\n{}", differences.join("\n"));
-            simulation.reload(config.clone());
+            simulation.reload(crate::restless(seed, config.clone()));
         }
         counts.add(simulation.counts());
     });

@@ -1,8 +1,8 @@
 //! Tests that an abandoned attempt to run a script leaves nothing behind. The script is either rolled back and run again because it takes
 //! too long for a core, or fails because it exceeds a limit or panics.
 
-use crate::{check, config, racing_setup};
-use dht::{Config, Dht, Limits};
+use crate::{Dht, check, config, racing_setup};
+use dht::{Config, Limits};
 use sim::Simulation;
 
 fn start(limits: Limits) -> Simulation<Dht> {

@@ -4,9 +4,9 @@
 use crate::dump::dump;
 use crate::model::scripts::{EXCEED_BUDGET, eval, load};
 use crate::resp::{Command, Connection, Reply, Request};
-use crate::{NODE, check, config, durable_config};
-use dht::{Config, Dht, Durability, Limits};
-use sim::{Setup, Simulation};
+use crate::{Dht, NODE, check, config, durable_config, node_setup};
+use dht::{Config, Durability, Limits};
+use sim::Simulation;
 use std::time::Duration;
 
 const BUSY: &str = "-BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
@@ -30,7 +30,7 @@ struct LongScript {
 
 impl LongScript {
     fn new(cores: u16, config: Config) -> Self {
-        let mut simulation = Simulation::new(cores.into(), Setup::new(config).all_logs().cores(cores));
+        let mut simulation = Simulation::new(cores.into(), node_setup(config).all_logs().cores(cores));
         let mut connection = Connection::open(&mut simulation);
         let long = format!("MSET long {} short old", "x".repeat(40_000));
         let setup = [Request::Command(load(0)), Request::command(&long), Request::command("RPUSH list a b")];

@@ -1,14 +1,14 @@
 //! Tests clients that write a whole pipeline before they read, clients that read slowly, and clients that never read.
 
-use crate::{NODE, ask, check, config_with_frames};
-use dht::{Dht, Limits, MemoryShare, OutputLimits};
-use sim::{Client, Setup, Simulation};
+use crate::{Dht, NODE, ask, check, config_with_frames, node_setup};
+use dht::{Limits, MemoryShare, OutputLimits};
+use sim::{Client, Simulation};
 use std::time::Duration;
 
 const ECHOS: &str = "commands_total{command=\"echo\"}";
 
 fn simulation(cores: u16, limits: Limits) -> Simulation<Dht> {
-    Simulation::new(7, Setup::new(config_with_frames(limits)).cores(cores))
+    Simulation::new(7, node_setup(config_with_frames(limits)).cores(cores))
 }
 
 fn output(limits: &str) -> Limits {

@@ -1,12 +1,12 @@
 //! SLOWLOG, LATENCY and the times in INFO, in simulations with slow events.
 
-use crate::{ask, ask_for_a_second, check, config_with_frames};
-use dht::{Dht, Limits};
-use sim::{Faults, Setup, Simulation};
+use crate::{Dht, ask, ask_for_a_second, check, config_with_frames, node_setup};
+use dht::Limits;
+use sim::{Faults, Simulation};
 use std::time::Duration;
 
 fn simulation(cores: u16, faults: Faults) -> Simulation<Dht> {
-    Simulation::new(11, Setup::new(config_with_frames(Limits::default())).cores(cores).faults(faults))
+    Simulation::new(11, node_setup(config_with_frames(Limits::default())).cores(cores).faults(faults))
 }
 
 #[test]

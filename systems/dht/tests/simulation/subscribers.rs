@@ -4,8 +4,8 @@
 
 use crate::model::scripts::{EXCEED_BUDGET, eval, load};
 use crate::resp::{Command, Connection, Reply, Request};
-use crate::{NODE, config, crash, racing_setup};
-use dht::{Config, Dht, Durability, Limits};
+use crate::{Dht, NODE, config, crash, racing_setup};
+use dht::{Config, Durability, Limits};
 use sim::{Simulation, for_seeds};
 use std::time::Duration;
 

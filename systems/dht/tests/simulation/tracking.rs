@@ -1,7 +1,7 @@
 //! Tests that a client with CLIENT TRACKING gets its invalidations if it enabled tracking in a transaction, or is blocked in WAIT.
 
-use crate::{ask, check, durable_config, racing_setup};
-use dht::{Dht, Durability};
+use crate::{Dht, ask, check, durable_config, racing_setup};
+use dht::Durability;
 use sim::{Simulation, for_seeds};
 
 const INVALIDATION: &str = ">2\r\n$10\r\ninvalidate\r\n*1\r\n$3\r\nkey\r\n";

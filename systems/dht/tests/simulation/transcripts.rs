@@ -1,10 +1,10 @@
 //! Runs the files in `systems/dht/transcripts`, which list requests and their expected replies, against a simulation. The program's tests run
 //! the same files against a real process.
 
-use crate::{NODE, config_with_frames};
-use dht::{Config, Dht, Limits};
+use crate::{Dht, NODE, config_with_frames, node_setup};
+use dht::{Config, Limits};
 use sim::transcript::{Transcript, run_world};
-use sim::{Faults, Setup, Simulation, for_seeds};
+use sim::{Faults, Simulation, for_seeds};
 
 fn check(name: &str, text: &str) {
     let transcript = Transcript::parse(name, text).unwrap_or_else(|wrong| panic!("{wrong}"));
@@ -12,7 +12,7 @@ fn check(name: &str, text: &str) {
         let metrics = Some(([127, 0, 0, 1], 9121).into());
         let config = Config { metrics, ..config_with_frames(Limits::default()) };
         let faults = if seed % 2 == 0 { Faults::none() } else { Faults::rough() };
-        let setup = Setup::new(config).cores(1 + (seed % 4) as u16).faults(faults);
+        let setup = node_setup(config).cores(1 + (seed % 4) as u16).faults(faults);
         let mut simulation: Simulation<Dht> = Simulation::new(seed, setup);
         run_world(&transcript, &mut simulation, NODE).unwrap_or_else(|mismatch| panic!("{mismatch}"));
     });

@@ -1,7 +1,7 @@
 //! WAITAOF replies only when the client's earlier writes would survive a power cut.
 
-use crate::{NODE, ask, check, durable_config, racing_setup};
-use dht::{Dht, Durability};
+use crate::{Dht, NODE, ask, check, durable_config, racing_setup};
+use dht::Durability;
 use sim::{Simulation, for_seeds};
 
 const KEYS: usize = 8;

@@ -3,8 +3,8 @@
 
 use crate::concurrent::SETTLING_TIME;
 use crate::resp::{Bytes, Connection, Reply, Request};
-use crate::{ask, check, config, racing_setup};
-use dht::{Config, Dht, Durability, Limits};
+use crate::{Dht, ask, check, config, racing_setup};
+use dht::{Config, Durability, Limits};
 use sim::{Simulation, for_seeds};
 use std::time::Duration;
 

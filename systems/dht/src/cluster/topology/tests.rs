@@ -24,7 +24,7 @@ fn reply_at(host: Option<IpAddr>, config: &Config, is_at_core_port: bool, query:
         placement: &placement,
         config,
         shard: SHARD,
-        client: Client { is_at_core_port, host, ..Client::default() },
+        client: Client { port: is_at_core_port.then_some(StoreId(SHARD.core.0)), host, ..Client::default() },
     };
     view.write(query, &mut Writer::new(&mut bytes, Version::Two));
     String::from_utf8(bytes).expect("the reply is UTF-8")
@@ -128,7 +128,10 @@ fn replies_about_slots_are_cached() {
                     placement: &placement,
                     config: &config,
                     shard: SHARD,
-                    client: Client { is_at_core_port, ..Client::default() },
+                    client: Client {
+                        port: is_at_core_port.then_some(StoreId(SHARD.core.0)),
+                        ..Client::default()
+                    },
                 };
                 let first = cache.reply(view, query, version);
                 let again = cache.reply(view, query, version);

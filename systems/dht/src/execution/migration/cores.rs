@@ -1,7 +1,8 @@
 //! The work that each core of a leader does while slots move between shards, on instructions from core 0.
 
 use super::shipment::{Instruction, MigrationShipment, Report};
-use crate::execution::{AT_HOME, Engine};
+use crate::execution::Engine;
+use crate::execution::common::Source;
 use crate::keyspace::apply::apply_on_follower;
 use crate::log::SEQUENCER;
 use crate::message::DhtContext;
@@ -9,6 +10,7 @@ use crate::shard_map::slot_ranges::SlotRanges;
 use crate::timer::Timer;
 use core::mem::take;
 use core::time::Duration;
+use machine::CoreId;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
@@ -30,43 +32,55 @@ pub(in crate::execution) struct MigrationWork {
 }
 
 impl Engine {
-    pub(super) fn instruct_all(&mut self, instruction: &Instruction) {
-        for core in self.shard.other_cores() {
-            self.ship_for_migration(core, MigrationShipment::Instruction(instruction.clone()));
-        }
-        self.on_instruction(instruction.clone());
-    }
-
-    pub(super) fn on_instruction(&mut self, instruction: Instruction) {
+    /// Carries out an instruction once this core's stores are not lent. Core 0 then also passes the instruction on to the cores that it
+    /// concerns. The stores cannot be on their way to other holders at that moment.
+    pub(super) fn instruct(&mut self, instruction: Instruction) {
         self.migration_work.instructions.push_back(instruction);
         self.run_instructions();
     }
 
-    /// Runs the waiting instructions. Must be called whenever a transaction has returned the store, before the store is used or lent again.
+    /// Runs the waiting instructions. Must be called whenever a transaction has returned the stores, before they are used or lent again.
     #[inline]
     pub(in crate::execution) fn run_instructions(&mut self) {
-        self.copy_ownership();
-        while let Some(instruction) = self.migration_work.instructions.pop_front_if(|_| self.store.is_some())
+        while !self.has_lent_stores()
+            && let Some(instruction) = self.migration_work.instructions.pop_front()
         {
+            if self.shard.core == SEQUENCER {
+                self.pass_on(&instruction);
+            }
             self.run_instruction(instruction);
         }
     }
 
+    fn pass_on(&mut self, instruction: &Instruction) {
+        let arrangement = self.cluster.arrangement();
+        let is_concerned = |core: &CoreId| match instruction {
+            Instruction::Apply(_) => arrangement.is_holder(*core),
+            Instruction::Copy { store, .. } => arrangement.holder(*store) == *core,
+            Instruction::Close { .. } | Instruction::End { .. } => true,
+        };
+        for core in self.shard.other_cores().filter(is_concerned) {
+            self.ship_for_migration(core, MigrationShipment::Instruction(instruction.clone()));
+        }
+    }
+
     fn run_instruction(&mut self, instruction: Instruction) {
-        let store = self.store.as_mut().expect(AT_HOME);
         let work = &mut self.migration_work;
         match instruction {
             Instruction::Apply(effects) => {
-                apply_on_follower(&effects, store).expect("core 0 has checked the effects");
-                self.copy_ownership();
+                apply_on_follower(&effects, &mut self.stores).expect("core 0 has checked the effects");
+                self.on_effects_applied(Source::ThisNode);
             }
-            Instruction::Copy { attempt, bytes } => {
-                let Some(copy) = store.moving.outgoing.as_mut().filter(|_| store.moving.attempt == attempt)
+            Instruction::Copy { attempt, store: id, bytes } => {
+                let Some(store) =
+                    self.stores.find_mut(|store| store.id == id && store.moving.attempt == attempt)
                 else {
                     return;
                 };
+                let Some(copy) = &mut store.moving.outgoing else { return };
                 let written = copy.copy_some(&store.databases, COPY_ENTRIES_MAX, bytes);
                 let report = Report::Copied {
+                    store: id,
                     effects: take(&mut copy.output.effects),
                     keys: take(&mut copy.output.keys),
                     is_last: copy.is_complete(),
@@ -81,7 +95,7 @@ impl Engine {
                 self.update_slot_states();
             }
             Instruction::End { attempt } => {
-                if store.moving.attempt == attempt {
+                for store in self.stores.iter_mut().filter(|store| store.moving.attempt == attempt) {
                     store.end_outgoing();
                 }
                 work.draining = None;

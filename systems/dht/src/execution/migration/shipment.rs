@@ -1,5 +1,6 @@
 //! The messages that the cores of a leader exchange during a slot move.
 
+use crate::arrangement::StoreId;
 use crate::execution::transaction::Collected;
 use crate::shard_map::slot_ranges::SlotRanges;
 use std::sync::Arc;
@@ -20,8 +21,8 @@ pub(crate) enum MigrationShipment {
 pub(crate) enum Instruction {
     /// Apply effects that core 0 has logged.
     Apply(Arc<[u8]>),
-    /// Copy about this many more bytes of the batch, and report `Copied`.
-    Copy { attempt: u64, bytes: usize },
+    /// Copy about this many more bytes of the batch from a store, and report `Copied`.
+    Copy { attempt: u64, store: StoreId, bytes: usize },
     /// Admit no further requests for these slots, and report `Drained`.
     Close { attempt: u64, slots: SlotRanges },
     /// Free the snapshot that `Copy` reads, and undo `Close`.
@@ -31,6 +32,7 @@ pub(crate) enum Instruction {
 #[derive(Debug)]
 pub(crate) enum Report {
     Copied {
+        store: StoreId,
         effects: Vec<u8>,
         keys: u64,
         is_last: bool,

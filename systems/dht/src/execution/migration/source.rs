@@ -13,13 +13,13 @@ use super::shipment::{Instruction, Report};
 use super::step::Step;
 use super::transfer::Transfer;
 use crate::keyspace::ownership::Sent;
-use crate::keyspace::store::Store;
+use crate::keyspace::stores::Stores;
 use crate::shard_map::ShardId;
 use crate::shard_map::operation::{Move, MoveProgress};
 use crate::shard_map::slot_ranges::SlotRanges;
 use core::mem::{replace, take};
 use core::time::Duration;
-use machine::{CoreId, Instant};
+use machine::Instant;
 
 /// A batch holds as much data as the rate limit allows in this period, up to `BATCH_BYTES_MAX` bytes and `BATCH_SLOTS_MAX` slots. It always
 /// has at least one slot. All stores are locked while a batch is released or activated, and these limits keep that pause short. They also
@@ -106,9 +106,9 @@ impl Source {
         }
     }
 
-    pub(super) fn on_report(&mut self, core: CoreId, attempt: u64, report: Report) {
+    pub(super) fn on_report(&mut self, attempt: u64, report: Report) {
         if let Some(transfer) = self.transfer_if(|transfer| transfer.attempt == attempt) {
-            transfer.on_report(core, report);
+            transfer.on_report(report);
         }
     }
 
@@ -197,7 +197,7 @@ impl Source {
     fn abort(&mut self, obstacle: Option<&'static str>, step: &mut Step<'_>) {
         let (attempt, target) = self.offer().expect("only a transfer or a comparison is aborted");
         if let State::Transferring(_) = take(&mut self.state) {
-            step.engine.instruct_all(&Instruction::End { attempt });
+            step.engine.instruct(Instruction::End { attempt });
         }
         step.send(target, ToTarget::Cancel { attempt });
         if let Some(reason) = obstacle.filter(|_| obstacle != self.obstacle) {
@@ -255,7 +255,7 @@ impl Source {
             }
             State::Committing { attempt, batch } if step.engine.journal.is_durable(*batch) => {
                 if let Some(attempt) = *attempt {
-                    step.engine.instruct_all(&Instruction::End { attempt });
+                    step.engine.instruct(Instruction::End { attempt });
                 }
                 self.state = State::Idle;
             }
@@ -366,12 +366,12 @@ fn log_interruption(target: ShardId, reason: &str, step: &Step<'_>) {
 
 /// Selects the next batch: as many of the first slots of `remaining` as fit into `bytes_max` bytes of memory, but at least one slot.
 /// Returns the slots and the memory that they use.
-fn select_batch(remaining: &SlotRanges, stores: &[Box<Store>], bytes_max: usize) -> (SlotRanges, u64) {
+fn select_batch(remaining: &SlotRanges, stores: &Stores, bytes_max: usize) -> (SlotRanges, u64) {
     let mut slots = Vec::new();
     let mut total = 0;
     for slot in remaining.slots().take(BATCH_SLOTS_MAX) {
-        let owner = stores.iter().find(|store| store.slots.contains(slot)).expect("every slot has a core");
-        let bytes: usize = owner.databases.iter().map(|(_, table)| table.slot_bytes(slot)).sum();
+        let bytes: usize =
+            stores.of_slot(slot).databases.iter().map(|(_, table)| table.slot_bytes(slot)).sum();
         if total > 0 && total + bytes > bytes_max {
             break;
         }

@@ -3,10 +3,11 @@
 
 use super::protocol::Message;
 use super::shipment::Instruction;
-use crate::execution::{AT_HOME, Engine};
+use crate::execution::Engine;
 use crate::keyspace::apply::apply_on_follower;
 use crate::keyspace::ownership::Ownership;
 use crate::keyspace::store::Store;
+use crate::keyspace::stores::Stores;
 use crate::message::LogState;
 use crate::shard_map::{ShardId, ShardMap};
 use machine::Instant;
@@ -21,8 +22,8 @@ pub(super) struct Outgoing {
 
 pub(super) struct Step<'a> {
     pub(super) engine: &'a mut Engine,
-    /// The stores of all cores, if this step has collected them. Otherwise only core 0's store is available, through the engine.
-    stores: Option<&'a mut [Box<Store>]>,
+    /// The stores of all cores, if this step has collected them. Otherwise only core 0's stores are available, through the engine.
+    stores: Option<&'a mut Stores>,
     /// The newest map that this shard has committed.
     pub(super) map: &'a ShardMap,
     pub(super) own: ShardId,
@@ -38,14 +39,15 @@ pub(super) struct Step<'a> {
 impl<'a> Step<'a> {
     pub(super) fn new(
         engine: &'a mut Engine,
-        stores: Option<&'a mut [Box<Store>]>,
+        stores: Option<&'a mut Stores>,
         map: &'a ShardMap,
         own: ShardId,
         generation: u64,
         now: Instant,
     ) -> Self {
-        if let Some([first, others @ ..]) = stores.as_deref() {
-            for store in others {
+        if let Some(stores) = stores.as_deref() {
+            let first = &stores[0];
+            for store in stores.iter() {
                 assert_eq!(store.ownership, first.ownership, "all cores have the same ownership");
                 assert_eq!(
                     store.moving.imported_bytes, first.moving.imported_bytes,
@@ -67,9 +69,9 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// Returns the store of core 0.
+    /// Returns the first store, which core 0 always holds.
     pub(super) fn store(&self) -> &Store {
-        self.stores.as_deref().map_or_else(|| self.engine.store().expect(AT_HOME), |stores| &stores[0])
+        &self.stores.as_deref().unwrap_or(&self.engine.stores)[0]
     }
 
     /// Returns the latest record of which slots this shard serves. The record may not be committed yet.
@@ -87,7 +89,7 @@ impl<'a> Step<'a> {
     }
 
     /// Like [`request_all_stores`](Self::request_all_stores), but returns the stores.
-    pub(super) fn all_stores(&mut self) -> Option<&mut [Box<Store>]> {
+    pub(super) fn all_stores(&mut self) -> Option<&mut Stores> {
         self.wants_stores |= self.stores.is_none();
         self.stores.as_deref_mut()
     }
@@ -115,10 +117,8 @@ impl<'a> Step<'a> {
         self.logged_bytes += effects.len();
         self.engine.journal.record_encoded(&effects);
         match &mut self.stores {
-            Some(stores) => stores
-                .iter_mut()
-                .for_each(|store| apply_on_follower(&effects, store).expect("the effects are valid")),
-            None => self.engine.instruct_all(&Instruction::Apply(effects.into())),
+            Some(stores) => _ = apply_on_follower(&effects, stores).expect("the effects are valid"),
+            None => self.engine.instruct(Instruction::Apply(effects.into())),
         }
     }
 

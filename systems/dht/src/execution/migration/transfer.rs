@@ -7,14 +7,15 @@
 use super::backlog::{Backlog, CHUNK_BYTES, WINDOW_BYTES};
 use super::pace::Pace;
 use super::protocol::{Offer, ToTarget};
-use super::shipment::{Instruction, MigrationShipment, Report};
+use super::shipment::{Instruction, Report};
 use super::step::Step;
+use crate::arrangement::StoreId;
 use crate::keyspace::ownership::SlotRelease;
 use crate::shard_map::ShardId;
 use crate::shard_map::slot_ranges::SlotRanges;
 use core::mem::take;
 use core::time::Duration;
-use machine::{CoreId, Instant};
+use machine::Instant;
 use std::collections::VecDeque;
 
 /// The tail waits in memory until the snapshot has been sent. Beyond this many bytes of tail, the snapshot ignores the rate limit.
@@ -34,7 +35,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 const CLOSED_SILENCE_MAX: Duration = Duration::from_secs(5);
 /// At a low rate, each `Copy` instruction asks for only as many bytes as the rate allows in this period.
 const COPY_PERIOD: Duration = Duration::from_millis(50);
-/// The maximum number of cores that copy at the same time.
+/// The maximum number of stores that are copied at the same time.
 const COPYING_MAX: usize = 2;
 
 #[derive(Debug)]
@@ -68,9 +69,9 @@ enum Stage {
 
 #[derive(Debug, Default)]
 struct Copying {
-    /// The cores that have more to copy and wait for an instruction.
-    idle: VecDeque<CoreId>,
-    /// The number of cores that are carrying out an instruction.
+    /// The stores that have more to copy and wait for an instruction.
+    idle: VecDeque<StoreId>,
+    /// The number of instructions that are being carried out.
     busy: usize,
     /// The bytes and the keys that have not been charged to the rate limit yet.
     uncharged: (u64, u64),
@@ -88,7 +89,7 @@ impl Transfer {
             import: None,
             slots,
             stage: Stage::Copying(Copying {
-                idle: step.engine.shard.all_cores().collect(),
+                idle: (0..step.engine.shard.cores).map(StoreId).collect(),
                 ..Copying::default()
             }),
             undrained: None,
@@ -111,8 +112,8 @@ impl Transfer {
         }
     }
 
-    pub(super) fn on_report(&mut self, core: CoreId, report: Report) {
-        let Report::Copied { effects, keys, is_last } = report else {
+    pub(super) fn on_report(&mut self, report: Report) {
+        let Report::Copied { store, effects, keys, is_last } = report else {
             return *self.undrained.as_mut().expect("only closed slots are drained") -= 1;
         };
         let Stage::Copying(copying) = &mut self.stage else {
@@ -122,7 +123,7 @@ impl Transfer {
         self.keys += keys;
         copying.uncharged = (copying.uncharged.0 + bytes, copying.uncharged.1 + keys);
         copying.busy -= 1;
-        copying.idle.extend((!is_last).then_some(core));
+        copying.idle.extend((!is_last).then_some(store));
     }
 
     pub(super) fn on_progress(&mut self, import: u64, received: u64, is_prepared: bool) {
@@ -142,8 +143,7 @@ impl Transfer {
             let is_prepared = matches!(self.stage, Stage::Prepared);
             if self.undrained.is_none() && (is_prepared || self.is_outrun()) {
                 self.undrained = Some(step.engine.shard.cores);
-                step.engine
-                    .instruct_all(&Instruction::Close { attempt: self.attempt, slots: self.slots.clone() });
+                step.engine.instruct(Instruction::Close { attempt: self.attempt, slots: self.slots.clone() });
             }
             let may_release =
                 is_prepared && self.undrained == Some(0) && self.backlog.remainder_bytes() <= REMAINDER_MAX;
@@ -198,12 +198,9 @@ impl Transfer {
         } else if self.backlog.remainder_bytes() < WINDOW_BYTES && step.has_reached(pace.next_copy(step.now))
         {
             let bytes = pace.bytes_in(COPY_PERIOD, CHUNK_BYTES);
-            while let Some(core) = copying.idle.pop_front_if(|_| copying.busy < COPYING_MAX) {
+            while let Some(store) = copying.idle.pop_front_if(|_| copying.busy < COPYING_MAX) {
                 copying.busy += 1;
-                step.engine.ship_for_migration(
-                    core,
-                    MigrationShipment::Instruction(Instruction::Copy { attempt: self.attempt, bytes }),
-                );
+                step.engine.instruct(Instruction::Copy { attempt: self.attempt, store, bytes });
             }
         }
     }

@@ -1,17 +1,19 @@
 //! Changes keys and ownership at random while a snapshot is being copied.
 
 use super::*;
+use crate::arrangement::StoreId;
 use crate::keyspace::apply::{apply, apply_on_follower};
 use crate::keyspace::databases::visit_slot;
 use crate::keyspace::effect::{self, Consumer};
 use crate::keyspace::field_expiries::FieldExpiries;
 use crate::keyspace::journal::Journal;
 use crate::keyspace::ownership::Import;
+use crate::keyspace::stores::Stores;
 use crate::shard_map::ShardId;
 use crate::values::Type;
 use crate::values::hash::Field;
 use crate::values::list::End;
-use machine::{CoreId, Rng, WallTime};
+use machine::{Rng, WallTime};
 
 const TAGS: [&str; 4] = ["a", "b", "c", "d"];
 
@@ -19,8 +21,8 @@ fn slots() -> [Slot; 4] {
     TAGS.map(|tag| Slot::of(tag.as_bytes()))
 }
 
-fn new_store(seed: u64) -> Box<Store> {
-    Box::new(Store::new(CoreId(0), slots().into_iter().collect(), Seed::new(seed)))
+fn new_store(seed: u64) -> Stores {
+    Store::new(StoreId(0), slots().into_iter().collect(), Seed::new(seed)).into()
 }
 
 /// Returns the keys and pending jobs of a store and of its import, in a form that does not depend on the hash seeds.
@@ -65,7 +67,8 @@ fn write_key_changes(tag: &str, random: &mut Rng, into: &mut Vec<u8>) {
     }
 }
 
-fn change(store: &mut Box<Store>, random: &mut Rng) {
+fn change(stores: &mut Stores, random: &mut Rng) {
+    let store = &mut stores[0];
     let tag = TAGS[random.below(4) as usize];
     let slot = Slot::of(tag.as_bytes());
     let slots = SlotRanges::from_iter([slot.number()]);
@@ -96,49 +99,50 @@ fn change(store: &mut Box<Store>, random: &mut Rng) {
         }
     }
     ownership.write(&mut effects);
-    apply_on_follower(&effects, store).unwrap();
+    apply_on_follower(&effects, stores).unwrap();
 }
 
 #[test]
 fn snapshot_has_the_keys_and_the_import_of_its_start_while_slots_come_and_go() {
     let mut random = Seed::new(1).stream("changes");
-    let mut store = new_store(0);
+    let mut stores = new_store(0);
     for round in 0..100 {
-        let expected = contents(&store);
+        let expected = contents(&stores[0]);
         let mut output = Effects::default();
-        store.begin_ownership_copy(&mut output.effects);
-        store.pending_jobs.write(|_| true, &mut output.effects);
-        store.snapshot = Some(Box::new(Snapshot::new(output)));
-        while !store.snapshot.as_ref().unwrap().is_complete() {
-            (0..random.below(6)).for_each(|_| change(&mut store, &mut random));
-            store.free_some();
-            if store.is_copying_import() {
-                store.copy_import(8, 1024);
+        stores[0].begin_ownership_copy(&mut output.effects);
+        stores[0].pending_jobs.write(|_| true, &mut output.effects);
+        stores[0].snapshot = Some(Box::new(Snapshot::new(output)));
+        while !stores[0].snapshot.as_ref().unwrap().is_complete() {
+            (0..random.below(6)).for_each(|_| change(&mut stores, &mut random));
+            stores[0].free_some();
+            if stores[0].is_copying_import() {
+                stores[0].copy_import(8, 1024);
             } else {
+                let store = &mut stores[0];
                 store.snapshot.as_mut().unwrap().copy_some(&store.databases, 8, 1024);
             }
         }
         let mut loaded = new_store(round);
-        apply(&store.snapshot.as_ref().unwrap().output.effects, &mut loaded).unwrap();
-        assert!(contents(&loaded) == expected, "round {round}");
-        store.end_snapshot();
+        apply(&stores[0].snapshot.as_ref().unwrap().output.effects, &mut loaded).unwrap();
+        assert!(contents(&loaded[0]) == expected, "round {round}");
+        stores[0].end_snapshot();
     }
 }
 
 #[test]
 fn index_of_field_expiries_follows_the_served_slots() {
     let mut random = Seed::new(2).stream("changes");
-    let mut store = new_store(0);
+    let mut stores = new_store(0);
     for _ in 0..1000 {
-        change(&mut store, &mut random);
-        while store.free_some() {}
+        change(&mut stores, &mut random);
+        while stores[0].free_some() {}
         let mut expected = FieldExpiries::default();
         for slot in slots() {
-            visit_slot(store.databases.table(0), slot, |entry| {
+            visit_slot(stores[0].databases.table(0), slot, |entry| {
                 expected.set(entry.key, (Type::of(&entry) == Type::Hash).then_some(5))
             });
         }
-        assert_eq!(store.field_expiries[0].bytes(), expected.bytes());
+        assert_eq!(stores[0].field_expiries[0].bytes(), expected.bytes());
     }
 }
 
@@ -151,8 +155,8 @@ fn expired_field_is_invisible_while_the_index_is_rebuilt() {
     }
     let absent = SlotRanges::from_iter([Slot::of(b"a").number()]);
     Ownership { is_logged: true, absent, ..Ownership::default() }.write(&mut effects);
-    let mut stores = [new_store(0)];
-    apply(&effects, &mut stores[0]).unwrap();
+    let mut stores = new_store(0);
+    apply(&effects, &mut stores).unwrap();
     assert!(stores[0].field_expiries[0].first().is_none(), "recovery does not rebuild the index");
 
     let mut journal = Journal::default();

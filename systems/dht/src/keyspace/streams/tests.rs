@@ -6,8 +6,9 @@ use crate::keyspace::apply::apply;
 use crate::keyspace::effect::streams::write_some;
 use crate::keyspace::journal::Journal;
 use crate::keyspace::store::Store;
+use crate::keyspace::stores::Stores;
 use crate::values::stream::{Entry, Threshold};
-use machine::{CoreId, Rng, Seed, WallTime};
+use machine::{Rng, Seed, WallTime};
 use state::Slot;
 use std::collections::BTreeMap;
 
@@ -50,14 +51,14 @@ fn model_of(stream: &Stream) -> Model {
     Model { entries, counters: stream.counters(), groups }
 }
 
-fn new_store() -> Box<Store> {
-    Box::new(Store::new(CoreId(0), Slot::all().collect(), Seed::new(0)))
+fn new_store() -> Stores {
+    Store::whole(Seed::new(0)).into()
 }
 
 /// Applies effects to an empty store, and returns the stream.
 fn replay(effects: &[u8]) -> Option<Model> {
-    let mut stores = [new_store()];
-    apply(effects, &mut stores[0])?;
+    let mut stores = new_store();
+    apply(effects, &mut stores)?;
     let mut journal = Journal::default();
     let mut keyspace = Keyspace::new(&mut stores, &mut journal, WallTime::from_millis(1));
     keyspace.stream(keyspace.key(b"key")).ok()?.map(model_of)
@@ -169,7 +170,7 @@ fn check_range(stream: &Stream, model: &Model, one: Id, other: Id) {
 fn a_stream_matches_a_model_and_so_do_its_copies_its_log_and_its_snapshot() {
     sim::for_seeds(4, |seed| {
         let mut random = Seed::new(seed).stream("changes");
-        let mut stores = [new_store()];
+        let mut stores = new_store();
         let mut journal = Journal::new(Durability::Sync);
         let mut keyspace = Keyspace::new(&mut stores, &mut journal, WallTime::from_millis(1));
         let key = keyspace.key(b"key");

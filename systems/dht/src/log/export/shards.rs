@@ -16,7 +16,7 @@ impl Restored {
     pub(super) fn served_slots(&self) -> SlotRanges {
         let is_added = self.placement.as_ref().is_some_and(|placement| placement.shard != ShardId::FIRST);
         // A shard that was added to an existing cluster has no slots until it logs its ownership.
-        let stores = self.stores().skip(usize::from(is_added && !self.store.ownership.is_logged));
+        let stores = self.stores().skip(usize::from(is_added && !self.store[0].ownership.is_logged));
         stores.fold(SlotRanges::default(), |slots, store| slots.union(&store.ownership.absent.complement()))
     }
 
@@ -52,7 +52,7 @@ impl Restored {
         let releases: Vec<_> = shards
             .iter()
             .filter_map(|shard| {
-                Some((shard.placement.shard, shard.restored.store.ownership.release.clone()?))
+                Some((shard.placement.shard, shard.restored.store[0].ownership.release.clone()?))
             })
             .collect();
         for (source, release) in &releases {
@@ -71,23 +71,23 @@ impl Restored {
         shards.sort_by_key(|shard| shard.placement.shard != map.coordinator);
         let mut shards = shards.into_iter().map(|shard| shard.restored);
         let first = shards.next().ok_or("none of the directories has any slots")?;
-        Ok(Self { other_shards: shards.map(|shard| *shard.store).collect(), ..first })
+        Ok(Self { other_shards: shards.map(|shard| *shard.store.into_single()).collect(), ..first })
     }
 
     /// Activates the import that `release` refers to. Returns `None`, and leaves the slots absent, if this directory lacks data of the
     /// import.
     fn activate(&mut self, source: ShardId, release: &SlotRelease) -> Option<()> {
-        let mut ownership = Ownership::clone(&self.store.ownership);
+        let mut ownership = Ownership::clone(&self.store[0].ownership);
         let import = ownership
             .import
             .take()
             .filter(|import| (import.source, import.number) == (source, release.import))?;
-        let known = self.store.moving.imported_bytes.checked_sub(release.confirmed)?;
+        let known = self.store[0].moving.imported_bytes.checked_sub(release.confirmed)?;
         let mut effects = Vec::new();
         Effect::Import { total: 0, effects: release.remainder.get(known as usize..)? }.write(&mut effects);
         ownership.absent = ownership.absent.without(&import.slots);
         ownership.write(&mut effects);
-        apply_on_follower(&effects, &mut self.store)
+        apply_on_follower(&effects, &mut self.store).map(drop)
     }
 }
 

@@ -69,7 +69,7 @@ impl Requests {
     fn finish(&mut self, result: QueryResult, cx: &mut impl DhtContext) {
         self.stage = Stage::Waiting;
         if let Some(Request { asker: (core, id), .. }) = self.queue.pop_front() {
-            cx.send_to_core(core, Message::QueryDone { id, result });
+            cx.send_to_core(core, Message::QueryDone { id, result, stamp: None });
         }
     }
 }
@@ -92,7 +92,10 @@ impl Replica {
             self.shards.requests.queue.push_back(Request { asker: (core, id), body, deadline });
             return self.wake_shards();
         };
-        cx.send_to_core(core, Message::QueryDone { id, result: QueryResult::Error(error.to_owned()) });
+        cx.send_to_core(
+            core,
+            Message::QueryDone { id, result: QueryResult::Error(error.to_owned()), stamp: None },
+        );
     }
 
     /// Answers a [`Count`](super::ShardEvent::Count).

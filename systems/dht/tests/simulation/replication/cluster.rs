@@ -3,7 +3,7 @@
 use crate::dump::{differences, dump_through};
 use crate::model::Data;
 use crate::resp::{Connection, Reply, Request};
-use dht::{Config, DhtWithSettings, Durability, FullConfig, Limits, Replication, Settings, Standing, View};
+use dht::{Config, DhtWithSettings, Durability, FullConfig, Limits, Replication, Standing, View};
 use machine::{Address, CoreId, Instant, NodeId, Rng, Seed};
 use sim::{Counts, Faults, Simulation};
 use std::cell::RefCell;
@@ -265,7 +265,7 @@ impl<'a> Cluster<'a> {
             warn: log,
             ..Config::default()
         };
-        let mut config = FullConfig::new(base, Settings::default());
+        let mut config = crate::restless(self.sim.seed(), base);
         config.replication = Some(replication);
         self.sim.set_config(host, config);
     }

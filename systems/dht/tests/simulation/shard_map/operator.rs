@@ -1,7 +1,7 @@
 //! A simulated operator who runs three hosts for each of the shards `a`, `b` and `c`.
 
 use crate::resp::{Connection, Reply, Request};
-use dht::{Config, DhtWithSettings, Durability, FullConfig, Limits, Replication, Settings, View};
+use dht::{Config, DhtWithSettings, Durability, FullConfig, Limits, Replication, View};
 use machine::{Address, CoreId, NodeId};
 use serde_json::Value;
 use sim::{Faults, Simulation};
@@ -105,7 +105,7 @@ impl Operator<'_> {
             warn: replication.inform,
             ..Config::default()
         };
-        let mut config = FullConfig::new(base, Settings::default());
+        let mut config = crate::restless(self.sim.seed(), base);
         config.replication = Some(replication);
         self.sim.set_config(host, config);
     }

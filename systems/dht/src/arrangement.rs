@@ -1,0 +1,161 @@
+//! Which cores of a node hold the data, and which cores serve the connections.
+//!
+//! A node has one store for each core, and the slots of a store never change. Messages between cores cost more than most commands, so a
+//! node keeps all stores and connections on core 0 until that core is saturated. The [`planner`] decides when to use more cores, and
+//! `execution::rearrangement` moves the stores. `runtime/decisions/arrangement.md` gives the reasons for the design.
+
+pub(crate) mod load;
+pub(crate) mod planner;
+
+use core::ops::Range;
+use core::time::Duration;
+use machine::CoreId;
+use rkyv::{Archive, Deserialize, Serialize};
+
+/// The cores that hold data serve no connections if the node has at least this many active cores for each of them. They are then the
+/// bottleneck, and the other cores can take over their connections.
+const DEDICATED_SHARE: u16 = 4;
+
+/// When a node spreads its data and its connections over its cores.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Spread {
+    /// The node uses more than one core only while that is faster.
+    Auto,
+    /// Each core always holds one store and an equal share of the connections.
+    #[default]
+    Always,
+    /// For tests. While commands arrive, the node changes to a random arrangement at random intervals of at most this length.
+    Random(Duration),
+}
+
+/// Identifies a store by the number of the core that loads it, and at whose port it answers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct StoreId(pub(crate) u16);
+
+/// The first `active_cores` cores of a node are in use, and the first `data_cores` of them hold the stores.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Arrangement {
+    pub(crate) cores: u16,
+    pub(crate) active_cores: u16,
+    pub(crate) data_cores: u16,
+}
+
+impl Arrangement {
+    pub(crate) fn gathered(cores: u16) -> Self {
+        Self { cores, active_cores: 1, data_cores: 1 }
+    }
+
+    pub(crate) fn spread(cores: u16) -> Self {
+        Self { cores, active_cores: cores, data_cores: cores }
+    }
+
+    pub(crate) fn is_gathered(self) -> bool {
+        self.active_cores == 1
+    }
+
+    /// Returns the core that holds a store. Each core holds consecutive stores, so a transaction that visits the cores in order collects
+    /// the stores in order.
+    pub(crate) fn holder(self, store: StoreId) -> CoreId {
+        CoreId((u32::from(store.0) * u32::from(self.data_cores) / u32::from(self.cores)) as u16)
+    }
+
+    /// Returns the first store of a core that holds data.
+    pub(crate) fn first_store(self, core: CoreId) -> StoreId {
+        StoreId((u32::from(core.0) * u32::from(self.cores)).div_ceil(self.data_cores.into()) as u16)
+    }
+
+    #[inline]
+    pub(crate) fn is_holder(self, core: CoreId) -> bool {
+        core.0 < self.data_cores
+    }
+
+    pub(crate) fn holders(self) -> impl DoubleEndedIterator<Item = CoreId> + Clone {
+        (0..self.data_cores).map(CoreId)
+    }
+
+    pub(crate) fn cores_without_stores(self) -> impl Iterator<Item = CoreId> {
+        (self.data_cores..self.cores).map(CoreId)
+    }
+
+    pub(crate) fn active(self) -> impl Iterator<Item = CoreId> {
+        (0..self.active_cores).map(CoreId)
+    }
+
+    /// Returns the cores that serve connections.
+    pub(crate) fn client_cores(self) -> Range<u16> {
+        let are_holders_dedicated = self.active_cores / DEDICATED_SHARE >= self.data_cores;
+        (if are_holders_dedicated { self.data_cores } else { 0 })..self.active_cores
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        match (self.active_cores, self.data_cores) {
+            (1, _) => "gathered",
+            (_, 1) => "connections-spread",
+            _ => "data-spread",
+        }
+    }
+}
+
+/// The reason for a change of the arrangement.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Reason {
+    #[default]
+    Start,
+    /// The cores that hold the data were saturated, mostly by executing commands.
+    BusyExecuting,
+    /// The cores were saturated, and could pass work on the network to further cores.
+    BusyNetwork,
+    /// More cores were hardly faster than fewer.
+    NoGain,
+    /// Fewer cores were clearly slower than more.
+    FewerWereSlower,
+    LowLoad,
+    /// The commands have changed, so the gain from more cores must be measured again.
+    NewWorkload,
+    Random,
+}
+
+impl Reason {
+    pub(crate) const ALL: [Self; 8] = [
+        Self::Start,
+        Self::BusyExecuting,
+        Self::BusyNetwork,
+        Self::NoGain,
+        Self::FewerWereSlower,
+        Self::LowLoad,
+        Self::NewWorkload,
+        Self::Random,
+    ];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Start => "start",
+            Self::BusyExecuting => "busy-executing",
+            Self::BusyNetwork => "busy-network",
+            Self::NoGain => "no-gain",
+            Self::FewerWereSlower => "fewer-were-slower",
+            Self::LowLoad => "low-load",
+            Self::NewWorkload => "new-workload",
+            Self::Random => "random",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_holder_has_consecutive_stores_and_a_fair_share() {
+        for (cores, data_cores) in (1..=70).flat_map(|cores| (1..=cores).map(move |data| (cores, data))) {
+            let arrangement = Arrangement { cores, active_cores: cores, data_cores };
+            for core in arrangement.holders() {
+                let held: Vec<u16> =
+                    (0..cores).filter(|store| arrangement.holder(StoreId(*store)) == core).collect();
+                let next = arrangement.first_store(CoreId(core.0 + 1));
+                assert_eq!(held, Vec::from_iter(arrangement.first_store(core).0..next.0), "{arrangement:?}");
+                assert!((held.len() as u16).abs_diff(cores / data_cores) <= 1 && !held.is_empty());
+            }
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! The measurements from which the [planner](super::planner) decides.
+
+use core::time::Duration;
+use machine::Instant;
+
+/// The work that a core has done since start-up.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Work {
+    /// The commands that were read from clients, and the changes that were applied from a leader's log.
+    pub(crate) commands: u64,
+    /// The commands that would need several cores if each core held one store.
+    pub(crate) crossing: u64,
+    /// The time spent in the service on requests, as opposed to the time in the kernel and the runtime.
+    pub(crate) executing: Duration,
+}
+
+/// One core's load during a window, in units per second.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct CoreLoad {
+    /// The share of the time in which the core was running.
+    pub(crate) busy: f64,
+    /// The part of `busy` that is [`Work::executing`].
+    pub(crate) executing: f64,
+    pub(crate) commands: f64,
+    pub(crate) crossing: f64,
+}
+
+/// Turns a core's running totals into its load since the previous reading.
+#[derive(Debug, Default)]
+pub(crate) struct Meter {
+    read_at: Instant,
+    busy: Duration,
+    work: Work,
+}
+
+impl Meter {
+    pub(crate) fn read_at(&self) -> Instant {
+        self.read_at
+    }
+
+    pub(crate) fn read(&mut self, now: Instant, busy: Duration, work: Work) -> CoreLoad {
+        let before = core::mem::replace(self, Self { read_at: now, busy, work });
+        let seconds = now.since(before.read_at).as_secs_f64().max(f64::EPSILON);
+        let busy = (busy.saturating_sub(before.busy).as_secs_f64() / seconds).min(1.0);
+        CoreLoad {
+            busy,
+            // Events are timed by the wall clock, so they include the time for which the thread was preempted.
+            executing: ((work.executing - before.work.executing).as_secs_f64() / seconds).min(busy),
+            commands: (work.commands - before.work.commands) as f64 / seconds,
+            crossing: (work.crossing - before.work.crossing) as f64 / seconds,
+        }
+    }
+}
+
+/// The load of a node during one window.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Load {
+    /// The active cores, in order.
+    pub(crate) cores: Vec<CoreLoad>,
+    /// The average number of the machine's CPUs that were idle. It is measured only after a window with a saturated core.
+    pub(crate) idle_cpus: Option<f64>,
+}
+
+impl Load {
+    /// A core counts as saturated if it runs for this share of the time. A core under a closed-loop load never quite reaches 1, because
+    /// it sometimes waits for its clients.
+    const SATURATED: f64 = 0.85;
+
+    pub(crate) fn is_saturated(&self) -> bool {
+        Self::has_saturated(&self.cores)
+    }
+
+    pub(super) fn has_saturated(cores: &[CoreLoad]) -> bool {
+        cores.iter().any(|core| core.busy >= Self::SATURATED)
+    }
+
+    pub(super) fn total(&self) -> CoreLoad {
+        Self::sum(&self.cores)
+    }
+
+    pub(super) fn sum(cores: &[CoreLoad]) -> CoreLoad {
+        cores.iter().fold(CoreLoad::default(), |sum, core| CoreLoad {
+            busy: sum.busy + core.busy,
+            executing: sum.executing + core.executing,
+            commands: sum.commands + core.commands,
+            crossing: sum.crossing + core.crossing,
+        })
+    }
+
+    /// Returns the average of this window and the following one.
+    pub(super) fn average(&self, next: &Self) -> Self {
+        let mean = |(one, other): (&CoreLoad, &CoreLoad)| {
+            let CoreLoad { busy, executing, commands, crossing } = Self::sum(&[*one, *other]);
+            CoreLoad {
+                busy: busy / 2.0,
+                executing: executing / 2.0,
+                commands: commands / 2.0,
+                crossing: crossing / 2.0,
+            }
+        };
+        Self { cores: self.cores.iter().zip(&next.cores).map(mean).collect(), idle_cpus: next.idle_cpus }
+    }
+}

@@ -1,0 +1,22 @@
+//! The conditions under which a session can move to another core.
+
+use crate::clients::session::Session;
+
+impl Session {
+    /// Whether the session could move once its outstanding replies have arrived. A connection gets a new ID when it moves, so nothing else
+    /// may refer to the session, and the session must have no other connections.
+    pub(crate) fn is_movable(&self) -> bool {
+        let is_reading = !(self.is_paused || self.is_closing || self.is_read_closed || self.awaits_access);
+        let has_no_transaction = !self.is_in_transaction
+            && self.multi.is_none()
+            && self.deferred.is_none()
+            && self.watched.is_empty();
+        let gets_no_pushes = self.wait.is_none()
+            && !self.is_subscribed()
+            && self.tracking.is_none()
+            && !self.info.is_redirect_target;
+        let has_no_pipes =
+            self.pipe.is_none() && self.routing.relay.is_none() && self.routing.declined.is_empty();
+        is_reading && has_no_transaction && gets_no_pushes && has_no_pipes && self.waiting.is_empty()
+    }
+}

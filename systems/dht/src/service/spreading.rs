@@ -1,0 +1,205 @@
+//! Measures the load of the active cores, and makes the changes that the [planner](crate::arrangement::planner) decides. Core 0 does this.
+//!
+//! A gathered node reads its load at the end of a turn, so it sets no timer and sends no message. A spread node has a timer, because it
+//! must gather even if no request arrives.
+
+use super::DhtCore;
+use crate::arrangement::load::{CoreLoad, Load, Meter};
+use crate::arrangement::planner::{Planner, WINDOW};
+use crate::arrangement::{Arrangement, Reason, Spread};
+use crate::execution::outbox::Shipment;
+use crate::execution::rearrangement::RearrangementMessage;
+use crate::log::SEQUENCER;
+use crate::message::DhtContext;
+use crate::stats::arrangement::ArrangementStats;
+use crate::timer::Timer;
+use core::time::Duration;
+use machine::{CoreId, Instant, Rng, Seed, ShardInfo};
+
+#[derive(Debug, Default)]
+pub(super) struct Spreading {
+    pub(super) mode: Spread,
+    meter: Meter,
+    policy: Policy,
+    /// The reason for the change that was requested last, and for the last change that the node has made.
+    requested_for: Reason,
+    changed_for: Reason,
+}
+
+#[derive(Debug, Default)]
+enum Policy {
+    /// The arrangement never changes, or another core changes it.
+    #[default]
+    None,
+    Planned(Box<Planner>, Window),
+    /// The next change happens at `due`, if the node has done more `work` than at the previous change.
+    Random {
+        random: Rng,
+        interval_max: Duration,
+        due: Instant,
+        work: u64,
+    },
+}
+
+/// The measurement of one window on all active cores.
+#[derive(Debug, Default)]
+struct Window {
+    cores: Vec<CoreLoad>,
+    /// The number of cores whose load has yet to arrive.
+    missing: u16,
+    /// If the previous window had a saturated core, the time of its end and the idle time of the CPUs at that time.
+    idle: Option<(Instant, Duration)>,
+}
+
+impl Spreading {
+    pub(super) fn new(mode: Spread, shard: ShardInfo, seed: Seed) -> Self {
+        let mode = if shard.cores == 1 { Spread::Always } else { mode };
+        let policy = match mode {
+            _ if shard.core != SEQUENCER => Policy::None,
+            Spread::Always => Policy::None,
+            Spread::Auto => Policy::Planned(Box::new(Planner::new(shard.cores)), Window::default()),
+            Spread::Random(interval_max) => Policy::Random {
+                random: seed.stream("arrangements"),
+                interval_max,
+                due: Instant::ZERO,
+                work: 0,
+            },
+        };
+        Self { mode, policy, ..Self::default() }
+    }
+}
+
+impl Window {
+    fn finish(&mut self, cx: &impl DhtContext) -> Load {
+        let mut load = Load { cores: core::mem::take(&mut self.cores), idle_cpus: None };
+        let idle = load.is_saturated().then(|| cx.idle_cpu_time()).flatten().map(|idle| (cx.now(), idle));
+        if let (Some(before), Some(now)) = (core::mem::replace(&mut self.idle, idle), idle) {
+            load.idle_cpus = Some(now.1.saturating_sub(before.1).div_duration_f64(now.0.since(before.0)));
+        }
+        load
+    }
+}
+
+impl DhtCore {
+    /// Gathers the stores, which all cores have loaded in parallel.
+    pub(super) fn begin_spreading(&mut self, cx: &mut impl DhtContext) {
+        if self.spreading.mode != Spread::Always {
+            let gathered = Arrangement::gathered(self.shard.cores);
+            cx.set_accepting_cores(gathered.client_cores());
+            if self.shard.core == SEQUENCER {
+                self.rearrange(gathered, Reason::Start);
+            }
+        }
+    }
+
+    #[inline]
+    pub(super) fn continue_spreading(&mut self, cx: &mut impl DhtContext) {
+        let is_due = match &self.spreading.policy {
+            Policy::None => false,
+            Policy::Planned(_, window) => {
+                window.missing == 0 && cx.now() >= self.spreading.meter.read_at() + WINDOW
+            }
+            Policy::Random { due, .. } => cx.now() >= *due,
+        };
+        if is_due && self.may_rearrange() {
+            self.review_arrangement(cx);
+        }
+    }
+
+    fn may_rearrange(&self) -> bool {
+        self.shutdown.is_running() && !self.engine.is_rearranging()
+    }
+
+    #[inline(never)]
+    fn review_arrangement(&mut self, cx: &mut impl DhtContext) {
+        let current = self.engine.cluster.arrangement();
+        match &mut self.spreading.policy {
+            Policy::None => {}
+            Policy::Planned(_, window) => {
+                window.cores = vec![CoreLoad::default(); current.active_cores.into()];
+                window.missing = current.active_cores;
+                current.active().for_each(|core| self.engine.outbox.ship(core, Shipment::LoadRequest));
+            }
+            Policy::Random { random, interval_max, due, work } => {
+                let done = self.engine.stats.work.commands + self.engine.changes();
+                if core::mem::replace(work, done) != done {
+                    *due = cx.now() + interval_max.mul_f64(random.below(1001) as f64 / 1000.0);
+                    let to = random_arrangement(current.cores, random);
+                    self.rearrange(to, Reason::Random);
+                }
+            }
+        }
+    }
+
+    pub(super) fn report_load(&mut self, cx: &mut impl DhtContext) {
+        let mut load = self.spreading.meter.read(cx.now(), cx.busy_time(), self.engine.stats.work);
+        if self.engine.is_following() {
+            // A follower applies its log outside any timed event, and only more holders can make that faster.
+            load.executing = load.busy;
+        }
+        self.engine.outbox.ship(SEQUENCER, Shipment::Load(load));
+    }
+
+    pub(super) fn on_load(&mut self, from: CoreId, load: CoreLoad, cx: &mut impl DhtContext) {
+        let may_rearrange = self.may_rearrange();
+        let Policy::Planned(planner, window) = &mut self.spreading.policy else {
+            unreachable!("only the planner asks for loads")
+        };
+        window.cores[from.index()] = load;
+        window.missing -= 1;
+        if window.missing > 0 || !may_rearrange {
+            return;
+        }
+        match planner.decide(cx.now(), self.engine.cluster.arrangement(), window.finish(cx)) {
+            Some((to, reason)) => self.rearrange(to, reason),
+            None => self.schedule_review(cx),
+        }
+    }
+
+    fn rearrange(&mut self, to: Arrangement, reason: Reason) {
+        self.spreading.requested_for = reason;
+        self.engine.rearrange(to);
+    }
+
+    pub(super) fn on_rearrangement_message(
+        &mut self,
+        message: RearrangementMessage,
+        cx: &mut impl DhtContext,
+    ) {
+        let before = self.engine.cluster.epoch();
+        self.engine.on_rearrangement_message(message, cx);
+        // The epoch stays the same if a core has refused the change.
+        if self.engine.cluster.epoch() != before {
+            self.spreading.changed_for = self.spreading.requested_for;
+        }
+        if !self.engine.is_rearranging() {
+            self.schedule_review(cx);
+        }
+    }
+
+    fn schedule_review(&self, cx: &mut impl DhtContext) {
+        if matches!(self.spreading.policy, Policy::Planned(..))
+            && !self.engine.cluster.arrangement().is_gathered()
+        {
+            cx.set_timer_at(Timer::LoadWindow.id(), self.spreading.meter.read_at() + WINDOW);
+        }
+    }
+
+    /// Returns the state of the arrangement on core 0, and `None` on all other cores.
+    pub(super) fn arrangement_stats(&self) -> Option<ArrangementStats> {
+        (self.shard.core == SEQUENCER).then(|| ArrangementStats {
+            arrangement: self.engine.cluster.arrangement(),
+            // The first change is the gathering at start-up.
+            changes: self.engine.cluster.epoch().saturating_sub(1).into(),
+            reason: self.spreading.changed_for,
+        })
+    }
+}
+
+/// Returns the gathered and the fully spread arrangement in a third of the calls each.
+fn random_arrangement(cores: u16, random: &mut Rng) -> Arrangement {
+    let active_cores = random.between(1, cores.into()) as u16;
+    let data_cores = random.between(1, active_cores.into()) as u16;
+    let mixed = Arrangement { cores, active_cores: active_cores.max(2), data_cores };
+    [Arrangement::gathered(cores), Arrangement::spread(cores), mixed][random.below(3) as usize]
+}
