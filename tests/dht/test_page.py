@@ -41,6 +41,7 @@ def test_the_page_lives(server):
             until(lambda: seen.add(browser.value(rate)) or len(seen) >= 4, lambda: f"values to move: {seen}")
             owned = "[...document.querySelectorAll('#slots .figure')].map(e => e.textContent.replace(',', ''))"
             assert sum(map(int, browser.value(owned))) == 16384
+            assert browser.value("document.getElementById('arrangement').textContent").startswith("Gathered: core 0")
             browser.picture("light.png")
             dark = [{"name": "prefers-color-scheme", "value": "dark"}]
             browser.ask("Emulation.setEmulatedMedia", features=dark)

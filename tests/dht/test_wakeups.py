@@ -47,7 +47,7 @@ def test_a_request_to_an_idle_server_makes_no_extra_system_calls(tmp_path):
     # before the other core had gone to sleep, which would change the number of system calls.
     cores = ",".join(map(str, sorted(os.sched_getaffinity(0))[:2]))
     with (
-        Server("--cores", cores, under=strace) as server,
+        Server("--cores", cores, "--spread", "always", under=strace) as server,
         socket.create_connection(server.resp, WAIT_SECONDS_MAX) as client,
     ):
         client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

@@ -51,6 +51,23 @@ function row_of(told, core, at_ms) {
   };
 }
 
+const REASONS = {
+  "busy-executing": "executing commands saturated the cores",
+  "busy-network": "network traffic saturated the cores",
+  "no-gain": "more cores were hardly faster",
+  "fewer-were-slower": "fewer cores were slower",
+  "low-load": "the load has fallen",
+  "new-workload": "the commands have changed",
+};
+
+function describeArrangement({ active_cores, data_cores, changes, reason }, cores) {
+  const state =
+    active_cores === 1
+      ? "Gathered: core 0 holds all data and serves the connections."
+      : `Spread: ${active_cores} of ${cores} cores are in use, and ${data_cores === 1 ? "core 0 holds" : `${data_cores} hold`} the data.`;
+  return changes === 0 ? state : `${state} Changes since startup: ${kit.whole(changes)}. Reason for the last: ${REASONS[reason] ?? reason}.`;
+}
+
 function tell(told) {
   const at_ms = told.at_ms;
   const rows = told.cores.map((core, index) => row_of(core, index, at_ms));
@@ -63,7 +80,9 @@ function tell(told) {
   kit.say("bytes", kit.bytes(sum((row) => row.bytes)));
   kit.say("bytes-more", `${kit.bytes(told.resident)} resident in the process`);
   kit.say("clients", kit.whole(sum((row) => row.clients)));
-  kit.say("clients-more", `on ${rows.length} ${rows.length === 1 ? "core" : "cores"}`);
+  const { active_cores, data_cores } = told.arrangement;
+  kit.say("clients-more", `${active_cores} of ${rows.length} ${rows.length === 1 ? "core" : "cores"} in use`);
+  kit.say("arrangement", describeArrangement(told.arrangement, rows.length));
   kit.say("hops", all > 0 ? (sum((row) => row.hop_rate) / all).toFixed(2) : "–");
   kit.say("hops-more", `${kit.number(sum((row) => row.hop_rate))} per second`);
   const most = (of) => Math.max(...rows.map(of));
@@ -73,11 +92,11 @@ function tell(told) {
   const owned = sum((row) => row.slots);
   slots.tell(
     rows.map((row) => ({ name: `core ${row.core}`, value: row.slots, figure: kit.whole(row.slots) })),
-    { even: owned / rows.length },
+    { even: owned / data_cores },
   );
   held.tell(
     rows.map((row) => ({ name: `core ${row.core}`, value: row.bytes, figure: kit.bytes(row.bytes) })),
-    { even: sum((row) => row.bytes) / rows.length },
+    { even: sum((row) => row.bytes) / data_cores },
   );
   cores.tell(rows);
   commands.tell(

@@ -158,7 +158,7 @@ impl Clients {
             connected_at: cx.now(),
             is_tls: cx.is_tls(conn),
             purpose: Purpose::Unknown,
-            is_redirect_target: false,
+            is_pinned: false,
         };
         self.accepted += 1;
         let mut session = Session::new(conn, info, port, &self.limits);

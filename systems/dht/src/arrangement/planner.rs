@@ -12,11 +12,10 @@ use machine::Instant;
 
 /// The length of one measurement. A decision uses two consecutive windows.
 pub(crate) const WINDOW: Duration = Duration::from_millis(50);
-/// A trial keeps the larger arrangement only if its throughput is at least this many times that of the smaller one. A step up to doubles
-/// the CPU time, which a smaller gain does not justify.
-const GAIN_MIN: f64 = 1.2;
-/// Once the throughput has been below this multiple of the smaller arrangement's for `PATIENCE`, the smaller arrangement is tried again.
-const GAIN_KEPT_MIN: f64 = 1.1;
+/// A trial keeps the larger arrangement only if it raises the throughput by this share. A step that wakes cores can double the CPU time,
+/// which a smaller gain does not justify. A step that only moves stores to active cores needs half of the gain.
+const GAIN_MIN: f64 = 0.2;
+/// Once a step has brought less than half of the required gain for this long, the smaller arrangement is tried again.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// After `PATIENCE`, the node gathers without a trial if all its cores together are less busy than this.
 const LIGHT_LOAD: f64 = 0.4;
@@ -64,8 +63,10 @@ struct Step {
     smaller: Arrangement,
     /// The commands per second that `smaller` has reached while it was saturated.
     capacity: f64,
-    /// The workload, as measured after the step.
-    workload: Workload,
+    /// The gain in throughput that justifies the step.
+    gain_min: f64,
+    /// The workload, as measured after the step. It is `None` if the workload has changed since then.
+    workload: Option<Workload>,
 }
 
 /// The arrangement before the step that is on trial, and its load.
@@ -163,8 +164,9 @@ impl Planner {
         let (before, after) = ((trial.from, &trial.before), (current, load));
         let ((smaller, slow), (larger, fast)) = if was_down { (after, before) } else { (before, after) };
         let capacity = slow.total().commands;
-        if slow.is_saturated() && fast.total().commands >= capacity * GAIN_MIN {
-            self.steps.push(Step { smaller, capacity, workload: Workload::of(fast) });
+        let gain_min = if larger.active_cores > smaller.active_cores { GAIN_MIN } else { GAIN_MIN / 2.0 };
+        if slow.is_saturated() && fast.total().commands >= capacity * (1.0 + gain_min) {
+            self.steps.push(Step { smaller, capacity, gain_min, workload: Some(Workload::of(fast)) });
             return was_down.then_some((larger, Reason::FewerWereSlower));
         }
         // A load that has ended during the trial proves nothing.
@@ -189,10 +191,13 @@ impl Planner {
         let step = *self.steps.last()?;
         let total = load.total();
         let is_light = total.busy < LIGHT_LOAD;
-        let is_useless = is_light || total.commands < step.capacity * GAIN_KEPT_MIN;
+        let is_useless = is_light || total.commands < step.capacity * (1.0 + step.gain_min / 2.0);
         self.useless_since = is_useless.then(|| self.useless_since.unwrap_or(now));
         let reason = match self.useless_since {
-            _ if !is_light && !step.workload.resembles(Workload::of(load)) => Reason::NewWorkload,
+            _ if !is_light && !step.workload.is_some_and(|known| known.resembles(Workload::of(load))) => {
+                self.steps.iter_mut().for_each(|step| step.workload = None);
+                Reason::NewWorkload
+            }
             Some(since) if now.since(since) >= PATIENCE => Reason::LowLoad,
             Some(_) | None => return None,
         };

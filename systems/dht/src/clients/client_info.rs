@@ -25,8 +25,8 @@ pub(crate) struct ClientInfo {
     pub(crate) connected_at: Instant,
     pub(crate) is_tls: bool,
     pub(crate) purpose: Purpose,
-    /// Another client has named this client after CLIENT TRACKING REDIRECT.
-    pub(crate) is_redirect_target: bool,
+    /// The session must stay on its core, because a CLIENT TRACKING REDIRECT or a pending job may refer to its connection.
+    pub(crate) is_pinned: bool,
 }
 
 /// Whether a client uses a replicated node as a Sentinel or as a data server. The node acts as both.

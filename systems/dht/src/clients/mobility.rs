@@ -11,12 +11,14 @@ impl Session {
             && self.multi.is_none()
             && self.deferred.is_none()
             && self.watched.is_empty();
-        let gets_no_pushes = self.wait.is_none()
-            && !self.is_subscribed()
-            && self.tracking.is_none()
-            && !self.info.is_redirect_target;
+        let gets_no_pushes = self.wait.is_none() && !self.is_subscribed() && self.tracking.is_none();
         let has_no_pipes =
             self.pipe.is_none() && self.routing.relay.is_none() && self.routing.declined.is_empty();
-        is_reading && has_no_transaction && gets_no_pushes && has_no_pipes && self.waiting.is_empty()
+        is_reading
+            && has_no_transaction
+            && gets_no_pushes
+            && has_no_pipes
+            && self.waiting.is_empty()
+            && !self.info.is_pinned
     }
 }

@@ -54,7 +54,7 @@ impl Engine {
     /// of the request, to record that the client has received the elements that it popped earlier.
     pub(crate) fn can_pop_first_list(&mut self, request: &Request<'_>) -> bool {
         if !LIST_POPS.contains(&request.command.id.into())
-            || !self.journal.job_queues.is_empty()
+            || self.has_job_queues()
             || !self.can_execute_on(&[request.slot])
         {
             return false;

@@ -32,10 +32,13 @@ impl Engine {
     /// Passes a directive about the role or the lease on to the cores without stores. Core 0 does this when it carries the directive out,
     /// because those cores depend on core 0 for the users and the settings that earlier directives have changed.
     pub(super) fn relay(&mut self, directive: &Directive) {
-        if matches!(directive, Directive::Fresh { .. } | Directive::Lead { .. } | Directive::Pause { .. }) {
-            for core in self.cluster.arrangement().cores_without_stores() {
-                self.outbox.ship(core, Shipment::Directive(directive.clone()));
-            }
+        let end = match directive {
+            Directive::Fresh { cores, .. } => *cores,
+            Directive::Lead { .. } | Directive::Pause { .. } => self.shard.cores,
+            _ => return,
+        };
+        for core in self.cluster.arrangement().cores_without_stores().take_while(|core| core.0 < end) {
+            self.outbox.ship(core, Shipment::Directive(directive.clone()));
         }
     }
 

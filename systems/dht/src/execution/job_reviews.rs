@@ -20,6 +20,10 @@ pub(super) struct JobReviews {
 }
 
 impl Engine {
+    pub(crate) fn has_job_queues(&self) -> bool {
+        !self.journal.job_queues.is_empty()
+    }
+
     /// Sets the timer if there are pending jobs. The first review of a term happens at once.
     #[inline]
     pub(super) fn schedule_job_review(&mut self, cx: &mut impl DhtContext) {

@@ -312,7 +312,10 @@ impl Engine {
         if let Some(state) = self.role.replicated_mut().filter(|state| state.lease.renewal == Renewal::Needed)
         {
             state.lease.renewal = Renewal::Requested;
-            cx.send_to_core(SEQUENCER, Message::ToReplica(ToReplica::RequestLease));
+            cx.send_to_core(
+                SEQUENCER,
+                Message::ToReplica(ToReplica::RequestLease { core: self.shard.core.0 }),
+            );
         }
     }
 
@@ -358,7 +361,7 @@ impl Engine {
                 Directive::BeginSnapshot { number, is_urgent } => {
                     self.begin_follower_snapshot(SnapshotStart { number, is_urgent }, cx)
                 }
-                Directive::Fresh { until } if state.role == RaftRole::Following => {
+                Directive::Fresh { until, .. } if state.role == RaftRole::Following => {
                     state.on_lease(until, cx.now())
                 }
                 Directive::Lead { term, round } if state.view.is_leader() && state.view.term == term => {

@@ -151,7 +151,8 @@ impl Engine {
                     SEQUENCER,
                     Shipment::Log(LogInput::SnapshotChunk { number: start.number, effects, is_last }),
                 );
-                copy.credit -= 1;
+                // The sequencer returns no credit for the last chunk of a store.
+                copy.credit -= i64::from(!is_last);
             }
             if is_last {
                 store.end_snapshot();

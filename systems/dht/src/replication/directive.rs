@@ -18,8 +18,8 @@ pub(crate) enum Directive {
     BeginSnapshot { number: u64, is_urgent: bool },
     /// On a follower, begin computing a checksum of the data, leaving out the keys that expire before `cutoff`.
     BeginCheck { cutoff: WallTime },
-    /// Until this time, the data are recent enough for clients that have sent READONLY.
-    Fresh { until: Instant },
+    /// Until this time, the data are recent enough for clients that have sent READONLY. Only the first `cores` cores need to know.
+    Fresh { until: Instant, cores: u16 },
     /// Begin to execute the commands of clients as the leader of `term`, and reply at once with `ToReplica::Settled`.
     Lead { term: u64, round: u64 },
     /// Read no more commands, and reply with `ToReplica::Settled` once all earlier commands have been answered.

@@ -7,12 +7,12 @@
 use super::Replica;
 use crate::message::{DhtContext, FromSequencer, Message};
 use crate::replication::directive::{Directive, STALENESS_MAX};
-use machine::Instant;
+use machine::{CoreId, Instant};
 
 #[derive(Debug, Default)]
 pub(super) struct Leases {
-    /// A core is waiting for a lease.
-    pub(super) is_wanted: bool,
+    /// The number of cores that get the next lease: all cores up to the last one that is waiting for it. The later cores may be asleep.
+    pub(super) wanted_by: u16,
     /// The time at which the pending read index request was made, and this node's term if it was the leader then.
     requested: Option<(Instant, Option<u64>)>,
     /// The end of the last lease that was granted.
@@ -21,7 +21,8 @@ pub(super) struct Leases {
 
 impl Replica {
     pub(super) fn request_lease(&mut self, now: Instant) {
-        if self.leases.is_wanted && self.leases.requested.is_none() && self.has_data() && self.may_grant() {
+        if self.leases.wanted_by > 0 && self.leases.requested.is_none() && self.has_data() && self.may_grant()
+        {
             self.leases.requested = Some((now, self.leading_term()));
             self.group.read_index(now);
         }
@@ -43,14 +44,15 @@ impl Replica {
         if term != self.leading_term() || !self.has_data() || !self.may_grant() {
             return self.request_lease(cx.now());
         }
-        self.leases.is_wanted = false;
+        let cores = core::mem::take(&mut self.leases.wanted_by);
         let until = at + if term.is_some() { self.lease_length() } else { STALENESS_MAX };
         self.leases.granted_until = self.leases.granted_until.max(until);
         match term {
             Some(_) => {
-                cx.send_to_all_cores(Message::FromSequencer(FromSequencer::Lease { until: until.nanos() }))
+                let lease = Message::FromSequencer(FromSequencer::Lease { until: until.nanos() });
+                (0..cores).for_each(|core| cx.send_to_core(CoreId(core), &lease));
             }
-            None => self.directives.push(Directive::Fresh { until }),
+            None => self.directives.push(Directive::Fresh { until, cores }),
         }
     }
 }

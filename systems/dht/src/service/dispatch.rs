@@ -170,6 +170,9 @@ impl DhtCore {
             Request { slot: slots.first().copied().unwrap_or_default(), ..parsed.request(command, session) };
         session.forwarding.expect_reply_to(command);
         self.engine.stats.work.crossing += u64::from(self.engine.cluster.spans_stores(&slots));
+        if matches!(command.handler, Handler::Blocking(_)) && self.engine.has_job_queues() {
+            session.info.is_pinned = true;
+        }
         if self.is_routed(session) || self.continues_cluster_scan(session, command, words) {
             let Some(command) = self.route_to_shard(session, &request, cx)? else { return Ok(()) };
             request.command = command;

@@ -54,7 +54,7 @@ impl DhtCore {
     pub(super) fn pin_redirect_target(&mut self, id: u64, cx: &mut impl DhtContext) -> Option<ConnId> {
         let conn = self.clients.find(|session| session.info.id == id).pop()?;
         let mut session = self.clients.take(conn)?;
-        session.info.is_redirect_target = true;
+        session.info.is_pinned = true;
         self.clients.release(session, cx);
         Some(conn)
     }

@@ -1,8 +1,13 @@
-//! The node's [arrangement](crate::arrangement) in INFO and `/metrics`.
+//! The node's [arrangement](crate::arrangement) in INFO, in `/metrics` and on the status page.
 
 use crate::arrangement::{Arrangement, Reason};
+use core::fmt::Write as _;
 use machine::Metrics;
 use rkyv::{Archive, Deserialize, Serialize};
+
+const ACTIVE_CORES: &str = "ringwise_dht_active_cores";
+const DATA_CORES: &str = "ringwise_dht_data_cores";
+const CHANGES: &str = "ringwise_dht_arrangement_changes_total";
 
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ArrangementStats {
@@ -25,17 +30,9 @@ impl ArrangementStats {
 
     pub(super) fn write_metrics(&self, into: &mut Metrics) {
         let Arrangement { active_cores, data_cores, .. } = self.arrangement;
-        into.gauge(
-            "ringwise_dht_active_cores",
-            "cores that hold data or get connections",
-            active_cores.into(),
-        );
-        into.gauge("ringwise_dht_data_cores", "cores that hold data", data_cores.into());
-        into.counter(
-            "ringwise_dht_arrangement_changes_total",
-            "times that the node has spread or gathered",
-            self.changes,
-        );
+        into.gauge(ACTIVE_CORES, "cores that hold data or get connections", active_cores.into());
+        into.gauge(DATA_CORES, "cores that hold data", data_cores.into());
+        into.counter(CHANGES, "times that the node has spread or gathered", self.changes);
         for reason in Reason::ALL {
             let help = "1 for the reason why the node has last spread or gathered";
             into.gauge(reason_metric(reason), help, (reason == self.reason).into());
@@ -43,6 +40,17 @@ impl ArrangementStats {
     }
 }
 
-pub(super) fn reason_metric(reason: Reason) -> String {
+/// Appends the JSON member `arrangement` and a comma, given the metrics of core 0.
+pub(super) fn write_live(metrics: &Metrics, into: &mut String) {
+    let [active, data, changes] = [ACTIVE_CORES, DATA_CORES, CHANGES].map(|name| metrics.number(name));
+    let reason = Reason::ALL.into_iter().find(|reason| metrics.number(&reason_metric(*reason)) == 1);
+    let reason = reason.unwrap_or_default().name();
+    let _ = write!(
+        into,
+        r#""arrangement":{{"active_cores":{active},"data_cores":{data},"changes":{changes},"reason":"{reason}"}},"#
+    );
+}
+
+fn reason_metric(reason: Reason) -> String {
     format!("ringwise_dht_arrangement_reason{{reason=\"{}\"}}", reason.name())
 }

@@ -1,6 +1,7 @@
 //! The HTTP server for operators, which serves the status page, `/metrics` and `/healthz` on a separate port. Any core can serve a request.
 //! That core collects the metrics of all cores on demand.
 
+use crate::stats::arrangement;
 use crate::stats::key_survey::KeyReport;
 use crate::stats::runtime_stats::RuntimeStats;
 use crate::values::Type;
@@ -97,7 +98,9 @@ pub(crate) fn keys_as_json(report: Option<KeyReport>, shows_names: bool) -> serd
 fn write_live(now: Now, cores: &[Metrics], into: &mut String) {
     let runtime = RuntimeStats::read(cores);
     let (at_ms, resident) = (now.at.nanos() / 1_000_000, runtime.resident_bytes);
-    let _ = write!(into, "{{\"at_ms\":{at_ms},\"resident\":{resident},\"cores\":[");
+    let _ = write!(into, "{{\"at_ms\":{at_ms},\"resident\":{resident},");
+    cores.first().into_iter().for_each(|first| arrangement::write_live(first, into));
+    into.push_str("\"cores\":[");
     for (index, (core, runtime)) in cores.iter().zip(&runtime.cores).enumerate() {
         into.push_str(if index == 0 { "{" } else { ",{" });
         let requests: i64 = commands(core).map(|(_, count)| count).sum();

@@ -80,6 +80,10 @@ fn run(seed: u64) -> i64 {
         let is_refused = |(which, allowed): (&usize, &[Vec<u8>; 2])| *which == 1 && allowed[0] == b"+OK\r\n";
         let refused = outcomes.iter().zip(&allowed).position(is_refused);
         assert_eq!(refused, None, "{policy:?}: a write was refused although keys may be evicted");
+        // A store that is on its way to another core may be counted on both cores.
+        while simulation.metrics(NODE).number("ringwise_dht_slots") != 16_384 {
+            simulation.step();
+        }
         let bytes = simulation.metrics(NODE).number("ringwise_dht_bytes");
         let limit = memory_max as i64 + i64::from(cores) * OVERHEAD;
         assert!(bytes <= limit, "{policy:?}: {bytes} bytes of {limit}");

@@ -80,6 +80,12 @@ fn node_setup(config: Config) -> Setup<FullConfig> {
     Setup::new(config)
 }
 
+/// Keeps a node spread, for tests of the work between cores.
+fn always_spread(mut setup: Setup<FullConfig>) -> Setup<FullConfig> {
+    setup.config.spread = Spread::Always;
+    setup
+}
+
 /// A node with 1 to 8 cores. For most seeds the network is faster than the cores, so that requests race inside the node.
 fn racing_setup(seed: u64, config: Config) -> Setup<FullConfig> {
     let racing = Faults {

@@ -4,7 +4,7 @@
 
 use crate::resp::{Connection, Reply, Request};
 use crate::{NODE, config};
-use dht::{Config, DhtWithSettings, Durability, FullConfig, Limits, Replication, Settings, Standing};
+use dht::{Config, DhtWithSettings, Durability, FullConfig, Limits, Replication, Settings, Spread, Standing};
 use machine::{Address, CoreId, NodeId};
 use sim::{Setup, Simulation};
 use std::time::Duration;
@@ -18,23 +18,29 @@ const LINK_PORT: u16 = 16_379;
 /// three for the channel's queue.
 const LINES_PER_MESSAGE: f64 = 6.0;
 
-/// A node, or the leader of a cluster, with one client on each core.
+/// A node, or the leader of a cluster, with as many clients as cores.
 struct Node {
     sim: Simulation<DhtWithSettings>,
     clients: Vec<Connection>,
 }
 
-fn node_config(durability: Durability) -> FullConfig {
+fn node_config(durability: Durability, spread: Spread) -> FullConfig {
     let has_data = durability != Durability::Memory;
-    FullConfig::new(Config { durability, has_data, ..config(Limits::default()) }, Settings::default())
+    let mut config =
+        FullConfig::new(Config { durability, has_data, ..config(Limits::default()) }, Settings::default());
+    config.spread = spread;
+    config
 }
 
 impl Node {
-    fn single(cores: u16, durability: Durability) -> Self {
-        Self::connect(Simulation::new(0, Setup::new(node_config(durability)).all_logs().cores(cores)), cores)
+    fn single(cores: u16, durability: Durability, spread: Spread) -> Self {
+        Self::connect(
+            Simulation::new(0, Setup::new(node_config(durability, spread)).all_logs().cores(cores)),
+            cores,
+        )
     }
 
-    fn replicated(cores: u16) -> Self {
+    fn replicated(cores: u16, spread: Spread) -> Self {
         let setup = Setup::new(FullConfig::default()).all_logs().nodes(3).cores(cores);
         let mut sim = Simulation::<DhtWithSettings>::stopped(0, setup);
         for node in 0..3 {
@@ -43,7 +49,7 @@ impl Node {
             replication
                 .join
                 .extend((node > 0).then(|| Address::Ip((sim.ip_address(NODE), LINK_PORT).into())));
-            let mut config = node_config(Durability::Sync);
+            let mut config = node_config(Durability::Sync, spread);
             config.replication = Some(replication);
             sim.set_config(NodeId(node.into()), config);
             sim.restart(NodeId(node.into()));
@@ -164,12 +170,12 @@ fn check_clients(cores: u16, node: &mut Node) {
 fn traffic_between_cores_is_bounded_on_2_16_and_64_cores() {
     let set = |node: &mut Node, number| node.ask(number, "SET key# value");
     for cores in CORES {
-        let mut node = Node::single(cores, Durability::Memory);
+        let mut node = Node::single(cores, Durability::Memory, Spread::Always);
         check_keys(cores, &mut node);
         check_clients(cores, &mut node);
         node.check_idle_second("idle second", 0);
-        Node::single(cores, Durability::Batch).check("SET with a log", [3.0; 2], set);
-        let mut leader = Node::replicated(cores);
+        Node::single(cores, Durability::Batch, Spread::Always).check("SET with a log", [3.0; 2], set);
+        let mut leader = Node::replicated(cores, Spread::Always);
         leader.check("SET on three nodes", [8.0; 2], set);
         leader.check_idle_second("idle second of three nodes", 200);
     }
@@ -177,7 +183,7 @@ fn traffic_between_cores_is_bounded_on_2_16_and_64_cores() {
 
 #[test]
 fn a_pop_from_lists_of_two_cores_takes_at_most_one_round_trip() {
-    let mut node = Node::single(2, Durability::Memory);
+    let mut node = Node::single(2, Durability::Memory, Spread::Always);
     node.ask(0, "LPUSH list one two");
     let mut wakes_of = |client, command| {
         let before = node.sim.counts().of("core wake-ups");
@@ -187,4 +193,46 @@ fn a_pop_from_lists_of_two_cores_takes_at_most_one_round_trip() {
     let pop = "BRPOP list a b c d e f 0.01";
     assert_eq!(wakes_of(0, pop) + wakes_of(1, pop), 2, "the list's own core should need no other core");
     assert_eq!([wakes_of(0, pop), wakes_of(1, pop)], [2, 2], "a timeout should wake no core");
+}
+
+/// Runs commands of all kinds for several windows of the planner, and asserts that no core gets a message from another core.
+fn check_no_messages(name: &str, node: &mut Node) {
+    let subscriber = node.sim.client();
+    node.sim.send(subscriber, "SUBSCRIBE news\r\n");
+    node.sim.run_for(Duration::from_secs(1));
+    let before = node.sim.counts().of("core messages");
+    for number in 0..REQUESTS {
+        for command in [
+            "SET key# value EX 1",
+            "GET key#",
+            "MSET a# 1 b# 2 c# 3",
+            "DEL a# b# c#",
+            "EVAL return{redis.call('INCR',KEYS[1]),redis.call('INCR','undeclared#')} 1 one#",
+            "PUBLISH news #",
+            "DBSIZE",
+            "WATCH a# b#",
+        ] {
+            node.ask(number, command);
+        }
+        let transaction = Request::transaction(&[format!("INCR one{number}"), format!("INCR two{number}")]);
+        node.send(number, &transaction);
+        node.receive(number, &transaction);
+        let pop = Request::command(&format!("BLMOVE list{number} done{number} LEFT LEFT 0"));
+        node.send(number + 1, &pop);
+        node.ask(number, "LPUSH list# job");
+        node.receive(number + 1, &pop);
+    }
+    assert_eq!(node.sim.counts().of("core messages") - before, 0, "{name} on {} cores", node.clients.len());
+}
+
+#[test]
+fn a_gathered_node_sends_no_message_between_cores() {
+    for cores in CORES {
+        for durability in [Durability::Memory, Durability::Batch, Durability::Sync] {
+            let mut node = Node::single(cores, durability, Spread::Auto);
+            check_no_messages(&format!("{durability:?}"), &mut node);
+            node.check_idle_second("idle second, gathered", 0);
+        }
+        check_no_messages("a leader", &mut Node::replicated(cores, Spread::Auto));
+    }
 }

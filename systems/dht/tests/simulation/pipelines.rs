@@ -135,8 +135,8 @@ fn a_read_sees_the_earlier_writes_of_a_pipeline() {
 
 /// One client writes ascending numbers, each to all keys at once. Another reads the keys in a pipeline, and checks that the numbers never
 /// decrease.
-fn run_pipelined_reads(seed: u64, limits: Limits) {
-    let mut simulation: Simulation<Dht> = Simulation::new(seed, racing_setup(seed, config(limits)));
+fn run_pipelined_reads(seed: u64, setup: sim::Setup<dht::FullConfig>) {
+    let mut simulation: Simulation<Dht> = Simulation::new(seed, setup);
     let [writer, mut reader] = [(); 2].map(|()| Connection::open(&mut simulation));
     let write = |number| Request::command(&format!("MSET a {number} b {number} c {number} d {number}"));
     writer.send(&mut simulation, &(1..200).map(write).collect::<Vec<_>>());
@@ -149,6 +149,12 @@ fn run_pipelined_reads(seed: u64, limits: Limits) {
 
 #[test]
 fn only_a_strict_pipeline_executes_its_reads_in_order() {
-    for_seeds(16, |seed| run_pipelined_reads(seed, Limits { pending_max: 1, ..Limits::default() }));
-    assert!(fails(16, |seed| run_pipelined_reads(seed, Limits::default())));
+    let setup = |seed, limits| racing_setup(seed, config(limits));
+    for_seeds(16, |seed| {
+        run_pipelined_reads(seed, setup(seed, Limits { pending_max: 1, ..Limits::default() }))
+    });
+    assert!(fails(16, |seed| run_pipelined_reads(
+        seed,
+        crate::always_spread(setup(seed, Limits::default()))
+    )));
 }

@@ -6,7 +6,10 @@ use sim::{Faults, Simulation};
 use std::time::Duration;
 
 fn simulation(cores: u16, faults: Faults) -> Simulation<Dht> {
-    Simulation::new(11, node_setup(config_with_frames(Limits::default())).cores(cores).faults(faults))
+    Simulation::new(
+        11,
+        crate::always_spread(node_setup(config_with_frames(Limits::default())).cores(cores).faults(faults)),
+    )
 }
 
 #[test]

@@ -128,13 +128,8 @@ fn saturating_load_gets_the_best_arrangement() {
         let mut node = Node::new(0, 0);
         node.run(model, 10);
         let (changes, rate) = node.run(model, 120);
-        // A step that gains less than `GAIN_MIN` is deliberately not kept.
-        assert!(
-            rate * GAIN_MIN >= model.best(),
-            "{name}: {:?} reaches {rate} of {}",
-            node.current,
-            model.best()
-        );
+        // A step with a small gain is deliberately not kept.
+        assert!(rate >= 0.9 * model.best(), "{name}: {:?} reaches {rate} of {}", node.current, model.best());
         assert!(changes <= 4, "{name}: {changes} changes");
     }
 }
