@@ -182,6 +182,7 @@ impl Cluster {
     ///
     /// `tls` returns `None` for a client without TLS. It is a closure that is called only for a redirect, so that other requests do not
     /// read the rarely used part of the session.
+    #[inline]
     pub(crate) fn check_slots<'t>(
         &self,
         slots: &[Slot],
@@ -202,6 +203,7 @@ impl Cluster {
     }
 
     /// Redirects a client to the node that owns a slot.
+    #[cold]
     fn moved(&self, slot: Slot, node: NodeId, tls: Option<&TlsSetup>) -> Error {
         let to = &self.nodes[usize::from(node.0)];
         let slot = slot.number();

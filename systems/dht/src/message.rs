@@ -176,7 +176,10 @@ impl Progress {
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ToReplica {
     /// The sender needs a new lease.
-    RequestLease { core: u16 },
+    RequestLease {
+        /// The lease goes to this many of the first cores.
+        cores: u16,
+    },
     /// The checksum of the sender's keys. `check` is the cutoff from `BeginCheck`, and identifies the check.
     Checksum { check: u64, sum: u64 },
     /// Asks the replica to send a [`Progress`] report to `core` as soon as `Progress::sum` differs from `known`.

@@ -309,7 +309,7 @@ impl Replica {
         self.has_work = true;
         match message {
             ToReplica::Checksum { check, sum } => self.on_checksum(check, sum),
-            ToReplica::RequestLease { core } => self.leases.wanted_by = self.leases.wanted_by.max(core + 1),
+            ToReplica::RequestLease { cores } => self.leases.wanted_by = self.leases.wanted_by.max(cores),
             ToReplica::RequestProgress { core, known } => {
                 _ = self.progress_requests.insert(CoreId(core), known)
             }

@@ -10,7 +10,27 @@ use crate::keyspace::waiters::Waiter;
 use machine::{ConnId, Context};
 use std::sync::Arc;
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Login {
+    /// The client has to authenticate before it can do anything else.
+    Required,
+    /// Each request must be checked against the rules of the user.
+    Restricted,
+    Unrestricted,
+}
+
+impl Login {
+    pub(super) fn of(user: &User) -> Self {
+        if user.is_restricted() { Self::Restricted } else { Self::Unrestricted }
+    }
+}
+
 impl Session {
+    #[inline]
+    pub(crate) fn must_authenticate(&self) -> bool {
+        self.login == Login::Required
+    }
+
     pub(crate) fn log_in(&mut self, user: Arc<User>, password: PasswordHash) {
         self.set_user(user);
         self.info.password = password;
@@ -25,14 +45,16 @@ impl Session {
     }
 
     fn set_user(&mut self, user: Arc<User>) {
-        self.is_restricted = user.is_restricted();
+        if !self.must_authenticate() {
+            self.login = Login::of(&user);
+        }
         self.info.user = user;
     }
 
-    /// Returns the session's user, or `None` if that user has full access.
+    /// Returns the session's user, or `None` if that user has full access or the client has not logged in.
     #[inline]
     pub(crate) fn restricted_user(&self) -> Option<&Arc<User>> {
-        self.is_restricted.then_some(&self.info.user)
+        (self.login == Login::Restricted).then_some(&self.info.user)
     }
 
     /// Returns the waiter of the client's blocked command.
@@ -41,7 +63,9 @@ impl Session {
     }
 
     pub(crate) fn has_forbidden_subscription(&self) -> bool {
-        let Some(all) = self.subscriptions.as_ref().filter(|_| !self.must_authenticate) else { return false };
+        let Some(all) = self.subscriptions.as_ref().filter(|_| !self.must_authenticate()) else {
+            return false;
+        };
         let selectors = || self.info.user.selectors();
         let mut channels = all[TopicKind::Channel].iter().chain(&all[TopicKind::ShardChannel]);
         channels.any(|name| !selectors().any(|selector| selector.allows_channel(name)))
@@ -77,12 +101,12 @@ impl Clients {
         let Some(mut session) = self.sessions.take(conn) else { return };
         let old = &session.info.user;
         let new = self.users.get(&*old.name).filter(|new| new.id == old.id).cloned();
-        let must_recheck = were_outdated && !session.must_authenticate;
+        let must_recheck = were_outdated && !session.must_authenticate();
         let is_revoked = new.as_ref().is_none_or(|new| must_recheck && !new.accepts(session.info.password));
         session.set_user(new.unwrap_or_else(|| old.revoked().into()));
         // If the default user needs no password, clients that have yet to authenticate are logged in as that user. Pipes are excluded:
         // if the leader has rejected a pipe's login, the pipe must not continue as the default user.
-        if session.must_authenticate && session.origin == Origin::Direct && self.users.is_open() {
+        if session.must_authenticate() && session.origin == Origin::Direct && self.users.is_open() {
             session.require_authentication(false);
         }
         // An opaque pipe forwards every request, including AUTH, so only the leader knows the client's current user. If that user is

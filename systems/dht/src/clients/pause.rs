@@ -36,7 +36,7 @@ impl Clients {
     #[inline]
     pub(crate) fn wait_if_paused(&mut self, session: &mut Session, is_write: bool) -> bool {
         let is_paused =
-            self.pause.is_some_and(|pause| (pause.is_all || is_write) && !session.must_authenticate);
+            self.pause.is_some_and(|pause| (pause.is_all || is_write) && !session.must_authenticate());
         if is_paused {
             self.begin_wait_for(session, Awaited::EndOfPause, Default::default());
         }

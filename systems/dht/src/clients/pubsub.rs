@@ -31,7 +31,7 @@ enum Audience {
 impl Audience {
     fn includes(self, session: &Session) -> bool {
         match self {
-            Self::Users => !(session.must_authenticate || session.port == Port::Sentinel),
+            Self::Users => !(session.must_authenticate() || session.port == Port::Sentinel),
             Self::Anyone { is_tls } => session.info.is_tls == is_tls,
         }
     }

@@ -7,6 +7,7 @@
 use super::Port;
 use crate::clients::client_info::ClientInfo;
 use crate::clients::forwarding::Forwarding;
+use crate::clients::logins::Login;
 use crate::clients::pace::Pace;
 use crate::clients::pipe::{Origin, Pipe};
 use crate::clients::relay::Routing;
@@ -77,11 +78,7 @@ pub(crate) struct Session {
     pub(crate) port: Port,
     /// The epoch of the arrangement for which the session's core was chosen.
     pub(crate) placed_in: Option<u32>,
-    /// The client has to authenticate before it can do anything else. Changed by
-    /// [`require_authentication`](Self::require_authentication).
-    pub(crate) must_authenticate: bool,
-    /// The user's permissions are restricted, so each request must be checked.
-    pub(crate) is_restricted: bool,
+    pub(super) login: Login,
     /// The selected database.
     pub(crate) database: u8,
     pub(crate) multi: Option<Box<Multi>>,
@@ -220,8 +217,7 @@ impl Session {
             is_node: false,
             port,
             placed_in: None,
-            must_authenticate: false,
-            is_restricted: false,
+            login: Login::Required,
             database: 0,
             multi: None,
             deferred: None,
@@ -263,16 +259,13 @@ impl Session {
     #[inline]
     pub(crate) fn short_request_limits(&self) -> Option<resp::Limits> {
         let Protocol::Resp { reader, .. } = &self.protocol else { return None };
-        (reader.is_at_start() && !self.must_authenticate).then(|| reader.limits())
+        (reader.is_at_start() && !self.must_authenticate()).then(|| reader.limits())
     }
 
     /// Whether requests run normally: the client has full access, is not in MULTI, has no subscription, and has replies turned on.
     #[inline]
     pub(crate) fn is_ordinary(&self) -> bool {
-        !(self.must_authenticate
-            | self.is_restricted
-            | self.routing.needs_placement
-            | (self.port == Port::Sentinel))
+        ((self.login == Login::Unrestricted) & !self.routing.needs_placement & (self.port != Port::Sentinel))
             && (self.multi.is_none() & self.subscriptions.is_none() & !self.has_caching)
             && self.reply_mode == ReplyMode::On
     }
@@ -378,7 +371,7 @@ impl Session {
     }
 
     pub(crate) fn require_authentication(&mut self, is_required: bool) {
-        self.must_authenticate = is_required;
+        self.login = if is_required { Login::Required } else { Login::of(&self.info.user) };
         if let Protocol::Resp { reader, .. } = &mut self.protocol {
             reader.set_limits(resp::Limits { stranger: is_required, ..reader.limits() });
         }

@@ -312,10 +312,8 @@ impl Engine {
         if let Some(state) = self.role.replicated_mut().filter(|state| state.lease.renewal == Renewal::Needed)
         {
             state.lease.renewal = Renewal::Requested;
-            cx.send_to_core(
-                SEQUENCER,
-                Message::ToReplica(ToReplica::RequestLease { core: self.shard.core.0 }),
-            );
+            let cores = self.cluster.arrangement().active_cores.max(self.shard.core.0 + 1);
+            cx.send_to_core(SEQUENCER, Message::ToReplica(ToReplica::RequestLease { cores }));
         }
     }
 

@@ -11,7 +11,7 @@ use machine::{CoreId, Instant};
 
 #[derive(Debug, Default)]
 pub(super) struct Leases {
-    /// The number of cores that get the next lease: all cores up to the last one that is waiting for it. The later cores may be asleep.
+    /// The number of cores that get the next lease, or 0 if no core is waiting. The later cores are asleep, and must not be woken.
     pub(super) wanted_by: u16,
     /// The time at which the pending read index request was made, and this node's term if it was the leader then.
     requested: Option<(Instant, Option<u64>)>,

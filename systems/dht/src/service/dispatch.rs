@@ -77,16 +77,7 @@ impl DhtCore {
     pub(super) fn dispatch(&mut self, session: &mut Session, parsed: Parsed<'_>, cx: &mut impl DhtContext) {
         session.last_command = parsed.command;
         match parsed.command {
-            // The fast path, which nearly all requests take. It skips the checks in `check_and_route`.
-            Some(command)
-                if command.has_one_key
-                    && session.is_ordinary()
-                    && !self.engine.is_monitored()
-                    && command.takes(parsed.words.len())
-                    && parsed.words[1].len() <= self.config.limits.key_max
-                    && self.engine.cluster.is_on_this_node(parsed.key.0)
-                    && self.engine.serves(parsed.key.0) =>
-            {
+            Some(command) if self.may_take_fast_path(session, command, &parsed) => {
                 self.engine.stats.command_read(command);
                 self.execute_on_key(session, parsed.request(command, session), parsed.key.1);
             }
@@ -107,6 +98,33 @@ impl DhtCore {
                 }
             }
         }
+    }
+
+    /// Whether `check_and_route` would do nothing but execute a request on its one key, as it does for nearly all requests. The checks of
+    /// the keys are the same functions in both places.
+    #[inline]
+    fn may_take_fast_path(&self, session: &Session, command: &Command, parsed: &Parsed<'_>) -> bool {
+        let slot = parsed.key.0;
+        command.has_one_key
+            && session.is_ordinary()
+            && !self.engine.is_monitored()
+            && command.takes(parsed.words.len())
+            && self.check_key_length(parsed.words[1]).is_ok()
+            && self.check_slots(session, &[slot]).is_ok()
+            && self.engine.serves(slot)
+    }
+
+    #[inline]
+    fn check_key_length(&self, key: &[u8]) -> Result {
+        let key_max = self.config.limits.key_max;
+        if key.len() <= key_max { Ok(()) } else { Err(Error::key_too_long(key_max)) }
+    }
+
+    #[inline]
+    fn check_slots(&self, session: &Session, slots: &[Slot]) -> Result {
+        self.engine
+            .cluster
+            .check_slots(slots, session.port.store().is_some(), || session.info.is_tls.then_some(&self.tls))
     }
 
     #[inline(never)]
@@ -137,27 +155,23 @@ impl DhtCore {
         let command = table::resolve(command, words).map_err(|error| {
             self.replication.as_ref().and_then(|_| explain_administration(words)).unwrap_or(error)
         })?;
-        if session.must_authenticate
+        if session.must_authenticate()
             && !command.has(NO_AUTH)
             && !self.is_open_to_sentinel_clients(session, command, words)
         {
             return Err(NOAUTH.into());
         }
-        let key_max = self.config.limits.key_max;
-        if command.keys_of(words).any(|key| key.len() > key_max) {
-            return Err(Error::key_too_long(key_max));
-        }
+        command.keys_of(words).try_for_each(|key| self.check_key_length(key))?;
         self.check_permission(session, command, words, cx)?;
         let slots: SmallVec<[Slot; 16]> = if command.has_one_key {
             smallvec![parsed.key.0]
         } else {
             command.keys_of(words).map(Slot::of).collect()
         };
-        let tls = || session.info.is_tls.then_some(&self.tls);
-        self.engine.cluster.check_slots(&slots, session.port.store().is_some(), tls)?;
+        self.check_slots(session, &slots)?;
         if command.has(PUBSUB) {
             let slots: SmallVec<[Slot; 16]> = command.shard_channels_of(words).map(Slot::of).collect();
-            self.engine.cluster.check_slots(&slots, session.port.store().is_some(), tls)?;
+            self.check_slots(session, &slots)?;
         }
         if session.is_subscribed() {
             check_subscriber(session, command)?;

@@ -34,7 +34,7 @@ impl DhtCore {
     ) {
         while self.clients.may_read(session, input, cx) {
             let limits = &self.config.limits;
-            let text_max = if session.must_authenticate {
+            let text_max = if session.must_authenticate() {
                 UNAUTHENTICATED_MAX
             } else {
                 frame::text_max(limits.key_max, limits.value_max)
@@ -51,7 +51,7 @@ impl DhtCore {
                 Outcome::Fault(_) if self.access.needs_routing && self.divert_fault(session, cx) => Ok(()),
                 Outcome::Fault(error) => {
                     session.is_closing = true;
-                    Err(if session.must_authenticate { NOAUTH.into() } else { error.to_string().into() })
+                    Err(if session.must_authenticate() { NOAUTH.into() } else { error.to_string().into() })
                 }
             };
             if result.is_err() {
@@ -70,9 +70,9 @@ impl DhtCore {
     ) -> Result {
         let text = &input.bytes()[frame::HEADER..used];
         let (command, key, value) = match request {
-            frame::Request::Put { key, value } if !session.must_authenticate => (SET, key, Some(value)),
-            frame::Request::Get { key } if !session.must_authenticate => (GET, key, None),
-            frame::Request::Rem { key } if !session.must_authenticate => (DEL, key, None),
+            frame::Request::Put { key, value } if !session.must_authenticate() => (SET, key, Some(value)),
+            frame::Request::Get { key } if !session.must_authenticate() => (GET, key, None),
+            frame::Request::Rem { key } if !session.must_authenticate() => (DEL, key, None),
             // This frame may change the client's user, so it waits for the replies to all forwarded requests. Such a request may have to be
             // sent again, and must then still run as the original user.
             _ if session.routing.has_forwarded_requests() => {
@@ -146,7 +146,7 @@ impl DhtCore {
         if let (frame::Request::Unknown, Some((fingerprint, credentials))) = (&request, parse_greeting(text))
         {
             // Only a node with the same list of nodes may forward requests here.
-            let authenticated = if session.must_authenticate {
+            let authenticated = if session.must_authenticate() {
                 self.authenticate_line(session, credentials, cx)
             } else {
                 Ok(())
@@ -155,7 +155,8 @@ impl DhtCore {
             session.is_node = accepted.is_ok();
             session.is_closing = accepted.is_err();
             accepted?;
-        } else if session.must_authenticate || (text.starts_with(AUTH) && self.clients.users.iter().len() > 1)
+        } else if session.must_authenticate()
+            || (text.starts_with(AUTH) && self.clients.users.iter().len() > 1)
         {
             self.authenticate_line(session, text.strip_prefix(AUTH).ok_or(NOAUTH)?, cx)?;
         } else {

@@ -49,7 +49,7 @@ impl DhtCore {
         }
         let password = PasswordHash::of(credentials.secret);
         if let Some(user) = users.authenticate(name, password) {
-            let was_anonymous = session.must_authenticate;
+            let was_anonymous = session.must_authenticate();
             session.log_in(user.clone(), password);
             // A Sentinel client can subscribe without permission before it logs in. If it kept a forbidden subscription after the login, it
             // would receive all matching messages.
@@ -73,7 +73,7 @@ impl DhtCore {
         words: &[&[u8]],
         cx: &impl DhtContext,
     ) -> Result {
-        let Some(user) = session.restricted_user().filter(|_| !session.must_authenticate) else {
+        let Some(user) = session.restricted_user() else {
             return Ok(());
         };
         permissions::check(user, command, words).map_err(|denial| self.deny(session, denial, cx))?;
@@ -83,7 +83,8 @@ impl DhtCore {
     /// Checks the commands of a transaction again, because the rules may have changed since they were queued.
     pub(super) fn check_queued_permissions(&mut self, session: &Session, cx: &impl DhtContext) -> Result {
         let mut result = Ok(());
-        if let Some(multi) = session.multi.as_ref().filter(|multi| session.is_restricted && !multi.has_failed)
+        if let Some(multi) =
+            session.multi.as_ref().filter(|multi| session.restricted_user().is_some() && !multi.has_failed)
         {
             request::for_each(&multi.queued.requests, |queued| {
                 if result.is_ok() {

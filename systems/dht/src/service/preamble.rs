@@ -249,7 +249,7 @@ impl DhtCore {
         };
         let password = PasswordHash::parse(hash).ok()?;
         // A pipe that repeats its preamble stays logged in even if its password has been removed, just as a direct client does.
-        let is_unchanged = !session.must_authenticate
+        let is_unchanged = !session.must_authenticate()
             && Arc::ptr_eq(user, &session.info.user)
             && session.info.password == password;
         (is_unchanged || user.accepts(password)).then(|| (user.clone(), password))

@@ -62,7 +62,7 @@ impl DhtCore {
             return true;
         }
         let resolved = command
-            .filter(|_| !session.must_authenticate)
+            .filter(|_| !session.must_authenticate())
             .and_then(|command| table::resolve(command, words).ok());
         let (need, change) = match resolved {
             Some(command) if self.configures_shard(command, words) => (Need::Lease, Change::None),

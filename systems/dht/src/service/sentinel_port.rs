@@ -56,7 +56,7 @@ impl DhtCore {
             || command.has(NO_AUTH)
             || self.is_open_to_sentinel_clients(session, command, words))
         {
-            if session.must_authenticate {
+            if session.must_authenticate() {
                 return Err(NOAUTH.into());
             }
             self.check_permission(session, command, words, cx)?;

@@ -170,7 +170,7 @@ impl DhtCore {
             return Err(format!("ERR Syntax error in HELLO option '{}'", shown(word)).into());
         }
         // A replicated node allows HELLO before authentication, because Sentinel clients select RESP3 without a password.
-        if session.must_authenticate && self.replication.is_none() {
+        if session.must_authenticate() && self.replication.is_none() {
             return Err(HELLO_NOAUTH.into());
         }
         if let Some(name) = hello.name {

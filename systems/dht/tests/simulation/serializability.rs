@@ -64,7 +64,7 @@ fn a_client_that_disconnects_leaves_no_partial_transaction_and_no_lock() {
         run.simulation.shut_down();
         counts.add(run.simulation.counts());
     });
-    counts.assert_all(&["on_end reset", "on_end half"]);
+    counts.assert_all(&["on_end reset", "on_end half", "transferred connections"]);
 }
 
 #[test]
