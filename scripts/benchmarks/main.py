@@ -63,7 +63,7 @@ def parse_arguments(words: list[str]) -> argparse.Namespace:
     add = parser.add_argument
     names = {"type": lambda text: text.lower().split(","), "action": "extend", "default": [], "metavar": "NAME,..."}
     add("--only", **names, help="select rows by name or part of a name")
-    add("--all", action="store_true", help="also measure the extra rows")
+    add("--all", action="store_true", help="also measure the extra rows; special rows run only if --only selects them")
     add("--profile", action="store_true", help="run each load once on our program under perf, without the peers")
     add("--peers", **names, help=f"compare only with these peers; the choices are {', '.join(rows.PEERS)}")
     add("--rounds", type=int, default=ROUNDS, help="more rounds narrow the intervals (default: %(default)s)")

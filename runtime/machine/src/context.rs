@@ -174,7 +174,7 @@ pub trait Context {
     /// to it before the call.
     ///
     /// # Errors
-    /// Returns `state` if the connection stays on this core, because it is opening or closing, or is not a socket.
+    /// Returns `state` if the connection stays on this core, because it is opening or closing, is receiving a blob, or is not a socket.
     #[doc(hidden)]
     fn transfer_connection(&mut self, conn: ConnId, to: CoreId, state: Parcel) -> Result<(), Parcel> {
         let _ = (conn, to);

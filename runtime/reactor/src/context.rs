@@ -274,7 +274,9 @@ impl<M: Message> Context for CoreContext<M> {
     }
 
     fn set_accepting_cores(&mut self, cores: Range<u16>) {
-        self.handshakes.accepting_cores = cores.len();
+        // Any other core may still have a port of its own.
+        let is_accepting = cores.contains(&self.shard.core.0);
+        self.handshakes.accepting_cores = if is_accepting { cores.len() } else { self.shard.cores.into() };
         self.listeners.accepting_cores = cores;
     }
 

@@ -58,6 +58,7 @@ const REASONS = {
   "fewer-were-slower": "fewer cores were slower",
   "low-load": "the load has fallen",
   "new-workload": "the commands have changed",
+  recheck: "the gain from more cores was measured again",
 };
 
 function describeArrangement({ active_cores, data_cores, changes, reason }, cores) {

@@ -4,6 +4,7 @@
 //! node keeps all stores and connections on core 0 until that core is saturated. The [`planner`] decides when to use more cores, and
 //! `execution::rearrangement` moves the stores. `runtime/decisions/arrangement.md` gives the reasons for the design.
 
+mod candidates;
 pub(crate) mod load;
 pub(crate) mod planner;
 
@@ -21,7 +22,8 @@ const DEDICATED_SHARE: u16 = 4;
 pub enum Spread {
     /// The node uses more than one core only while that is faster.
     Auto,
-    /// Each core always holds one store and an equal share of the connections.
+    /// Each core always holds one store and an equal share of the connections. This is the default of the library, whose released
+    /// versions always behaved like this. The program's default is `Auto`.
     #[default]
     Always,
     /// For tests. While commands arrive, the node changes to a random arrangement at random intervals of at most this length.
@@ -112,11 +114,13 @@ pub enum Reason {
     LowLoad,
     /// The commands have changed, so the gain from more cores must be measured again.
     NewWorkload,
+    /// The gain from more cores has not been measured for a while.
+    Recheck,
     Random,
 }
 
 impl Reason {
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 9] = [
         Self::Start,
         Self::BusyExecuting,
         Self::BusyNetwork,
@@ -124,6 +128,7 @@ impl Reason {
         Self::FewerWereSlower,
         Self::LowLoad,
         Self::NewWorkload,
+        Self::Recheck,
         Self::Random,
     ];
 
@@ -136,6 +141,7 @@ impl Reason {
             Self::FewerWereSlower => "fewer-were-slower",
             Self::LowLoad => "low-load",
             Self::NewWorkload => "new-workload",
+            Self::Recheck => "recheck",
             Self::Random => "random",
         }
     }

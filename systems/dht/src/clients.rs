@@ -26,7 +26,7 @@ mod waits;
 
 use crate::acl::table::UserTable;
 use crate::acl::user::PasswordHash;
-use crate::arrangement::StoreId;
+use crate::arrangement::{Arrangement, StoreId};
 use crate::commands::server_command::{ClientFilter, Pause};
 use crate::config::{Config, Limits};
 use crate::execution::transaction::WatchedKeys;
@@ -138,7 +138,7 @@ impl Clients {
         address: Address,
         port: Port,
         listener: Option<SocketAddr>,
-        placed_in: Option<u32>,
+        placed_in: Option<Arrangement>,
         cx: &mut impl DhtContext,
     ) -> bool {
         if self.counts.is_full(self.sessions.len(), self.limits.clients_max) {

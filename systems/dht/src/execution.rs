@@ -280,7 +280,7 @@ impl Engine {
     /// Whether each client of this core is limited to one outstanding request.
     #[inline]
     pub(crate) fn is_order_strict(&self) -> bool {
-        self.strict_transactions > 0 || self.rearrangement.is_holding()
+        self.strict_transactions > 0 || self.rearrangement.is_parking()
     }
 
     /// Whether this core can execute a request on one key now.
@@ -360,7 +360,7 @@ impl Engine {
             Shipment::Replies(replies) => return Some(replies),
             Shipment::Requests(requests) => self.execute_forwarded(from, &requests),
             Shipment::Transaction(transaction) => self.advance(transaction),
-            Shipment::Common(common, source) => self.adopt_common(*common, source),
+            Shipment::Common(common, source) => _ = self.adopt_common(*common, source),
             Shipment::Release(release) => self.on_release(*release, cx),
             Shipment::BeginStrictOrder(transaction) => self
                 .defer_behind_directives(transaction)

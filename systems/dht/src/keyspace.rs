@@ -176,7 +176,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Returns the stores that a command on all keys covers.
-    fn reached(&self) -> impl Iterator<Item = &Store> {
+    fn visible_stores(&self) -> impl Iterator<Item = &Store> {
         self.stores.iter().filter(|store| self.port.is_none_or(|port| port == store.id))
     }
 

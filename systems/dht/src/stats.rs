@@ -91,6 +91,11 @@ impl Stats {
         stats
     }
 
+    /// The total time of each command, indexed by its ID.
+    pub(crate) fn nanos_by_command(&self) -> &[u64] {
+        &self.times.nanos
+    }
+
     /// Clears the counters that INFO shows. `current` must include the counters that the core's other components keep.
     pub(crate) fn reset(&mut self, current: CoreStats) {
         self.before_reset = self.since_start(current);

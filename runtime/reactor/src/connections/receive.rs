@@ -224,7 +224,7 @@ impl<S: Service> Core<S> {
                 self.cx.poll_hangup(id);
             }
             Owner::Cluster => self.cx.link_ended(id, DisconnectReason::Closed),
-            Owner::Listener | Owner::Transfer => unreachable!("the connection has events"),
+            Owner::Listener | Owner::Transfer => unreachable!("these owners get no events"),
         }
     }
 

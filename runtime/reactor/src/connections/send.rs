@@ -207,7 +207,8 @@ impl<M> CoreContext<M> {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         let low = if conn.is_throttled { THROTTLED_OUTPUT_MAX } else { self.limits.output_low };
         let waiting = conn.unsent_bytes();
-        if conn.is_over_high && waiting < low {
+        // After a transfer, the target reports that the connection has become writable.
+        if conn.is_over_high && waiting < low && conn.owner != Owner::Transfer {
             conn.is_over_high = false;
             conn.is_throttled = false;
             if conn.is_usable() && conn.owner == Owner::Service {

@@ -4,7 +4,7 @@
 //! requests, buffers any input that still arrives, and sends the connection only after the last completion. The connection travels in
 //! order with the source's messages.
 
-use super::connection::{Connection, Delivery, Kind, Owner, ReadHalf, SendRoom, State, WriteHalf};
+use super::connection::{Connection, Delivery, Kind, Owner, ReadHalf, Receive, SendRoom, State, WriteHalf};
 use super::input_buffer::UnconsumedInput;
 use super::output_buffer::OutputBuffer;
 use super::tag;
@@ -97,6 +97,7 @@ impl Connection {
             && (self.kind, self.owner, self.write_half) == (Kind::Socket, Owner::Service, WriteHalf::Open)
             && self.read_half != ReadHalf::Reported
             && !self.is_opening
+            && !matches!(self.receive, Receive::Large(_))
             && !self.is_handshaking()
     }
 }

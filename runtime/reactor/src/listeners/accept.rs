@@ -83,11 +83,12 @@ impl<M> CoreContext<M> {
     ) -> Result<(Vec<Listener>, Vec<Address>), String> {
         match at {
             Address::Ip(at) => {
-                let shard = (self.shard.core, usize::from(self.shard.cores));
-                let joined = if acceptor == Acceptor::EachCore || self.shard.core == CoreId(0) {
-                    self.listeners.addresses.join(at, shard, self.limits.keepalive)
-                } else {
-                    self.listeners.addresses.join_without_sockets(at, self.shard.core)
+                let (core, keepalive) = (self.shard.core, self.limits.keepalive);
+                let addresses = &self.listeners.addresses;
+                let joined = match acceptor {
+                    Acceptor::EachCore => addresses.join(at, (core, self.shard.cores.into()), keepalive),
+                    Acceptor::FirstCore if core == CoreId(0) => addresses.join(at, (core, 1), keepalive),
+                    Acceptor::FirstCore => addresses.join_without_sockets(at, core),
                 };
                 let Joined { sockets, at, bound, shared_by } = joined.map_err(|error| error.sentence)?;
                 let policy = self.listeners.addresses.policy(at);
@@ -127,8 +128,8 @@ impl<M> CoreContext<M> {
         if result >= 0 {
             // SAFETY: the kernel has just created this descriptor, and it has no other owner.
             let fd = unsafe { OwnedFd::from_raw_fd(result) };
-            match (at, self.less_busy_core(index)) {
-                _ if listening.is_none() => self.add_late(index, fd),
+            match (at, self.choose_other_core(index)) {
+                _ if listening.is_none() => self.add_without_socket(index, fd),
                 (Some(at), Some(core)) => {
                     self.channels.handles().command(core, CoreCommand::Accepted(at, fd));
                 }
@@ -191,20 +192,22 @@ impl<M> CoreContext<M> {
 
     /// Compares up to `COMPARED_MAX` cores that share this listener. Returns the least busy of them if that core has fewer connections than
     /// this core, by a margin of more than `IMBALANCE_MAX`, or if this core must not keep the connection.
-    fn less_busy_core(&mut self, listener: u32) -> Option<CoreId> {
+    fn choose_other_core(&mut self, listener: u32) -> Option<CoreId> {
         let Listener { shared_by, acceptor, .. } = &self.listeners.all[listener as usize];
-        let accepting = &self.listeners.accepting_cores;
-        let may_keep = |core: usize| *acceptor == Acceptor::EachCore || accepting.contains(&(core as u16));
         let cores = self.channels.handles();
+        let allowed = match (acceptor, &self.listeners.accepting_cores) {
+            (Acceptor::EachCore, _) => 0..cores.len(),
+            (Acceptor::FirstCore, accepting) => accepting.start.into()..accepting.end.into(),
+        };
         let load = |core: usize| cores.state(CoreId(core as u16)).connections.load(Ordering::Relaxed);
         let first = self.shard.core.index() + self.listeners.next_compared;
-        self.listeners.next_compared = (self.listeners.next_compared + COMPARED_MAX) % cores.len();
-        let sharing = (first..first + cores.len())
-            .map(|core| core % cores.len())
-            .filter(|core| may_keep(*core) && shared_by.has(*core));
+        self.listeners.next_compared = (self.listeners.next_compared + COMPARED_MAX) % allowed.len();
+        let sharing = (first..first + allowed.len())
+            .map(|position| allowed.start + position % allowed.len())
+            .filter(|core| shared_by.has(*core));
         let least = sharing.take(COMPARED_MAX).min_by_key(|core| load(*core))?;
-        let is_clear =
-            load(least) + IMBALANCE_MAX < self.connections.len() || !may_keep(self.shard.core.index());
+        let is_clear = load(least) + IMBALANCE_MAX < self.connections.len()
+            || !allowed.contains(&self.shard.core.index());
         (least != self.shard.core.index() && is_clear).then_some(CoreId(least as u16))
     }
 
@@ -212,14 +215,14 @@ impl<M> CoreContext<M> {
     pub(crate) fn accepted_elsewhere(&mut self, at: SocketAddr, fd: OwnedFd) {
         match (0..).zip(&self.listeners.all).find(|(_, listener)| listener.at == Some(at)) {
             Some((index, Listener { fd: Some(_), .. })) => self.add_accepted(index, fd),
-            Some((index, Listener { fd: None, .. })) => self.add_late(index, fd),
+            Some((index, Listener { fd: None, .. })) => self.add_without_socket(index, fd),
             None => {}
         }
     }
 
-    /// Registers a connection for a listener that has no socket, for example because listening has just stopped. It is dropped if the
-    /// service has finished.
-    fn add_late(&mut self, index: u32, fd: OwnedFd) {
+    /// Registers a connection for a listener that has no socket, because core 0 accepts for it or because listening has just stopped.
+    /// The connection is dropped if the service has finished.
+    fn add_without_socket(&mut self, index: u32, fd: OwnedFd) {
         if !self.lifecycle.is_finished() {
             self.add_accepted(index, fd);
         }

@@ -23,6 +23,8 @@ pub(crate) struct CoreLoad {
     pub(crate) executing: f64,
     pub(crate) commands: f64,
     pub(crate) crossing: f64,
+    /// The ID of the command that has taken the most time.
+    pub(crate) main_command: usize,
 }
 
 /// Turns a core's running totals into its load since the previous reading.
@@ -31,6 +33,7 @@ pub(crate) struct Meter {
     read_at: Instant,
     busy: Duration,
     work: Work,
+    nanos_by_command: Vec<u64>,
 }
 
 impl Meter {
@@ -38,8 +41,21 @@ impl Meter {
         self.read_at
     }
 
-    pub(crate) fn read(&mut self, now: Instant, busy: Duration, work: Work) -> CoreLoad {
-        let before = core::mem::replace(self, Self { read_at: now, busy, work });
+    pub(crate) fn read(
+        &mut self,
+        now: Instant,
+        busy: Duration,
+        work: Work,
+        nanos_by_command: &[u64],
+    ) -> CoreLoad {
+        let before = core::mem::replace(
+            self,
+            Self { read_at: now, busy, work, nanos_by_command: nanos_by_command.into() },
+        );
+        let nanos = nanos_by_command
+            .iter()
+            .zip(&before.nanos_by_command)
+            .map(|(now, before)| now.saturating_sub(*before));
         let seconds = now.since(before.read_at).as_secs_f64().max(f64::EPSILON);
         let busy = (busy.saturating_sub(before.busy).as_secs_f64() / seconds).min(1.0);
         CoreLoad {
@@ -48,6 +64,7 @@ impl Meter {
             executing: ((work.executing - before.work.executing).as_secs_f64() / seconds).min(busy),
             commands: (work.commands - before.work.commands) as f64 / seconds,
             crossing: (work.crossing - before.work.crossing) as f64 / seconds,
+            main_command: nanos.enumerate().max_by_key(|(_, nanos)| *nanos).map_or(0, |(id, _)| id),
         }
     }
 }
@@ -65,6 +82,17 @@ impl Load {
     /// A core counts as saturated if it runs for this share of the time. A core under a closed-loop load never quite reaches 1, because
     /// it sometimes waits for its clients.
     const SATURATED: f64 = 0.85;
+    const OVERLOADED: f64 = 0.97;
+
+    pub(super) fn is_overloaded(&self) -> bool {
+        self.cores.iter().any(|core| core.busy >= Self::OVERLOADED)
+    }
+
+    pub(super) fn workload(&self) -> Workload {
+        let CoreLoad { busy, commands, crossing, main_command, .. } = self.total();
+        let commands = commands.max(1.0);
+        Workload { main_command, seconds_per_command: busy / commands, crossing_share: crossing / commands }
+    }
 
     pub(crate) fn is_saturated(&self) -> bool {
         Self::has_saturated(&self.cores)
@@ -78,26 +106,50 @@ impl Load {
         Self::sum(&self.cores)
     }
 
+    /// The result has the main command of the first core.
     pub(super) fn sum(cores: &[CoreLoad]) -> CoreLoad {
-        cores.iter().fold(CoreLoad::default(), |sum, core| CoreLoad {
+        cores.iter().rfold(CoreLoad::default(), |sum, core| CoreLoad {
             busy: sum.busy + core.busy,
             executing: sum.executing + core.executing,
             commands: sum.commands + core.commands,
             crossing: sum.crossing + core.crossing,
+            main_command: core.main_command,
         })
     }
 
     /// Returns the average of this window and the following one.
     pub(super) fn average(&self, next: &Self) -> Self {
         let mean = |(one, other): (&CoreLoad, &CoreLoad)| {
-            let CoreLoad { busy, executing, commands, crossing } = Self::sum(&[*one, *other]);
+            let CoreLoad { busy, executing, commands, crossing, main_command } = Self::sum(&[*one, *other]);
             CoreLoad {
                 busy: busy / 2.0,
                 executing: executing / 2.0,
                 commands: commands / 2.0,
                 crossing: crossing / 2.0,
+                main_command,
             }
         };
         Self { cores: self.cores.iter().zip(&next.cores).map(mean).collect(), idle_cpus: next.idle_cpus }
+    }
+}
+
+/// The properties by which the planner recognizes a kind of load. They are comparable only within one arrangement.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Workload {
+    main_command: usize,
+    seconds_per_command: f64,
+    crossing_share: f64,
+}
+
+impl Workload {
+    /// Batching alone changes the time per command by up to this factor.
+    const COST_FACTOR_MAX: f64 = 2.0;
+    const CROSSING_CHANGE_MAX: f64 = 0.3;
+
+    pub(super) fn resembles(self, other: Self) -> bool {
+        let (one, another) = (self.seconds_per_command, other.seconds_per_command);
+        self.main_command == other.main_command
+            && one.max(another) <= one.min(another) * Self::COST_FACTOR_MAX
+            && (self.crossing_share - other.crossing_share).abs() <= Self::CROSSING_CHANGE_MAX
     }
 }

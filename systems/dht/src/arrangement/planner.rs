@@ -3,9 +3,11 @@
 //!
 //! Whether further cores help depends on the commands, the keys, the clients and the machine, and no model predicts that reliably. Each
 //! step is therefore a *trial*: the planner measures the throughput before and after the step, and the larger arrangement is kept only if
-//! it is clearly faster. The load merely selects which step is worth trying.
+//! it is clearly faster. The load merely selects which step is worth trying. The results are remembered for each kind of workload, so that
+//! a load which alternates between a few kinds does not cause a trial each time.
 
-use super::load::{CoreLoad, Load};
+use super::candidates::promising_steps;
+use super::load::{Load, Workload};
 use super::{Arrangement, Reason};
 use core::time::Duration;
 use machine::Instant;
@@ -19,54 +21,33 @@ const GAIN_MIN: f64 = 0.2;
 const PATIENCE: Duration = Duration::from_secs(2);
 /// After `PATIENCE`, the node gathers without a trial if all its cores together are less busy than this.
 const LIGHT_LOAD: f64 = 0.4;
-/// The pauses after the first failed trial of a workload, and after each further one. The first is short, because noise or the wrong
-/// kind of step may have caused the failure. The second limits the changes under a steady load to a few per minute.
-const FIRST_PAUSE: Duration = Duration::from_secs(2);
-const LATER_PAUSE: Duration = Duration::from_secs(60);
-/// Data is spread only if at most this share of the commands would need several cores. Such a command costs about ten local ones.
-const CROSSING_MAX: f64 = 0.1;
-/// Data is spread first if the cores that hold it spend at least this share of their time executing.
-const EXECUTING_MIN: f64 = 0.5;
-/// Connections are spread only if the saturated cores spend at least this share of their time on the network.
-const NETWORK_MIN: f64 = 0.25;
-/// A step needs this much idle CPU time for each core that it wakes.
-const IDLE_CPU_MIN: f64 = 0.5;
-
-/// The properties by which the planner recognizes a workload. They are comparable only within one arrangement.
-#[derive(Clone, Copy, Debug)]
-struct Workload {
-    seconds_per_command: f64,
-    crossing_share: f64,
-}
-
-impl Workload {
-    /// Batching alone changes the time per command by up to this factor.
-    const COST_FACTOR_MAX: f64 = 2.0;
-    const CROSSING_CHANGE_MAX: f64 = 0.3;
-
-    fn of(load: &Load) -> Self {
-        let total = load.total();
-        let commands = total.commands.max(1.0);
-        Self { seconds_per_command: total.busy / commands, crossing_share: total.crossing / commands }
-    }
-
-    fn resembles(self, other: Self) -> bool {
-        let (one, another) = (self.seconds_per_command, other.seconds_per_command);
-        one.max(another) <= one.min(another) * Self::COST_FACTOR_MAX
-            && (self.crossing_share - other.crossing_share).abs() <= Self::CROSSING_CHANGE_MAX
-    }
-}
+/// The pauses between trials. Noise, a change of the load or the wrong kind of step can spoil a trial, so the first repetitions follow
+/// soon. The long pause limits the changes under a steady load to a few per minute.
+const SHORT_PAUSE: Duration = Duration::from_secs(2);
+const LONG_PAUSE: Duration = Duration::from_secs(60);
+/// A step that has just proved itself is tried again after this time, in case the load has changed during its trial.
+const FIRST_RECHECK: Duration = Duration::from_secs(5);
+/// The number of failures, and of the proofs of each step, that are remembered. The oldest are forgotten.
+const REMEMBERED_MAX: usize = 16;
 
 /// A step to more cores that has proved itself.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct Step {
     smaller: Arrangement,
-    /// The commands per second that `smaller` has reached while it was saturated.
-    capacity: f64,
     /// The gain in throughput that justifies the step.
     gain_min: f64,
-    /// The workload, as measured after the step. It is `None` if the workload has changed since then.
-    workload: Option<Workload>,
+    proofs: Vec<Proof>,
+    recheck_at: Instant,
+    /// The time since which the step has brought no gain.
+    without_gain_since: Option<Instant>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Proof {
+    /// The workload, as measured in the larger arrangement.
+    workload: Workload,
+    /// The commands per second that the smaller arrangement has reached while it was saturated.
+    capacity: f64,
 }
 
 /// The arrangement before the step that is on trial, and its load.
@@ -76,20 +57,29 @@ struct Trial {
     before: Load,
 }
 
-/// The last step to more cores that did not pay.
+/// Steps from one arrangement to more cores that did not pay.
 #[derive(Clone, Copy, Debug)]
 struct Failure {
     from: Arrangement,
-    to: Arrangement,
     workload: Workload,
-    retry_at: Instant,
+    /// Whether a core had no idle time at all. If it had some, the step may have failed only because the clients had no more to send.
+    was_overloaded: bool,
+    attempts: usize,
+    at: Instant,
 }
 
-#[derive(Debug, Default)]
+impl Failure {
+    fn applies_to(&self, from: Arrangement, load: &Load) -> bool {
+        self.from == from
+            && self.workload.resembles(load.workload())
+            && (self.was_overloaded || !load.is_overloaded())
+    }
+}
+
+#[derive(Debug)]
 enum Window {
-    /// The next window includes a change and the moves of connections, so it is discarded.
-    Unsettled,
-    #[default]
+    /// The windows that end before this time are discarded, and so is the next one, because it includes a change.
+    Unsettled(Instant),
     First,
     After(Load),
 }
@@ -100,10 +90,10 @@ pub(crate) struct Planner {
     /// The steps that lead from the gathered node to the current arrangement.
     steps: Vec<Step>,
     trial: Option<Trial>,
-    failure: Option<Failure>,
+    failures: Vec<Failure>,
     window: Window,
-    /// The time since which the last step has brought no gain.
-    useless_since: Option<Instant>,
+    /// Whether the last decision was a change, which the node may have refused.
+    has_requested: bool,
 }
 
 impl Planner {
@@ -112,9 +102,9 @@ impl Planner {
             wanted: (Arrangement::gathered(cores), Reason::Start),
             steps: Vec::new(),
             trial: None,
-            failure: None,
-            window: Window::default(),
-            useless_since: None,
+            failures: Vec::new(),
+            window: Window::First,
+            has_requested: false,
         }
     }
 
@@ -126,29 +116,29 @@ impl Planner {
         current: Arrangement,
         load: Load,
     ) -> Option<(Arrangement, Reason)> {
-        if current != self.wanted.0 {
+        if core::mem::take(&mut self.has_requested) && current != self.wanted.0 {
             // The measurement before a refused trial is outdated by the time the node accepts changes again.
             self.wanted.0 = self.trial.take().map_or(self.wanted.0, |trial| trial.from);
-            self.window = Window::Unsettled;
-            return (current != self.wanted.0).then_some(self.wanted);
+            self.window = Window::Unsettled(now + SHORT_PAUSE);
         }
-        let (load, is_saturated) = match core::mem::replace(&mut self.window, Window::After(load.clone())) {
-            Window::Unsettled => {
-                self.window = Window::First;
+        let previous = match core::mem::replace(&mut self.window, Window::After(load.clone())) {
+            Window::Unsettled(until) => {
+                self.window = if now < until { Window::Unsettled(until) } else { Window::First };
                 return None;
             }
             Window::First => return None,
-            Window::After(previous) => {
-                (previous.average(&load), previous.is_saturated() && load.is_saturated())
-            }
+            Window::After(previous) => previous,
         };
+        let is_saturated = previous.is_saturated() && load.is_saturated();
+        let load = previous.average(&load);
         self.wanted = match self.trial.take() {
-            Some(trial) => self.judge(now, current, &load, trial),
+            Some(trial) => self.judge(now, current, &load, &trial)?,
+            None if current != self.wanted.0 => self.wanted,
             None => self
                 .step_down(now, current, &load)
-                .or_else(|| is_saturated.then(|| self.step_up(now, current, &load))?),
-        }?;
-        (self.window, self.useless_since) = (Window::Unsettled, None);
+                .or_else(|| is_saturated.then(|| self.step_up(now, current, &load))?)?,
+        };
+        (self.window, self.has_requested) = (Window::Unsettled(now), true);
         Some(self.wanted)
     }
 
@@ -158,28 +148,47 @@ impl Planner {
         now: Instant,
         current: Arrangement,
         load: &Load,
-        trial: Trial,
+        trial: &Trial,
     ) -> Option<(Arrangement, Reason)> {
-        let was_down = self.steps.pop_if(|step| step.smaller == current).is_some();
+        let undone = self.steps.pop_if(|step| step.smaller == current);
+        let has_shrunk = undone.is_some();
         let (before, after) = ((trial.from, &trial.before), (current, load));
-        let ((smaller, slow), (larger, fast)) = if was_down { (after, before) } else { (before, after) };
-        let capacity = slow.total().commands;
+        let ((smaller, smaller_load), (larger, larger_load)) =
+            if has_shrunk { (after, before) } else { (before, after) };
+        self.steps.iter_mut().for_each(|step| step.without_gain_since = None);
+        let capacity = smaller_load.total().commands;
         let gain_min = if larger.active_cores > smaller.active_cores { GAIN_MIN } else { GAIN_MIN / 2.0 };
-        if slow.is_saturated() && fast.total().commands >= capacity * (1.0 + gain_min) {
-            self.steps.push(Step { smaller, capacity, gain_min, workload: Some(Workload::of(fast)) });
-            return was_down.then_some((larger, Reason::FewerWereSlower));
+        if smaller_load.is_saturated() && larger_load.total().commands >= capacity * (1.0 + gain_min) {
+            let workload = larger_load.workload();
+            let mut proofs = undone.map(|step| step.proofs).unwrap_or_default();
+            proofs.retain(|proof| !proof.workload.resembles(workload));
+            remember(&mut proofs, Proof { workload, capacity });
+            let recheck_at = now + if has_shrunk { LONG_PAUSE } else { FIRST_RECHECK };
+            self.steps.push(Step { smaller, gain_min, proofs, recheck_at, without_gain_since: None });
+            self.failures.retain(|failure| !failure.applies_to(smaller, smaller_load));
+            return has_shrunk.then_some((larger, Reason::FewerWereSlower));
         }
         // A load that has ended during the trial proves nothing.
-        if slow.is_saturated() && fast.total().busy * 2.0 >= slow.total().busy {
-            let workload = Workload::of(slow);
-            let pause = if self.failure_of(smaller, workload).is_some() { LATER_PAUSE } else { FIRST_PAUSE };
-            self.failure = Some(Failure { from: smaller, to: larger, workload, retry_at: now + pause });
+        if smaller_load.is_saturated() && larger_load.total().busy * 2.0 >= smaller_load.total().busy {
+            self.record_failure(now, smaller, smaller_load);
         }
-        (!was_down).then_some((smaller, Reason::NoGain))
+        if let Some(step) = self.steps.last_mut().filter(|_| has_shrunk) {
+            // The load has changed, so the previous step may be needless too.
+            step.recheck_at = now;
+        }
+        (!has_shrunk).then_some((smaller, Reason::NoGain))
     }
 
-    fn failure_of(&self, from: Arrangement, workload: Workload) -> Option<Failure> {
-        self.failure.filter(|failure| failure.from == from && failure.workload.resembles(workload))
+    fn record_failure(&mut self, at: Instant, from: Arrangement, load: &Load) {
+        let earlier = self.failures.extract_if(.., |failure| failure.applies_to(from, load)).last();
+        let failure = Failure {
+            from,
+            workload: load.workload(),
+            was_overloaded: earlier.is_some_and(|failure| failure.was_overloaded) || load.is_overloaded(),
+            attempts: earlier.map_or(0, |failure| failure.attempts) + 1,
+            at,
+        };
+        remember(&mut self.failures, failure);
     }
 
     fn step_down(
@@ -188,18 +197,19 @@ impl Planner {
         current: Arrangement,
         load: &Load,
     ) -> Option<(Arrangement, Reason)> {
-        let step = *self.steps.last()?;
+        let step = self.steps.last_mut()?;
         let total = load.total();
         let is_light = total.busy < LIGHT_LOAD;
-        let is_useless = is_light || total.commands < step.capacity * (1.0 + step.gain_min / 2.0);
-        self.useless_since = is_useless.then(|| self.useless_since.unwrap_or(now));
-        let reason = match self.useless_since {
-            _ if !is_light && !step.workload.is_some_and(|known| known.resembles(Workload::of(load))) => {
-                self.steps.iter_mut().for_each(|step| step.workload = None);
-                Reason::NewWorkload
-            }
+        let proof = step.proofs.iter().find(|proof| proof.workload.resembles(load.workload()));
+        let has_gain = !is_light
+            && proof.is_some_and(|proof| total.commands >= proof.capacity * (1.0 + step.gain_min / 2.0));
+        step.without_gain_since = (!has_gain).then(|| step.without_gain_since.unwrap_or(now));
+        let reason = match step.without_gain_since {
             Some(since) if now.since(since) >= PATIENCE => Reason::LowLoad,
-            Some(_) | None => return None,
+            _ if is_light => return None,
+            _ if proof.is_none() => Reason::NewWorkload,
+            _ if now >= step.recheck_at => Reason::Recheck,
+            _ => return None,
         };
         if is_light {
             self.steps.clear();
@@ -210,42 +220,21 @@ impl Planner {
     }
 
     fn step_up(&mut self, now: Instant, current: Arrangement, load: &Load) -> Option<(Arrangement, Reason)> {
-        let failure = self.failure_of(current, Workload::of(load));
-        if failure.is_some_and(|failure| now < failure.retry_at) {
+        let steps = promising_steps(current, load);
+        let failure = self.failures.iter().rfind(|failure| failure.applies_to(current, load));
+        let attempts = failure.map_or(0, |failure| failure.attempts);
+        let pause = if attempts < steps.len().max(2) { SHORT_PAUSE } else { LONG_PAUSE };
+        if steps.is_empty() || failure.is_some_and(|failure| now < failure.at + pause) {
             return None;
         }
-        let next = promising_steps(current, load)
-            .min_by_key(|(to, _)| failure.is_some_and(|failure| failure.to == *to))?;
         self.trial = Some(Trial { from: current, before: load.clone() });
-        Some(next)
+        Some(steps[attempts % steps.len()])
     }
 }
 
-/// Returns the steps that could relieve the saturated cores, with the most promising first.
-fn promising_steps(current: Arrangement, load: &Load) -> impl Iterator<Item = (Arrangement, Reason)> {
-    let doubled = |count: u16| count.saturating_mul(2).min(current.cores);
-    let (holders, others) = load.cores.split_at(current.data_cores.into());
-    let CoreLoad { busy, executing, .. } = Load::sum(holders);
-    let total = load.total();
-
-    let data_cores = doubled(current.data_cores);
-    let data = Arrangement { data_cores, active_cores: current.active_cores.max(data_cores), ..current };
-    let can_spread_data = Load::has_saturated(holders) && total.crossing <= total.commands * CROSSING_MAX;
-    let connections = Arrangement { active_cores: doubled(current.active_cores), ..current };
-    let can_spread_connections = Load::has_saturated(others) || busy - executing >= busy * NETWORK_MIN;
-
-    let mut steps = [
-        can_spread_data.then_some((data, Reason::BusyExecuting)),
-        can_spread_connections.then_some((connections, Reason::BusyNetwork)),
-    ];
-    if executing < busy * EXECUTING_MIN {
-        steps.reverse();
-    }
-    let has_cpus = move |to: Arrangement| {
-        let woken = f64::from(to.active_cores - current.active_cores);
-        load.idle_cpus.is_none_or(|idle| idle >= woken * IDLE_CPU_MIN)
-    };
-    steps.into_iter().flatten().filter(move |(to, _)| *to != current && has_cpus(*to) && total.commands > 0.0)
+fn remember<T>(list: &mut Vec<T>, entry: T) {
+    list.drain(..(list.len() + 1).saturating_sub(REMEMBERED_MAX));
+    list.push(entry);
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! [`Session::can_resume`] and [`Session::is_finished`] combine them.
 
 use super::Port;
+use crate::arrangement::Arrangement;
 use crate::clients::client_info::ClientInfo;
 use crate::clients::forwarding::Forwarding;
 use crate::clients::logins::Login;
@@ -76,8 +77,8 @@ pub(crate) struct Session {
     /// The client is another node. Its requests are for this node's keys and are never forwarded.
     pub(crate) is_node: bool,
     pub(crate) port: Port,
-    /// The epoch of the arrangement for which the session's core was chosen.
-    pub(crate) placed_in: Option<u32>,
+    /// The arrangement for which the session's core was chosen.
+    pub(crate) placed_in: Option<Arrangement>,
     pub(super) login: Login,
     /// The selected database.
     pub(crate) database: u8,

@@ -18,8 +18,10 @@ use core::time::Duration;
 use machine::{Parcel, Ticket, WallTime, Work};
 use twox_hash::XxHash3_64;
 
-/// The pause between steps. With this pause, a core checks about 100,000 keys per second.
+/// The pause between steps. With this pause, a core checks about 100,000 keys per second. A core with several stores makes
+/// its pauses shorter, by at most `SPEED_UP_MAX`, so that a check on a gathered node also ends in time.
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
+const SPEED_UP_MAX: usize = 4;
 
 /// Identifies the `run_blocking` call in which a pool thread hashes large values.
 pub(crate) const CHECK_WORK: Ticket = Ticket(1);
@@ -92,11 +94,12 @@ impl Engine {
     /// At the end of a turn, schedules the next step of the check, or reports the results. The stores are checked one after the other.
     pub(super) fn continue_check(&mut self, cx: &mut impl DhtContext) {
         let mut from_pool = match self.check_steps {
-            CheckSteps::Idle if self.stores.changed().any(|store| store.check.is_some()) => None,
+            CheckSteps::Idle if self.stores.touched().any(|store| store.check.is_some()) => None,
             CheckSteps::Due(from_pool) if !self.has_lent_stores() => from_pool,
             _ => return,
         };
         self.check_steps = CheckSteps::Idle;
+        let pause = STEP_INTERVAL / self.stores.len().clamp(1, SPEED_UP_MAX) as u32;
         for store in self.stores.iter_mut() {
             let Some(check) = &mut store.check else { continue };
             let cutoff = check.output.cutoff;
@@ -115,7 +118,7 @@ impl Engine {
                 store.end_check();
             } else {
                 self.check_steps = CheckSteps::Paused;
-                return cx.set_timer(Timer::CheckStep.id(), STEP_INTERVAL);
+                return cx.set_timer(Timer::CheckStep.id(), pause);
             }
         }
     }

@@ -45,6 +45,20 @@ impl Common {
         }
     }
 
+    /// Whether a core without stores could tell the two apart. Such a core ignores the position in a primary's stream, which changes with
+    /// every batch.
+    fn differs_for_clients(&self, other: &Self) -> bool {
+        let role = |Self { upstream, .. }: &Self| {
+            (upstream.primary.clone(), upstream.is_set_by_command, upstream.is_loading())
+        };
+        !Arc::ptr_eq(&self.users, &other.users)
+            || self.has_shared_users != other.has_shared_users
+            || address(self.settings.as_ref()) != address(other.settings.as_ref())
+            || role(self) != role(other)
+            || !Arc::ptr_eq(&self.ownership, &other.ownership)
+            || self.libraries != other.libraries
+    }
+
     pub(super) fn is_copy_of(&self, store: &Store) -> bool {
         Arc::ptr_eq(&self.users, &store.users.table)
             && self.has_shared_users == (store.programs.version.changes > 0)
@@ -64,16 +78,16 @@ fn count_libraries(Store { programs, .. }: &Store) -> (usize, usize) {
 }
 
 impl Engine {
-    /// Updates the copy from this core's stores, and returns whether it has changed. It must be called whenever the stores return or may
+    /// Updates the copy from this core's stores, and returns the old copy if it has changed. It must be called whenever the stores return or may
     /// have changed, before they are used or lent again.
-    pub(super) fn copy_common(&mut self, source: Source) -> bool {
+    pub(super) fn copy_common(&mut self, source: Source) -> Option<Common> {
         let changed = self.stores.first().filter(|store| !self.common.is_copy_of(store)).map(Common::of);
-        changed.map(|common| self.adopt_common(common, source)).is_some()
+        changed.map(|common| self.adopt_common(common, source))
     }
 
     /// Like [`copy_common`](Self::copy_common), on the one core that also informs the cores without stores of a change.
     pub(super) fn share_common(&mut self, source: Source) {
-        if self.copy_common(source) {
+        if self.copy_common(source).is_some_and(|old| old.differs_for_clients(&self.common)) {
             for core in self.cluster.arrangement().cores_without_stores() {
                 self.outbox.ship(core, Shipment::Common(Box::new(self.common.clone()), source));
             }
@@ -85,7 +99,8 @@ impl Engine {
         if self.shard.core == SEQUENCER { self.share_common(source) } else { _ = self.copy_common(source) }
     }
 
-    pub(super) fn adopt_common(&mut self, new: Common, source: Source) {
+    /// Returns the old copy.
+    pub(super) fn adopt_common(&mut self, new: Common, source: Source) -> Common {
         let old = core::mem::replace(&mut self.common, new);
         let new = &self.common;
         if let Some(state) = self.role.replicated_mut() {
@@ -102,5 +117,6 @@ impl Engine {
         if !Arc::ptr_eq(&old.ownership, &self.common.ownership) {
             self.on_ownership_changed(&old.ownership);
         }
+        old
     }
 }

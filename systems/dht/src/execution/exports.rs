@@ -30,7 +30,7 @@ const PART_BYTES: usize = 512 * 1024;
 /// A store's backlog is limited to its share of the hard `client-output-buffer-limit` for the client class `replica`, but may always hold
 /// this many bytes. The value must be high enough that the scan alone, without concurrent writes, never fills the backlog.
 const BACKLOG_LIMIT_MIN: usize = 8 * 1024 * 1024;
-/// The interval at which requests are retried while a transaction has borrowed the store.
+/// The interval at which requests are retried while a transaction has borrowed the stores.
 const RETRY_INTERVAL: Duration = Duration::from_micros(250);
 
 #[derive(Debug, Default)]

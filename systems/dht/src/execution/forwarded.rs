@@ -17,7 +17,7 @@ impl Engine {
     /// must already have reserved a place for the reply in the client's queue of replies, unless the client has disconnected.
     #[inline]
     pub(crate) fn forward(&mut self, request: &Request<'_>) {
-        if self.rearrangement.is_holding() {
+        if self.rearrangement.is_parking() {
             return self.submit(Transaction::for_command(request, self.shard.core, self.router(None)));
         }
         let owner = self.cluster.core_of(request.slot);
@@ -59,12 +59,21 @@ impl Engine {
                 }));
             }
             drop(keys);
+            self.count_for_inactive(from, group.len());
             for (decoded, location) in group.drain(..) {
                 self.execute_for(from, &decoded.request(&words), location, &mut replies);
             }
             words.clear();
         }
         self.outbox.add_replies(from, replies);
+    }
+
+    /// Adds commands to this core's load if they come from a core that is not asked for its load.
+    #[inline]
+    pub(super) fn count_for_inactive(&mut self, home: CoreId, commands: usize) {
+        if home.0 >= self.cluster.arrangement().active_cores {
+            self.stats.work.commands += commands as u64;
+        }
     }
 
     /// Executes a single-key request whose key this core owns, or queues it if its slot is locked. `home` is the client's core.

@@ -27,7 +27,7 @@ impl Engine {
     /// Sets the timer if there are pending jobs. The first review of a term happens at once.
     #[inline]
     pub(super) fn schedule_job_review(&mut self, cx: &mut impl DhtContext) {
-        if self.stores.changed().all(|store| store.pending_jobs.is_empty()) || !self.may_review_jobs() {
+        if self.stores.touched().all(|store| store.pending_jobs.is_empty()) || !self.may_review_jobs() {
             return;
         }
         let is_new_term = self.job_reviews.term != self.journal.term;
@@ -40,12 +40,14 @@ impl Engine {
 
     /// Like expiry, a review must not happen on a follower, during a leadership handover or during CLIENT PAUSE.
     fn may_review_jobs(&self) -> bool {
-        !self.journal.are_removals_suspended && !matches!(self.log_state, LogState::Refusing(_))
+        self.may_maintain()
+            && !self.journal.are_removals_suspended
+            && !matches!(self.log_state, LogState::Refusing(_))
     }
 
     pub(crate) fn on_job_review_timer(&mut self) {
         self.job_reviews.has_timer = false;
-        if self.stores.is_empty() || !self.may_review_jobs() {
+        if !self.may_review_jobs() {
             return;
         }
         // Do not increment the age counters while the log is stalled, because the replies that deliver the jobs may still be held back.

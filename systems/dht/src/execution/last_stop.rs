@@ -37,6 +37,7 @@ impl Engine {
             stop.loans.iter_mut().for_each(|loan| self.stores.of_slot_mut(loan.slot).accept(loan));
         }
         stores.append(core::mem::take(&mut self.stores));
+        self.count_for_inactive(transaction.home, 1);
         self.surveys.record_all(&transaction.requests);
         let mut collected = Collected { transaction, stores, changes: self.journal.changes };
         let Collected { transaction, stores, .. } = &mut collected;

@@ -61,14 +61,20 @@ impl Engine {
         self.apply_role();
     }
 
+    /// Background work pauses during a change of the arrangement, because the change has to wait for the events of that work.
+    #[inline]
+    pub(super) fn may_maintain(&self) -> bool {
+        !self.stores.is_empty() && !self.rearrangement.is_parking()
+    }
+
     /// Sets the timer if there is work, or moves it to an earlier time. Stores that have not changed have had their effect on the timer.
     #[inline]
     pub(super) fn schedule_maintenance(&mut self, cx: &mut impl DhtContext) {
-        if self.stores.is_empty() {
+        if !self.may_maintain() {
             return;
         }
         let mut is_busy = self.maintenance.has_backlog || self.must_evict();
-        for index in self.stores.changed_indexes() {
+        for index in self.stores.touched_indexes() {
             let store = &mut self.stores[index];
             is_busy |=
                 store.next_to_compact().is_some() || store.has_garbage() || store.tracked.is_sweeping();
@@ -76,7 +82,7 @@ impl Engine {
         let wait = if is_busy {
             BUSY_INTERVAL
         } else {
-            let next_expiry = self.stores.changed().filter_map(|store| store.next_expiry()).min();
+            let next_expiry = self.stores.touched().filter_map(|store| store.next_expiry()).min();
             let expiry_wait = next_expiry.filter(|_| !self.journal.are_removals_suspended).map(|expiry| {
                 let wait = Duration::from_micros(expiry.micros().saturating_sub(cx.wall_time().micros()));
                 wait.clamp(EXPIRY_WAIT_MIN, EXPIRY_WAIT_MAX)
@@ -94,7 +100,7 @@ impl Engine {
 
     pub(crate) fn on_maintenance_timer(&mut self) {
         self.maintenance.due = None;
-        if self.stores.is_empty() {
+        if !self.may_maintain() {
             return;
         }
         self.stores.mark_all();

@@ -1,8 +1,8 @@
 //! The memory limit of the node.
 //!
 //! Each holder reports its memory use to the active cores whenever the amount has changed by a small fraction of the limit, so they know
-//! the total without a query. Redis chooses its victims from all keys with equal probability. To approximate that, keys are evicted on the cores that
-//! have the most evictable keys, not on the cores that use the most memory. A core that holds one huge value is therefore not singled out.
+//! the total without a query. Redis chooses its victims from all keys with equal probability. To approximate that, keys are evicted on the
+//! cores that have the most evictable keys, not on those that use the most memory. A core with one huge value is thus not singled out.
 
 use super::Engine;
 use crate::keyspace::Keyspace;
@@ -70,7 +70,7 @@ impl Engine {
     pub(super) fn publish_memory_use(&mut self, cx: &mut impl DhtContext) {
         let arrangement = self.cluster.arrangement();
         // A report that is sent during a change could arrive after the numbers of the new arrangement.
-        if self.limits.memory_max == 0 || arrangement.is_gathered() || self.rearrangement.is_holding() {
+        if self.limits.memory_max == 0 || arrangement.is_gathered() || self.rearrangement.is_parking() {
             return;
         }
         let now = MemoryUse { bytes: self.own_bytes(), evictable: self.own_evictable() };
@@ -97,7 +97,7 @@ impl Engine {
     }
 
     /// Estimates how much of this core's memory belongs to `slots`. Memory outside the entries, such as indexes, is divided in proportion
-    /// to the entries. While the store is lent, all slots of the shard are assumed to be equally large.
+    /// to the entries. While the stores are lent, all slots of the shard are assumed to be equally large.
     pub(crate) fn count_bytes_in(&self, slots: &SlotRanges) -> u64 {
         let assigned = self.topology().and_then(|topology| topology.map.shard(topology.own));
         let weigh = |slots: &SlotRanges| {

@@ -136,8 +136,8 @@ impl Engine {
         }
     }
 
-    /// Runs a step if this core's store is available. It must be called at the end of every turn. It must also be called whenever a
-    /// transaction returns the store. Without those extra calls, a busy core might never run a step, because the core lends the store again
+    /// Runs a step if this core's stores are available. It must be called at the end of every turn. It must also be called whenever a
+    /// transaction returns the stores. Without those extra calls, a busy core might never run a step, because the core lends them again
     /// before the turn ends. After the call, the caller must deliver the messages that this core has addressed to itself in `outbox`.
     #[inline]
     pub(crate) fn continue_migration(&mut self, cx: &mut impl DhtContext) {

@@ -1,4 +1,4 @@
-//! This core's view of the slots that its shard serves. The view stays available while the store is lent to a transaction.
+//! This core's view of the slots that its shard serves. The view stays available while the stores are lent to a transaction.
 //!
 //! A request is admitted on the client's core, and only while its slot is [served](SlotState::Served). A leader finishes all admitted
 //! requests before it releases a slot to another shard. The executing core checks the slot again, because a follower drops a slot as soon

@@ -23,6 +23,8 @@ pub(super) enum Outgoing {
     /// The remaining scripts of a transaction. They wait in this queue because they will run on another core, where their events could
     /// otherwise overtake the events of the earlier scripts.
     Retry(Box<Transaction>),
+    /// A transaction that has its lock on this core, and is about to take the stores to other cores.
+    Rearrangement(Box<Transaction>),
 }
 
 impl Engine {
@@ -60,6 +62,16 @@ impl Engine {
         match self.outgoing_events.back() {
             Some(&(batch, _)) => self.outgoing_events.push_back((batch, Outgoing::Retry(transaction))),
             None => self.send_on(transaction),
+        }
+    }
+
+    /// Lets a transaction use its lock on this core after the events that are waiting here have been sent.
+    pub(super) fn continue_after_events(&mut self, transaction: Box<Transaction>) {
+        match self.outgoing_events.back() {
+            Some(&(batch, _)) => {
+                self.outgoing_events.push_back((batch, Outgoing::Rearrangement(transaction)))
+            }
+            None => self.use_stop(transaction),
         }
     }
 
@@ -101,6 +113,7 @@ impl Engine {
                     }
                 }
                 Outgoing::Retry(transaction) => self.send_on(transaction),
+                Outgoing::Rearrangement(transaction) => self.use_stop(transaction),
             }
         }
     }

@@ -3,12 +3,12 @@
 //! The order of a pipeline depends on each request taking one hop, so no request may be on its way to a core while that core gives the
 //! store away. A change therefore has three steps:
 //!
-//! 1. Core 0 makes all cores *hold*. A core that holds turns pipelining off, and parks each request that it would send or queue.
-//! 2. Once all cores have confirmed, a transaction collects all stores. It queues behind every request that was sent before the hold.
+//! 1. Core 0 makes all cores *park*. Such a core turns pipelining off, and keeps each request that it would send or queue.
+//! 2. Once all cores have confirmed, a transaction collects all stores. It queues behind every request that was sent earlier.
 //! 3. The last core of that transaction hands the stores out. Each core then *resumes*: it adopts the new arrangement, and submits its
 //!    parked requests in order. The messages are published together, so a core has its stores before any request for them arrives.
 //!
-//! A transaction that starts again, or that serves blocked clients, can miss the hold. No later request of its client is in progress, so it
+//! A transaction that starts again, or that serves blocked clients, is not parked. No later request of its client is in progress, so it
 //! is simply routed again when it meets a core with a newer arrangement. Moving a store moves one box, whatever the number of its keys.
 
 use super::Engine;
@@ -17,7 +17,7 @@ use crate::execution::outbox::Shipment;
 use crate::execution::transaction::{Collected, Plan, Purpose, Transaction};
 use crate::keyspace::stores::Stores;
 use crate::log::SEQUENCER;
-use crate::message::{DhtContext, MemoryUse};
+use crate::message::{DhtContext, LogState, MemoryUse};
 use crate::protocol::errors::Error;
 use machine::WallTime;
 use machine::id::Key;
@@ -25,8 +25,8 @@ use std::sync::Arc;
 
 #[derive(Debug)]
 pub(crate) enum RearrangementMessage {
-    Hold,
-    Held,
+    Park,
+    Parking,
     Resume(Box<Resumption>),
 }
 
@@ -44,25 +44,21 @@ pub(crate) struct Resumption {
 /// A core's part in the change that is in progress.
 #[derive(Debug, Default)]
 pub(super) struct Rearrangement {
-    /// Present while this core holds. Each client has entries for at most one request, because pipelining is off.
+    /// Present while this core parks. The list is bounded, because each client can have only one outstanding request.
     #[allow(clippy::vec_box, reason = "a transaction keeps its box wherever it goes")]
     parked: Option<Vec<Box<Transaction>>>,
-    /// On core 0, the new arrangement and the number of cores that have yet to confirm their hold. It is cleared when core 0 resumes.
+    /// On core 0, the new arrangement and the number of cores that have yet to confirm that they park. It is cleared when core 0 resumes.
     requested: Option<(Arrangement, u16)>,
 }
 
 impl Rearrangement {
     #[inline]
-    pub(super) fn is_holding(&self) -> bool {
+    pub(super) fn is_parking(&self) -> bool {
         self.parked.is_some()
     }
 
-    /// Keeps a new transaction while this core holds. Otherwise returns the transaction.
-    #[inline]
-    pub(super) fn park(&mut self, transaction: Box<Transaction>) -> Option<Box<Transaction>> {
-        let Some(parked) = &mut self.parked else { return Some(transaction) };
-        parked.push(transaction);
-        None
+    pub(super) fn park(&mut self, transaction: Box<Transaction>) {
+        self.parked.as_mut().expect("this core parks").push(transaction);
     }
 }
 
@@ -72,13 +68,13 @@ impl Engine {
         let earlier = self.rearrangement.requested.replace((to, self.shard.cores));
         assert!(self.shard.core == SEQUENCER && earlier.is_none(), "core 0 makes one change at a time");
         for core in self.shard.all_cores() {
-            self.outbox.ship(core, Shipment::Rearrangement(RearrangementMessage::Hold));
+            self.outbox.ship(core, Shipment::Rearrangement(RearrangementMessage::Park));
         }
     }
 
     #[inline]
     pub(crate) fn is_rearranging(&self) -> bool {
-        self.rearrangement.is_holding() || self.rearrangement.requested.is_some()
+        self.rearrangement.is_parking() || self.rearrangement.requested.is_some()
     }
 
     pub(crate) fn on_rearrangement_message(
@@ -87,13 +83,13 @@ impl Engine {
         cx: &mut impl DhtContext,
     ) {
         match message {
-            RearrangementMessage::Hold => {
+            RearrangementMessage::Park => {
                 self.rearrangement.parked = Some(Vec::new());
-                self.outbox.ship(SEQUENCER, Shipment::Rearrangement(RearrangementMessage::Held));
+                self.outbox.ship(SEQUENCER, Shipment::Rearrangement(RearrangementMessage::Parking));
             }
-            RearrangementMessage::Held => {
+            RearrangementMessage::Parking => {
                 let (to, missing) =
-                    self.rearrangement.requested.as_mut().expect("core 0 has asked for the hold");
+                    self.rearrangement.requested.as_mut().expect("core 0 has asked for a change");
                 *missing -= 1;
                 if *missing == 0 {
                     let plan = Plan { to: *to, snapshot: None };
@@ -104,13 +100,21 @@ impl Engine {
         }
     }
 
-    /// Prepares this core's stores for their move, once the transaction has its lock. If the core keeps some progress for them that cannot
-    /// move, the change is refused: all stores then return to where they came from.
-    pub(super) fn contribute_to(&mut self, plan: &mut Plan) {
-        let is_bound = self.role.replicated().is_some_and(|state| state.has_directives())
+    /// Whether this core keeps some progress for its stores that cannot move with them. A full disk counts too, because reads on the new
+    /// holder would wait for the log.
+    pub(super) fn has_immovable_work(&self) -> bool {
+        self.role.replicated().is_some_and(|state| state.has_directives())
             || self.check_steps.is_hashing()
-            || self.stores.iter().any(|store| !store.exports.is_empty());
-        if is_bound {
+            || self.stores.iter().any(|store| !store.exports.is_empty())
+            || (self.role.is_replicated()
+                && !self.is_following()
+                && matches!(self.log_state, LogState::Refusing(_)))
+    }
+
+    /// Prepares this core's stores for their move, once the transaction has its lock. If the core has work that cannot move, the change is
+    /// refused: all stores then return to where they came from.
+    pub(super) fn prepare_move(&mut self, plan: &mut Plan) {
+        if self.has_immovable_work() {
             plan.to = self.cluster.arrangement();
         }
         plan.snapshot =

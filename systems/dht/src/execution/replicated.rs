@@ -41,12 +41,12 @@ pub(crate) struct Replicated {
     /// Set if this node's shard was added after the cluster's first shard, or might have been. An added shard gets its ACL users from the
     /// coordinator shard.
     is_added_shard: bool,
-    /// Whether the store has received the coordinator's users.
+    /// Whether the stores have received the coordinator's users.
     pub(super) has_shared_users: bool,
     lease: Lease,
     /// The state of the log, as the replica has reported it. It applies only while this core leads.
     log_state: LogState,
-    /// The directives that wait until no transaction uses this core's store.
+    /// The directives that wait until no transaction uses this core's stores.
     directives: VecDeque<Directive>,
     /// On core 0, the transactions that may begin strict order only after the pending directives have been sent. Directives are not sent
     /// during strict order, so a steady flow of reads could otherwise delay the directives forever.
@@ -211,7 +211,7 @@ impl Engine {
         }
     }
 
-    /// Returns the number of this core's keys in `slots`, which must belong to this shard. While a transaction has borrowed the store, the
+    /// Returns the number of this core's keys in `slots`, which must belong to this shard. While a transaction has borrowed the stores, the
     /// result is an estimate.
     pub(crate) fn count_keys_in(&self, slots: &SlotRanges) -> u64 {
         if self.has_lent_stores() {
@@ -331,7 +331,7 @@ impl Engine {
             && let Some(state) = self.role.replicated_mut()
             && let Some(directive) = state.directives.pop_front_if(|directive| {
                 // Directives normally wait until no transaction holds or awaits a lock, which may never happen on a busy leader. `Lead` and
-                // `Pause` do not use the store, so they need not wait.
+                // `Pause` do not use the stores, so they need not wait.
                 matches!(directive, Directive::Lead { .. } | Directive::Pause { .. }) || self.locks.is_idle()
             })
         {

@@ -41,19 +41,23 @@ impl Engine {
     }
 
     /// Prepares the transaction of a client of this core. Returns whether the client's further requests must wait for it.
-    pub(crate) fn decide_blocking(&self, transaction: &mut Transaction) -> bool {
+    pub(crate) fn mark_blocks_client(&self, transaction: &mut Transaction) -> bool {
         // A transaction that is parked may get a route with several stops.
-        transaction.blocks_client = transaction.could_be_overtaken() || self.rearrangement.is_holding();
+        transaction.blocks_client = transaction.could_be_overtaken() || self.rearrangement.is_parking();
         transaction.blocks_client
     }
 
     /// Starts a new transaction. It waits if the arrangement is about to change.
     pub(crate) fn submit(&mut self, mut transaction: Box<Transaction>) {
         self.join_generation(&mut transaction);
-        // A change waits for a long script, and so would a parked request that should get the error BUSY.
-        let may_wait = self.check_busy().is_ok() || !transaction.can_be_refused();
-        let ready = if may_wait { self.rearrangement.park(transaction) } else { Some(transaction) };
-        ready.into_iter().for_each(|transaction| self.advance(transaction));
+        if !self.rearrangement.is_parking() {
+            return self.advance(transaction);
+        }
+        match self.check_busy() {
+            // The change waits for the long script, and so would a parked request.
+            Err(error) if transaction.can_be_refused() => self.refuse(&transaction, &error),
+            _ => self.rearrangement.park(transaction),
+        }
     }
 
     #[inline]
@@ -152,19 +156,29 @@ impl Engine {
                 continue;
             };
             transaction.stops[transaction.next_stop].lock = Some(lock);
-            if let Purpose::Rearrange(plan) = &mut transaction.purpose {
-                self.contribute_to(plan);
+            if matches!(transaction.purpose, Purpose::Rearrange(_)) && !self.has_immovable_work() {
+                // The events of the next holder must not overtake those that wait for the log here.
+                self.continue_after_events(transaction);
+            } else {
+                self.use_stop(transaction);
             }
-            if transaction.next_stop + 1 == transaction.stops.len() {
-                self.finish(transaction);
-                continue;
-            }
-            let stop = &mut transaction.stops[transaction.next_stop];
-            self.lend(stop, transaction.access);
-            transaction.saw_pending_write |= self.journal.take_must_wait();
-            transaction.next_stop += 1;
-            self.send_on(transaction);
         }
+    }
+
+    /// Executes a transaction that has its lock on this core, or lends it the keys and sends it on.
+    #[inline]
+    pub(super) fn use_stop(&mut self, mut transaction: Box<Transaction>) {
+        if let Purpose::Rearrange(plan) = &mut transaction.purpose {
+            self.prepare_move(plan);
+        }
+        if transaction.next_stop + 1 == transaction.stops.len() {
+            return self.finish(transaction);
+        }
+        let stop = &mut transaction.stops[transaction.next_stop];
+        self.lend(stop, transaction.access);
+        transaction.saw_pending_write |= self.journal.take_must_wait();
+        transaction.next_stop += 1;
+        self.send_on(transaction);
     }
 
     /// Checks whether a transaction conflicts with pipelined writes to its keys on this core. Returns `None` if the transaction was

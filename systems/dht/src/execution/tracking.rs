@@ -29,7 +29,7 @@ impl Engine {
     #[inline]
     pub(crate) fn limit_tracked_keys(&mut self) {
         let node_max = self.settings.tracked_keys_max;
-        for index in self.stores.changed_indexes() {
+        for index in self.stores.touched_indexes() {
             if self.stores[index].tracked.len() == 0 || node_max == 0 {
                 continue;
             }

@@ -39,7 +39,7 @@ impl Keyspace<'_> {
     /// Returns the next cursor, or `None` at the end. A key that exists from the start to the end of a scan is visited exactly once.
     pub(crate) fn scan(&self, cursor: Cursor, mut visit: impl FnMut(&Entry<'_>) -> bool) -> Option<Cursor> {
         let mut goes_on = true;
-        for store in self.reached().filter(|store| u64::from(store.id.0) >= cursor.store) {
+        for store in self.visible_stores().filter(|store| u64::from(store.id.0) >= cursor.store) {
             let id = u64::from(store.id.0);
             let table = store.databases.table(self.database);
             let mut next =
@@ -57,7 +57,7 @@ impl Keyspace<'_> {
                 }
             }
         }
-        let id = self.reached().last().map_or(0, |store| u64::from(store.id.0)).max(cursor.store) + 1;
+        let id = self.visible_stores().last().map_or(0, |store| u64::from(store.id.0)).max(cursor.store) + 1;
         (id < self.scan_end.into()).then_some(Cursor { store: id, ..Cursor::default() })
     }
 
@@ -65,13 +65,13 @@ impl Keyspace<'_> {
     /// some expired keys.
     pub(crate) fn count_keys(&mut self) -> usize {
         self.expire_keys(self.database);
-        self.reached().map(|store| store.databases.table(self.database).len()).sum()
+        self.visible_stores().map(|store| store.databases.table(self.database).len()).sum()
     }
 
     pub(crate) fn random_key(&mut self) -> Option<Vec<u8>> {
         let mut random = self.random();
         for _ in 0..DRAWS_MAX {
-            let tables = || self.reached().map(|store| store.databases.table(self.database));
+            let tables = || self.visible_stores().map(|store| store.databases.table(self.database));
             let mut index =
                 random.below(tables().map(|table| table.len() as u64).sum::<u64>().max(1)) as usize;
             let table =
@@ -92,13 +92,13 @@ impl Keyspace<'_> {
 
     /// The number of keys of a slot. A cluster has only database 0.
     pub(crate) fn count_slot_keys(&self, slot: Slot) -> usize {
-        self.reached().map(|store| store.databases.table(0).slot_len(slot)).sum()
+        self.visible_stores().map(|store| store.databases.table(0).slot_len(slot)).sum()
     }
 
     /// Returns at most `count` keys of a slot.
     pub(crate) fn slot_keys(&self, slot: Slot, count: usize) -> Vec<Vec<u8>> {
         let mut keys = Vec::new();
-        for table in self.reached().map(|store| store.databases.table(0)) {
+        for table in self.visible_stores().map(|store| store.databases.table(0)) {
             let mut cursor = 0;
             while keys.len() < count {
                 cursor = table.scan(slot, cursor, self.now, |entry| keys.push(entry.key.to_vec()));

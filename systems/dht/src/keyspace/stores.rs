@@ -1,8 +1,8 @@
 //! The stores that are in one place: on a core, or with a transaction.
 //!
-//! A core may hold the stores of all cores, and a request must not cost more because of that. No work on the path of a request may
-//! therefore visit every store. Instead, each mutable access marks its store. The totals are updated, and background work is scheduled,
-//! only for the stores that are marked.
+//! A core may hold the stores of all cores, and a request must not cost more because of that. Each mutable access therefore marks its
+//! store as *touched*. The totals are updated, and background work is scheduled, only for those stores. A request visits all stores only
+//! to evict a key.
 
 use crate::arrangement::StoreId;
 use crate::config::eviction_policy::EvictionPolicy;
@@ -214,13 +214,13 @@ impl Stores {
 
     /// Returns the indexes of the stores that may have changed since [`end_review`](Self::end_review), and may thus need background work.
     #[inline]
-    pub(crate) fn changed_indexes(&self) -> impl Iterator<Item = usize> + use<> {
+    pub(crate) fn touched_indexes(&self) -> impl Iterator<Item = usize> + use<> {
         Marks(self.unreviewed.0 | self.unmeasured.0).indexes(self.len())
     }
 
     #[inline]
-    pub(crate) fn changed(&self) -> impl Iterator<Item = &Store> {
-        self.changed_indexes().map(|index| &self[index])
+    pub(crate) fn touched(&self) -> impl Iterator<Item = &Store> {
+        self.touched_indexes().map(|index| &self[index])
     }
 
     /// Records that background work has been scheduled for all changes so far.

@@ -275,7 +275,7 @@ impl DhtCore {
     }
 
     pub(super) fn submit(&mut self, session: &mut Session, mut transaction: Box<Transaction>) {
-        session.is_in_transaction = self.engine.decide_blocking(&mut transaction);
+        session.is_in_transaction = self.engine.mark_blocks_client(&mut transaction);
         transaction.is_from_cluster_client |= session.routing.is_cluster_client;
         transaction.order = Order::Optimistic { began_at: session.last_request_at };
         if let Some(user) = session.restricted_user() {

@@ -51,7 +51,7 @@ impl DhtCore {
         if self.replication.as_ref().is_none_or(|config| config.link_tls == LinkTls::Off) {
             return cx.abort(conn);
         }
-        let core = self.choose_core(Port::Resp);
+        let core = self.choose_core(Port::Resp, None);
         if core == self.shard.core || !cx.move_connection(conn, &from, core) {
             self.encrypt_pipe(conn, from, cx);
         }

@@ -107,7 +107,7 @@ impl Results {
         }
     }
 
-    fn are_torn(&self) -> bool {
+    fn is_torn(&self) -> bool {
         self.query.depends_on_placement()
             && (self.stamps.windows(2).any(|pair| pair[0].epoch != pair[1].epoch)
                 || self.stamps.iter().fold(0, |moves, stamp| moves ^ stamp.moves) != 0)
@@ -312,7 +312,7 @@ impl DhtCore {
             return;
         }
         let Some(mut pending) = self.queries.remove(key) else { return };
-        if pending.results.are_torn() && pending.repeats < REPEATS_MAX {
+        if pending.results.is_torn() && pending.repeats < REPEATS_MAX {
             pending.repeats += 1;
             pending.results.restart();
             return self.ask_all_cores(pending, cx);

@@ -198,10 +198,10 @@ impl DhtCore {
         let mut warming = Warming::default();
         let mut words = [&[][..]; REQUEST_WORDS];
         for bytes in coming.iter().take(PREFETCH_MAX) {
+            // This assumes database 0. For a client that has selected another database, the prefetch is useless but harmless.
             if let Some((count, used)) = split_short(bytes, &resp::Limits::default(), &mut words)
                 && used == bytes.len()
-// This assumes database 0. For a client that has selected another database, the prefetch is useless but harmless.
-&& let (_, Some(key)) = self.locate(table::find(words[0]), &words[..count], 0)
+                && let (_, Some(key)) = self.locate(table::find(words[0]), &words[..count], 0)
             {
                 keys.push(key);
                 warming.advance(&keys);

@@ -41,6 +41,9 @@ impl DhtCore {
             && self.config.durability == Durability::Memory
         {
             cx.set_timer(Timer::LastSnapshot.id(), by.since(cx.now()) * 9 / 10);
+            if saves {
+                self.spread_for_last_snapshot();
+            }
         }
         self.metrics_server.drain(cx);
         self.abort_exports(cx);

@@ -31,7 +31,7 @@ enum Policy {
     /// The arrangement never changes, or another core changes it.
     #[default]
     None,
-    Planned(Box<Planner>, Window),
+    Planned(Box<Planner>, Measurement),
     /// The next change happens at `due`, if the node has done more `work` than at the previous change.
     Random {
         random: Rng,
@@ -43,7 +43,7 @@ enum Policy {
 
 /// The measurement of one window on all active cores.
 #[derive(Debug, Default)]
-struct Window {
+struct Measurement {
     cores: Vec<CoreLoad>,
     /// The number of cores whose load has yet to arrive.
     missing: u16,
@@ -57,7 +57,7 @@ impl Spreading {
         let policy = match mode {
             _ if shard.core != SEQUENCER => Policy::None,
             Spread::Always => Policy::None,
-            Spread::Auto => Policy::Planned(Box::new(Planner::new(shard.cores)), Window::default()),
+            Spread::Auto => Policy::Planned(Box::new(Planner::new(shard.cores)), Measurement::default()),
             Spread::Random(interval_max) => Policy::Random {
                 random: seed.stream("arrangements"),
                 interval_max,
@@ -69,7 +69,7 @@ impl Spreading {
     }
 }
 
-impl Window {
+impl Measurement {
     fn finish(&mut self, cx: &impl DhtContext) -> Load {
         let mut load = Load { cores: core::mem::take(&mut self.cores), idle_cpus: None };
         let idle = load.is_saturated().then(|| cx.idle_cpu_time()).flatten().map(|idle| (cx.now(), idle));
@@ -96,13 +96,21 @@ impl DhtCore {
     pub(super) fn continue_spreading(&mut self, cx: &mut impl DhtContext) {
         let is_due = match &self.spreading.policy {
             Policy::None => false,
-            Policy::Planned(_, window) => {
-                window.missing == 0 && cx.now() >= self.spreading.meter.read_at() + WINDOW
+            Policy::Planned(_, measurement) => {
+                measurement.missing == 0 && cx.now() >= self.spreading.meter.read_at() + WINDOW
             }
             Policy::Random { due, .. } => cx.now() >= *due,
         };
         if is_due && self.may_rearrange() {
             self.review_arrangement(cx);
+        }
+    }
+
+    /// The last snapshot has a deadline, so all cores should copy it.
+    pub(super) fn spread_for_last_snapshot(&mut self) {
+        let spread = Arrangement::spread(self.shard.cores);
+        if !self.engine.is_rearranging() && self.engine.cluster.arrangement() != spread {
+            self.engine.rearrange(spread);
         }
     }
 
@@ -115,9 +123,9 @@ impl DhtCore {
         let current = self.engine.cluster.arrangement();
         match &mut self.spreading.policy {
             Policy::None => {}
-            Policy::Planned(_, window) => {
-                window.cores = vec![CoreLoad::default(); current.active_cores.into()];
-                window.missing = current.active_cores;
+            Policy::Planned(_, measurement) => {
+                measurement.cores = vec![CoreLoad::default(); current.active_cores.into()];
+                measurement.missing = current.active_cores;
                 current.active().for_each(|core| self.engine.outbox.ship(core, Shipment::LoadRequest));
             }
             Policy::Random { random, interval_max, due, work } => {
@@ -132,25 +140,22 @@ impl DhtCore {
     }
 
     pub(super) fn report_load(&mut self, cx: &mut impl DhtContext) {
-        let mut load = self.spreading.meter.read(cx.now(), cx.busy_time(), self.engine.stats.work);
-        if self.engine.is_following() {
-            // A follower applies its log outside any timed event, and only more holders can make that faster.
-            load.executing = load.busy;
-        }
+        let stats = &self.engine.stats;
+        let load = self.spreading.meter.read(cx.now(), cx.busy_time(), stats.work, stats.nanos_by_command());
         self.engine.outbox.ship(SEQUENCER, Shipment::Load(load));
     }
 
     pub(super) fn on_load(&mut self, from: CoreId, load: CoreLoad, cx: &mut impl DhtContext) {
         let may_rearrange = self.may_rearrange();
-        let Policy::Planned(planner, window) = &mut self.spreading.policy else {
+        let Policy::Planned(planner, measurement) = &mut self.spreading.policy else {
             unreachable!("only the planner asks for loads")
         };
-        window.cores[from.index()] = load;
-        window.missing -= 1;
-        if window.missing > 0 || !may_rearrange {
+        measurement.cores[from.index()] = load;
+        measurement.missing -= 1;
+        if measurement.missing > 0 || !may_rearrange {
             return;
         }
-        match planner.decide(cx.now(), self.engine.cluster.arrangement(), window.finish(cx)) {
+        match planner.decide(cx.now(), self.engine.cluster.arrangement(), measurement.finish(cx)) {
             Some((to, reason)) => self.rearrange(to, reason),
             None => self.schedule_review(cx),
         }

@@ -4,6 +4,7 @@
 //! idle connections. A session that cannot move stays where it is, and its requests are forwarded.
 
 use super::DhtCore;
+use crate::arrangement::Arrangement;
 use crate::clients::Port;
 use crate::clients::pipe::Origin;
 use crate::clients::session::Session;
@@ -13,8 +14,8 @@ use machine::{ConnId, CoreId, Parcel};
 
 #[derive(Debug, Default)]
 pub(super) struct Transfers {
-    /// Sessions that send requests are dealt out in turn, which balances the active connections exactly.
-    dealt: usize,
+    /// The number of sessions for which this core has chosen a core.
+    placed: usize,
     /// See [`Stamp::moves`].
     moves: u64,
 }
@@ -26,7 +27,7 @@ impl Transfers {
 }
 
 /// A session on its way to another core.
-struct Traveller {
+struct SessionTransfer {
     session: Box<Session>,
     /// Whether the user still had the client's password when the session left.
     has_valid_password: bool,
@@ -37,14 +38,14 @@ impl DhtCore {
         Stamp { epoch: self.engine.cluster.epoch(), moves: self.transfers.moves }
     }
 
-    /// Returns the epoch of the arrangement if a new session may stay on this core.
-    pub(super) fn initial_placement(&self, port: Port) -> Option<u32> {
+    /// Returns [`Session::placed_in`] for a new session. It is `None` if the session belongs on another core.
+    pub(super) fn initial_placement(&self, port: Port) -> Option<Arrangement> {
         let arrangement = self.engine.cluster.arrangement();
         let may_stay = match port {
             Port::Core(store) => arrangement.holder(store) == self.shard.core,
             _ => arrangement.client_cores().contains(&self.shard.core.0),
         };
-        may_stay.then_some(self.engine.cluster.epoch())
+        may_stay.then_some(arrangement)
     }
 
     /// Returns the session if it stays on this core for now.
@@ -54,51 +55,55 @@ impl DhtCore {
         session: Box<Session>,
         cx: &mut impl DhtContext,
     ) -> Option<Box<Session>> {
-        let is_placed = session.placed_in == Some(self.engine.cluster.epoch());
+        let is_placed = session.placed_in == Some(self.engine.cluster.arrangement());
         if is_placed { Some(session) } else { self.try_transfer(session, cx) }
     }
 
     #[inline(never)]
     fn try_transfer(&mut self, mut session: Box<Session>, cx: &mut impl DhtContext) -> Option<Box<Session>> {
         // A core's port reports the subscribers of that core, so its clients stay there until they use keys.
-        let may_subscribe = session.port.store().is_some()
+        let stays_at_port = session.port.store().is_some()
             && session.last_command.is_none_or(|command| command.keys.is_empty() || command.has(PUBSUB));
-        if may_subscribe || !session.is_movable() || !self.shutdown.is_running() {
+        if stays_at_port || !session.is_movable() || !self.shutdown.is_running() {
             return Some(session);
         }
         if session.is_pipelining() {
             session.is_at_barrier = true;
             return Some(session);
         }
-        session.placed_in = Some(self.engine.cluster.epoch());
-        let target = self.choose_core(session.port);
+        let earlier = session.placed_in.replace(self.engine.cluster.arrangement());
+        let target = self.choose_core(session.port, earlier);
         if target == self.shard.core {
             return Some(session);
         }
         let (conn, id) = (session.conn, session.info.id);
         let has_valid_password = session.info.user.accepts(session.info.password);
-        let state = Parcel::new(Traveller { session, has_valid_password }, size_of::<Session>());
+        let state = Parcel::new(SessionTransfer { session, has_valid_password }, size_of::<Session>());
         if let Err(state) = cx.transfer_connection(conn, target, state) {
-            return Some(open(state).session);
+            return Some(unpack(state).session);
         }
         self.transfers.record_move(id);
         self.clients.on_departure();
         None
     }
 
-    pub(super) fn choose_core(&mut self, port: Port) -> CoreId {
+    /// Chooses cores in round-robin order. The cores of the `earlier` arrangement take turns in one common order, so their choices do not
+    /// pile up. If the number of cores doubles, for example, each core keeps every other session and gives the rest to one new core.
+    pub(super) fn choose_core(&mut self, port: Port, earlier: Option<Arrangement>) -> CoreId {
         let arrangement = self.engine.cluster.arrangement();
         if let Some(store) = port.store() {
             return arrangement.holder(store);
         }
-        let cores = arrangement.client_cores();
-        self.transfers.dealt += 1;
-        CoreId(cores.start + ((self.transfers.dealt + self.shard.core.index()) % cores.len()) as u16)
+        let (cores, sources) = (arrangement.client_cores(), earlier.map_or(0..1, Arrangement::client_cores));
+        self.transfers.placed += 1;
+        let turn = self.transfers.placed * sources.len()
+            + usize::from(self.shard.core.0.saturating_sub(sources.start));
+        CoreId(cores.start + (turn % cores.len()) as u16)
     }
 
     /// Receives a session, and applies the changes that it may have missed on its way.
     pub(super) fn on_transfer(&mut self, conn: Option<ConnId>, state: Parcel, cx: &mut impl DhtContext) {
-        let Traveller { mut session, has_valid_password } = open(state);
+        let SessionTransfer { mut session, has_valid_password } = unpack(state);
         self.transfers.record_move(session.info.id);
         let Some(conn) = conn else { return };
         session.conn = conn;
@@ -107,11 +112,11 @@ impl DhtCore {
         {
             session.dismiss_pipe();
         }
-        // On a follower, the client may have logged in against outdated users.
+        // On a replicated node, the client may have logged in against outdated users, and have missed their update on its way.
         self.clients.on_arrival(session, has_valid_password && self.replication.is_some(), cx);
     }
 }
 
-fn open(state: Parcel) -> Traveller {
+fn unpack(state: Parcel) -> SessionTransfer {
     state.open().expect("only sessions are transferred")
 }

@@ -147,3 +147,31 @@ fn an_expiry_on_a_sleeping_core_reaches_a_new_subscriber() {
         simulation.run_until(|simulation| simulation.received(client).ends_with(end.as_bytes()));
     });
 }
+
+#[test]
+fn messages_about_one_key_keep_their_order_while_its_store_moves() {
+    const PUBLISHERS: usize = 4;
+    let script =
+        r#"EVAL "return redis.call('PUBLISH', 'counts', '#' .. redis.call('INCR', KEYS[1]))" 1 count"#;
+    for_seeds(24, |seed| {
+        let mut simulation =
+            Simulation::new(seed, racing_setup(seed, durable_config(seed, Durability::Sync)));
+        let subscriber = simulation.client();
+        ask(&mut simulation, subscriber, "SUBSCRIBE counts", ":1\r\n");
+        let publishers = [(); PUBLISHERS].map(|()| simulation.client());
+        // The first run adds the script to all stores.
+        ask(&mut simulation, publishers[0], script, ":1\r\n");
+        for publisher in publishers.iter().cycle().take(MESSAGES) {
+            simulation.send(*publisher, format!("{script}\r\n"));
+            simulation.run_for(Duration::from_micros(300));
+        }
+        let counts = |simulation: &Simulation<Dht>| -> Vec<usize> {
+            let text = String::from_utf8_lossy(simulation.received(subscriber));
+            text.lines().filter_map(|line| line.strip_prefix('#')?.parse().ok()).collect()
+        };
+        simulation.run_until(|simulation| {
+            counts(simulation).len() > MESSAGES && simulation.received(subscriber).ends_with(b"\n")
+        });
+        assert_eq!(counts(&simulation), Vec::from_iter(1..=MESSAGES + 1));
+    });
+}

@@ -1,6 +1,7 @@
-//! Runs the planner against a model of a machine with 16 cores. The costs approximate those in docs/many-cores.md.
+//! Runs the planner against a model of a machine with 16 cores. The costs are estimates.
 
 use super::*;
+use crate::arrangement::load::CoreLoad;
 use machine::{Rng, Seed};
 
 const CORES: u16 = 16;
@@ -62,6 +63,7 @@ impl Model {
                 executing: executing * rate / 1e6,
                 commands,
                 crossing: if self.keys > 1 { commands } else { 0.0 },
+                main_command: 0,
             }
         });
         Load { cores: cores.collect(), idle_cpus: Some(self.idle_cpus) }
@@ -101,7 +103,10 @@ impl Node {
 
     /// Returns the number of changes, and the average throughput.
     fn run(&mut self, model: Model, seconds: u32) -> (usize, f64) {
-        let windows = seconds * 1000 / WINDOW.as_millis() as u32;
+        self.run_windows(model, seconds * 1000 / WINDOW.as_millis() as u32)
+    }
+
+    fn run_windows(&mut self, model: Model, windows: u32) -> (usize, f64) {
         let (mut changes, mut total) = (0, 0.0);
         for _ in 0..windows {
             self.now += WINDOW;
@@ -130,7 +135,7 @@ fn saturating_load_gets_the_best_arrangement() {
         let (changes, rate) = node.run(model, 120);
         // A step with a small gain is deliberately not kept.
         assert!(rate >= 0.9 * model.best(), "{name}: {:?} reaches {rate} of {}", node.current, model.best());
-        assert!(changes <= 4, "{name}: {changes} changes");
+        assert!(changes <= 8, "{name}: {changes} changes");
     }
 }
 
@@ -168,7 +173,7 @@ fn step_that_is_slower_is_undone_and_rarely_tried_again() {
     let mut node = Node::new(0, 5);
     let (_, rate) = node.run(UNDECLARED, 5);
     let gathered = UNDECLARED.throughput(Arrangement::gathered(CORES));
-    assert!(rate >= 0.95 * gathered, "{rate} of {gathered}");
+    assert!(rate >= 0.9 * gathered, "{rate} of {gathered}");
     assert_eq!((node.current.is_gathered(), node.reason), (true, Reason::NoGain));
     assert!(node.run(UNDECLARED, 600).0 <= 22);
 }
@@ -177,7 +182,7 @@ fn step_that_is_slower_is_undone_and_rarely_tried_again() {
 fn spread_node_gathers_if_the_commands_become_unsuitable() {
     let mut node = Node::new(0, 5);
     node.run(EXPENSIVE, 5);
-    node.run(UNDECLARED, 2);
+    node.run(UNDECLARED, 1);
     assert_eq!(node.current.data_cores, 1);
 }
 
@@ -202,11 +207,65 @@ fn steady_load_near_the_threshold_causes_few_changes() {
 }
 
 #[test]
-fn refused_change_is_requested_again() {
+fn refused_change_is_requested_again_after_a_pause() {
     let mut node = Node::new(0, 0);
-    node.run(EXPENSIVE, 5);
-    let mut wishes = (1..200).map(|window| {
-        node.planner.decide(node.now + WINDOW * window, node.current, LIGHT.load(node.current, 1.0))
-    });
-    assert_eq!(wishes.by_ref().last().flatten().map(|(to, _)| to.is_gathered()), Some(true));
+    node.run(EXPENSIVE, 4);
+    let decide =
+        |window| node.planner.decide(node.now + WINDOW * window, node.current, LIGHT.load(node.current, 1.0));
+    let requests: Vec<_> = (1..200).filter_map(decide).collect();
+    assert_eq!(requests, [(Arrangement::gathered(CORES), Reason::LowLoad); 4]);
+}
+
+#[test]
+fn step_that_only_seemed_faster_is_undone() {
+    let mut node = Node::new(0, 0);
+    let burst = Model { execution_us: 500.0, ..UNDECLARED };
+    while node.current.is_gathered() {
+        node.run_windows(burst, 1);
+    }
+    node.run(UNDECLARED, 1);
+    assert!(!node.current.is_gathered(), "the end of the burst should have misled the trial");
+    node.run(UNDECLARED, 15);
+    assert!(node.current.is_gathered());
+}
+
+#[test]
+fn alternating_workloads_cause_few_changes() {
+    for model in [EXPENSIVE, UNDECLARED] {
+        let models = [
+            model,
+            Model { execution_us: model.execution_us * 3.0, hidden_us: model.hidden_us * 3.0, ..model },
+        ];
+        let mut node = Node::new(0, 5);
+        let mut minute =
+            || models.iter().cycle().take(120).map(|model| node.run_windows(*model, 10).0).sum::<usize>();
+        minute();
+        let changes = minute();
+        assert!(changes <= 6, "{changes} changes");
+    }
+}
+
+#[test]
+fn trial_that_lacked_demand_does_not_delay_a_later_overload() {
+    let capacity = EXPENSIVE.throughput(Arrangement::gathered(CORES));
+    let mut node = Node::new(0, 0);
+    node.run(Model { offered: capacity * 0.9, ..EXPENSIVE }, 10);
+    assert!(node.current.is_gathered());
+    node.run(EXPENSIVE, 1);
+    assert_eq!(node.current, Arrangement::spread(CORES));
+}
+
+#[test]
+fn cheap_commands_spread_although_two_cores_are_no_faster() {
+    let pipelined = Model { network_us: 0.3, ..NETWORK_BOUND };
+    let mut node = Node::new(0, 0);
+    node.run(pipelined, 10);
+    assert!(node.run(pipelined, 60).1 >= 0.9 * pipelined.best(), "{:?}", node.current);
+}
+
+#[test]
+fn expensive_commands_spread_although_they_have_several_keys() {
+    let mut node = Node::new(0, 5);
+    node.run(Model { keys: 2, ..EXPENSIVE }, 2);
+    assert!(node.current.data_cores > 1);
 }

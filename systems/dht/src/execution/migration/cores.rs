@@ -21,7 +21,7 @@ const DRAIN_INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Default)]
 pub(in crate::execution) struct MigrationWork {
-    /// The instructions that wait while the store is lent to a transaction.
+    /// The instructions that wait while the stores are lent to a transaction.
     instructions: VecDeque<Instruction>,
     /// Every transaction that begins on this core holds a reference to the current generation. `Close` starts a new generation, so the
     /// reference counts of earlier generations show whether older transactions are still running.
