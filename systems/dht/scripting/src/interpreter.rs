@@ -73,6 +73,12 @@ impl Interpreter {
         )
     }
 
+    /// Frees the garbage of earlier scripts if that is quick, so that [`memory`](Self::memory) does not depend on the collector's phase.
+    #[doc(hidden)]
+    pub fn collect_garbage(&self) {
+        self.scripts.iter().for_each(|scripts| scripts.state.collect_if_small());
+    }
+
     /// Parses the shebang and compiles the script. On failure, it returns the complete text of the error reply.
     pub fn load_script(&mut self, body: &[u8]) -> Result<Arc<Script>, String> {
         let script = Script { flags: shebang::script_flags(body)?, sha: sha(body), body: body.into() };

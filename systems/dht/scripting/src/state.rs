@@ -82,6 +82,14 @@ impl State {
         self.lua.used_memory()
     }
 
+    /// Collects all garbage, if the heap is so small that this takes well under a millisecond.
+    pub(crate) fn collect_if_small(&self) {
+        const SMALL_MAX: usize = 256 * 1024;
+        if self.memory() <= SMALL_MAX {
+            let _ = self.lua.gc_collect();
+        }
+    }
+
     /// Compiles source code. On failure, it returns Lua's error message.
     pub(crate) fn compile(&mut self, source: &[u8]) -> Result<Compiled, String> {
         if source.len() > SOURCE_BYTES_MAX {

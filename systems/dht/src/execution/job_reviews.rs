@@ -40,9 +40,18 @@ impl Engine {
 
     /// Like expiry, a review must not happen on a follower, during a leadership handover or during CLIENT PAUSE.
     fn may_review_jobs(&self) -> bool {
-        self.may_maintain()
+        !self.stores.is_empty()
             && !self.journal.are_removals_suspended
             && !matches!(self.log_state, LogState::Refusing(_))
+    }
+
+    /// Must be called when stores have moved to this core, because they may have missed the first review of the term on their way.
+    pub(super) fn requeue_moved_jobs(&mut self) {
+        if self.has_job_queues() && self.may_review_jobs() {
+            Keyspace::new(&mut self.stores, &mut self.journal, self.now)
+                .requeue_jobs(|slot| self.locks.is_unheld(slot));
+            self.end_direct_execution();
+        }
     }
 
     pub(crate) fn on_job_review_timer(&mut self) {

@@ -63,7 +63,7 @@ impl Engine {
 
     /// Background work pauses during a change of the arrangement, because the change has to wait for the events of that work.
     #[inline]
-    pub(super) fn may_maintain(&self) -> bool {
+    fn may_maintain(&self) -> bool {
         !self.stores.is_empty() && !self.rearrangement.is_parking()
     }
 

@@ -163,6 +163,7 @@ impl Engine {
         self.configure_stores();
         let Rearrangement { parked, .. } = core::mem::take(&mut self.rearrangement);
         lock.into_iter().for_each(|lock| self.locks.release(lock));
+        self.requeue_moved_jobs();
         self.continue_migration(cx);
         self.run_granted();
         parked.into_iter().flatten().for_each(|transaction| self.submit(transaction));

@@ -23,6 +23,8 @@ pub(crate) struct Router<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) limits: &'a Limits,
     pub(crate) undeclared: &'a UndeclaredKeys,
+    /// All stores are on one core, and will still be there when the transaction runs.
+    pub(crate) has_one_holder: bool,
     /// The store at whose port the client is connected, if any.
     pub(crate) port: Option<StoreId>,
 }
@@ -198,7 +200,7 @@ impl Transaction {
                     ScriptUse::MayWrite
                 });
                 self.access = self.access.max(Access::Exclusive);
-                router.cluster.arrangement().data_cores == 1 || router.undeclared.contains(request)
+                router.has_one_holder || router.undeclared.contains(request)
             }
             Handler::Server(_) | Handler::Container => {
                 self.has_server_commands = true;

@@ -19,7 +19,13 @@ const REVERSAL_BACKOFF: u8 = 64;
 
 impl Engine {
     pub(crate) fn router(&self, port: Option<StoreId>) -> Router<'_> {
-        Router { cluster: &self.cluster, limits: &self.limits, undeclared: &self.scripts.undeclared, port }
+        Router {
+            cluster: &self.cluster,
+            limits: &self.limits,
+            undeclared: &self.scripts.undeclared,
+            has_one_holder: self.cluster.arrangement().data_cores == 1 && !self.rearrangement.is_parking(),
+            port,
+        }
     }
 
     /// Queues a single-key request until the lock on its slot is released.

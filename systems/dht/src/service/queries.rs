@@ -349,6 +349,7 @@ impl DhtCore {
         let stats = &mut self.engine.stats;
         match query {
             Query::Info(_) | Query::MemoryStats | Query::Role => {
+                self.engine.stores.iter().for_each(|store| store.programs.interpreter.collect_garbage());
                 return QueryResult::Stats(Box::new(self.core_stats()));
             }
             Query::ListClients(filter) => return QueryResult::Text(self.clients.list(filter, cx.now())),

@@ -133,7 +133,11 @@ fn expired_keys_are_removed_without_access() {
     let text: String = (0..500).map(|key| format!("SET key{key} v PX {}\r\n", 10 + key)).collect();
     set(&mut simulation, client, 500, text);
     assert_eq!(metric(&simulation, "keys"), 500);
-    assert!(simulation.run_within(Duration::from_secs(3), |simulation| metric(simulation, "keys") == 0));
+    // While a store is on its way to another core, the metrics may lack its slots and its keys.
+    let is_empty = |simulation: &Simulation<Dht>| {
+        metric(simulation, "keys") == 0 && metric(simulation, "slots") == 16_384
+    };
+    assert!(simulation.run_within(Duration::from_secs(3), is_empty));
     assert_eq!(metric(&simulation, "expired_total"), 500);
 }
 

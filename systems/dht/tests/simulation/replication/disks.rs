@@ -118,7 +118,7 @@ fn swap_addresses(clients: &mut Clients, cluster: &mut Cluster<'_>) {
 
 #[test]
 fn no_write_is_lost_if_a_minority_of_the_disks_hangs_or_is_wiped() {
-    let coverage = with_common_command_line(12, |cluster| {
+    let coverage = with_common_command_line(20, |cluster| {
         let mut clients = Clients::new(cluster, Mix::Lists);
         for _ in 0..2 {
             clients.run_for(cluster, 200 * MS);

@@ -82,7 +82,7 @@ fn growing_and_shrinking_loses_nothing_when_connections_are_reset() {
 
 #[test]
 fn recovery_and_cancellation_keep_the_writes_of_healthy_shards() {
-    run(8, delays(), recovery::recover_and_cancel).assert_all(&[
+    run(6, delays(), recovery::recover_and_cancel).assert_all(&[
         "recoveries by victim: source",
         "recoveries by victim: target",
         "cancellations: before the recovery",

@@ -161,7 +161,10 @@ impl Disaster<'_, '_> {
     fn repair(&mut self, aftermath: &Aftermath, isolated: Option<u16>) -> bool {
         let lost = aftermath.lost;
         let mut actions = vec![Action::Recover];
-        actions.extend((self.cluster.rng.below(4) > 0).then_some(Action::Cancel));
+        // The seed decides about the cancellation, so that a few seeds cover both orders.
+        let seed = self.cluster.sim.seed();
+        let cancels_first = seed % 2 == 0;
+        actions.extend((seed % 5 != 4).then_some(Action::Cancel));
         actions.extend(isolated.map(Action::Reconnect));
         for shard in (0..SHARDS).filter(|shard| *shard != lost) {
             actions.extend((self.cluster.rng.below(3) > 0).then_some(Action::StopShard(shard)));
@@ -182,6 +185,12 @@ impl Disaster<'_, '_> {
                 Action::Recover if is_wiped && actions.iter().any(Action::ends_outage) => {
                     actions.push(action)
                 }
+                Action::Recover
+                    if cancels_first && actions.iter().any(|other| matches!(other, Action::Cancel)) =>
+                {
+                    actions.push(action)
+                }
+                Action::Cancel if !cancels_first && is_informed.is_none() => actions.push(action),
                 Action::Recover => {
                     is_informed = Some(self.recover(survivor, is_wiped) >= aftermath.newest_epoch)
                 }
