@@ -23,6 +23,7 @@ mod pipelines;
 mod pubsub;
 mod rdb_files;
 mod rdb_oracle;
+mod rearrangement;
 mod replay;
 mod replication;
 mod resp;
