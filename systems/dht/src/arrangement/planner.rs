@@ -158,14 +158,18 @@ impl Planner {
         self.steps.iter_mut().for_each(|step| step.without_gain_since = None);
         let capacity = smaller_load.total().commands;
         let gain_min = if larger.active_cores > smaller.active_cores { GAIN_MIN } else { GAIN_MIN / 2.0 };
-        if smaller_load.is_saturated() && larger_load.total().commands >= capacity * (1.0 + gain_min) {
+        let gain = larger_load.total().commands / capacity.max(1.0) - 1.0;
+        if smaller_load.is_saturated() && gain >= gain_min {
             let workload = larger_load.workload();
             let mut proofs = undone.map(|step| step.proofs).unwrap_or_default();
             proofs.retain(|proof| !proof.workload.resembles(workload));
             remember(&mut proofs, Proof { workload, capacity });
             let recheck_at = now + if has_shrunk { LONG_PAUSE } else { FIRST_RECHECK };
             self.steps.push(Step { smaller, gain_min, proofs, recheck_at, without_gain_since: None });
-            self.failures.retain(|failure| !failure.applies_to(smaller, smaller_load));
+            // A narrow success can be noise, so it does not outweigh earlier failures.
+            if gain >= 2.0 * gain_min {
+                self.failures.retain(|failure| !failure.applies_to(smaller, smaller_load));
+            }
             return has_shrunk.then_some((larger, Reason::FewerWereSlower));
         }
         // A load that has ended during the trial proves nothing.

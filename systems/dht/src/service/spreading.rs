@@ -129,7 +129,7 @@ impl DhtCore {
                 current.active().for_each(|core| self.engine.outbox.ship(core, Shipment::LoadRequest));
             }
             Policy::Random { random, interval_max, due, work } => {
-                let done = self.engine.stats.work.commands + self.engine.changes();
+                let done = self.engine.stats.nanos_by_command().iter().sum::<u64>() + self.engine.changes();
                 if core::mem::replace(work, done) != done {
                     *due = cx.now() + interval_max.mul_f64(random.below(1001) as f64 / 1000.0);
                     let to = random_arrangement(current.cores, random);

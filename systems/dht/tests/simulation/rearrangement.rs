@@ -12,14 +12,15 @@ fn start(seed: u64, durability: Durability) -> Simulation<Dht> {
     Simulation::new(seed, node_setup(config).all_logs().cores(2 + (seed % 3) as u16))
 }
 
-/// Sends PING until the arrangement has changed.
-fn change_arrangement(simulation: &mut Simulation<Dht>, client: Client) {
+/// Keeps the node busy until the arrangement has changed.
+fn change_arrangement(simulation: &mut Simulation<Dht>) {
     let changes = |simulation: &Simulation<Dht>| {
         simulation.metrics(NODE).number("ringwise_dht_arrangement_changes_total")
     };
     let before = changes(simulation);
-    let has_changed = (0..1000).any(|_| {
-        check(simulation, client, &[("PING", "+PONG")]);
+    let has_changed = (0..1000).any(|key| {
+        let client = simulation.client();
+        simulation.send(client, format!("EXISTS missing{key}\r\n"));
         simulation.run_for(Duration::from_millis(1));
         changes(simulation) > before
     });
@@ -30,14 +31,14 @@ fn change_arrangement(simulation: &mut Simulation<Dht>, client: Client) {
 fn a_write_that_is_not_durable_stays_unreadable_after_its_store_has_moved() {
     for_seeds(8, |seed| {
         let mut simulation = start(seed, Durability::Sync);
-        let [writer, pinger] = [(); 2].map(|()| simulation.client());
+        let writer = simulation.client();
         check(&mut simulation, writer, &[("SET first 1", "+OK")]);
         simulation.set_disk_hung(NODE, true);
         simulation.send(writer, (0..KEYS).map(|key| format!("SET key{key} new\r\n")).collect::<String>());
         simulation.run_for(Duration::from_millis(10));
         let readers: Vec<Client> = (0..KEYS)
             .map(|key| {
-                change_arrangement(&mut simulation, pinger);
+                change_arrangement(&mut simulation);
                 let reader = simulation.client();
                 simulation.send(reader, format!("GET key{key}\r\n"));
                 reader
@@ -56,12 +57,12 @@ fn a_write_that_is_not_durable_stays_unreadable_after_its_store_has_moved() {
 fn exec_finds_the_keys_that_have_moved_since_multi() {
     for_seeds(8, |seed| {
         let mut simulation = start(seed, Durability::Batch);
-        let [client, pinger] = [(); 2].map(|()| simulation.client());
+        let client = simulation.client();
         for round in 1..=10 {
             check(&mut simulation, client, &[("MULTI", "+OK")]);
             (0..KEYS)
                 .for_each(|key| check(&mut simulation, client, &[(&format!("INCR key{key}"), "+QUEUED")]));
-            change_arrangement(&mut simulation, pinger);
+            change_arrangement(&mut simulation);
             check(
                 &mut simulation,
                 client,
@@ -76,8 +77,8 @@ fn a_client_keeps_its_identity_and_settings_when_it_moves() {
     let mut transfers = 0;
     for_seeds(8, |seed| {
         let mut simulation = start(seed, Durability::Batch);
-        let [client, pinger] = [(); 2].map(|()| simulation.client());
-        check(&mut simulation, pinger, &[("ACL SETUSER app on >secret ~app:* +@all", "+OK")]);
+        let client = simulation.client();
+        check(&mut simulation, client, &[("ACL SETUSER app on >secret ~app:* +@all", "+OK")]);
         let setup = [
             ("AUTH app secret", "+OK"),
             ("SELECT 3", "+OK"),
@@ -87,7 +88,7 @@ fn a_client_keeps_its_identity_and_settings_when_it_moves() {
         check(&mut simulation, client, &setup);
         let id = ask(&mut simulation, client, "CLIENT ID", "\r\n");
         for _ in 0..10 {
-            change_arrangement(&mut simulation, pinger);
+            change_arrangement(&mut simulation);
             let denial = "-NOPERM No permissions to access a key";
             let dialog = [
                 ("CLIENT ID", id.trim_end()),

@@ -200,7 +200,7 @@ fn steady_load_near_the_threshold_causes_few_changes() {
         let mut node = Node::new(seed, 10);
         let (changes, _) = node.run(model, 300);
         assert!(
-            changes <= 5 * 8,
+            changes <= 5 * 6,
             "seed {seed}: {changes} changes in five minutes at {percent} % of one core"
         );
     }
