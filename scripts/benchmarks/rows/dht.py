@@ -169,6 +169,10 @@ SETUPS = [
     Setup("all cores", ["dht", "dht" + ONE_CORE], store, [
         Special("dht-sharding-cost", "20,000 requests per second on 1,000 connections",
                 partial(paced, rate=20_000, connections=1000)),
+        Special("dht-spread-bullmq", "BullMQ jobs", bullmq, "Node BullMQ"),
+        Special("dht-spread-celery", "Celery tasks", celery, "Celery"),
+        *(Special(f"dht-spread-rate-{rate}", f"{rate:,} requests per second on 50 connections",
+                  partial(paced, rate=rate, connections=50)) for rate in (1000, 20_000, 60_000)),
     ]),
     Setup("all cores", ["dht", OWNERS_PORTS], routed_store, [
         Special("dht-hops-1", "GET through the shared port", gets),

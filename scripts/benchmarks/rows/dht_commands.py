@@ -19,7 +19,7 @@ from support.timeouts import WAIT_SECONDS_MAX
 from benchmarks.clients import benchmark_rate, finish, on_client_cpus, start_benchmark
 from benchmarks.loads import KEYS, SETTLE_SECONDS, rates
 from benchmarks.ratios import BYTES, Sample
-from benchmarks.servers import STORES, store
+from benchmarks.servers import ONE_CORE, STORES, store
 from benchmarks.setups import Experiment, Row, Setup, Special
 from benchmarks.testbed import CLIENT_CPUS, CPUS, CpuTimer, Server, Testbed, ask
 
@@ -237,6 +237,7 @@ SETUPS = [
         for name, title, load in PIPELINED for depth in (1, 16)
     ]),
     Setup("all cores", STORES, store, everyday_rows("default")),
+    Setup("all cores", ["dht", "dht" + ONE_CORE], store, everyday_rows("spread")),
     Setup("one core", STORES, store, everyday_rows("core"), has_one_core=True),
     # Each size needs fresh servers, because a server reuses the memory of deleted keys.
     *(Setup("one core", STORES, store_without_huge_pages, has_one_core=True, rows=[

@@ -14,8 +14,9 @@ use std::time::Duration;
 const DELAY_MAX: u64 = 150_000;
 /// The delay is the clients' average time between a reply and their next request, divided by this number.
 const DELAY_SHARE: u64 = 3;
-/// The core delays only if at least this many inputs are expected to arrive during the delay.
-const INPUTS_MIN: u64 = 4;
+/// The core delays only if at least this many inputs are expected to arrive during the delay. With the longest delay, that is
+/// about 107,000 inputs per second. A core can wake up for each input at lower rates, where a delay would multiply the median latency.
+const INPUTS_MIN: u64 = 16;
 /// The approximate number of inputs that the moving averages cover.
 const SAMPLES: u64 = 32;
 
@@ -74,14 +75,15 @@ mod tests {
     #[test]
     fn delay_for_many_busy_clients_is_a_fraction_of_their_request_period() {
         assert_eq!(delay_us(50, 150, 0), Some(50));
-        assert_eq!(delay_us(1000, 10_000, 0), Some(150));
+        assert_eq!(delay_us(1000, 5000, 0), Some(150));
     }
 
     #[test]
     fn few_clients_a_low_rate_and_an_idle_core_cause_no_delay() {
         assert_eq!(delay_us(1, 20, 0), None);
         assert_eq!(delay_us(5, 200, 0), None);
-        assert_eq!(delay_us(10, 200, 0), None);
+        assert_eq!(delay_us(40, 200, 0), None);
+        assert_eq!(delay_us(50, 833, 0), None);
         assert_eq!(delay_us(1000, 50_000, 0), None);
         assert_eq!(delay_us(50, 150, 60), None);
     }

@@ -318,8 +318,10 @@ fn broken_guarantees_are_noticed() {
         BrokenGuarantees { wrong_byte: 30, ..BrokenGuarantees::none() },
     ];
     for broken in all {
-        let noticed = |seed| run(seed, Faults::rough(), broken).is_err();
-        assert!((0..SEEDS).any(noticed), "{broken:?} was not noticed");
+        assert!(
+            crate::fails(SEEDS, |seed| run(seed, Faults::rough(), broken).unwrap()),
+            "{broken:?} was not noticed"
+        );
     }
 }
 
