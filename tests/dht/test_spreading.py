@@ -88,12 +88,16 @@ def test_replies_stay_right_and_in_order_while_the_arrangement_changes(full, tmp
         print("changes:", server.metric("ringwise_dht_arrangement_changes_total"))
     with Server("--data", tmp_path) as server, redis.Redis(*server.resp) as client:
         for pipelines in clients:
-            assert [int(value) for value in client.mget(pipelines.keys)] == [pipelines.counts[k] for k in pipelines.keys]
+            assert [int(value) for value in client.mget(pipelines.keys)] == [
+                pipelines.counts[k] for k in pipelines.keys
+            ]
 
 
 def test_clients_and_keys_are_counted_once_while_they_move():
     with Server("--spread", "random") as server, contextlib.ExitStack() as stack:
-        clients = [stack.enter_context(redis.Redis(*server.resp, single_connection_client=True)) for _ in range(CLIENTS)]
+        clients = [
+            stack.enter_context(redis.Redis(*server.resp, single_connection_client=True)) for _ in range(CLIENTS)
+        ]
         clients[0].mset(dict.fromkeys(range(100), 0))
         identities = sorted(client.client_id() for client in clients)
 
