@@ -61,7 +61,7 @@ def tcp_sockets(process):
 
 
 def test_port_0_serves_only_the_socket_on_all_cores(home):
-    with Dht(home, SOCKET_ONLY + "unixsocketperm 660\ncluster-enabled yes\n") as dht:
+    with Dht(home, SOCKET_ONLY + "unixsocketperm 660\ncluster-enabled yes\n", "--spread", "always") as dht:
         assert tcp_sockets(dht.process) == []
         assert (home / "dht.sock").stat().st_mode & 0o777 == 0o660
         cores = dht.client().info("cpu")["cores"]

@@ -163,7 +163,7 @@ impl Disaster<'_, '_> {
         let mut actions = vec![Action::Recover];
         // The seed decides about the cancellation, so that a few seeds cover both orders.
         let seed = self.cluster.sim.seed();
-        let cancels_first = seed % 2 == 0;
+        let cancels_first = seed.is_multiple_of(2);
         actions.extend((seed % 5 != 4).then_some(Action::Cancel));
         actions.extend(isolated.map(Action::Reconnect));
         for shard in (0..SHARDS).filter(|shard| *shard != lost) {
