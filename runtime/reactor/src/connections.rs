@@ -10,6 +10,7 @@ mod charges;
 mod closing;
 mod connection;
 pub(crate) mod descriptor_table;
+pub(crate) mod detached;
 mod dial;
 mod handshake_queue;
 mod input_buffer;
@@ -28,6 +29,7 @@ use crate::tls::Stream;
 pub(crate) use budget::{Budget, SharedTotal};
 use connection::{Attempt, Connection, State};
 pub(crate) use connection::{Kind, Owner};
+pub(crate) use detached::{Arrival, Transfer};
 pub(crate) use handshake_queue::Handshakes;
 pub(crate) use input_buffer::InputBuffer;
 use machine::id::Key;
@@ -35,7 +37,6 @@ use machine::{ConnId, CoreId, Instant, Progress, ShardInfo, Slab, User};
 use rx_timestamps::RxTimestamps;
 pub(crate) use socket::{UNSENT_MAX, disconnect_reason, tcp_info};
 use std::os::fd::{AsFd as _, BorrowedFd};
-pub(crate) use transfer::{Arrival, Transfer};
 
 /// The maximum number and size of empty output buffers that are kept for reuse.
 const SPARE_BUFFERS_MAX: usize = 256;

@@ -8,6 +8,7 @@ pub(crate) mod apply;
 mod blocking;
 pub(crate) mod checksum;
 mod collections;
+pub(crate) mod common;
 pub(crate) mod databases;
 pub(crate) mod definitions;
 pub(crate) mod directory;

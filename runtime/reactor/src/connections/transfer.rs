@@ -5,91 +5,13 @@
 //! order with the source's messages.
 
 use super::connection::{Connection, Delivery, Kind, Owner, ReadHalf, Receive, SendRoom, State, WriteHalf};
-use super::input_buffer::UnconsumedInput;
-use super::output_buffer::OutputBuffer;
+use super::detached::{Arrival, Detached, Transfer};
 use super::tag;
-use super::tls_layer::TlsLayer;
 use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::Op;
-use crate::listeners::policy::AddressPermit;
 use crate::timers::clock;
-use crate::tls::Stream;
 use crate::turn::Core;
-use machine::{Address, ConnId, CoreId, Instant, ListenerId, Opened, Parcel, Service};
-use std::os::fd::OwnedFd;
-
-/// The event with which the target's service learns of a connection.
-pub(crate) enum Arrival {
-    /// `on_open`, with this address of the peer.
-    Open(Address),
-    /// `on_transfer`, with this state of the service.
-    Transfer(Parcel),
-}
-
-/// A connection on its way to another core.
-pub(crate) struct Transfer {
-    arrival: Arrival,
-    /// `None` if the connection has ended since the service requested the transfer.
-    detached: Option<Detached>,
-}
-
-/// The parts of a [`Connection`] that do not depend on its core.
-struct Detached {
-    fd: OwnedFd,
-    input: UnconsumedInput,
-    output: OutputBuffer,
-    /// The stream, and the output that it has yet to encrypt.
-    tls: Option<(Box<dyn Stream + Send>, OutputBuffer)>,
-    permit: Option<Box<AddressPermit>>,
-    read_half: ReadHalf,
-    is_over_high: bool,
-    is_accepted: bool,
-    /// The bytes that the service has charged to the buffer budget, if the connection counts towards it.
-    service_bytes: Option<usize>,
-    has_rx_timestamps: bool,
-    sent_at: Option<Instant>,
-    sent_bytes: u64,
-}
-
-impl Detached {
-    fn of(conn: Connection) -> Option<Self> {
-        let tls = match conn.tls {
-            Some(tls) => Some((tls.stream.into_send()?, tls.plaintext)),
-            None => None,
-        };
-        Some(Self {
-            fd: conn.fd?,
-            input: conn.input,
-            output: conn.output,
-            tls,
-            permit: conn._permit,
-            read_half: conn.read_half,
-            is_over_high: conn.is_over_high,
-            is_accepted: conn.is_accepted,
-            service_bytes: conn.charge.map(|charge| charge.service_bytes),
-            has_rx_timestamps: conn.has_rx_timestamps,
-            sent_at: conn.sent_at,
-            sent_bytes: conn.sent_bytes,
-        })
-    }
-
-    fn into_connection(self) -> Connection {
-        Connection {
-            delivery: Delivery::Resuming,
-            read_half: self.read_half,
-            input: self.input,
-            output: self.output,
-            tls: self.tls.map(|(stream, plaintext)| TlsLayer::established(stream, plaintext)),
-            _permit: self.permit,
-            is_over_high: self.is_over_high,
-            is_accepted: self.is_accepted,
-            has_rx_timestamps: self.has_rx_timestamps,
-            sent_at: self.sent_at,
-            sent_bytes: self.sent_bytes,
-            ..Connection::new(Some(self.fd), Kind::Socket, Owner::Service, State::Open)
-        }
-    }
-}
+use machine::{ConnId, CoreId, ListenerId, Opened, Service};
 
 impl Connection {
     fn can_be_transferred(&self) -> bool {

@@ -43,6 +43,21 @@ pub(crate) enum Purpose {
     Supervision,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Login {
+    /// The client has to authenticate before it can do anything else.
+    Required,
+    /// Each request must be checked against the rules of the user.
+    Restricted,
+    Unrestricted,
+}
+
+impl Login {
+    pub(super) fn of(user: &User) -> Self {
+        if user.is_restricted() { Self::Restricted } else { Self::Unrestricted }
+    }
+}
+
 impl ClientInfo {
     /// Infers the purpose of the connection from a command about the connection or the server.
     pub(crate) fn note_command(&mut self, command: &Command) {

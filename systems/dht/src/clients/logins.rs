@@ -3,27 +3,13 @@
 use super::Clients;
 use crate::acl::table::UserTable;
 use crate::acl::user::{PasswordHash, User};
+use crate::clients::client_info::Login;
 use crate::clients::pipe::Origin;
 use crate::clients::session::Session;
 use crate::keyspace::directory::TopicKind;
 use crate::keyspace::waiters::Waiter;
 use machine::{ConnId, Context};
 use std::sync::Arc;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Login {
-    /// The client has to authenticate before it can do anything else.
-    Required,
-    /// Each request must be checked against the rules of the user.
-    Restricted,
-    Unrestricted,
-}
-
-impl Login {
-    pub(super) fn of(user: &User) -> Self {
-        if user.is_restricted() { Self::Restricted } else { Self::Unrestricted }
-    }
-}
 
 impl Session {
     #[inline]

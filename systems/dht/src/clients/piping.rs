@@ -7,7 +7,7 @@ use crate::protocol::reply_counter::Farewell;
 use machine::{ConnId, Context};
 
 impl Session {
-    /// Closes the leader's end of a pipe, so that the node at the other end routes the client's next request anew.
+    /// Closes the leader's end of a pipe, so that the node at the other end routes the client's next request again.
     pub(crate) fn dismiss_pipe(&mut self) {
         (self.origin, self.is_closing) = (Origin::EndingPipe(Farewell::Retry), true);
     }

@@ -6,9 +6,8 @@
 
 use super::Port;
 use crate::arrangement::Arrangement;
-use crate::clients::client_info::ClientInfo;
+use crate::clients::client_info::{ClientInfo, Login};
 use crate::clients::forwarding::Forwarding;
-use crate::clients::logins::Login;
 use crate::clients::pace::Pace;
 use crate::clients::pipe::{Origin, Pipe};
 use crate::clients::relay::Routing;

@@ -2,7 +2,6 @@
 //! transaction's requests and returns the borrowed keys.
 
 use super::Engine;
-use super::common::Source;
 use crate::commands::row::{CHANGES_USERS, DENYOOM, PUBSUB, WRITE};
 use crate::execution::executor::{Executor, Interrupted};
 use crate::execution::locks::Access;
@@ -11,6 +10,7 @@ use crate::execution::replies::{self, Header, Kind};
 use crate::execution::script_host::{BUDGET, Environment};
 use crate::execution::transaction::{Attempt, Collected, Order, Purpose, Release, Retry, Transaction};
 use crate::keyspace::Keyspace;
+use crate::keyspace::common::Source;
 use crate::keyspace::stores::Stores;
 use crate::protocol::buffer::{Buffer, Mark};
 use crate::stats::core_stats::StoreStats;

@@ -9,6 +9,7 @@
 
 mod backlog;
 pub(super) mod cores;
+pub(super) mod leader;
 mod pace;
 mod protocol;
 mod reconciliation;
@@ -28,70 +29,12 @@ use crate::message::DhtContext;
 use crate::protocol::archive;
 use crate::replication::shards::ShardEvent;
 use crate::replication::shards::protocol::Channel;
-use crate::shard_map::ShardId;
 use crate::timer::Timer;
 use core::time::Duration;
+use leader::Migration;
 use machine::CoreId;
-use protocol::Message;
-use reconciliation::reconcile;
 use shipment::{Instruction, MigrationShipment};
-use source::Source;
-use std::collections::{BTreeSet, VecDeque};
 use step::{Outgoing, Step};
-use target::Target;
-
-/// A step handles no further messages once it has logged this many bytes.
-const STEP_BYTES_MAX: usize = 32 * 1024;
-
-/// The state of core 0 during one term as the leader.
-#[derive(Debug, Default)]
-pub(crate) struct Migration {
-    term: u64,
-    source: Source,
-    target: Target,
-    /// This queue and `outgoing` are bounded, because the source limits the bytes that it sends without an acknowledgement.
-    inbox: VecDeque<(ShardId, Message)>,
-    outgoing: VecDeque<Outgoing>,
-    lost_links: BTreeSet<ShardId>,
-    awaits_stores: bool,
-    /// The version (`epoch`) of the last shard map for which `reconcile` has completed.
-    reconciled: Option<u64>,
-}
-
-impl Migration {
-    /// Must be called for every batch of effects, in the order of the log.
-    pub(super) fn on_effects(&mut self, effects: &[u8]) {
-        self.source.on_effects(effects);
-    }
-
-    fn advance(&mut self, step: &mut Step<'_>) {
-        while let Some(shard) = self.lost_links.pop_first() {
-            self.source.on_link_lost(shard, step);
-            self.target.on_link_lost(shard, step);
-        }
-        if self.reconciled != Some(step.map.epoch) {
-            if !reconcile(step) {
-                return;
-            }
-            self.reconciled = Some(step.map.epoch);
-        }
-        // While a step holds the stores of all cores, no core can serve clients. To keep that pause short, such a step handles no messages.
-        while !step.has_all_stores()
-            && step.logged_bytes < STEP_BYTES_MAX
-            && let Some((from, message)) = self.inbox.pop_front()
-        {
-            match message {
-                Message::ToSource(message) => self.source.on_message(from, message, step),
-                Message::ToTarget(message) => self.target.on_message(from, message, step),
-            }
-        }
-        if !self.inbox.is_empty() {
-            step.wake_at(step.now);
-        }
-        self.source.advance(step);
-        self.target.advance(step);
-    }
-}
 
 impl Engine {
     pub(crate) fn on_shard_event_for_migration(&mut self, event: &ShardEvent, cx: &mut impl DhtContext) {

@@ -4,23 +4,24 @@ use crate::acl::denial::Denial;
 use crate::acl::failed_logins::LoginSource;
 use crate::acl::log::AclLogEntry;
 use crate::arrangement::load::CoreLoad;
-use crate::execution::common::{Common, Source};
 use crate::execution::migration::shipment::MigrationShipment;
-use crate::execution::rearrangement::RearrangementMessage;
 use crate::execution::script_control::ScriptControl;
-use crate::execution::transaction::{Release, Transaction};
+use crate::execution::transaction::{Plan, Release, Transaction};
+use crate::keyspace::common::{Common, Source};
 use crate::keyspace::directory::TopicChange;
 use crate::keyspace::events::Event;
 use crate::keyspace::export::{Chunk, ExportId};
 use crate::keyspace::invalidations::Invalidation;
+use crate::keyspace::stores::Stores;
 use crate::keyspace::waiters::Waiter;
 use crate::log::sequencer::LogInput;
-use crate::message::{ClientLoad, DhtContext, Message};
+use crate::message::{ClientLoad, DhtContext, MemoryUse, Message};
 use crate::protocol::buffer::Buffer;
 use crate::replicaof::Order;
 use crate::replicaof::batch::Batch;
 use crate::replication::directive::Directive;
 use crate::shard_map::topology::Topology;
+use machine::id::Key;
 use machine::{ConnId, CoreId, Parcel, ShardInfo, WallTime};
 use state::table::Object;
 use std::collections::VecDeque;
@@ -79,6 +80,25 @@ pub(crate) enum Shipment {
     },
     /// A part of an export, sent to the core to which the export's client is connected.
     Export(ExportId, ExportPart),
+}
+
+/// A message between cores about a [change of the arrangement](super::rearrangement).
+#[derive(Debug)]
+pub(crate) enum RearrangementMessage {
+    Park,
+    Parking,
+    Resume(Box<Resumption>),
+}
+
+#[derive(Debug)]
+pub(crate) struct Resumption {
+    pub(super) plan: Plan,
+    pub(super) stores: Stores,
+    /// The lock that the receiver has granted to the transaction, if the receiver has held stores so far.
+    pub(super) lock: Option<Key>,
+    /// The memory use of each new holder.
+    pub(super) memory: Arc<[MemoryUse]>,
+    pub(super) now: WallTime,
 }
 
 /// A message between cores about REPLICAOF.

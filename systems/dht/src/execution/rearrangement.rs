@@ -13,33 +13,13 @@
 
 use super::Engine;
 use crate::arrangement::Arrangement;
-use crate::execution::outbox::Shipment;
+use crate::execution::outbox::{RearrangementMessage, Resumption, Shipment};
 use crate::execution::transaction::{Collected, Plan, Purpose, Transaction};
 use crate::keyspace::stores::Stores;
 use crate::log::SEQUENCER;
 use crate::message::{DhtContext, LogState, MemoryUse};
 use crate::protocol::errors::Error;
-use machine::WallTime;
-use machine::id::Key;
 use std::sync::Arc;
-
-#[derive(Debug)]
-pub(crate) enum RearrangementMessage {
-    Park,
-    Parking,
-    Resume(Box<Resumption>),
-}
-
-#[derive(Debug)]
-pub(crate) struct Resumption {
-    plan: Plan,
-    stores: Stores,
-    /// The lock that the receiver has granted to the transaction, if the receiver has held stores so far.
-    lock: Option<Key>,
-    /// The memory use of each new holder.
-    memory: Arc<[MemoryUse]>,
-    now: WallTime,
-}
 
 /// A core's part in the change that is in progress.
 #[derive(Debug, Default)]
@@ -57,7 +37,7 @@ impl Rearrangement {
         self.parked.is_some()
     }
 
-    pub(super) fn park(&mut self, transaction: Box<Transaction>) {
+    pub(super) fn enqueue(&mut self, transaction: Box<Transaction>) {
         self.parked.as_mut().expect("this core parks").push(transaction);
     }
 }

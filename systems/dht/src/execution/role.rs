@@ -1,7 +1,7 @@
 //! The part that a core plays in its node. Only core 0 writes the log, either through a sequencer or through the replica of a Raft group.
 
-use super::migration::Migration;
-use super::replicated::Replicated;
+use super::migration::leader::Migration;
+use super::raft_state::Replicated;
 use crate::log::sequencer::Sequencer;
 use crate::replication::Replica;
 

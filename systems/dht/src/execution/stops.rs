@@ -62,7 +62,7 @@ impl Engine {
         match self.check_busy() {
             // The change waits for the long script, and so would a parked request.
             Err(error) if transaction.can_be_refused() => self.refuse(&transaction, &error),
-            _ => self.rearrangement.park(transaction),
+            _ => self.rearrangement.enqueue(transaction),
         }
     }
 

@@ -4,6 +4,7 @@
 use crate::arrangement::StoreId;
 use crate::config::DATABASES;
 use crate::config::encoding_parameters::EncodingParameters;
+use crate::config::eviction_policy::EvictionPolicy;
 use crate::config::stored_settings::StoredSettings;
 use crate::keyspace::checksum::Checksum;
 use crate::keyspace::databases::{BEFORE_ANY_EXPIRY, Databases};
@@ -13,7 +14,6 @@ use crate::keyspace::ownership::Ownership;
 use crate::keyspace::pending_jobs::PendingJobs;
 use crate::keyspace::programs::Programs;
 use crate::keyspace::snapshot::{Effects, Output, Snapshot};
-use crate::keyspace::stores::Size;
 use crate::keyspace::tracked_keys::TrackedKeys;
 use crate::keyspace::upstream::Upstream;
 use crate::keyspace::user_store::UserStore;
@@ -387,4 +387,39 @@ impl Store {
 
 fn contains(table: &Table, key: &[u8]) -> bool {
     table.peek(Slot::of(key), key, BEFORE_ANY_EXPIRY).is_some()
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Size {
+    /// The memory that counts towards the limit.
+    pub(crate) bytes: u64,
+    keys: u64,
+    expiring: u64,
+}
+
+impl Size {
+    #[inline]
+    pub(super) fn of(store: &Store) -> Self {
+        let mut size = Self { bytes: store.bytes() as u64, keys: 0, expiring: 0 };
+        for (_, table) in store.databases.iter() {
+            size.keys += table.len() as u64;
+            size.expiring += table.expiring() as u64;
+        }
+        size
+    }
+
+    /// Returns this total after one of its parts has changed from `old` to `new`.
+    #[inline]
+    pub(super) fn updated(self, old: Self, new: Self) -> Self {
+        Self {
+            bytes: self.bytes + new.bytes - old.bytes,
+            keys: self.keys + new.keys - old.keys,
+            expiring: self.expiring + new.expiring - old.expiring,
+        }
+    }
+
+    /// The number of keys that a policy may evict.
+    pub(crate) fn evictable(self, policy: EvictionPolicy) -> u64 {
+        policy.evictable(self.keys, self.expiring)
+    }
 }

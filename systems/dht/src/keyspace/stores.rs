@@ -5,8 +5,7 @@
 //! to evict a key.
 
 use crate::arrangement::StoreId;
-use crate::config::eviction_policy::EvictionPolicy;
-use crate::keyspace::store::Store;
+use crate::keyspace::store::{Size, Store};
 use core::ops::{Index, IndexMut};
 use state::table::EntryLocation;
 use state::{Slot, Table};
@@ -24,41 +23,6 @@ pub(crate) struct Stores {
     /// The stores that may have changed since [`measure`](Self::measure), and since [`end_review`](Self::end_review).
     unmeasured: Marks,
     unreviewed: Marks,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Size {
-    /// The memory that counts towards the limit.
-    pub(crate) bytes: u64,
-    keys: u64,
-    expiring: u64,
-}
-
-impl Size {
-    #[inline]
-    fn of(store: &Store) -> Self {
-        let mut size = Self { bytes: store.bytes() as u64, keys: 0, expiring: 0 };
-        for (_, table) in store.databases.iter() {
-            size.keys += table.len() as u64;
-            size.expiring += table.expiring() as u64;
-        }
-        size
-    }
-
-    /// Returns this total after one of its parts has changed from `old` to `new`.
-    #[inline]
-    fn updated(self, old: Self, new: Self) -> Self {
-        Self {
-            bytes: self.bytes + new.bytes - old.bytes,
-            keys: self.keys + new.keys - old.keys,
-            expiring: self.expiring + new.expiring - old.expiring,
-        }
-    }
-
-    /// The number of keys that a policy may evict.
-    pub(crate) fn evictable(self, policy: EvictionPolicy) -> u64 {
-        policy.evictable(self.keys, self.expiring)
-    }
 }
 
 /// A set of indexes. Indexes that differ by a multiple of 64 share a bit, which can only cause needless work.

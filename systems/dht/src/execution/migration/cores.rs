@@ -2,8 +2,8 @@
 
 use super::shipment::{Instruction, MigrationShipment, Report};
 use crate::execution::Engine;
-use crate::execution::common::Source;
 use crate::keyspace::apply::apply_on_follower;
+use crate::keyspace::common::Source;
 use crate::log::SEQUENCER;
 use crate::message::DhtContext;
 use crate::shard_map::slot_ranges::SlotRanges;
