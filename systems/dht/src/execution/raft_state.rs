@@ -1,4 +1,4 @@
-//! What a core of a replicated node knows about its node's role and lease.
+//! The Raft role and the lease of a replicated node, as one core sees them.
 
 use crate::execution::transaction::Transaction;
 use crate::log::SEQUENCER;
