@@ -286,7 +286,7 @@ impl Ring {
     pub(crate) fn may_lock(&self, bytes: usize) -> io::Result<()> {
         // A huge page would count as locked in full. A shared mapping uses small pages, so only the requested size
         // counts.
-        let at = map(bytes, libc::MAP_SHARED)?;
+        let at = map(bytes, libc::MAP_SHARED | libc::MAP_POPULATE)?;
         let buffer = libc::iovec { iov_base: at.cast(), iov_len: bytes };
         let submitter = self.uring.submitter();
         // SAFETY: the mapping has this length, is registered only during this call, and is not used by any request.

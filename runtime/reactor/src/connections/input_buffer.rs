@@ -6,6 +6,8 @@ use machine::blob::BLOB_MIN;
 /// whichever happens first.
 const LARGE_PART: usize = 8;
 const LARGE_AT: usize = 256 * 1024;
+/// If fewer bytes of a large value are missing, copying them is cheaper than replacing the connection's receive request.
+const DIRECT_RECEIVE_MIN: usize = 48 * 1024;
 
 /// A queue of bytes that is consumed from the front. To limit copying, the unconsumed bytes are moved to the front of
 /// the buffer only after half of its contents have been consumed.
@@ -87,14 +89,18 @@ impl UnconsumedInput {
             large.extend_from_slice(&rest[..fits]);
             rest = &rest[fits..];
         }
-        self.rest.push(rest);
-        self.allocate_large();
+        self.append(rest);
     }
 
-    /// Delays delivery until `count` bytes are available.
-    pub(super) fn require(&mut self, count: usize) {
+    /// Delays delivery until `count` bytes are available. `unconsumed` is input that the service has seen and that is not buffered yet.
+    pub(super) fn require(&mut self, count: usize, unconsumed: &[u8]) {
         self.required = count;
-        self.allocate_large();
+        self.append(unconsumed);
+    }
+
+    /// Whether so much of a large value is missing that the kernel should receive directly into its buffer.
+    pub(super) fn wants_direct_receive(&self) -> bool {
+        self.large.as_ref().is_some_and(|large| large.len() + DIRECT_RECEIVE_MIN <= self.required)
     }
 
     /// Takes the buffer of an incomplete large value, so that the kernel can receive directly into it.
@@ -103,17 +109,20 @@ impl UnconsumedInput {
         self.large.take_if(|large| large.len() < required)
     }
 
-    /// Allocates the buffer for a large value once part of the value has arrived. The first write to the buffer can
+    /// Appends to `rest`, or allocates the buffer for a large value once part of it has arrived. The first write to that buffer can
     /// make the kernel allocate a whole huge page. If the buffer were allocated at once, a client could therefore use
     /// up a lot of memory by sending only short headers that announce large values.
-    fn allocate_large(&mut self) {
-        let (required, here) = (self.required, self.rest.len());
+    fn append(&mut self, bytes: &[u8]) {
+        let (required, here) = (self.required, self.rest.len() + bytes.len());
         let has_arrived = here >= LARGE_AT.min(required / LARGE_PART);
         if self.large.is_none() && required >= BLOB_MIN && required > here && has_arrived {
             let mut large = Vec::with_capacity(required);
             large.extend_from_slice(self.rest.bytes());
+            large.extend_from_slice(bytes);
             self.rest = InputBuffer::default();
             self.large = Some(large);
+        } else {
+            self.rest.push(bytes);
         }
     }
 }

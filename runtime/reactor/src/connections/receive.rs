@@ -52,7 +52,7 @@ impl<M> CoreContext<M> {
             // the kernel receive a large value directly into the value's own buffer. Input from a pipe and encrypted
             // input are never received in that way.
             (Receive::Anything, true)
-                if conn.input.large.is_none() || conn.kind == Kind::Pipe || conn.tls.is_some() => {}
+                if !conn.input.wants_direct_receive() || conn.kind == Kind::Pipe || conn.tls.is_some() => {}
             (Receive::Anything, _) => {
                 conn.receive = Receive::Cancelled;
                 self.ring.cancel(tag(op, id));
@@ -280,8 +280,7 @@ impl<S: Service> Core<S> {
         let input = Input::lent(bytes, received_at, conn.sent_at);
         let (consumed, required) = deliver_input(&mut self.service, &mut self.cx, id, input);
         if let Some(conn) = self.cx.connections.usable(id) {
-            conn.input.rest.push(&bytes[consumed..]);
-            conn.input.require(required);
+            conn.input.require(required, &bytes[consumed..]);
             if conn.input.large.is_some() {
                 self.cx.update_receive(id);
             }
@@ -314,7 +313,7 @@ impl<S: Service> Core<S> {
             }
         };
         if let Some(conn) = self.cx.connections.usable(id) {
-            conn.input.require(required);
+            conn.input.require(required, &[]);
             self.cx.update_receive(id);
         }
         if has_trailing_input {

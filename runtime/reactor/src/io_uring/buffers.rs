@@ -8,22 +8,33 @@ use std::sync::atomic::{AtomicU16, Ordering};
 /// A pool of receive buffers, which io_uring calls provided buffers. When data arrives, the kernel takes a buffer from
 /// the pool and reports the buffer's ID in the completion. [`give_back`](Self::give_back) returns the buffer to the
 /// pool.
+///
+/// The kernel uses the buffers in turn, so all buffers in the pool become resident, and a large pool does not stay in the CPU's cache. The
+/// pool therefore starts small, and doubles whenever one turn of the event loop has used half of it.
 pub(crate) struct ReceiveBuffers {
     entries: *mut BufRingEntry,
     bytes: *mut u8,
     count: u16,
     size: usize,
     tail: u16,
+    /// The number of buffers that the pool has so far.
+    offered: u16,
+    /// The number of buffers that were given back since the last `publish`.
+    returned: usize,
 }
 
+/// The number of buffers with which a pool starts.
+const OFFERED_MIN: u16 = 32;
+
 impl ReceiveBuffers {
-    /// Allocates `count` buffers of `size` bytes each. `count` must be a power of two and at most 32,768.
+    /// Reserves `count` buffers of `size` bytes each. `count` must be a power of two and at most 32,768.
     pub(crate) fn new(count: u16, size: usize) -> io::Result<Self> {
         assert!(count.is_power_of_two(), "the number of buffers must be a power of two");
         let entries = map(count as usize * size_of::<BufRingEntry>(), libc::MAP_PRIVATE)?;
         let bytes = map(count as usize * size, libc::MAP_PRIVATE)?;
-        let mut buffers = Self { entries: entries.cast(), bytes, count, size, tail: 0 };
-        (0..count).for_each(|buffer| buffers.give_back(buffer));
+        let mut buffers =
+            Self { entries: entries.cast(), bytes, count, size, tail: 0, offered: 0, returned: 0 };
+        buffers.grow_to(OFFERED_MIN);
         buffers.publish();
         Ok(buffers)
     }
@@ -52,6 +63,17 @@ impl ReceiveBuffers {
 
     /// Returns a buffer to the pool. The kernel sees it after the next [`publish`](Self::publish).
     pub(crate) fn give_back(&mut self, buffer: u16) {
+        self.returned += 1;
+        self.add(buffer);
+    }
+
+    fn grow_to(&mut self, offered: u16) {
+        let offered = offered.min(self.count);
+        (self.offered..offered).for_each(|buffer| self.add(buffer));
+        self.offered = offered;
+    }
+
+    fn add(&mut self, buffer: u16) {
         assert!(buffer < self.count, "buffer ID out of range");
         let slot = self.tail & (self.count - 1);
         // SAFETY: `slot` is within the mapped entries. The kernel reads an entry only after the tail has passed it.
@@ -65,6 +87,9 @@ impl ReceiveBuffers {
     }
 
     pub(crate) fn publish(&mut self) {
+        if std::mem::take(&mut self.returned) * 2 > self.offered.into() {
+            self.grow_to(self.offered.saturating_mul(2));
+        }
         // SAFETY: the tail lives in the first mapped entry, is aligned, and only we write it.
         let tail = unsafe { &*BufRingEntry::tail(self.entries).cast::<AtomicU16>() };
         tail.store(self.tail, Ordering::Release);
@@ -88,7 +113,7 @@ pub(super) fn map(len: usize, sharing: i32) -> io::Result<*mut u8> {
             std::ptr::null_mut(),
             len,
             libc::PROT_READ | libc::PROT_WRITE,
-            sharing | libc::MAP_ANONYMOUS | libc::MAP_POPULATE,
+            sharing | libc::MAP_ANONYMOUS,
             -1,
             0,
         )
