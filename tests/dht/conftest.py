@@ -33,5 +33,5 @@ def reference(request):
 
 @pytest.fixture(scope="session")
 def redis_7_4():
-    """The program of the Redis version that dht identifies itself as."""
+    """The program of the main reference."""
     return reference_for(PACKAGES[0]).program

@@ -88,7 +88,7 @@ STREAM_COMMANDS = """
 XADD key * f text; XADD key MAXLEN 2 * name number; XADD key IDMP p name * f text; XGROUP CREATE key g 0 MKSTREAM;
 XREADGROUP GROUP g name COUNT 1 STREAMS key >; XTRIM key MAXLEN 1; XAUTOCLAIM key g name 0 0; XGROUP DELCONSUMER key g a;
 XADD key id f 1; XDELEX key policy IDS 2 1-0 70000-0; XACKDEL key g policy IDS 2 0-1 1-0;
-XTRIM key MAXLEN 2 KEEPREF; XADD key MAXLEN ~ 1 LIMIT 100 * f text; XTRIM key MINID ~ 1 LIMIT 100
+XTRIM key MAXLEN 2 policy; XADD key MAXLEN ~ 1 LIMIT 100 * f text; XTRIM key MINID ~ 1 LIMIT 100
 """
 
 

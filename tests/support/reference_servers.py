@@ -1,6 +1,6 @@
 """The servers that `dht` is compared with, and the commands that each of them is the reference for.
 
-`dht` identifies itself as Redis 7.4, so Redis 7.4 is the reference for all commands that exist in that version. For a
+Redis 7.4 is the reference for all commands that exist in that version, because released clients of `dht` rely on its replies. For a
 newer command, the reference is the first server in `PACKAGES` that has the command. If micromamba is available, these
 servers are installed from conda-forge into target/servers. `dht` is always compared with the system's redis-server too,
 because that server is the only reference on a machine without micromamba.

@@ -21,4 +21,4 @@ pub use placement::{Placement, Refused};
 pub use queue::Queue;
 pub use ring::{Member, Ring};
 pub use slot::{Slot, SlotSet};
-pub use table::{Entry, Expired, Expiry, Policy, Set, Table, Track, Value, View};
+pub use table::{Entry, Expired, Expiry, Policy, Set, Table, Track, Tracking, Value, View};

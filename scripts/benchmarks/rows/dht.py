@@ -73,10 +73,15 @@ def idle_clients(bed: Testbed, server: Server, request: str, counter: str) -> Sa
 
 
 def eviction(
-    bed: Testbed, server: Server, max_memory: str = "64mb", value_size: int = 200, requests: int = 1_000_000
+    bed: Testbed,
+    server: Server,
+    max_memory: str = "64mb",
+    value_size: int = 200,
+    requests: int = 1_000_000,
+    policy: str = "allkeys-lru",
 ) -> Sample:
     """Uses the server as a read-through cache with zipfian keys, whose values take twice the memory limit."""
-    for name, value in ("maxmemory", max_memory), ("maxmemory-policy", "allkeys-lru"):
+    for name, value in ("maxmemory", max_memory), ("maxmemory-policy", policy):
         assert ask(server.address, "CONFIG", "SET", name, value) == b"OK", f"{value} is no valid {name}"
     keys = range(bed.scaled(2 * int(ask(server.address, "CONFIG", "GET", "maxmemory")[1]) // value_size))
     weights = list(itertools.accumulate((key + 1) ** -ZIPF_EXPONENT for key in keys))
@@ -164,7 +169,7 @@ SETUPS = [
         Special("dht-low-rate", "100 requests per second on one connection", paced),
     ]),
     Setup("one core", STORES, store, has_one_core=True, rows=[
-        Experiment("dht-eviction", "a cache of 64 MiB with allkeys-lru", eviction, ""),
+        Experiment("dht-eviction", "a cache of 64 MiB", eviction, ""),
     ]),
     Setup("all cores", ["dht", "dht" + ONE_CORE], store, [
         Special("dht-sharding-cost", "20,000 requests per second on 1,000 connections",

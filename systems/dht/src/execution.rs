@@ -25,6 +25,7 @@ mod locks;
 mod long_script;
 mod maintenance;
 mod memory;
+mod memory_shares;
 mod migration;
 pub(crate) mod outbox;
 pub(crate) mod ownership;
@@ -50,6 +51,7 @@ mod users;
 
 use crate::cluster::Cluster;
 use crate::commands::request::Request;
+use crate::commands::row::PREFETCHES;
 use crate::commands::row::{DENYOOM, WRITE};
 use crate::config::encoding_parameters::EncodingParameters;
 use crate::config::replication::Replication;
@@ -187,7 +189,7 @@ impl Engine {
             scripts: Scripts { warn: config.warn, ..Scripts::default() },
             long_script: LongScript::default(),
             outbox: Outbox::new(shard),
-            memory: MemoryLimit::new(shard),
+            memory: MemoryLimit::new(shard, seed),
             maintenance: Maintenance::default(),
             job_reviews: JobReviews::default(),
             surveys: Surveys::default(),
@@ -387,6 +389,7 @@ impl Engine {
             Shipment::Migration(shipment) => self.on_migration_shipment(from, *shipment, cx),
             Shipment::LongScript(event) => self.on_long_script_event(event),
             Shipment::Delivered(count) => self.deliveries.confirm(count, &mut self.outbox),
+            Shipment::Evict(bytes) => self.on_eviction_request(bytes),
             Shipment::Topic(change) => self.on_topic_change(from, change),
             Shipment::Event(_)
             | Shipment::Tracking(_)
@@ -473,6 +476,9 @@ fn call(
 ) -> Result {
     keyspace.database = request.database;
     keyspace.client = request.reply_to.conn.to_bits();
+    if !request.command.has_one_key && !request.command.has(PREFETCHES) && request.words.len() > 3 {
+        keyspace.prefetch_names(request.command.keys_of(request.words));
+    }
     let args = request.args(limits, first_key);
     if request.tracking.has_effect() {
         return execute_tracked(request, keyspace, |keyspace| {

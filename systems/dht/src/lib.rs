@@ -45,12 +45,14 @@ mod values;
 #[doc(hidden)]
 pub use arrangement::Spread;
 pub use config::access_control::{AccessControl, AclFile};
-pub use config::eviction_policy::EvictionPolicy;
+pub use config::eviction_policy::{EvictionPolicy, PolicyChoice};
 pub use config::keyspace_events::KeyspaceEvents;
 pub use config::memory_amount::MemoryShare;
 pub use config::output_limits::{OutputLimit, OutputLimits};
 pub use config::replica_of::{Primary, ReplicaOf};
 pub use config::replication::Replication;
+#[doc(hidden)]
+pub use config::settings::Host;
 pub use config::settings::{FullConfig, Settings};
 pub use config::tls::{TlsAddress, TlsSetup};
 pub use config::{Announce, Config, Durability, Limits, auth, nodes};

@@ -3,6 +3,7 @@
 
 use crate::acl::log::AclLogEntry;
 use crate::commands::server_command::Query;
+use crate::keyspace::eviction::Ranks;
 use crate::membership::view::View;
 use crate::protocol::errors::StorageError;
 use crate::shard_map::request::ShardRequest;
@@ -98,6 +99,7 @@ pub struct MemoryUse {
     pub bytes: u64,
     /// The number of keys that the policy may evict.
     pub evictable: u64,
+    pub(crate) ranks: Ranks,
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]

@@ -18,6 +18,7 @@ mod framed;
 mod health;
 mod inspection;
 mod invalidations;
+mod key_transfers;
 mod pause;
 mod permissions;
 mod pipes;
@@ -53,12 +54,14 @@ use crate::config::Config;
 use crate::config::access_control::AccessControl;
 use crate::config::encoding_parameters::EncodingParameters;
 use crate::config::replication::Replication;
+use crate::config::settings::Host;
 use crate::config::settings::{FullConfig, Settings};
 use crate::config::tls::TlsSetup;
 use crate::execution::Engine;
 use crate::execution::checks::CHECK_WORK;
 use crate::execution::outbox::Shipments;
 use crate::keyspace::export::ExportId;
+use crate::keyspace::waiters::Waiter;
 use crate::log::SEQUENCER;
 use crate::membership::discovery::Announcer;
 use crate::message::{DhtContext, FromSequencer, LogState, Message, QueryResult, unarchive};
@@ -73,6 +76,7 @@ use core::marker::PhantomData;
 use encrypted_pipes::OpeningPipes;
 use exports::Exports;
 use invalidations::InvalidationDelivery;
+use key_transfers::KeyTransfers;
 use machine::{
     Address, Archived, ConnId, Context, CoreId, DisconnectReason, EventTiming, Input, Instant, ListenerId,
     Listening, Metrics, Opened, Parcel, Peer, Recovered, Service, ShardInfo, Slab, StorageEvent, Ticket,
@@ -85,6 +89,7 @@ use shutdown::Shutdown;
 use slot_changes::SlotChanges;
 use snapshots::SnapshotRequests;
 use spreading::Spreading;
+use std::sync::Arc;
 use transfers::Transfers;
 
 /// One core's share of the hash table and of its clients.
@@ -138,6 +143,10 @@ struct DhtCore {
     shutdown: Shutdown,
     spreading: Spreading,
     transfers: Transfers,
+    key_transfers: KeyTransfers,
+    /// The blocked commands of this core's clients that are retried at intervals.
+    polled_waiters: Vec<Arc<Waiter>>,
+    host: Arc<Host>,
     checks_invariants: bool,
 }
 
@@ -316,6 +325,8 @@ impl DhtCore {
             Timer::ExportCheck => self.check_exports(cx),
             Timer::PrimaryLink | Timer::PrimaryBatch => {}
             Timer::Pause => self.set_pause(None, cx),
+            Timer::KeyTransfers => self.end_due_key_transfers(cx),
+            Timer::Polls => self.poll_waiters(cx),
             Timer::Waits => self.clients.on_wait_timer(cx),
             Timer::LongScript => self.engine.on_long_script_timer(cx),
             Timer::CheckStep => self.engine.on_check_timer(),

@@ -3,6 +3,7 @@
 pub(crate) mod arrangement;
 mod command_times;
 pub(crate) mod core_stats;
+mod histogram;
 pub(crate) mod info;
 pub(crate) mod key_survey;
 pub(crate) mod latency;
@@ -25,6 +26,7 @@ use crate::config::Limits;
 use crate::keyspace::journal::Counters;
 use crate::protocol::errors::Error;
 use command_times::CommandTimes;
+use core::time::Duration;
 use core_stats::{CoreStats, StoreStats};
 use latency::LatencyMonitor;
 use machine::{ConnId, CoreId, Event, EventTiming, Now, ShardInfo};
@@ -113,6 +115,7 @@ impl Stats {
         let before = &self.before_reset;
         CoreStats {
             nanos: self.times.nanos.clone(),
+            histograms: self.times.histograms.clone(),
             keys,
             stores,
             bytes,
@@ -236,6 +239,26 @@ impl Stats {
                 (_, _) => "command",
             };
             self.latency.add(event, now.wall, took_ms);
+        }
+        self.slow_request.end_event();
+    }
+
+    /// Records the duration of a script that has run on another thread.
+    pub(crate) fn long_script_timed(
+        &mut self,
+        request: &Request<'_>,
+        from: CoreId,
+        took: Duration,
+        now: Now,
+    ) {
+        self.work_for_core(request, from);
+        let (count, last) = self.times.end_event(took);
+        let took_us = took.as_micros() as u64;
+        if self.slowlog.is_slow(took_us) {
+            self.log_slow_event(now, took_us, count, last, |_| Default::default());
+        }
+        if self.latency.is_slow(took_us / 1000) {
+            self.latency.add("command", now.wall, took_us / 1000);
         }
         self.slow_request.end_event();
     }

@@ -61,10 +61,14 @@ pub(crate) enum Timer {
     OpeningPipes,
     /// Wakes core 0 of a node that is not gathered, so that it measures the load at the end of the turn.
     LoadWindow,
+    /// Ends the transfers of MIGRATE whose timeouts have passed.
+    KeyTransfers,
+    /// Retries the blocked commands that time alone can satisfy.
+    Polls,
 }
 
 impl Timer {
-    const ALL: [Self; 27] = [
+    const ALL: [Self; 29] = [
         Self::Maintenance,
         Self::Nodes,
         Self::IdleClients,
@@ -92,6 +96,8 @@ impl Timer {
         Self::SlotDrain,
         Self::OpeningPipes,
         Self::LoadWindow,
+        Self::KeyTransfers,
+        Self::Polls,
     ];
 
     pub(crate) const fn id(self) -> TimerId {

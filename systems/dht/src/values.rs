@@ -3,6 +3,7 @@
 //! A string is plain bytes in the table. A small collection is packed into bytes too, and is rewritten as a whole when it changes.
 //! A large collection is an object made of copy-on-write chunks, so a copy for a snapshot or for another core is cheap.
 
+pub(crate) mod bit_count;
 mod block_size;
 mod byte_lanes;
 pub(crate) mod element;

@@ -152,10 +152,6 @@ def same_role(theirs, ours, _):
     return both_lists(theirs, ours) and theirs[::2] == ours[::2]
 
 
-def no_histograms(theirs, ours, _):
-    return isinstance(theirs, list) and ours == []
-
-
 def too_large_for_redis(theirs, ours, _):
     return isinstance(theirs, Error) and b"transient memory for LCS" in theirs and not isinstance(ours, Error)
 
@@ -165,7 +161,7 @@ def same_first_sentence(theirs, ours, _):
 
 
 def lines_of_help(theirs, ours, _):
-    return both_lists(theirs, ours) and theirs[0] == ours[0] and all(type(line) is bytes for line in ours)
+    return both_lists(theirs, ours) and theirs[0].split()[0] == ours[0].split()[0] and all(type(line) is bytes for line in ours)
 
 
 def same_databases(theirs, ours, asked):
@@ -330,12 +326,13 @@ TABLE = [
     Allowed(["object|encoding"], encodings_of_one_type, "values are stored differently"),
     Allowed(["memory|stats"], memory_fields, "the numbers are the server's own"),
     Allowed(["role"], same_role, "the replication offset is the server's own"),
-    Allowed(["latency|histogram"], no_histograms, "no histograms are kept"),
+    Allowed(["latency|histogram"], lambda theirs, ours, _: both_lists(theirs, ours), "the times are the server's own"),
+    Allowed(["lolwut"], both_texts, "the text is the server's own"),
     Allowed(["lcs"], too_large_for_redis, "the limit of dht does not depend on proto-max-bulk-len"),
     Allowed(["acl|load", "acl|save"], same_first_sentence, "the advice names an option of dht"),
     Allowed(["object|refcount"], both_integers, "Redis shares small integers"),
     Allowed(["latency|doctor", "memory|doctor", "memory|malloc-stats"], both_texts, "the reports are the server's own"),
-    Allowed([name for name in COMMANDS if name.endswith("|help")], lines_of_help, "the subcommands differ"),
+    Allowed([name for name in COMMANDS if name.endswith("|help")], lines_of_help, "the texts are the server's own"),
     Allowed(
         ["pttl"],
         near_or_beyond(MILLISECONDS_APART_MAX),

@@ -5,6 +5,8 @@ from support.resp import decoded, elements
 PARTS = ["name", "arity", "flags", "first key", "last key", "key step", "ACL categories", "tips", "key specifications"]
 CHANGED_AFTER_7_0 = {"cluster|shards", "cluster|slots", "command|getkeys", "command|getkeysandflags", "wait"}
 CHANGED_AFTER_7_0 |= {"sinterstore", "zrank", "zrevrank"}
+# MIGRATE blocks its client in dht and is hidden from monitors, so it has other flags. It also has one key specification instead of two.
+DIFFERENT = {"migrate": ["flags", "ACL categories", "key specifications"]}
 
 
 def listed(wire):
@@ -20,7 +22,7 @@ def differences(theirs, ours, names, version):
         for name in sorted(names - CHANGED_AFTER_7_0 if version < (7, 4) else names):
             expected, found = (description(wire, name) for wire in (theirs, ours))
             for part in expected:
-                if expected[part] != found[part]:
+                if expected[part] != found[part] and part not in DIFFERENT.get(name, []):
                     yield f"{name}, {part}, RESP{protocol}: expected {expected[part]!r}, found {found[part]!r}"
 
 

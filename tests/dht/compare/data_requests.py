@@ -131,6 +131,11 @@ COMPARING_STRINGS = {
     "delex": lambda m: [m.key(), *m.one([], condition(m), condition(m), condition(m))],
     "delifeq": lambda m: [m.key(), element(m)],
     "digest": only_key,
+    "increx": lambda m: [
+        m.key(),
+        *m.one([], ["BYINT", m.integer()]),
+        *m.some("SATURATE", "ENX", "PERSIST", m.time_option, lambda: [m.one("LBOUND", "UBOUND"), m.integer()]),
+    ],
     "msetex": lambda m: [*counted(m, m.pairs(), 2), *m.some("NX", "XX", "KEEPTTL", m.time_option, m.time_option)],
     "lcs": lambda m: [
         m.key(),

@@ -12,6 +12,7 @@ WITH_HELP = ["acl", "client", "cluster", "command", "config", "latency", "memory
 # These commands must be sent exactly as generated below, so that they are refused or change nothing. With other
 # arguments, they could pause the reference server or make it a replica.
 EXACT = ["acl|setuser", "acl|log", "acl|list", "acl|genpass", "client|pause", "client|tracking", "replicaof", "slaveof"]
+EXACT += ["lolwut", "migrate"]
 
 ADMINISTRATION = {
     **{name: lambda m: [] for name in [*WITHOUT_ARGUMENTS, *CONTAINERS, *(f"{name}|help" for name in WITH_HELP)]},
@@ -42,6 +43,9 @@ ADMINISTRATION = {
     "latency|histogram": lambda m: [b"nosuch"],
     "latency|history": lambda m: [b"command"],
     "latency|reset": lambda m: m.one([], [b"command"]),
+    "lolwut": lambda m: m.one([], ["VERSION", "1"]),
+    # No such key exists, so nothing is sent. test_migrate.py covers the transfers.
+    "migrate": lambda m: [b"127.0.0.1", b"0", b"nosuch", m.one("0", "abc"), b"1", *m.some("COPY", "REPLACE", "KEYS")],
     "object|refcount": lambda m: [m.key()],
     "replicaof": lambda m: m.one(["NO", "ONE"], ["NO"]),
     "slaveof": lambda m: m.one(["NO", "ONE"], ["NO"]),

@@ -116,6 +116,15 @@ def position(m, *options):
     return [m.key(), group(m), m.one(b"$", entry_id(m)), *m.some(*options, lambda: ["ENTRIESREAD", count(m)])]
 
 
+def policy(m):
+    return m.one([], ["KEEPREF"], ["DELREF"], ["ACKED"], ["ACKED"])
+
+
+def counted_ids(m):
+    ids = entry_ids(m)
+    return ["IDS", b"%d" % len(ids) if m.chance(0.9) else count(m), *ids]
+
+
 COMMANDS = {
     "xadd": lambda m: add(m, m.one(entry_id(m), b"%d-*" % m.random.randint(0, 200), b"200-*")),
     "xadd automatic": lambda m: add(m, b"*"),
@@ -124,6 +133,16 @@ COMMANDS = {
     "xrange": lambda m: [m.key(), bound(m, b"-"), bound(m, b"+"), *counted(m)],
     "xrevrange": lambda m: [m.key(), bound(m, b"+"), bound(m, b"-"), *counted(m)],
     "xdel": lambda m: [m.key(), *entry_ids(m)],
+    "xdelex": lambda m: [m.key(), *policy(m), *counted_ids(m)],
+    "xackdel": lambda m: [m.key(), group(m), *policy(m), *counted_ids(m)],
+    "xtrim with policy": lambda m: [m.key(), *m.one(["MAXLEN", count(m)], ["MINID", entry_id(m)]), *policy(m)],
+    "xnack": lambda m: [
+        m.key(),
+        group(m),
+        m.one("SILENT", "FAIL", "FATAL"),
+        *counted_ids(m),
+        *m.some("FORCE", lambda: ["RETRYCOUNT", count(m)]),
+    ],
     "xsetid": lambda m: [
         m.key(),
         m.one(entry_id(m), b"150"),
@@ -260,7 +279,7 @@ FAMILY = Family(
     type_name=b"stream",
     read=read,
     preceded_by={"xadd automatic": ["xadd", None, FUTURE_ID, b"f", b"v"]},
-    forms={"xadd automatic": "xadd", **dict.fromkeys(CHANGED, "hexpire")},
+    forms={"xadd automatic": "xadd", "xtrim with policy": "xdelex", **dict.fromkeys(CHANGED, "hexpire")},
     never_spoilt=["xadd automatic"],
     allowed=[
         (["xpending", "xinfo|consumers", "xinfo|stream"], same_but_for_times, "the clock, and there is no radix tree"),

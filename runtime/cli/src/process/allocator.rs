@@ -80,6 +80,18 @@ pub fn set_purge_delay_ms(delay_ms: c_long) {
     unsafe { mi_option_set_default(PURGE_DELAY, delay_ms) };
 }
 
+/// Makes the first `bytes` of the heap use small pages. Call this function at the start of the process.
+///
+/// mimalloc asks for transparent huge pages, which speed up look-ups in a large heap. However, the first blocks of every size class and
+/// every thread lie far apart, so huge pages would make about 20 MB of unused memory resident.
+pub fn start_with_small_pages(bytes: usize) {
+    const HUGE_PAGE: usize = 2 << 20;
+    let block = core::hint::black_box(Box::new(0_u8));
+    let start = core::ptr::from_ref(&*block).map_addr(|address| address / HUGE_PAGE * HUGE_PAGE);
+    // SAFETY: this advice changes the contents of no memory. If the call fails, the process only uses more memory.
+    unsafe { libc::madvise(start.cast_mut().cast(), bytes, libc::MADV_NOHUGEPAGE) };
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

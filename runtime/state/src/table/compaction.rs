@@ -7,11 +7,11 @@
 //! [relocates](super::relocation) them. In a cache whose value sizes do not change, new values fill the freed blocks,
 //! so no pass is ever started.
 
+use super::Table;
 use super::relocation::Relocator;
 use super::segment::SegmentCursor;
+use super::segment_index::SegmentId;
 use super::size_classes::CLASSES;
-use super::{Table, of_slot_mut};
-use crate::slot::Slot;
 
 /// A pass starts when the wasted memory exceeds this many bytes plus the size of the data divided by [`WASTE_SHARE`].
 const WASTE_MIN: usize = 2 << 20;
@@ -60,8 +60,7 @@ struct Pass {
 /// harmless.
 #[derive(Debug, Default)]
 struct Cursor {
-    slot: u16,
-    segment: u32,
+    segment: SegmentId,
     within: SegmentCursor,
 }
 
@@ -108,7 +107,7 @@ impl Compactor {
     /// Updates the peaks and the waste, and starts a pass if the waste is too large.
     fn survey<'a>(&mut self, tables: impl Iterator<Item = &'a Table>) {
         let mut live = [0; CLASSES];
-        for table in tables.filter(|table| !table.slots.is_empty()) {
+        for table in tables.filter(|table| !table.is_empty() || !table.pending_free.is_empty()) {
             let classes = table.sizes.with_structure(table.bytes);
             live.iter_mut().zip(classes).for_each(|(sum, bytes)| *sum += bytes);
         }
@@ -128,21 +127,17 @@ impl Compactor {
 impl Table {
     /// Relocates entries from `cursor` on until the step's work budget is used up. Returns true at the end of the table.
     fn relocate(&mut self, cursor: &mut Cursor, relocator: &mut Relocator) -> bool {
-        while let Some(slot) = Slot::new(cursor.slot).and_then(|from| self.occupied_from(from))
-            && let Some(table) = of_slot_mut(&mut self.slots, slot)
-        {
-            if slot.number() != cursor.slot {
-                *cursor = Cursor { slot: slot.number(), ..Cursor::default() };
+        while cursor.segment.index() < self.segments.len() {
+            if relocator.is_exhausted() {
+                return false;
             }
-            while (cursor.segment as usize) < table.segments() {
-                if relocator.is_exhausted() || !table.relocate(cursor.segment, &mut cursor.within, relocator)
-                {
-                    return false;
-                }
-                cursor.segment += 1;
-                cursor.within = SegmentCursor::default();
+            if cursor.within.is_at_start() {
+                self.segments.relocate_page(cursor.segment, relocator);
             }
-            *cursor = Cursor { slot: slot.number() + 1, ..Cursor::default() };
+            if !self.segments[cursor.segment].relocate(&mut cursor.within, relocator) {
+                return false;
+            }
+            *cursor = Cursor { segment: SegmentId(cursor.segment.0 + 1), within: SegmentCursor::default() };
         }
         true
     }

@@ -2,6 +2,7 @@
 //! contain values.
 
 use super::*;
+use crate::slot::Slot;
 use crate::table::place_tests::{List, put};
 use crate::table::tests::{START, audit, set, slot, table};
 use crate::table::{Expiry, Policy};

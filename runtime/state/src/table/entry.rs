@@ -1,15 +1,15 @@
 //! The public types for storing values in a table and reading entries from it.
 
 use super::relocation::Relocator;
-use super::usage::{Track, Usage};
+use super::usage::{Tracking, Usage};
 use core::any::Any;
 use core::fmt::Debug;
 use core::panic::{RefUnwindSafe, UnwindSafe};
 use machine::{Blob, WallTime};
 
 /// The average memory overhead of a small entry in bytes, when the table's segments (groups of up to 64 entries) are two thirds full. The
-/// overhead consists of 5 bytes for the record header, 5 for the hash byte and offset that lookups use, 5 for the entry's share of the
-/// segment and slot table, 5 for unused space at the ends of chunks, and 2 for allocator overhead.
+/// overhead consists of 5 bytes for the record header, 5 for the hash byte and offset that lookups use, 5 for the rest of the
+/// segment and for the directory, 5 for unused space at the ends of chunks, and 2 for allocator overhead.
 pub const ENTRY_OVERHEAD: usize = 22;
 
 /// A value to be stored in a table.
@@ -116,7 +116,7 @@ pub struct Entry<'a> {
     pub(super) tag: u8,
     pub(super) object: Option<&'a dyn Object>,
     pub(super) usage: Usage,
-    pub(super) track: Track,
+    pub(super) track: Tracking,
 }
 
 impl<'a> Entry<'a> {
@@ -152,8 +152,8 @@ impl<'a> Entry<'a> {
     #[must_use]
     pub fn frequency(&self, now: WallTime) -> Option<u8> {
         match self.track {
-            Track::Recency => None,
-            Track::Frequency => Some(self.usage.count(now)),
+            Tracking::Recency | Tracking::WeightedRecency => None,
+            Tracking::Frequency => Some(self.usage.count(now)),
         }
     }
 

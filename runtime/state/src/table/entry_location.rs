@@ -4,8 +4,7 @@
 //! [prefetches](Table::prefetch) them and then looks up each key. A location holds only a slot and a hash, so changes
 //! to the table cannot invalidate it.
 
-use super::cache_line::prefetch_line;
-use super::{Table, of_slot, of_slot_mut};
+use super::Table;
 use crate::slot::Slot;
 use crate::table::View;
 use machine::WallTime;
@@ -35,13 +34,11 @@ impl EntryLocation {
 }
 
 impl Table {
-    /// Computes the location of a key, whether or not the key exists, and prefetches the pointer to its slot's table.
+    /// Computes the location of a key, whether or not the key exists, and prefetches its slot's element of the directory.
     #[must_use]
     #[inline]
     pub fn aim(&self, slot: Slot, key: &[u8]) -> EntryLocation {
-        if let Some(place) = self.slots.get(slot.index()) {
-            prefetch_line(place);
-        }
+        self.directory.prefetch_slot(slot);
         EntryLocation { slot, hash: self.hash(key) }
     }
 
@@ -49,16 +46,12 @@ impl Table {
     /// `None` if the key is missing or has expired at `now`. An expired entry is removed.
     #[inline]
     pub fn value_at(&mut self, location: EntryLocation, key: &[u8], now: WallTime) -> Option<View<'_>> {
-        let EntryLocation { slot, hash } = location;
-        let (track, rng) = (self.track, &mut self.rng);
-        let table = of_slot_mut(&mut self.slots, slot)?;
-        let (segment, at) = table.find(hash, key)?;
-        let marked = table.segment_mut(segment).mark_used(at, now, |used| used.after_access(track, rng, now));
-        if !marked {
-            self.take(slot, segment, at);
+        let (segment, at) = self.find(location, key)?;
+        if !self.mark_used(segment, at, now) {
+            self.take(segment, at);
             self.expired += 1;
             return None;
         }
-        Some(of_slot(&self.slots, slot)?.segment(segment).value(at))
+        Some(self.segments[segment].value(at))
     }
 }

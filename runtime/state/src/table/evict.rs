@@ -1,13 +1,14 @@
 //! Eviction: which entry is removed when memory is full.
 //!
 //! LRU and LFU are approximated as in Redis: the table samples a few random entries and evicts the least recently or least frequently used
-//! of them, so it needs no list in order of use. Finding the entry that expires first needs no sampling, because the segments (groups of up
-//! to 64 entries) are kept in order of their expiry hints. A segment's hint is a lower bound on the expiry times of its entries.
+//! of them, so it needs no list in order of use. The entry that expires first is usually found exactly, because the segments (groups of
+//! up to 64 entries) are kept in order of their expiry hints. A segment's hint is only a lower bound on the expiry times of its entries, so
+//! samples are compared too.
 
 use super::Table;
 use super::entry::Entry;
 use super::segment::{Segment, bits};
-use super::segment_index::{Scope, SegmentName};
+use super::segment_index::{Scope, SegmentId};
 use crate::slot::Slot;
 use machine::{Rng, WallTime};
 
@@ -39,13 +40,36 @@ pub enum Policy {
 }
 
 impl Policy {
-    /// Returns the number of samples that one eviction compares, given the number that is `configured` for LRU and LFU.
+    /// Returns the number of samples that one eviction compares, given the number that is `configured`.
     #[doc(hidden)]
     #[must_use]
     pub fn samples(self, configured: usize) -> usize {
         match self {
-            Self::AllKeysLru | Self::AllKeysLfu | Self::VolatileLru | Self::VolatileLfu => configured.max(1),
-            Self::NoEviction | Self::AllKeysRandom | Self::VolatileRandom | Self::VolatileTtl => 1,
+            Self::NoEviction | Self::AllKeysRandom | Self::VolatileRandom => 1,
+            Self::AllKeysLru
+            | Self::AllKeysLfu
+            | Self::VolatileLru
+            | Self::VolatileLfu
+            | Self::VolatileTtl => configured.max(1),
+        }
+    }
+
+    /// Returns the score of an entry, or `None` if the policy may not evict it. The entry with the highest score should be evicted first.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn score(self, entry: &Entry<'_>, now: WallTime) -> Option<u64> {
+        let idle = || u64::from(entry.usage.staleness(entry.track, now));
+        // Among entries with the same access count, the one that has been idle longest is evicted.
+        let rarity = || u64::from(u8::MAX - entry.usage.count(now)) << 32 | idle();
+        match self {
+            Self::NoEviction => None,
+            Self::AllKeysRandom => Some(0),
+            Self::AllKeysLru => Some(idle()),
+            Self::AllKeysLfu => Some(rarity()),
+            Self::VolatileRandom => entry.expiry.map(|_| 0),
+            Self::VolatileLru => entry.expiry.map(|_| idle()),
+            Self::VolatileLfu => entry.expiry.map(|_| rarity()),
+            Self::VolatileTtl => entry.expiry.map(|expiry| !expiry.micros()),
         }
     }
 }
@@ -65,7 +89,7 @@ impl Table {
     /// Returns the slot and key of the entry to evict next, or `None` if the policy allows no entry to be evicted. The caller must remove
     /// the entry.
     ///
-    /// LRU and LFU compare `samples` random entries; the default of Redis is 5.
+    /// All policies but the random ones compare `samples` random entries; the default of Redis is 5.
     #[must_use]
     pub fn evict_candidate(
         &self,
@@ -74,43 +98,33 @@ impl Table {
         now: WallTime,
         samples: usize,
     ) -> Option<(Slot, Vec<u8>)> {
-        let victims = (0..policy.samples(samples)).filter_map(|_| self.draw_victim(policy, rng, now));
-        victims.max_by_key(|(score, ..)| *score).map(|(_, slot, key)| (slot, key.to_vec()))
+        let first = (policy == Policy::VolatileTtl).then(|| self.first_to_expire()).flatten();
+        let victims = (0..policy.samples(samples)).filter_map(|_| self.sample_for(policy, rng)).chain(first);
+        victims
+            .max_by_key(|(_, entry)| policy.score(entry, now))
+            .map(|(slot, entry)| (slot, entry.key.to_vec()))
     }
 
-    /// Returns one sample for an eviction: its score, its slot and its key. Among the samples from any tables, the entry with the highest
-    /// score should be evicted.
+    /// Returns a uniformly random entry among those that the policy may evict.
     #[doc(hidden)]
-    pub fn draw_victim(&self, policy: Policy, rng: &mut Rng, now: WallTime) -> Option<(u64, Slot, &[u8])> {
-        let (slot, entry) = match policy {
+    pub fn sample_for(&self, policy: Policy, rng: &mut Rng) -> Option<(Slot, Entry<'_>)> {
+        match policy {
             Policy::NoEviction => None,
-            Policy::AllKeysRandom | Policy::AllKeysLru | Policy::AllKeysLfu => self.draw(Scope::All, rng),
-            Policy::VolatileRandom | Policy::VolatileLru | Policy::VolatileLfu => {
-                self.draw(Scope::Expiring, rng)
+            Policy::AllKeysRandom | Policy::AllKeysLru | Policy::AllKeysLfu => self.sample(rng),
+            Policy::VolatileRandom | Policy::VolatileLru | Policy::VolatileLfu | Policy::VolatileTtl => {
+                self.sample_expiring(rng)
             }
-            Policy::VolatileTtl => self.first_to_expire(),
-        }?;
-        let idle = || u64::from(entry.idle_seconds(now));
-        let score = match policy {
-            Policy::NoEviction | Policy::AllKeysRandom | Policy::VolatileRandom => 0,
-            Policy::AllKeysLru | Policy::VolatileLru => idle(),
-            // Evict the entry with the lowest access count. If the counts are equal, evict the entry that has been idle longest.
-            Policy::AllKeysLfu | Policy::VolatileLfu => {
-                u64::from(u8::MAX - entry.usage.count(now)) << 32 | idle()
-            }
-            Policy::VolatileTtl => entry.expiry.map_or(0, |expiry| !expiry.micros()),
-        };
-        Some((score, slot, entry.key))
+        }
     }
 
     fn draw(&self, scope: Scope, rng: &mut Rng) -> Option<(Slot, Entry<'_>)> {
         let mut redraws = 0;
         loop {
-            let (name, nth) = self.indexes[scope as usize].draw(rng)?;
-            let segment = self.named(name);
+            let (id, nth) = self.indexes[scope as usize].draw(rng)?;
+            let segment = &self.segments[id];
             let count = segment.count(scope);
             if nth < count || redraws == REDRAWS_MAX {
-                return Some(self.entry(name, place(scope, segment, nth % count)));
+                return Some(self.entry(id, place(scope, segment, nth % count)));
             }
             redraws += 1;
         }
@@ -119,14 +133,14 @@ impl Table {
     /// Takes the segment with the earliest hint, and returns the entry in it that expires first. No entry in the table
     /// expires earlier, unless the hint is outdated because an expiry in that segment was postponed.
     fn first_to_expire(&self) -> Option<(Slot, Entry<'_>)> {
-        let name = self.hints.first()?;
-        let segment = self.named(name);
+        let id = self.hints.first()?;
+        let segment = &self.segments[id];
         let at = bits(segment.expiring).min_by_key(|at| segment.record(*at).deadline())?;
-        Some(self.entry(name, at))
+        Some(self.entry(id, at))
     }
 
-    fn entry(&self, name: SegmentName, at: usize) -> (Slot, Entry<'_>) {
-        (name.slot, self.named(name).entry(at, self.track, WallTime::default()))
+    fn entry(&self, id: SegmentId, at: usize) -> (Slot, Entry<'_>) {
+        (self.segments[id].slot(at), self.segments[id].entry(at, self.track, WallTime::default()))
     }
 }
 

@@ -96,6 +96,18 @@ fn volatile_ttl_evicts_in_expiry_order() {
     }
 }
 
+#[test]
+fn volatile_ttl_spares_entries_whose_expiry_was_postponed() {
+    let mut table = table(&[(1, 1_000)], 1);
+    for number in 0..1_000u32 {
+        table.set(slot(9_000), &number.to_le_bytes(), Value::Bytes(b"v"), Expiry::At(later(5_000)), START);
+        table.expire_at(slot(1), &number.to_le_bytes(), Some(later(90_000)), START);
+    }
+    let mut rng = Seed::new(1).stream("samples");
+    let victims = (0..100).filter_map(|_| table.evict_candidate(Policy::VolatileTtl, &mut rng, START, 5));
+    assert!(victims.filter(|(of, _)| *of == slot(1)).count() < 15);
+}
+
 /// Stores 4,000 entries, reads half of them and then evicts 1,000. Returns how many of the evicted entries had been read.
 fn mistakes_per_mille(track: Track, policy: Policy) -> usize {
     let mut table = Table::new(&mut Seed::new(1).stream("keys"));

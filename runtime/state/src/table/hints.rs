@@ -6,47 +6,54 @@
 
 use super::record::NEVER;
 use super::segment::Segment;
-use super::segment_index::SegmentName;
+use super::segment_index::SegmentId;
 use machine::WallTime;
 use std::collections::BTreeSet;
 
 /// Segments ordered by the time of their next expiry check.
 #[derive(Debug, Default)]
 pub(super) struct Hints {
-    by_time: BTreeSet<(u64, SegmentName)>,
+    by_time: BTreeSet<(u64, SegmentId)>,
 }
 
 impl Hints {
     /// Ensures that the segment is checked no later than `deadline`.
-    pub(super) fn not_after(&mut self, name: SegmentName, segment: &mut Segment, deadline: u64) {
+    pub(super) fn not_after(&mut self, id: SegmentId, segment: &mut Segment, deadline: u64) {
         if deadline < segment.walk_at {
-            self.set(name, segment, deadline);
+            self.set(id, segment, deadline);
         }
     }
 
     /// Schedules the segment's check for exactly `deadline`.
-    pub(super) fn set(&mut self, name: SegmentName, segment: &mut Segment, deadline: u64) {
-        if segment.walk_at == deadline {
-            return;
+    pub(super) fn set(&mut self, id: SegmentId, segment: &mut Segment, deadline: u64) {
+        if segment.walk_at != deadline {
+            self.remove(id, segment);
+            segment.walk_at = deadline;
+            self.insert(id, segment);
         }
+    }
+
+    pub(super) fn insert(&mut self, id: SegmentId, segment: &Segment) {
         if segment.walk_at != NEVER {
-            self.by_time.remove(&(segment.walk_at, name));
+            self.by_time.insert((segment.walk_at, id));
         }
-        if deadline != NEVER {
-            self.by_time.insert((deadline, name));
+    }
+
+    pub(super) fn remove(&mut self, id: SegmentId, segment: &Segment) {
+        if segment.walk_at != NEVER {
+            self.by_time.remove(&(segment.walk_at, id));
         }
-        segment.walk_at = deadline;
     }
 
     /// Returns the segment with the earliest hint, if the time of that hint is at or before `now`.
-    pub(super) fn due(&self, now: WallTime) -> Option<SegmentName> {
-        let (at, name) = self.by_time.first()?;
-        (*at <= now.micros()).then_some(*name)
+    pub(super) fn due(&self, now: WallTime) -> Option<SegmentId> {
+        let (at, id) = self.by_time.first()?;
+        (*at <= now.micros()).then_some(*id)
     }
 
     /// Returns the segment with the earliest hint, whether or not it is due.
-    pub(super) fn first(&self) -> Option<SegmentName> {
-        self.by_time.first().map(|(_, name)| *name)
+    pub(super) fn first(&self) -> Option<SegmentId> {
+        self.by_time.first().map(|(_, id)| *id)
     }
 
     /// Returns the number of hints.

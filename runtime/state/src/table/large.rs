@@ -1,9 +1,10 @@
 //! Large entries, which have their own allocation because they do not fit into a record (the inline encoding of an entry). A value of at
-//! least [`BLOB_MIN`] bytes is stored as a reference-counted blob. The record holds only an index into the segment's list of large entries.
-//! Free indexes are reused, so the list never needs more elements than a segment has records.
+//! least [`BLOB_MIN`] bytes is stored as a reference-counted blob. The record holds an index into the segment's list of large entries, and
+//! usually the key. Free indexes are reused, so the list never needs more elements than a segment has records.
 
 use super::content::Body;
 use super::entry::{Object, Value, View};
+use super::record;
 use super::relocation::Relocator;
 use super::room::{make_room, size_class_bytes};
 use super::size_classes::{Footprint, SizeClasses};
@@ -62,6 +63,13 @@ fn key_range(bytes: &[u8]) -> Range<usize> {
 }
 
 impl Large {
+    /// Whether a key belongs into the entry's own allocation instead of its record. That is so if the key is too long for a record, or if
+    /// it fits into the space by which the allocator rounds up the value.
+    pub(super) fn should_hold_key(key: &[u8], body: &Body<'_>) -> bool {
+        let is_free = |len: usize| len < BLOB_MIN && 1 + key.len() + len <= size_class_bytes(1 + len);
+        !record::fits(key.len(), 0) || matches!(body, Body::Bytes(value) if is_free(value.as_bytes().len()))
+    }
+
     pub(super) fn new(key: &[u8], body: Body<'_>) -> Self {
         let value = match body {
             Body::Bytes(value) if value.as_bytes().len() < BLOB_MIN => {
@@ -119,11 +127,6 @@ impl Large {
     pub(super) fn into_object(self) -> Option<Box<dyn Object>> {
         let Self::Indirect(entry) = self else { return None };
         if let IndirectValue::Object(object) = entry.value { Some(object) } else { None }
-    }
-
-    /// Returns the key and, if the value is an object, the object.
-    pub(super) fn into_parts(self) -> (Vec<u8>, Option<Box<dyn Object>>) {
-        (self.key().to_vec(), self.into_object())
     }
 
     /// Returns the mutable bytes of the value, or `None` for a blob or an object.
@@ -198,6 +201,21 @@ impl LargeEntries {
         sizes.count_turnover(after.bytes.abs_diff(before.bytes));
         self.bytes = self.bytes + after.bytes - before.bytes;
         Some(result)
+    }
+
+    /// If the value is an object, replaces it by an empty value and returns it.
+    pub(super) fn take_object(&mut self, place: usize, sizes: &mut SizeClasses) -> Option<Box<dyn Object>> {
+        let large = &mut self.places[place];
+        let remains = large.object().map(|_| Large::joined(large.key(), &[]))?;
+        sizes.remove(large.footprint());
+        sizes.add(remains.footprint());
+        self.bytes = self.bytes + remains.cost() - large.cost();
+        core::mem::replace(large, remains).into_object()
+    }
+
+    /// Returns the sum of the entries' costs.
+    pub(super) const fn entry_bytes(&self) -> usize {
+        self.bytes
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Large> {

@@ -73,7 +73,7 @@ fn over_a_quarter_of_draws_from_a_sparse_table_hit_an_entry() {
     let mut rng = Seed::new(1).stream("draws");
     for scope in Scope::BOTH {
         let draws = core::iter::from_fn(|| table.indexes[scope as usize].draw(&mut rng));
-        let hits = draws.take(1_000).filter(|(name, nth)| *nth < table.named(*name).count(scope)).count();
+        let hits = draws.take(1_000).filter(|(id, nth)| *nth < table.segments[*id].count(scope)).count();
         assert!(hits > 250, "{hits} of 1,000 in {scope:?}");
     }
 }

@@ -1,21 +1,23 @@
-//! The key-value table of one core. It consists of a small hash table for each slot, so slots can be moved, counted,
-//! snapshotted and scanned independently.
+//! The key-value table of one core. Its entries are ordered by slot, so slots can be moved, counted, snapshotted and scanned independently.
 //!
-//! A slot's entries are stored in segments of up to 64 entries. No call moves more than [`MOVES_MAX`] entries in memory, regardless of the
-//! table's size, so there are no long pauses for rehashing. To keep that bound, a slot grows by splitting one segment and shrinks by
+//! The entries are stored in segments of up to 64 entries. No call moves more than [`MOVES_MAX`] entries in memory, regardless of the
+//! table's size, so there are no long pauses for rehashing. To keep that bound, the table grows by splitting one segment and shrinks by
 //! merging sparse segments. Expired entries are removed one segment at a time, and cleared data is set aside and freed incrementally.
 //!
 //! The hash function for lookups gets a random seed at startup, because clients choose the table's keys and could otherwise cause
 //! collisions. The order of a scan depends only on that seed and on the operations applied to the table so far.
 
 mod accounting;
+mod arena;
 mod cache_line;
 mod chunks;
 mod compaction;
 mod content;
+mod directory;
 mod entry;
 mod entry_location;
 mod evict;
+mod growth;
 mod hints;
 mod large;
 mod place;
@@ -26,7 +28,8 @@ mod room;
 mod segment;
 mod segment_index;
 mod size_classes;
-mod slot_table;
+mod slots;
+mod span;
 mod usage;
 mod walk;
 
@@ -40,30 +43,24 @@ pub use evict::Policy;
 pub use place::Place;
 pub use prefetch::{PREFETCH_MAX, Warming};
 pub use relocation::{Relocator, purge_free_pages};
-pub use usage::Track;
+pub use usage::{Track, Tracking};
 pub use walk::Expired;
 
 use crate::slot::Slot;
 use ahash::RandomState;
+use arena::Arena;
 use core::hash::{BuildHasher, Hasher};
+use directory::Directory;
 use hints::Hints;
 use machine::{Rng, WallTime};
 use record::NEVER;
-use segment::Segment;
 use segment_index::SEGMENT_ENTRIES_MAX;
-use segment_index::{SegmentIndex, SegmentName};
+use segment_index::{SegmentId, SegmentIndex};
 use size_classes::SizeClasses;
-use slot_table::SlotTable;
 use usage::Usage;
 
-/// The maximum number of entries that one call moves. For [`Table::expire_some`], the limit applies to each segment that it visits. The
-/// limit could be exceeded if the hashes of about 64 keys had the same leading 24 bits. Clients cannot find such keys, because the hash
-/// function has a secret seed.
+/// The maximum number of entries that one call moves. For [`Table::expire_some`], the limit applies to each segment that it visits.
 pub const MOVES_MAX: usize = SEGMENT_ENTRIES_MAX;
-
-/// An empty slot table with at most this many segments is freed immediately, which takes about ten microseconds. Larger
-/// ones are freed incrementally.
-const FREED_AT_ONCE_MAX: usize = 256;
 
 /// The expiry of a value that is being set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,24 +82,20 @@ pub enum Set {
     Replaced,
 }
 
-/// The table of each non-empty slot, indexed by slot.
-type Slots = [Option<Box<SlotTable>>];
-
 /// All entries of a core, by slot.
 #[derive(Debug)]
 pub struct Table {
-    /// Has one element per slot, but stays unallocated until the first insertion.
-    slots: Box<Slots>,
+    directory: Directory,
+    segments: Arena,
     hasher: RandomState,
     hints: Hints,
     /// One segment index for each [`segment_index::Scope`].
     indexes: [SegmentIndex; 2],
-    track: Track,
+    track: Tracking,
     /// The random generator that decides whether an access increments the entry's frequency counter.
     rng: Rng,
-    /// Cleared slot tables that are waiting to be freed incrementally.
-    #[expect(clippy::vec_box, reason = "the tables are boxed already, and clearing must not copy them")]
-    pending_free: Vec<Box<SlotTable>>,
+    /// Cleared segments that are waiting to be freed incrementally.
+    pending_free: Vec<Arena>,
     sizes: SizeClasses,
     len: usize,
     expiring: usize,
@@ -112,7 +105,7 @@ pub struct Table {
 }
 
 impl Table {
-    /// Creates an empty table. It allocates nothing until the first insertion. From then on, each unused slot costs eight bytes.
+    /// Creates an empty table. It allocates nothing until the first insertion.
     ///
     /// The secret seed of the hash function is drawn from the random generator `keys`. That generator must be seeded by the operating
     /// system in production, and from the simulation's seed in a simulation.
@@ -120,11 +113,12 @@ impl Table {
     pub fn new(keys: &mut Rng) -> Self {
         let [a, b, c, d] = core::array::from_fn(|_| keys.next_u64());
         Self {
-            slots: Box::default(),
+            directory: Directory::default(),
+            segments: Arena::default(),
             hasher: RandomState::with_seeds(a, b, c, d),
             hints: Hints::default(),
             indexes: Default::default(),
-            track: Track::default(),
+            track: Tracking::default(),
             rng: keys.clone(),
             pending_free: Vec::new(),
             sizes: SizeClasses::default(),
@@ -139,7 +133,12 @@ impl Table {
     /// Selects whether accesses record recency or frequency. Call this at startup. A later change invalidates the usage data recorded so
     /// far, so eviction makes poor choices for a few minutes.
     pub fn track(&mut self, track: Track) {
-        self.track = track;
+        self.set_tracking(track.into());
+    }
+
+    #[doc(hidden)]
+    pub fn set_tracking(&mut self, tracking: Tracking) {
+        self.track = tracking;
     }
 
     /// Returns the entry of a key and marks it as used. If the entry has expired at `now`, it is removed and `None` is
@@ -147,15 +146,15 @@ impl Table {
     #[inline]
     pub fn get(&mut self, slot: Slot, key: &[u8], now: WallTime) -> Option<Entry<'_>> {
         let (segment, at) = self.find_used(slot, key, now)?;
-        Some(of_slot(&self.slots, slot)?.segment(segment).entry(at, self.track, now))
+        Some(self.segments[segment].entry(at, self.track, now))
     }
 
     /// Returns the entry of a key without marking it as used. An entry that has expired at `now` is not returned, but
     /// it is not removed either.
     #[must_use]
     pub fn peek(&self, slot: Slot, key: &[u8], now: WallTime) -> Option<Entry<'_>> {
-        let (segment, at) = self.find(slot, self.hash(key), key)?;
-        let segment = of_slot(&self.slots, slot)?.segment(segment);
+        let (segment, at) = self.find(self.aim(slot, key), key)?;
+        let segment = &self.segments[segment];
         (!segment.record(at).is_expired(now)).then(|| segment.entry(at, self.track, now))
     }
 
@@ -163,7 +162,7 @@ impl Table {
     /// value is an object or a blob. A blob cannot be modified because it may be shared.
     pub fn get_mut(&mut self, slot: Slot, key: &[u8], now: WallTime) -> Option<&mut [u8]> {
         let (segment, at) = self.find_used(slot, key, now)?;
-        of_slot_mut(&mut self.slots, slot)?.segment_mut(segment).value_mut(at)
+        self.segments[segment].value_mut(at)
     }
 
     /// Sets the value of a key. An expiry in the past is accepted, and the entry is then immediately treated as
@@ -185,24 +184,23 @@ impl Table {
         expiry: Expiry,
         now: WallTime,
     ) -> Set {
-        let EntryLocation { slot, hash } = location;
         let value = Content::bytes(0, value);
-        let Some((segment, at)) = self.find(slot, hash, key) else {
+        let Some((segment, at)) = self.find(location, key) else {
             let deadline = Self::deadline_by(expiry, NEVER);
             self.insert(location, key, value, deadline, Usage::fresh(self.track, now));
             return Set::New;
         };
-        let before = self.deadline_of(slot, segment, at).unwrap_or(NEVER);
-        if self.mark_used(slot, segment, at, now) {
+        let before = self.segments[segment].record(at).deadline();
+        if self.mark_used(segment, at, now) {
             let deadline = Self::deadline_by(expiry, before);
-            self.replace(slot, segment, at, key, value, deadline);
+            self.replace(segment, at, key, value, deadline);
             return Set::Replaced;
         }
         // The expired entry counts as missing, but its space is reused for the new one.
         self.expired += 1;
         let deadline = Self::deadline_by(expiry, NEVER);
         let used = Usage::fresh(self.track, now);
-        self.change(slot, segment, deadline, |segment, sizes| {
+        self.change(segment, deadline, |segment, sizes| {
             segment.replace(at, key, value, deadline, used, sizes)
         });
         Set::New
@@ -211,7 +209,7 @@ impl Table {
     /// Removes a key. Returns `true` if it existed and had not expired at `now`.
     pub fn remove(&mut self, slot: Slot, key: &[u8], now: WallTime) -> bool {
         let Some((segment, at)) = self.find_live(slot, key, now) else { return false };
-        self.take(slot, segment, at);
+        self.take(segment, at);
         true
     }
 
@@ -219,7 +217,7 @@ impl Table {
     pub fn expire_at(&mut self, slot: Slot, key: &[u8], at: Option<WallTime>, now: WallTime) -> bool {
         let Some((segment, place)) = self.find_live(slot, key, now) else { return false };
         let deadline = at.map_or(NEVER, WallTime::micros);
-        self.change(slot, segment, deadline, |segment, _| segment.set_deadline(place, deadline));
+        self.change(segment, deadline, |segment, _| segment.set_deadline(place, deadline));
         true
     }
 
@@ -243,26 +241,14 @@ impl Table {
 
     /// Returns the memory used by all entries, in bytes.
     ///
-    /// The result is the allocated memory, rounded up to the allocator's size classes. A removed entry leaves a hole that is freed only
-    /// later. Half the size of each hole is subtracted, so that every removal lowers the result immediately.
+    /// The result is the allocated memory, rounded up to the allocator's size classes. The space of a removed entry is freed only later.
+    /// Half of such unused space is subtracted, so that every removal lowers the result immediately.
     ///
-    /// Resident memory is about 4% higher for a table that has only grown, and about 10% higher under constant eviction. The slot array
-    /// takes a further 128 KiB after the first insertion. Cleared entries are not counted, even before [`Table::free_some`] frees them.
+    /// Resident memory is a few percent higher for a table that has only grown, and about 10% higher under constant eviction. Cleared
+    /// entries are not counted, even before [`Table::free_some`] frees them.
     #[must_use]
     pub const fn bytes(&self) -> usize {
         self.bytes
-    }
-
-    /// Returns the number of entries in a slot.
-    #[must_use]
-    pub fn slot_len(&self, slot: Slot) -> usize {
-        of_slot(&self.slots, slot).map_or(0, |table| table.len)
-    }
-
-    /// Returns the memory used by the entries of a slot, in bytes.
-    #[must_use]
-    pub fn slot_bytes(&self, slot: Slot) -> usize {
-        of_slot(&self.slots, slot).map_or(0, |table| table.bytes)
     }
 
     /// Returns the total number of entries that were removed because they had expired.
@@ -277,48 +263,45 @@ impl Table {
         self.moved
     }
 
+    #[inline]
     fn hash(&self, key: &[u8]) -> u32 {
         hash_by(&self.hasher, key)
     }
 
-    fn find(&self, slot: Slot, hash: u32, key: &[u8]) -> Option<(u32, usize)> {
-        of_slot(&self.slots, slot)?.find(hash, key)
+    #[inline]
+    fn find(&self, location: EntryLocation, key: &[u8]) -> Option<(SegmentId, usize)> {
+        let id = self.directory.find(location.slot, location.hash)?;
+        Some((id, self.segments[id].find(location, key)?))
     }
 
     /// Returns the segment and position of a key's entry. If the entry has expired, it is removed and `None` is
     /// returned.
-    fn find_live(&mut self, slot: Slot, key: &[u8], now: WallTime) -> Option<(u32, usize)> {
-        let (segment, at) = self.find(slot, self.hash(key), key)?;
-        if self.deadline_of(slot, segment, at)? <= now.micros() {
-            self.take(slot, segment, at);
+    fn find_live(&mut self, slot: Slot, key: &[u8], now: WallTime) -> Option<(SegmentId, usize)> {
+        let (segment, at) = self.find(self.aim(slot, key), key)?;
+        if self.segments[segment].record(at).is_expired(now) {
+            self.take(segment, at);
             self.expired += 1;
             return None;
         }
         Some((segment, at))
     }
 
-    fn deadline_of(&self, slot: Slot, segment: u32, at: usize) -> Option<u64> {
-        Some(of_slot(&self.slots, slot)?.segment(segment).record(at).deadline())
-    }
-
     /// Like `find_live`, but also marks the entry as used.
     #[inline]
-    fn find_used(&mut self, slot: Slot, key: &[u8], now: WallTime) -> Option<(u32, usize)> {
-        let (segment, at) = self.find(slot, self.hash(key), key)?;
-        if self.mark_used(slot, segment, at, now) {
+    fn find_used(&mut self, slot: Slot, key: &[u8], now: WallTime) -> Option<(SegmentId, usize)> {
+        let (segment, at) = self.find(self.aim(slot, key), key)?;
+        if self.mark_used(segment, at, now) {
             return Some((segment, at));
         }
-        self.take(slot, segment, at);
+        self.take(segment, at);
         self.expired += 1;
         None
     }
 
     /// Marks an entry as used. Returns `false`, and marks nothing, if it has expired at `now`.
     #[inline]
-    fn mark_used(&mut self, slot: Slot, segment: u32, at: usize, now: WallTime) -> bool {
-        let Some(table) = of_slot_mut(&mut self.slots, slot) else { return false };
-        let (track, rng) = (self.track, &mut self.rng);
-        table.segment_mut(segment).mark_used(at, now, |used| used.after_access(track, rng, now))
+    fn mark_used(&mut self, segment: SegmentId, at: usize, now: WallTime) -> bool {
+        self.segments[segment].mark_used(at, now, |used| used.after_access(self.track, &mut self.rng, now))
     }
 
     /// Returns the deadline for a new value. `kept` is the deadline of the value that it replaces.
@@ -330,28 +313,9 @@ impl Table {
             Expiry::At(at) => at.micros(),
         }
     }
-
-    fn named(&self, name: SegmentName) -> &Segment {
-        of_slot(&self.slots, name.slot).expect(NAMED).segment(name.segment)
-    }
 }
 
 #[inline]
-fn of_slot(slots: &Slots, slot: Slot) -> Option<&SlotTable> {
-    slots.get(slot.index())?.as_deref()
-}
-
-#[inline]
-fn of_slot_mut(slots: &mut Slots, slot: Slot) -> Option<&mut SlotTable> {
-    slots.get_mut(slot.index())?.as_deref_mut()
-}
-
-const NAMED: &str = "a segment's name is not kept after the segment is gone";
-
-fn named_mut(slots: &mut Slots, name: SegmentName) -> &mut Segment {
-    of_slot_mut(slots, name.slot).expect(NAMED).segment_mut(name.segment)
-}
-
 fn hash_by(hasher: &RandomState, key: &[u8]) -> u32 {
     let mut hasher = hasher.build_hasher();
     hasher.write(key);
@@ -362,6 +326,8 @@ fn hash_by(hasher: &RandomState, key: &[u8]) -> u32 {
 mod merge_tests;
 #[cfg(test)]
 mod place_tests;
+#[cfg(test)]
+mod slot_tests;
 #[cfg(test)]
 #[path = "tests.rs"]
 mod tests;

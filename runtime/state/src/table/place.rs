@@ -8,10 +8,9 @@ use super::entry::{Entry, Object, Value, View};
 use super::large::Large;
 use super::record::NEVER;
 use super::segment::Segment;
-use super::segment_index::SegmentName;
+use super::segment_index::SegmentId;
 use super::usage::Usage;
-use super::{EntryLocation, Table, of_slot, of_slot_mut};
-use crate::slot::Slot;
+use super::{EntryLocation, Table};
 use machine::{Blob, WallTime};
 
 /// The position of an existing entry. It is valid until an entry is added to or removed from the table.
@@ -19,40 +18,41 @@ use machine::{Blob, WallTime};
 /// Passing an outdated place to a method accesses the wrong entry or panics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
-    slot: Slot,
-    segment: u32,
+    segment: SegmentId,
     at: u8,
 }
 
 impl Place {
+    #[inline]
+    pub(super) fn new(segment: SegmentId, at: usize) -> Self {
+        Self { segment, at: at as u8 }
+    }
+
     #[inline]
     fn at(self) -> usize {
         usize::from(self.at)
     }
 }
 
-const OUTDATED: &str = "a place is not used after its entry was removed";
-
 impl Table {
     /// Finds the entry of a key, even if it has expired.
     #[must_use]
     #[inline]
     pub fn place_of(&self, location: EntryLocation, key: &[u8]) -> Option<Place> {
-        let (segment, at) = self.find(location.slot, location.hash, key)?;
-        Some(Place { slot: location.slot, segment, at: at as u8 })
+        self.find(location, key).map(|(segment, at)| Place::new(segment, at))
     }
 
     /// Returns the entry at a place.
     #[must_use]
     #[inline]
     pub fn entry_at(&self, place: Place, now: WallTime) -> Entry<'_> {
-        self.segment_at(place).entry(place.at(), self.track, now)
+        self.segments[place.segment].entry(place.at(), self.track, now)
     }
 
     /// Marks an entry as used. Returns false, and marks nothing, if it has expired.
     #[inline]
     pub fn touch(&mut self, place: Place, now: WallTime) -> bool {
-        self.mark_used(place.slot, place.segment, place.at(), now)
+        self.mark_used(place.segment, place.at(), now)
     }
 
     /// Sets an entry's idle time if the table tracks recency, or its access counter if the table tracks frequency. The other argument is
@@ -64,11 +64,8 @@ impl Table {
         frequency: Option<u8>,
         now: WallTime,
     ) {
-        let track = self.track;
-        if let Some(table) = super::of_slot_mut(&mut self.slots, place.slot) {
-            let update = |usage: Usage| usage.with(track, idle_seconds, frequency, now);
-            table.segment_mut(place.segment).mark_used(place.at(), now, update);
-        }
+        let update = |usage: Usage| usage.with(self.track, idle_seconds, frequency, now);
+        self.segments[place.segment].mark_used(place.at(), now, update);
     }
 
     /// Stores a value. `place` must be the result of [`place_of`](Self::place_of) for this key.
@@ -83,7 +80,7 @@ impl Table {
     ) {
         let deadline = expiry.map_or(NEVER, WallTime::micros);
         match place {
-            Some(place) => self.replace(place.slot, place.segment, place.at(), key, content, deadline),
+            Some(place) => self.replace(place.segment, place.at(), key, content, deadline),
             None => self.insert(location, key, content, deadline, Usage::fresh(self.track, now)),
         }
     }
@@ -91,32 +88,28 @@ impl Table {
     /// Sets or removes the expiry of an entry.
     pub fn set_expiry(&mut self, place: Place, expiry: Option<WallTime>) {
         let deadline = expiry.map_or(NEVER, WallTime::micros);
-        self.change(place.slot, place.segment, deadline, |segment, _| {
-            segment.set_deadline(place.at(), deadline)
-        });
+        self.change(place.segment, deadline, |segment, _| segment.set_deadline(place.at(), deadline));
     }
 
     /// Returns the bytes of a value for modification in place, or `None` for a blob or an object.
     #[inline]
     pub fn bytes_mut(&mut self, place: Place) -> Option<&mut [u8]> {
-        let table = of_slot_mut(&mut self.slots, place.slot).expect(OUTDATED);
-        table.segment_mut(place.segment).value_mut(place.at())
+        self.segments[place.segment].value_mut(place.at())
     }
 
     /// Changes an object and accounts for its new size. Returns `None` if the value is not an object.
     #[inline]
     pub fn edit_object<R>(&mut self, place: Place, edit: impl FnOnce(&mut dyn Object) -> R) -> Option<R> {
-        let table = of_slot_mut(&mut self.slots, place.slot).expect(OUTDATED);
-        let before = table.bytes;
-        let result =
-            table.change(place.segment, |segment| segment.edit_object(place.at(), &mut self.sizes, edit));
-        self.bytes = self.bytes + table.bytes - before;
+        let segment = &mut self.segments[place.segment];
+        let before = segment.totals();
+        let result = segment.edit_object(place.at(), &mut self.sizes, edit);
+        self.count(place.segment, before, self.segments[place.segment].totals());
         result
     }
 
     /// Removes an entry. If its value is an object, the object is returned so that the caller can free it in steps.
     pub fn remove_at(&mut self, place: Place) -> Option<Box<dyn Object>> {
-        self.take(place.slot, place.segment, place.at()).and_then(Large::into_object)
+        self.take(place.segment, place.at()).and_then(Large::into_object)
     }
 
     /// Removes an entry and returns it. An object or a blob is not copied.
@@ -151,15 +144,15 @@ impl Table {
     #[inline]
     pub(super) fn insert(
         &mut self,
-        EntryLocation { slot, hash }: EntryLocation,
+        location: EntryLocation,
         key: &[u8],
         content: Content<'_>,
         deadline: u64,
         used: Usage,
     ) {
-        let segment = self.make_room(slot, hash);
-        self.change(slot, segment, deadline, |segment, sizes| {
-            segment.push(hash, key, content, deadline, used, sizes)
+        let segment = self.split_while(location.slot, location.hash, Segment::is_full);
+        self.change(segment, deadline, |segment, sizes| {
+            segment.push(location, key, content, deadline, used, sizes)
         });
     }
 
@@ -168,29 +161,21 @@ impl Table {
     #[inline]
     pub(super) fn replace(
         &mut self,
-        slot: Slot,
-        segment: u32,
+        segment: SegmentId,
         at: usize,
         key: &[u8],
         content: Content<'_>,
         deadline: u64,
     ) {
-        let table = of_slot_mut(&mut self.slots, slot).expect(OUTDATED);
-        let name = SegmentName { slot, segment };
-        let found = table.segment_mut(segment);
+        let found = &mut self.segments[segment];
         if found.overwrite(at, &content, deadline) {
-            self.hints.not_after(name, found, deadline);
+            self.hints.not_after(segment, found, deadline);
             return;
         }
         let used = found.record(at).used();
-        self.change(slot, segment, deadline, |segment, sizes| {
+        self.change(segment, deadline, |segment, sizes| {
             segment.replace(at, key, content, deadline, used, sizes)
         });
-    }
-
-    #[inline]
-    fn segment_at(&self, place: Place) -> &Segment {
-        of_slot(&self.slots, place.slot).expect(OUTDATED).segment(place.segment)
     }
 }
 

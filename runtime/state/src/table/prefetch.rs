@@ -2,13 +2,13 @@
 //!
 //! A lookup has about three cache misses, and each address depends on the previous load. The misses of one key therefore cannot overlap,
 //! but the CPU can keep about a dozen misses for different keys in flight. To exploit that, prefetching runs in three stages across the
-//! batch. The stages fetch the table of each key's slot, then the key's segment within that table, and then the record that holds the
+//! batch. The stages fetch the directory of each key's slot, then the key's segment, and then the record that holds the
 //! entry. Each stage reads only memory that the previous stage prefetched, so the stage itself rarely waits for memory. The stages use
 //! prefetch instructions because plain loads fill the CPU's reorder window after about eight keys. In measurements, plain loads removed
 //! only half of the stalls.
 
 use super::segment::Segment;
-use super::{EntryLocation, Table, of_slot};
+use super::{EntryLocation, Table};
 
 /// The maximum number of keys prefetched in one batch. The data of that many keys fits into a 32 KiB L1 cache.
 pub const PREFETCH_MAX: usize = 32;
@@ -42,8 +42,15 @@ impl Warming {
     /// Like [`Table::warm_rest`], for keys in several tables.
     #[doc(hidden)]
     #[inline]
-    pub fn finish(mut self, keys: &[(&Table, EntryLocation)]) {
-        self.run_stages(|key| keys[key], [keys.len().min(PREFETCH_MAX); 3]);
+    pub fn finish(self, keys: &[(&Table, EntryLocation)]) {
+        self.run_all(keys.len(), |key| keys[key]);
+    }
+
+    /// Like [`finish`](Self::finish), for `count` keys that `key` returns by their index.
+    #[doc(hidden)]
+    #[inline]
+    pub fn run_all<'t>(mut self, count: usize, key: impl Fn(usize) -> (&'t Table, EntryLocation)) {
+        self.run_stages(key, [count.min(PREFETCH_MAX); 3]);
     }
 
     /// Runs the three stages in order, until stage `i` has handled `due[i]` keys.
@@ -51,9 +58,7 @@ impl Warming {
     fn run_stages<'t>(&mut self, key: impl Fn(usize) -> (&'t Table, EntryLocation), due: [usize; 3]) {
         while self.tables < due[0] {
             let (table, location) = key(self.tables);
-            if let Some(table) = of_slot(&table.slots, location.slot) {
-                table.prefetch();
-            }
+            table.directory.prefetch_divided(location.slot);
             self.tables += 1;
         }
         while self.segments < due[1] {
@@ -96,7 +101,6 @@ impl Table {
 
     #[inline]
     fn segment_of(&self, location: EntryLocation) -> Option<&Segment> {
-        let table = of_slot(&self.slots, location.slot)?;
-        Some(table.segment(table.index_of(location.hash)))
+        Some(&self.segments[self.directory.find(location.slot, location.hash)?])
     }
 }

@@ -6,19 +6,18 @@
 //!                  4 bytes   longer ones, up to RECORD_MAX in total, and all entries with a type tag
 //! used             3 bytes   see the usage module
 //! deadline         8 bytes   microseconds, only when there is one
-//! key, value                 absent for a large entry, whose index is stored in the key length field
+//! key, value                 a large entry has its index in the value length field, and no value. Its key is empty if the
+//!                            entry's own allocation holds the key
 //! ```
 
-use super::chunks::CHUNK;
 use super::usage::Usage;
 use machine::WallTime;
 
 /// The deadline of an entry that never expires.
 pub(super) const NEVER: u64 = u64::MAX;
 
-/// The maximum size of a record, chosen so that two records fit into a chunk. A longer entry gets its own allocation,
-/// whose overhead is small at that size.
-pub(super) const RECORD_MAX: usize = CHUNK / 2;
+/// The maximum size of a record. Longer records would waste more memory at the ends of chunks than an allocation of their own does.
+pub(super) const RECORD_MAX: usize = 192;
 
 const EXPIRES: u8 = 0x80;
 const OUTSIDE: u8 = 0x40;
@@ -73,9 +72,9 @@ impl<'a> Record<'a> {
         self.flags & EXPIRES != 0
     }
 
-    /// Returns the index of the large entry, if the key and value are stored outside the record.
+    /// Returns the index of the large entry, if the value is stored outside the record.
     pub(super) const fn outside(self) -> Option<usize> {
-        if self.flags & OUTSIDE == 0 { None } else { Some(self.key_len) }
+        if self.flags & OUTSIDE == 0 { None } else { Some(self.value_len) }
     }
 
     /// Returns the size of the record in bytes.
@@ -85,19 +84,14 @@ impl<'a> Record<'a> {
 
     /// Returns the start and end of the value, relative to the start of the record.
     pub(super) const fn value_range(self) -> (usize, usize) {
-        let start = self.key_at() + if self.outside().is_some() { 0 } else { self.key_len };
-        (start, start + self.value_len)
+        let start = self.key_at() + self.key_len;
+        (start, start + if self.outside().is_some() { 0 } else { self.value_len })
     }
 
-    /// Returns the key. Must not be called for a large entry.
+    /// Returns the key, which is empty if a large entry holds it.
+    #[inline]
     pub(super) fn key(self) -> &'a [u8] {
         &self.bytes[self.key_at()..][..self.key_len]
-    }
-
-    /// Returns whether the record has this key. Must not be called for a large entry.
-    #[inline]
-    pub(super) fn has_key(self, key: &[u8]) -> bool {
-        self.key_len == key.len() && keys_equal(self.key(), key)
     }
 
     /// Returns the value. Must not be called for a large entry.
@@ -130,12 +124,14 @@ impl<'a> Record<'a> {
     }
 }
 
-/// Compares two slices of equal length. Most keys have 8 to 16 bytes, and those are compared as two overlapping words
+/// Compares two keys. Most keys have 8 to 16 bytes, and those are compared as two overlapping words
 /// to avoid a call to `memcmp`.
 #[inline]
-fn keys_equal(one: &[u8], other: &[u8]) -> bool {
+pub(super) fn keys_equal(one: &[u8], other: &[u8]) -> bool {
     match (one.first_chunk::<8>(), other.first_chunk::<8>(), one.last_chunk::<8>(), other.last_chunk::<8>()) {
-        (Some(first), Some(second), Some(third), Some(fourth)) if one.len() <= 16 => {
+        (Some(first), Some(second), Some(third), Some(fourth))
+            if one.len() <= 16 && one.len() == other.len() =>
+        {
             (u64::from_le_bytes(*first) ^ u64::from_le_bytes(*second))
                 | (u64::from_le_bytes(*third) ^ u64::from_le_bytes(*fourth))
                 == 0
@@ -158,7 +154,7 @@ pub(super) fn set_deadline(bytes: &mut [u8], deadline: u64) {
 
 /// Updates the large-entry index of the record at the start of `bytes`, which must refer to a large entry.
 pub(super) fn set_outside(bytes: &mut [u8], place: usize) {
-    bytes[1] = place as u8;
+    bytes[2] = place as u8;
 }
 
 /// A record that is ready to be written.
@@ -179,10 +175,10 @@ impl<'a> Draft<'a> {
     }
 
     /// Creates the record for the large entry at index `place`.
-    pub(super) fn outside(tag: u8, place: usize, deadline: u64, used: Usage) -> Self {
+    pub(super) fn outside(tag: u8, key: &'a [u8], place: usize, deadline: u64, used: Usage) -> Self {
         // Always use the long form, so that the index can be updated in place.
-        let (head, head_len) = head(OUTSIDE | LONG | tag, place, 0, deadline, used);
-        Self { head, head_len, key: &[], value: &[] }
+        let (head, head_len) = head(OUTSIDE | LONG | tag, key.len(), place, deadline, used);
+        Self { head, head_len, key, value: &[] }
     }
 
     pub(super) const fn size(&self) -> usize {
@@ -258,7 +254,7 @@ mod tests {
     #[test]
     fn a_large_entry_record_holds_its_index() {
         for place in 0..64 {
-            let draft = Draft::outside(3, place, 5, Usage::default());
+            let draft = Draft::outside(3, b"key", place, 5, Usage::default());
             let mut bytes = vec![0; draft.size()];
             draft.write(&mut bytes);
             assert_eq!(Record::at(&bytes).outside(), Some(place));
@@ -266,7 +262,7 @@ mod tests {
             set_deadline(&mut bytes, 6);
             let record = Record::at(&bytes);
             assert_eq!((record.outside(), record.deadline()), (Some(63 - place), 6));
-            assert_eq!((record.size(), record.tag()), (bytes.len(), 3));
+            assert_eq!((record.size(), record.tag(), record.key()), (bytes.len(), 3, &b"key"[..]));
         }
     }
 

@@ -1,13 +1,11 @@
-//! A segment holds up to 64 entries of one slot. The hashes of these entries all begin with the same bits.
+//! A segment holds the entries whose [points](super::span) lie in its span, of which there are at most 64.
 //!
 //! For each entry, the segment stores one byte of the hash, called the tag, and the offset of the entry's record. A record is the encoded
-//! entry, and is stored in one of the segment's fixed-size chunks of memory. A lookup compares eight tags at a time, and reads a record
-//! only if its tag matches. A lookup therefore has two cache misses, one for the segment and one for the record. A small entry needs no
-//! allocation of its own.
+//! entry, and is stored in one of the segment's [chunks](super::chunks). A lookup compares all tags at once, and reads a record only if its
+//! tag matches. A small entry needs no allocation of its own.
 //!
-//! A record leaves a hole when it is removed, or when it grows and is therefore rewritten after the last record. Once the holes add up to
-//! more bytes than are used in the last chunk, removing the holes would free that chunk. The segment is then compacted by rewriting its
-//! records.
+//! When a record is removed, or grows and is therefore rewritten at the end, the last record takes its space if it fits. Otherwise the
+//! record leaves a hole. Once too much memory is unused, the segment is compacted by rewriting its records.
 
 mod records;
 mod reshape;
@@ -15,82 +13,72 @@ mod reshape;
 pub(super) use reshape::SegmentCursor;
 
 use super::cache_line::prefetch_line;
-use super::chunks::{CHUNK, Chunks};
+use super::chunks::Chunks;
 use super::content::{Body, Content};
+use super::directory::SlotTotals;
 use super::entry::{Entry, Object, View};
+use super::entry_location::EntryLocation;
 use super::large::{Large, LargeEntries};
-use super::record::{self, Draft, NEVER, Record};
-use super::segment_index::{HINT_BYTES, Listing, SEGMENT_ENTRIES_MAX, Scope, SegmentName};
+use super::record::{self, Draft, NEVER, RECORD_MAX, Record, keys_equal};
+use super::segment_index::{HINT_BYTES, Listing, SEGMENT_ENTRIES_MAX, Scope, SegmentId};
 use super::size_classes::{Footprint, SizeClasses};
-use super::usage::{Track, Usage};
+use super::span::Span;
+use super::usage::{Tracking, Usage};
+use crate::slot::Slot;
 use machine::WallTime;
+use wide::u8x16;
 
-/// A segment's tags and offsets are stored in groups of this many entries.
-const GROUP: usize = 16;
-const GROUPS_MORE: usize = SEGMENT_ENTRIES_MAX / GROUP - 1;
-
-/// The tags and the record offsets of `GROUP` consecutive entries.
-#[derive(Clone, Copy, Debug, Default)]
-#[repr(C)]
-struct Group {
-    tags: [u8; GROUP],
-    offsets: [u16; GROUP],
-}
-
-/// Up to 64 entries, which are found by their tags. The fields are declared in the order in which a lookup reads them. The first cache line
-/// ends with the pointer to the first chunk, so a lookup in a small segment needs only that line.
+/// Up to 64 entries, which are found by their tags. The fields that a lookup reads come first.
 #[derive(Debug)]
 #[repr(C, align(64))]
 pub(super) struct Segment {
+    tags: [u8; SEGMENT_ENTRIES_MAX],
+    offsets: [u16; SEGMENT_ENTRIES_MAX],
+    /// The slot of each entry, if the span covers several slots.
+    slots: Option<Box<[Slot; SEGMENT_ENTRIES_MAX]>>,
     len: u8,
-    /// The number of leading bits that all hashes in the segment share.
-    pub(super) depth: u8,
     /// The total size of the holes in bytes.
     hole_bytes: u16,
-    /// The index of this segment's overflow segment, which takes further entries. An overflow segment is needed only if a full segment
-    /// cannot be split any further.
-    pub(super) next: Option<core::num::NonZeroU32>,
-    first: Group,
     /// The records, with holes.
     chunks: Chunks,
+    pub(super) span: Span,
     /// The time of the next expiry check, which is never after the earliest deadline. The expiry hints list the segment under this time.
     pub(super) walk_at: u64,
-    more: [Group; GROUPS_MORE],
     /// The large entries. Boxed because few segments have any.
     large_entries: Option<Box<LargeEntries>>,
     /// A bitmap of the positions whose entries have an expiry.
     pub(super) expiring: u64,
     /// The segment's position in the index of each [`Scope`].
     pub(super) listings: [Listing; 2],
-    /// The leading `depth` bits that all hashes in the segment share. The other bits are zero.
-    pub(super) prefix: u32,
 }
 
-/// Holes are ignored until they total this many bytes, so that a segment is not compacted after almost every change.
-const HOLE_BYTES_MIN: usize = CHUNK / 4;
-
 const _: () = assert!(size_of::<Segment>() == 320, "five cache lines");
-const _: () = assert!(
-    core::mem::offset_of!(Segment, chunks) == 56,
-    "the first chunk pointer must end the first cache line"
-);
-const _: () = assert!(SEGMENT_ENTRIES_MAX * CHUNK <= 1 << u16::BITS, "offsets have 16 bits");
+
+/// The memory of a segment without its allocations. It includes an estimate of its share of the directory and of the segment index.
+const SEGMENT_BYTES: usize = size_of::<Segment>() + 6 * size_of::<SegmentId>();
+
+/// What a segment adds to the totals of its table.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Totals {
+    pub(super) len: usize,
+    pub(super) expiring: usize,
+    pub(super) bytes: usize,
+}
 
 impl Segment {
-    pub(super) fn new(depth: u8) -> Self {
+    pub(super) fn new(span: Span) -> Self {
         Self {
+            tags: [0; _],
+            offsets: [0; _],
+            slots: span.is_shared().then(|| Box::new([Slot::default(); _])),
             len: 0,
-            depth,
             hole_bytes: 0,
-            next: None,
-            first: Group::default(),
             chunks: Chunks::default(),
+            span,
             walk_at: NEVER,
-            more: [Group::default(); GROUPS_MORE],
             large_entries: None,
             expiring: 0,
             listings: Default::default(),
-            prefix: 0,
         }
     }
 
@@ -114,115 +102,123 @@ impl Segment {
         }
     }
 
-    /// Returns the memory of the segment's allocations and its expiry hint, in bytes. A removed record's space is not freed until the
-    /// segment is compacted, but eviction must see the effect of each removal immediately to know when to stop. Half the size of the holes
-    /// is therefore subtracted.
-    pub(super) fn allocated(&self) -> usize {
+    /// The space of a removed record is not freed until the segment is compacted, but eviction must see the effect of each removal
+    /// immediately to know when to stop. Half of the unused space is therefore not counted.
+    #[inline]
+    pub(super) fn totals(&self) -> Totals {
+        let slots = self.slots.as_deref().map_or(0, size_of_val);
         let large_entries = self.large_entries.as_ref().map_or(0, |large_entries| large_entries.allocated());
-        let hint = if self.expiring == 0 { 0 } else { HINT_BYTES + size_of::<SegmentName>() };
-        self.chunks.allocated() - usize::from(self.hole_bytes) / 2 + large_entries + hint
+        let hint = if self.expiring == 0 { 0 } else { HINT_BYTES + size_of::<SegmentId>() };
+        let records = self.chunks.allocated() - self.unused_bytes() / 2;
+        Totals {
+            len: self.len(),
+            expiring: self.expiring(),
+            bytes: SEGMENT_BYTES + slots + records + large_entries + hint,
+        }
+    }
+
+    const fn unused_bytes(&self) -> usize {
+        self.hole_bytes as usize + self.chunks.spare()
+    }
+
+    /// Returns the totals of a slot that lies within the span.
+    pub(super) fn slot_totals(&self, slot: Slot) -> SlotTotals {
+        let positions = self.positions_in(slot);
+        let len = positions.count_ones() as usize;
+        let (own_large, all_large) = self.large_entries.as_ref().map_or((0, 0), |large_entries| {
+            let places = bits(positions).filter_map(|at| self.record(at).outside());
+            (places.map(|place| large_entries.get(place).cost()).sum(), large_entries.entry_bytes())
+        });
+        SlotTotals { len, bytes: own_large + (self.totals().bytes - all_large) * len / self.len().max(1) }
+    }
+
+    /// Returns a bitmap of the positions that hold entries.
+    #[inline]
+    fn positions(&self) -> u64 {
+        u64::MAX.checked_shr(u64::BITS - u32::from(self.len)).unwrap_or(0)
+    }
+
+    /// Returns a bitmap of the positions whose entries belong to `slot`, which the span must overlap.
+    pub(super) fn positions_in(&self, slot: Slot) -> u64 {
+        let Some(slots) = &self.slots else { return self.positions() };
+        slots[..self.len()].iter().rfold(0, |positions, other| positions << 1 | u64::from(*other == slot))
+    }
+
+    /// Returns the first slot at or after `from` that has an entry here. The span must not end before `from`.
+    pub(super) fn occupied_from(&self, from: Slot) -> Option<Slot> {
+        match &self.slots {
+            Some(slots) => slots[..self.len()].iter().copied().filter(|slot| *slot >= from).min(),
+            None => (self.len > 0).then(|| self.span.first_slot()),
+        }
+    }
+
+    /// Returns the slot of the entry at a position.
+    pub(super) fn slot(&self, at: usize) -> Slot {
+        self.slots.as_ref().map_or_else(|| self.span.first_slot(), |slots| slots[at])
     }
 
     /// Returns the position of a key's entry.
     #[inline]
-    pub(super) fn find(&self, hash: u32, key: &[u8]) -> Option<usize> {
-        self.find_by_tag(hash, |at| {
-            let record = self.record(at);
-            match record.outside() {
-                None => record.has_key(key),
-                Some(place) => self.large(place).key() == key,
-            }
+    pub(super) fn find(&self, location: EntryLocation, key: &[u8]) -> Option<usize> {
+        self.tagged(location.hash).find(|at| {
+            keys_equal(self.key_of(self.record(*at)), key)
+                && self.slots.as_ref().is_none_or(|slots| slots[*at] == location.slot)
         })
     }
 
-    /// Returns the first position whose tag matches `hash` and for which `is_match` returns true.
+    /// Iterates over the positions whose tag matches `hash`.
     #[inline]
-    fn find_by_tag(&self, hash: u32, is_match: impl Fn(usize) -> bool) -> Option<usize> {
-        let pattern = u64::from(tag(hash)) * LOW_BITS;
-        let len = self.len();
-        let groups = core::iter::once(&self.first).chain(&self.more);
-        for (index, group) in groups.enumerate().take(len.div_ceil(GROUP)) {
-            let (words, _) = group.tags.as_chunks::<8>();
-            for (word, tags) in words.iter().enumerate() {
-                let mut equal = zero_bytes(u64::from_le_bytes(*tags) ^ pattern);
-                while equal != 0 {
-                    let at = index * GROUP + word * 8 + equal.trailing_zeros() as usize / 8;
-                    if at >= len {
-                        return None;
-                    }
-                    if is_match(at) {
-                        return Some(at);
-                    }
-                    equal &= equal - 1;
-                }
-            }
-        }
-        None
-    }
-
-    #[inline]
-    fn group(&self, at: usize) -> &Group {
-        if at < GROUP { &self.first } else { &self.more[at / GROUP - 1] }
-    }
-
-    #[inline]
-    fn group_mut(&mut self, at: usize) -> &mut Group {
-        if at < GROUP { &mut self.first } else { &mut self.more[at / GROUP - 1] }
-    }
-
-    /// Returns the offset of the record at a position.
-    #[inline]
-    fn offset(&self, at: usize) -> u16 {
-        self.group(at).offsets[at % GROUP]
-    }
-
-    #[inline]
-    fn set_offset(&mut self, at: usize, offset: u16) {
-        self.group_mut(at).offsets[at % GROUP] = offset;
-    }
-
-    #[inline]
-    fn tag_at(&self, at: usize) -> u8 {
-        self.group(at).tags[at % GROUP]
-    }
-
-    #[inline]
-    fn set_tag(&mut self, at: usize, tag: u8) {
-        self.group_mut(at).tags[at % GROUP] = tag;
+    pub(super) fn tagged(&self, hash: u32) -> impl Iterator<Item = usize> {
+        let wanted = u8x16::splat(tag(hash));
+        let rows =
+            self.tags.as_chunks().0.iter().map(|tags| u8x16::from_array(*tags).simd_eq(wanted).to_bitmask());
+        bits(rows.rfold(0, |matches, row| matches << 16 | u64::from(row)) & self.positions())
     }
 
     /// Prefetches the parts of the segment that a lookup reads.
     #[inline]
     pub(super) fn prefetch(&self) {
-        prefetch_line(self);
-        prefetch_line(&self.walk_at);
-        prefetch_line(&self.more[1]);
+        prefetch_line(&self.tags);
+        prefetch_line(&self.offsets[0]);
+        prefetch_line(&self.offsets[SEGMENT_ENTRIES_MAX / 2]);
+        prefetch_line(&self.len);
+        prefetch_line(&self.span);
     }
 
-    /// Prefetches the record of the first entry whose tag matches `hash`.
+    /// Prefetches the records whose tag matches `hash`.
     #[inline]
     pub(super) fn prefetch_record(&self, hash: u32) {
-        if let Some(at) = self.find_by_tag(hash, |_| true) {
-            let bytes = self.chunks.at(self.offset(at));
+        for at in self.tagged(hash) {
+            let bytes = self.chunks.at(self.offsets[at]);
             prefetch_line(&bytes[0]);
-            prefetch_line(&bytes[bytes.len().min(LINE) - 1]);
+            prefetch_line(&bytes[bytes.len().min(LINE + 1) - 1]);
+            self.slots.iter().for_each(|slots| prefetch_line(&slots[at]));
         }
     }
 
     /// Returns the record at a position.
     #[inline]
     pub(super) fn record(&self, at: usize) -> Record<'_> {
-        Record::at(self.chunks.at(self.offset(at)))
+        Record::at(self.chunks.at(self.offsets[at]))
     }
 
     /// Returns the key at a position.
     #[inline]
     pub(super) fn key(&self, at: usize) -> &[u8] {
-        let record = self.record(at);
-        match record.outside() {
-            None => record.key(),
-            Some(place) => self.large(place).key(),
+        self.key_of(self.record(at))
+    }
+
+    #[inline]
+    fn key_of<'a>(&'a self, record: Record<'a>) -> &'a [u8] {
+        match record.key() {
+            [] => self.key_in_large(record.outside()),
+            key => key,
         }
+    }
+
+    #[inline(never)]
+    fn key_in_large(&self, place: Option<usize>) -> &[u8] {
+        place.map_or(&[], |place| self.large(place).key())
     }
 
     /// Returns the value at a position.
@@ -238,14 +234,14 @@ impl Segment {
     /// Returns the entry at a position. A record stores only the low bits of the time of its last use. The full time is reconstructed on
     /// the assumption that the last use was not after `now`.
     #[inline]
-    pub(super) fn entry(&self, at: usize, track: Track, now: WallTime) -> Entry<'_> {
+    pub(super) fn entry(&self, at: usize, track: Tracking, now: WallTime) -> Entry<'_> {
         let record = self.record(at);
-        let (key, value, object) = match record.outside().map(|place| self.large(place)) {
-            None => (record.key(), View::Bytes(record.value()), None),
-            Some(large) => (large.key(), large.value(), large.object()),
+        let (value, object) = match record.outside().map(|place| self.large(place)) {
+            None => (View::Bytes(record.value()), None),
+            Some(large) => (large.value(), large.object()),
         };
         Entry {
-            key,
+            key: self.key_of(record),
             value,
             object,
             tag: record.tag(),
@@ -263,7 +259,7 @@ impl Segment {
             return self.large_entries.as_mut()?.get_mut(place).value_mut();
         }
         let (start, end) = record.value_range();
-        Some(&mut self.chunks.at_mut(self.offset(at))[start..end])
+        Some(&mut self.chunks.at_mut(self.offsets[at])[start..end])
     }
 
     /// Changes the object at a position. Returns `None` if the value is not an object.
@@ -287,7 +283,7 @@ impl Segment {
         now: WallTime,
         update: impl FnOnce(Usage) -> Usage,
     ) -> bool {
-        let bytes = self.chunks.at_mut(self.offset(at));
+        let bytes = self.chunks.at_mut(self.offsets[at]);
         let record = Record::at(bytes);
         if record.is_expired(now) {
             return false;
@@ -316,7 +312,7 @@ impl Segment {
             _ => return false,
         }
         if expires {
-            record::set_deadline(self.chunks.at_mut(self.offset(at)), deadline);
+            record::set_deadline(self.chunks.at_mut(self.offsets[at]), deadline);
         }
         true
     }
@@ -324,16 +320,14 @@ impl Segment {
     /// Adds an entry. The key must be new and the segment must not be full. Returns how many entries moved.
     pub(super) fn push(
         &mut self,
-        hash: u32,
+        location: EntryLocation,
         key: &[u8],
         value: Content<'_>,
         deadline: u64,
         used: Usage,
         sizes: &mut SizeClasses,
     ) -> usize {
-        let at = self.len();
-        self.set_tag(at, tag(hash));
-        self.len += 1;
+        let at = self.add_position(location.slot, tag(location.hash));
         let moved = self.write_record(at, key, value, deadline, used, 0, sizes);
         self.set_expiring(at, deadline != NEVER);
         moved
@@ -364,23 +358,27 @@ impl Segment {
         let expires = deadline != NEVER;
         if self.record(at).expires() == expires {
             if expires {
-                record::set_deadline(self.chunks.at_mut(self.offset(at)), deadline);
+                record::set_deadline(self.chunks.at_mut(self.offsets[at]), deadline);
             }
             return 0;
         }
         self.set_expiring(at, expires);
         let record = self.record(at);
         let (size, used, tag) = (record.size(), record.used(), record.tag());
-        if let Some(place) = record.outside() {
-            return self.write_draft(at, &Draft::outside(tag, place, deadline, used), size);
-        }
-        let (key, value) = (record.key().to_vec(), record.value().to_vec());
-        self.write_draft(at, &Draft::inside(tag, &key, &value, deadline, used), size)
+        let mut copy = [0; RECORD_MAX];
+        copy[..size].copy_from_slice(&self.chunks.at(self.offsets[at])[..size]);
+        let record = Record::at(&copy);
+        let draft = match record.outside() {
+            Some(place) => Draft::outside(tag, record.key(), place, deadline, used),
+            None => Draft::inside(tag, record.key(), record.value(), deadline, used),
+        };
+        self.write_draft(at, &draft, size)
     }
 
     /// Removes an entry. Returns its [`Large`] allocation, if it has one, and how many entries moved.
     pub(super) fn remove(&mut self, at: usize, sizes: &mut SizeClasses) -> (Option<Large>, usize) {
-        (self.remove_record(at, sizes), self.maybe_compact())
+        let (large, filled) = self.remove_record(at, sizes);
+        (large, self.maybe_compact().max(filled))
     }
 
     /// Removes all entries that have expired at `now` and passes each to `on_expired`. Returns how many entries were
@@ -389,22 +387,24 @@ impl Segment {
         &mut self,
         now: WallTime,
         sizes: &mut SizeClasses,
-        mut on_expired: impl FnMut(&[u8], Option<Box<dyn Object>>),
+        mut on_expired: impl FnMut(Slot, &[u8], Option<Box<dyn Object>>),
     ) -> (usize, usize) {
-        let mut count = 0;
+        let (mut count, mut moved) = (0, 0);
         // Iterate backwards, so that the entry swapped into a freed position has already been checked.
         for at in (0..self.len()).rev() {
             if self.expiring & (1 << at) != 0 && self.record(at).is_expired(now) {
-                if self.record(at).outside().is_none() {
-                    on_expired(self.key(at), None);
-                }
-                if let Some((key, object)) = self.remove_record(at, sizes).map(Large::into_parts) {
-                    on_expired(&key, object);
-                }
+                let object = self.record(at).outside().and_then(|place| self.take_object(place, sizes));
+                on_expired(self.slot(at), self.key(at), object);
+                moved += self.remove_record(at, sizes).1;
                 count += 1;
             }
         }
-        (count, if count > 0 { self.maybe_compact() } else { 0 })
+        (count, if count > 0 { self.maybe_compact().max(moved) } else { 0 })
+    }
+
+    /// Takes the object out of a large entry that is about to be removed. The entry keeps its key.
+    fn take_object(&mut self, place: usize, sizes: &mut SizeClasses) -> Option<Box<dyn Object>> {
+        self.large_entries.as_mut()?.take_object(place, sizes)
     }
 
     /// Subtracts the segment's entries from the size classes. Call this before the segment is dropped.
@@ -438,20 +438,13 @@ impl Segment {
 /// The size of a cache line in bytes.
 const LINE: usize = 64;
 
-const LOW_BITS: u64 = 0x0101_0101_0101_0101;
-
-/// Returns the tag of a hash. The tag is the lowest byte, because the leading bits are the same for all hashes in a segment.
+/// Returns the tag of a hash. The tag is the lowest byte, because the hashes in a segment can have the same leading bits.
 const fn tag(hash: u32) -> u8 {
     hash as u8
 }
 
-/// Returns a word in which exactly the zero bytes of `word` have their high bit set.
-const fn zero_bytes(word: u64) -> u64 {
-    const REST: u64 = !(LOW_BITS << 7);
-    !(((word & REST) + REST) | word | REST)
-}
-
 /// Iterates over the positions of the set bits, lowest first.
+#[inline]
 pub(super) fn bits(mut word: u64) -> impl Iterator<Item = usize> {
     core::iter::from_fn(move || {
         let bit = (word != 0).then(|| word.trailing_zeros() as usize)?;

@@ -7,7 +7,7 @@ use super::relocation::SHARED_PAGE_BLOCK_MAX;
 /// Blocks of up to this many bytes are counted in the smallest class.
 const BLOCK_MIN: usize = 128;
 
-/// The class for all memory that belongs to no other class, which is mostly the fixed-size chunks that store small entries.
+/// The class for all memory that belongs to no other class, which is mostly the chunks that store small entries.
 const STRUCTURE: usize = 0;
 
 /// The number of classes.

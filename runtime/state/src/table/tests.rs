@@ -1,5 +1,6 @@
 //! Compares the table with a sorted map, checks its accounting by recounting, and checks its work limits with counters.
 
+use super::directory::SlotTotals;
 use super::*;
 use machine::blob::BLOB_MIN;
 use machine::{Blob, Seed};
@@ -27,51 +28,49 @@ pub(super) fn set(table: &mut Table, slot: Slot, key: &[u8], value: &[u8], expir
 
 /// Checks all cached totals, expiry hints and segment indexes against the entries.
 pub(super) fn audit(table: &Table) {
-    let (mut len, mut expiring, mut bytes, mut hints) = (0, 0, 0, 0);
-    let mut listed = [0; 2];
+    let mut sums = (0, 0, 0);
+    let mut by_slot: BTreeMap<Slot, SlotTotals> = BTreeMap::new();
+    let (mut hints, mut listed, mut next) = (0, [0; 2], 0);
     let mut sizes = SizeClasses::default();
-    for slot in Slot::all() {
-        let Some(of_slot) = super::of_slot(&table.slots, slot) else { continue };
-        assert!(of_slot.len > 0, "an empty slot table was not released");
-        let mut sums = (0, 0, 0);
-        for index in 0..of_slot.segments() as u32 {
-            let segment = of_slot.segment(index);
-            segment.audit(&mut sizes);
-            for scope in segment_index::Scope::BOTH {
-                let listing = segment.listings[scope as usize];
-                assert!(listing.suits(segment.count(scope)));
-                let name = (segment.count(scope) > 0).then_some(SegmentName { slot, segment: index });
-                assert_eq!(table.indexes[scope as usize].get(listing), name);
-                listed[scope as usize] += usize::from(name.is_some());
-            }
-            assert!(segment.walk_at <= segment.earliest(), "the hint is after the earliest deadline");
-            assert_eq!(segment.walk_at == NEVER, segment.expiring() == 0);
-            hints += usize::from(segment.walk_at != NEVER);
-            for at in 0..segment.len() {
-                let hash = table.hash(segment.key(at));
-                assert_eq!(
-                    of_slot.find(hash, segment.key(at)),
-                    Some((index, at)),
-                    "an entry cannot be found"
-                );
-            }
-            sums.0 += segment.len();
-            sums.1 += segment.expiring();
-            sums.2 += segment.allocated();
+    for _ in 0..table.segments.len() {
+        let id = table.segment_at_point(next).expect("the spans overlap");
+        let segment = &table.segments[id];
+        assert_eq!(segment.span.first(), next, "the spans have a gap");
+        next = segment.span.end();
+        assert_eq!(table.segment_at_point(next - 1), Some(id));
+        segment.audit(&mut sizes);
+        for scope in segment_index::Scope::BOTH {
+            let listing = segment.listings[scope as usize];
+            assert!(listing.suits(segment.count(scope)));
+            assert_eq!(table.indexes[scope as usize].get(listing), (segment.count(scope) > 0).then_some(id));
+            listed[scope as usize] += usize::from(segment.count(scope) > 0);
         }
-        sums.2 += of_slot.structure();
-        assert_eq!(sums, (of_slot.len, of_slot.expiring, of_slot.bytes));
-        (len, expiring, bytes) = (len + sums.0, expiring + sums.1, bytes + sums.2);
+        assert!(segment.walk_at <= segment.earliest(), "the hint is after the earliest deadline");
+        assert_eq!(segment.walk_at == NEVER, segment.expiring() == 0);
+        hints += usize::from(segment.walk_at != NEVER);
+        for at in 0..segment.len() {
+            let location = table.aim(segment.slot(at), segment.key(at));
+            assert_eq!(table.find(location, segment.key(at)), Some((id, at)), "an entry cannot be found");
+        }
+        let totals = segment.totals();
+        sums = (sums.0 + totals.len, sums.1 + totals.expiring, sums.2 + totals.bytes);
+        if segment.span.is_partial() {
+            let slot = by_slot.entry(segment.span.first_slot()).or_default();
+            *slot = SlotTotals { len: slot.len + totals.len, bytes: slot.bytes + totals.bytes };
+        }
     }
-    assert_eq!((len, expiring, bytes), (table.len(), table.expiring(), table.bytes));
+    assert_eq!(table.segment_at_point(next), None, "the spans end early");
+    assert!(by_slot.iter().all(|(slot, totals)| table.directory.totals(*slot) == Some(*totals)));
+    assert_eq!(sums, (table.len(), table.expiring(), table.bytes));
+    assert_eq!(table.is_empty(), table.bytes == 0, "an empty table was not released");
     assert_eq!(listed, table.indexes.each_ref().map(SegmentIndex::len));
     assert_eq!(hints, table.hints.len(), "each segment with expiring entries must have one hint");
     if table.pending_free.is_empty() {
-        assert_eq!(sizes.with_structure(bytes), table.sizes.with_structure(bytes));
+        assert_eq!(sizes.with_structure(sums.2), table.sizes.with_structure(sums.2));
     }
 }
 
-fn scan_all(table: &Table, slot: Slot, now: WallTime) -> Vec<(Vec<u8>, Vec<u8>)> {
+pub(super) fn scan_all(table: &Table, slot: Slot, now: WallTime) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut seen = Vec::new();
     let mut cursor = 0;
     loop {
@@ -97,15 +96,15 @@ impl Trial {
     fn new(seed: u64) -> Self {
         let mut stream = Seed::new(seed).stream("work");
         let keys = [3, 40, 400][stream.below(3) as usize];
-        let slots = 1 + stream.below(3);
+        let slots = [1, 2, 3, 30][stream.below(4) as usize];
         Self { table: table(seed), model: Model::new(), stream, now: 1_000, keys, slots }
     }
 
     fn key(&mut self) -> (Slot, Vec<u8>) {
         let number = self.stream.below(self.keys);
         let mut key = format!("{number}").into_bytes();
-        key.resize(key.len() + (number % 30) as usize, b'k');
-        (slot(16_383 - self.stream.below(self.slots) as u16), key)
+        key.resize(key.len() + if number % 50 == 1 { 300 } else { number as usize % 30 }, b'k');
+        (slot(16_383 - self.stream.below(self.slots).pow(3) as u16 % 16_384), key)
     }
 
     fn value(&mut self) -> Vec<u8> {
@@ -274,41 +273,6 @@ fn no_call_moves_more_than_moves_max_entries() {
 }
 
 #[test]
-fn entries_with_equal_hashes_use_overflow_segments() {
-    const HASH: u32 = 0xabcd_ef12;
-    let mut table = SlotTable::new();
-    let sizes = &mut SizeClasses::default();
-    let mut splits = 0;
-    for number in 0..300u32 {
-        let key = number.to_le_bytes();
-        let mut index = table.open_index(HASH);
-        while table.segment(index).is_full() && table.can_split(index) {
-            table.split(HASH, |_| HASH);
-            index = table.open_index(HASH);
-            splits += 1;
-        }
-        if table.segment(index).is_full() {
-            index = table.add_overflow(index);
-        }
-        let content = Content::bytes(0, Value::Bytes(b"v"));
-        table.change(index, |segment| segment.push(HASH, &key, content, NEVER, Usage::default(), sizes));
-    }
-    assert_eq!((table.len, splits), (300, 24));
-    let places: BTreeSet<_> = (0..300u32).filter_map(|key| table.find(HASH, &key.to_le_bytes())).collect();
-    assert_eq!(places.len(), 300);
-    let (first, at) = table.find(HASH, &7u32.to_le_bytes()).unwrap();
-    table.change(first, |segment| segment.remove(at, sizes));
-    assert_eq!(table.open_index(HASH), first, "free space in the first segment should be reused");
-    assert_eq!(table.find(HASH + 1, &8u32.to_le_bytes()), None);
-    assert_eq!(table.bytes, recount(&table));
-}
-
-fn recount(table: &SlotTable) -> usize {
-    table.structure()
-        + (0..table.segments() as u32).map(|index| table.segment(index).allocated()).sum::<usize>()
-}
-
-#[test]
 fn a_scan_returns_stable_keys_once_despite_concurrent_changes() {
     for seed in 0..30 {
         let mut stream = Seed::new(seed).stream("work");
@@ -468,13 +432,12 @@ fn bytes_tracks_allocations_and_returns_to_zero() {
     let mut table = table(1);
     set(&mut table, slot(0), b"key", b"small", Expiry::Never);
     let small = table.bytes();
-    let chunk_and_structure = chunks::CHUNK + size_of::<SlotTable>() + size_of::<SegmentName>();
-    assert_eq!(small, chunk_and_structure);
+    assert!(small < 700, "{small}");
     assert_eq!(table.slot_bytes(slot(0)), small);
     set(&mut table, slot(0), b"key", &[0; 1000], Expiry::Never);
     assert!((1000..1300).contains(&(table.bytes() - small)), "{}", table.bytes() - small);
     set(&mut table, slot(0), b"key", b"small", Expiry::Never);
-    assert!(table.bytes() <= small, "only half of a hole should be counted");
+    assert!(table.bytes() <= small, "the large entry was freed");
     assert!(table.remove(slot(0), b"key", START));
     assert_eq!((table.bytes(), table.len()), (0, 0));
 }

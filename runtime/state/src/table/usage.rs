@@ -1,6 +1,5 @@
-//! The three bytes of usage data in each entry, on which eviction is based. They hold either the time of the last use
-//! or a frequency counter, as selected by [`Track`]. Storing both a precise time and a counter would not be worth the
-//! memory.
+//! The three bytes of usage data in each entry, on which eviction is based. They hold the time of the last use, a frequency counter, or a
+//! little of both, as selected by [`Tracking`].
 //!
 //! The frequency counter is the same as in Redis ("LFU mode" in its documentation on eviction; Morris 1978). It grows
 //! logarithmically, saturates after about a million uses, and decreases by one for each idle minute.
@@ -17,6 +16,34 @@ pub enum Track {
     Frequency,
 }
 
+/// [`Track`] with the choices that were added after its release.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Tracking {
+    #[default]
+    Recency,
+    Frequency,
+    /// The time of the last access and the number of accesses, up to three. The LRU policies then divide an entry's idle time by a weight
+    /// that grows with that number, so entries that a scan has touched once are evicted before entries that were used repeatedly.
+    WeightedRecency,
+}
+
+impl From<Track> for Tracking {
+    fn from(track: Track) -> Self {
+        match track {
+            Track::Recency => Self::Recency,
+            Track::Frequency => Self::Frequency,
+        }
+    }
+}
+
+/// With `Tracking::WeightedRecency`, time is measured in eighths of a second, so that the keys of one scan differ in age.
+const TICKS_PER_SECOND: u32 = 8;
+const TICKS: u32 = 0x3f_ffff;
+/// The factors of the idle time after 0, 1, 2 and more accesses. An entry that was used often may stay idle 16 times as long as a new one.
+const IDLE_FACTORS: [u32; 4] = [16, 4, 2, 1];
+
 /// The initial counter value, which keeps a new entry from being evicted first.
 const FRESH_COUNT: u8 = 5;
 
@@ -29,8 +56,9 @@ const SECONDS: u32 = 0xff_ffff;
 /// time the entry would soon look recently used.
 const IDLE_MAX: u64 = SECONDS as u64 / 2;
 
-/// The encoded usage data. With `Track::Recency`, it is the second of the last use, modulo 2^24 (194 days). With
-/// `Track::Frequency`, it is the minute of the last use, modulo 2^16, together with a counter.
+/// The encoded usage data. With `Tracking::Recency`, it is the second of the last use, modulo 2^24 (194 days). With `Tracking::Frequency`,
+/// it is the minute of the last use, modulo 2^16, together with a counter. With `Tracking::WeightedRecency`, it is the tick of the last
+/// use, modulo 2^22 (6 days), together with a counter of two bits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Usage(u32);
 
@@ -45,55 +73,70 @@ impl Usage {
     }
 
     /// Returns the usage of an entry created at `now`.
-    pub(super) const fn fresh(track: Track, now: WallTime) -> Self {
+    pub(super) const fn fresh(track: Tracking, now: WallTime) -> Self {
         match track {
-            Track::Recency => Self(second(now)),
-            Track::Frequency => Self::counted(FRESH_COUNT, now),
+            Tracking::Recency => Self(second(now)),
+            Tracking::Frequency => Self::counted(FRESH_COUNT, now),
+            Tracking::WeightedRecency => Self::weighted(0, tick(now)),
         }
     }
 
-    /// Returns the usage with its idle time set to `idle_seconds` for `Track::Recency`, or its counter set to `count`
-    /// for `Track::Frequency`. If the relevant argument is `None`, the usage is returned unchanged.
+    /// Returns the usage with its idle time set to `idle_seconds` for `Tracking::Recency`, or its counter set to `count`
+    /// for `Tracking::Frequency`. If the relevant argument is `None`, the usage is returned unchanged.
     pub(super) fn with(
         self,
-        track: Track,
+        track: Tracking,
         idle_seconds: Option<u64>,
         count: Option<u8>,
         now: WallTime,
     ) -> Self {
         match (track, idle_seconds, count) {
-            (Track::Recency, Some(idle), _) => {
+            (Tracking::Recency, Some(idle), _) => {
                 Self(second(now).wrapping_sub(idle.min(IDLE_MAX) as u32) & SECONDS)
             }
-            (Track::Frequency, _, Some(count)) => Self::counted(count, now),
+            (Tracking::Frequency, _, Some(count)) => Self::counted(count, now),
+            (Tracking::WeightedRecency, Some(idle), _) => {
+                let ticks = idle.saturating_mul(TICKS_PER_SECOND.into()).min(u64::from(TICKS / 2));
+                Self::weighted(self.accesses(), tick(now).wrapping_sub(ticks as u32))
+            }
             _ => self,
         }
     }
 
     /// Returns the usage after an access at `now`.
-    pub(super) fn after_access(self, track: Track, rng: &mut Rng, now: WallTime) -> Self {
+    pub(super) fn after_access(self, track: Tracking, rng: &mut Rng, now: WallTime) -> Self {
         match track {
-            Track::Recency => Self(second(now)),
-            Track::Frequency => {
+            Tracking::Recency => Self(second(now)),
+            Tracking::Frequency => {
                 let count = self.count(now);
                 let odds = u64::from(count.saturating_sub(FRESH_COUNT)) * LOG_FACTOR + 1;
                 let increments = odds == 1 || rng.below(odds) == 0;
                 Self::counted(count.saturating_add(u8::from(increments)), now)
             }
+            Tracking::WeightedRecency => Self::weighted((self.accesses() + 1).min(3), tick(now)),
         }
     }
 
-    /// Returns the seconds since the last use, modulo 194 days. With `Track::Frequency`, the result has a resolution of
+    /// Returns the seconds since the last use, modulo 194 days. With `Tracking::Frequency`, the result has a resolution of
     /// one minute and wraps after 45 days.
-    pub(super) const fn idle_seconds(self, track: Track, now: WallTime) -> u32 {
+    pub(super) const fn idle_seconds(self, track: Tracking, now: WallTime) -> u32 {
         match track {
-            Track::Recency => second(now).wrapping_sub(self.0) & SECONDS,
-            Track::Frequency => self.idle_minutes(now) as u32 * 60,
+            Tracking::Recency => second(now).wrapping_sub(self.0) & SECONDS,
+            Tracking::Frequency => self.idle_minutes(now) as u32 * 60,
+            Tracking::WeightedRecency => self.idle_ticks(now) / TICKS_PER_SECOND,
+        }
+    }
+
+    /// Returns the score of the LRU policies, which grows with the time since the last use.
+    pub(super) const fn staleness(self, track: Tracking, now: WallTime) -> u32 {
+        match track {
+            Tracking::Recency | Tracking::Frequency => self.idle_seconds(track, now),
+            Tracking::WeightedRecency => (self.idle_ticks(now) + 1) * IDLE_FACTORS[self.accesses() as usize],
         }
     }
 
     /// Returns the second of the last use, modulo 2^32.
-    pub(super) const fn used_second(self, track: Track, now: WallTime) -> u32 {
+    pub(super) const fn used_second(self, track: Tracking, now: WallTime) -> u32 {
         ((now.micros() / 1_000_000) as u32).wrapping_sub(self.idle_seconds(track, now))
     }
 
@@ -101,6 +144,18 @@ impl Usage {
     pub(super) fn count(self, now: WallTime) -> u8 {
         let [count, ..] = self.0.to_le_bytes();
         count.saturating_sub(self.idle_minutes(now).min(u16::from(u8::MAX)) as u8)
+    }
+
+    const fn weighted(accesses: u32, tick: u32) -> Self {
+        Self((tick & TICKS) << 2 | accesses)
+    }
+
+    const fn accesses(self) -> u32 {
+        self.0 & 3
+    }
+
+    const fn idle_ticks(self, now: WallTime) -> u32 {
+        tick(now).wrapping_sub(self.0 >> 2) & TICKS
     }
 
     const fn counted(count: u8, now: WallTime) -> Self {
@@ -116,6 +171,10 @@ const fn second(now: WallTime) -> u32 {
     (now.micros() / 1_000_000) as u32 & SECONDS
 }
 
+const fn tick(now: WallTime) -> u32 {
+    (now.micros() / (1_000_000 / TICKS_PER_SECOND as u64)) as u32
+}
+
 const fn minute(now: WallTime) -> u16 {
     (now.micros() / 60_000_000) as u16
 }
@@ -129,19 +188,34 @@ mod tests {
     fn idle_time_is_correct_across_the_wraparound() {
         for start in [0, 5, (1 << 24) - 3] {
             let at = |second: u64| WallTime::from_millis(second * 1_000);
-            let usage = Usage::fresh(Track::Recency, at(start));
-            assert_eq!(Usage::from_bytes(usage.to_bytes()).idle_seconds(Track::Recency, at(start + 10)), 10);
+            let usage = Usage::fresh(Tracking::Recency, at(start));
+            assert_eq!(
+                Usage::from_bytes(usage.to_bytes()).idle_seconds(Tracking::Recency, at(start + 10)),
+                10
+            );
         }
+    }
+
+    #[test]
+    fn repeated_accesses_outweigh_recency_only_for_a_while() {
+        let (track, mut rng) = (Tracking::WeightedRecency, Seed::new(1).stream("uses"));
+        let at = |second: u64| WallTime::from_millis((u64::from(TICKS / 8) - 5 + second) * 1_000);
+        let hot =
+            (0..5).fold(Usage::fresh(track, at(0)), |usage, _| usage.after_access(track, &mut rng, at(0)));
+        let evicts_hot_key =
+            |now| hot.staleness(track, at(now)) > Usage::fresh(track, at(now - 1)).staleness(track, at(now));
+        assert!(!evicts_hot_key(15) && evicts_hot_key(20));
+        assert_eq!(Usage::from_bytes(hot.to_bytes()).idle_seconds(track, at(20)), 20);
     }
 
     #[test]
     fn the_counter_grows_logarithmically_and_decays_each_minute() {
         let mut rng = Seed::new(1).stream("uses");
         let at = |minute: u64| WallTime::from_millis(minute * 60_000);
-        let mut usage = Usage::fresh(Track::Frequency, at(7));
+        let mut usage = Usage::fresh(Tracking::Frequency, at(7));
         let mut reached = Vec::new();
         for uses in 1..=100_000 {
-            usage = usage.after_access(Track::Frequency, &mut rng, at(7));
+            usage = usage.after_access(Tracking::Frequency, &mut rng, at(7));
             if [10, 100, 1_000, 100_000].contains(&uses) {
                 reached.push(usage.count(at(7)));
             }
@@ -150,6 +224,6 @@ mod tests {
         let full = usage.count(at(7));
         assert_eq!(usage.count(at(10)), full - 3);
         assert_eq!(usage.count(at(7 + 300)), 0);
-        assert_eq!(usage.idle_seconds(Track::Frequency, at(9)), 120);
+        assert_eq!(usage.idle_seconds(Tracking::Frequency, at(9)), 120);
     }
 }

@@ -5,13 +5,16 @@
 //! lower hash have been visited. An entry's hash never changes, so growth or removals between calls cannot make a scan
 //! miss or repeat an entry.
 
+use super::Table;
+use super::arena::Arena;
+use super::directory::Directory;
 use super::entry::{Entry, Object};
 use super::entry_location::EntryLocation;
 use super::hints::Hints;
 use super::record::NEVER;
-use super::segment_index::SegmentName;
-use super::slot_table::SlotTable;
-use super::{Table, of_slot};
+use super::segment::bits;
+use super::segment_index::SegmentId;
+use super::span::{Span, point};
 use crate::slot::Slot;
 use machine::WallTime;
 
@@ -46,12 +49,12 @@ impl Table {
     ) -> Expired {
         let mut seen = 0;
         let mut removed = 0;
-        while let Some(name) = self.hints.due(now) {
+        while let Some(id) = self.hints.due(now) {
             if seen > 0 && seen >= budget {
                 return Expired { removed, more: true };
             }
             let before = self.len;
-            seen += self.walk_expired(name, now, |key, object| on_expired(name.slot, key, object)).max(1);
+            seen += self.walk_expired(id, now, &mut on_expired).max(1);
             removed += before - self.len;
         }
         Expired { removed, more: false }
@@ -69,90 +72,39 @@ impl Table {
     /// An entry that exists for the whole scan is visited exactly once, regardless of changes between calls, and no key
     /// is visited twice. A cursor is valid for the life of this `Table`, so a scan must start over after a restart.
     pub fn scan(&self, slot: Slot, cursor: u64, now: WallTime, mut visit: impl FnMut(Entry<'_>)) -> u64 {
-        let (Some(table), Ok(from)) = (of_slot(&self.slots, slot), u32::try_from(cursor)) else { return 0 };
-        let (first, last) = table.hash_range(from);
-        let mut index = Some(table.index_of(from));
-        while let Some(segment) = index.map(|index| table.segment(index)) {
-            (0..segment.len())
-                .filter(|at| !segment.record(*at).is_expired(now))
-                // The cursor points into the middle of a segment only after a merge. Only then must the keys be hashed
-                // again to skip those already visited, and that is rare enough to be cheap.
-                .filter(|at| from == first || self.hash(segment.key(*at)) >= from)
-                .for_each(|at| visit(segment.entry(at, self.track, now)));
-            index = segment.next.map(core::num::NonZeroU32::get);
-        }
-        match last {
-            u32::MAX => 0,
-            last => u64::from(last) + 1,
-        }
+        let Ok(from) = u32::try_from(cursor) else { return 0 };
+        let Some(id) = self.directory.find(slot, from) else { return 0 };
+        let segment = &self.segments[id];
+        // The cursor points into the middle of a segment only after a merge. Only then must the keys be hashed again to skip those already
+        // visited, and that is rare enough to be cheap.
+        let is_at_start = from == 0 || point(slot, from) == segment.span.first();
+        bits(segment.positions_in(slot))
+            .filter(|at| !segment.record(*at).is_expired(now))
+            .filter(|at| is_at_start || self.hash(segment.key(*at)) >= from)
+            .for_each(|at| visit(segment.entry(at, self.track, now)));
+        let end = segment.span.end();
+        if end < Span::of_slot(slot).end() { end - point(slot, 0) } else { 0 }
     }
 
     /// Visits the unexpired entries that have the slot and hash of `location`. There is more than one such entry only if the hashes of two
     /// keys collide, which is very rare. Only the segment for that hash is searched.
     pub fn twins(&self, location: EntryLocation, now: WallTime, mut visit: impl FnMut(Entry<'_>)) {
-        let Some(table) = of_slot(&self.slots, location.slot) else { return };
-        let mut index = Some(table.index_of(location.hash));
-        while let Some(segment) = index.map(|index| table.segment(index)) {
-            (0..segment.len())
-                .filter(|at| {
-                    !segment.record(*at).is_expired(now) && self.hash(segment.key(*at)) == location.hash
-                })
-                .for_each(|at| visit(segment.entry(at, self.track, now)));
-            index = segment.next.map(core::num::NonZeroU32::get);
-        }
+        let Some(id) = self.directory.find(location.slot, location.hash) else { return };
+        let segment = &self.segments[id];
+        segment
+            .tagged(location.hash)
+            .filter(|at| segment.slot(*at) == location.slot && self.hash(segment.key(*at)) == location.hash)
+            .filter(|at| !segment.record(*at).is_expired(now))
+            .for_each(|at| visit(segment.entry(at, self.track, now)));
     }
 
-    /// Returns the first slot at or after `from` that has an entry, even an expired one. Takes O([`Slot::COUNT`]) time.
-    #[must_use]
-    pub fn occupied_from(&self, from: Slot) -> Option<Slot> {
-        let after = self.slots.get(from.index()..)?.iter().position(Option::is_some)?;
-        Slot::new((from.index() + after) as u16)
-    }
-
-    /// Empties a slot, in time proportional to its number of segments. The memory is freed by later calls of [`Table::free_some`]. Returns
-    /// how many entries the slot had.
-    pub fn clear_slot(&mut self, slot: Slot) -> usize {
-        for segment in 0..of_slot(&self.slots, slot).map_or(0, SlotTable::segments) as u32 {
-            self.unregister(SegmentName { slot, segment });
-        }
-        self.free_later(slot)
-    }
-
-    /// Moves the entries of a slot to another table without copying them, in time proportional to the number of its
-    /// segments and large entries. A scan of the slot can continue in the other table.
-    ///
-    /// # Panics
-    /// Panics if `to` has entries in the slot, or if the two tables hash keys differently. To get the same hash function, create both
-    /// tables from random generators that are in the same state.
-    pub fn move_slot(&mut self, slot: Slot, to: &mut Self) {
-        assert_eq!(to.slot_len(slot), 0, "the slot is empty in the receiving table");
-        if self.clear_slot(slot) == 0 {
-            return;
-        }
-        assert_eq!(self.hash(b"key"), to.hash(b"key"), "both tables have the same hash function");
-        let table = self.pending_free.pop().expect("the slot was just cleared");
-        let segments = 0..table.segments() as u32;
-        for footprint in segments.clone().flat_map(|segment| table.segment(segment).footprints()) {
-            self.sizes.remove(footprint);
-            to.sizes.add(footprint);
-        }
-        self.sizes.count_turnover(table.bytes);
-        to.sizes.count_turnover(table.bytes);
-        to.len += table.len;
-        to.expiring += table.expiring;
-        to.bytes += table.bytes;
-        to.allocate_slots();
-        to.slots[slot.index()] = Some(table);
-        segments.for_each(|segment| to.register(SegmentName { slot, segment }));
-    }
-
-    /// Empties all slots, in O([`Slot::COUNT`]) time. The memory is freed by later calls of [`Table::free_some`].
+    /// Empties all slots, without visiting their entries. The memory is freed by later calls of [`Table::free_some`].
     pub fn clear(&mut self) {
         self.hints = Hints::default();
         self.indexes = Default::default();
-        for slot in Slot::all().take(self.slots.len()) {
-            self.free_later(slot);
-        }
+        self.directory = Directory::default();
+        self.pending_free.extend(self.segments.last_id().map(|_| core::mem::take(&mut self.segments)));
+        (self.len, self.expiring, self.bytes) = (0, 0, 0);
     }
 
     /// Frees up to `budget` cleared segments, of at most 64 entries each. Returns true if more are left.
@@ -167,47 +119,32 @@ impl Table {
         mut on_object: impl FnMut(Box<dyn Object>),
     ) -> bool {
         for _ in 0..budget {
-            let Some(table) = self.pending_free.last_mut() else { return false };
-            let last = table.segment_mut(table.segments() as u32 - 1);
-            last.remove_from_size_classes(&mut self.sizes);
-            self.sizes.count_turnover(last.allocated());
-            last.take_objects().for_each(&mut on_object);
-            if table.pop().is_none() {
-                self.pending_free.pop();
-            }
+            let Some(mut segment) = self.pending_free.last_mut().and_then(Arena::pop) else { return false };
+            self.pending_free.pop_if(|segments| segments.len() == 0);
+            segment.remove_from_size_classes(&mut self.sizes);
+            self.sizes.count_turnover(segment.totals().bytes);
+            segment.take_objects().for_each(&mut on_object);
         }
         !self.pending_free.is_empty()
-    }
-
-    /// Moves a slot's table to `pending_free`, and returns how many entries the slot had. The slot's segments must already have been
-    /// removed from the expiry hints and the segment indexes.
-    fn free_later(&mut self, slot: Slot) -> usize {
-        let Some(table) = self.slots.get_mut(slot.index()).and_then(Option::take) else { return 0 };
-        let len = table.len;
-        self.len -= len;
-        self.expiring -= table.expiring;
-        self.bytes -= table.bytes;
-        self.pending_free.push(table);
-        len
     }
 
     /// Removes the expired entries of one segment and passes them to `on_expired`. Returns how many entries it examined.
     fn walk_expired(
         &mut self,
-        name: SegmentName,
+        id: SegmentId,
         now: WallTime,
-        on_expired: impl FnMut(&[u8], Option<Box<dyn Object>>),
+        on_expired: impl FnMut(Slot, &[u8], Option<Box<dyn Object>>),
     ) -> usize {
-        let segment = self.named(name);
+        let segment = &self.segments[id];
         let (walked, deadline) = (segment.len(), segment.walk_at);
         let mut removed = 0;
-        self.change(name.slot, name.segment, NEVER, |segment, sizes| {
+        self.change(id, NEVER, |segment, sizes| {
             let (count, moved) = segment.take_expired(now, sizes, on_expired);
             removed = count;
             moved
         });
         self.expired += removed as u64;
-        self.after_removal(name, deadline);
+        self.after_removal(id, deadline);
         walked
     }
 }

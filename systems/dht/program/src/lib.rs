@@ -10,6 +10,7 @@ pub mod check;
 pub mod client;
 mod cluster;
 pub mod exchange;
+mod host;
 pub mod limits;
 mod listeners;
 mod loading;
@@ -32,7 +33,7 @@ use cli::process::logs::{self, Level};
 use cli::security::auth;
 use dht::{Announce, Config, DhtWithSettings, Durability, FullConfig, Limits, Spread};
 use exchange::import::first_start::RedisFiles;
-use limits::LimitOptions;
+use limits::{LimitOptions, PolicyOption};
 pub(crate) use listeners::FRAME_PORT;
 use listeners::PortOptions;
 use loading::Loading;
@@ -96,6 +97,9 @@ struct Serve {
     cluster: static_nodes::Options,
     #[command(flatten)]
     replication: ReplicationOptions,
+    // This field must precede `limits`, whose parser removes the value that both read.
+    #[command(flatten)]
+    policy: PolicyOption,
     #[command(flatten)]
     limits: LimitOptions,
     #[command(flatten)]
@@ -228,6 +232,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let users = args.limits.users()?;
     let mut settings = args.acl.settings(args.redis.settings());
     settings.replica_of = args.replica_of.settings()?;
+    settings.weighs_accesses = args.policy.0.weighs_accesses;
     let acl = args.acl.access_control(&args.limits, &users, &settings)?;
     let (mut ports, guard) = (Ports::new(common), Guard::Token(!acl.is_open()));
     if args.ports.has_tcp() {
@@ -305,6 +310,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let mut config = FullConfig::new(config, settings);
     config.acl = Some(acl);
     config.spread = args.spread;
+    config.host = host::describe();
     config.page_tokens = args.acl.page_tokens(&args.limits)?;
     config.replication =
         key.zip(listeners.links).map(|(key, links)| args.replication.config(key, links)).transpose()?;

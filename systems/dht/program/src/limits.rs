@@ -1,9 +1,9 @@
 //! The options of `dht serve` for limits, durability and authentication.
 
-use clap::Args;
+use clap::{ArgMatches, Args, Command, FromArgMatches};
 use cli::options::values::{bytes, one_of};
 use dht::auth::Users;
-use dht::{Announce, Durability, EvictionPolicy, Limits, MemoryShare, OutputLimits};
+use dht::{Announce, Durability, EvictionPolicy, Limits, MemoryShare, OutputLimits, PolicyChoice};
 use reactor::ExitError;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -26,8 +26,8 @@ pub struct LimitOptions {
     /// Memory limit for all keys and values of this node; 0 for no limit
     #[arg(long, env = "RINGWISE_MAX_MEMORY", default_value = "0", value_name = "BYTES", value_parser = bytes)]
     pub max_memory: u64,
-    /// Eviction policy at the memory limit: noeviction (writes are refused), allkeys-lru, allkeys-lfu, allkeys-random,
-    /// volatile-lru, volatile-lfu, volatile-random, volatile-ttl
+    /// Eviction policy at the memory limit: noeviction (writes are refused), allkeys-lru, allkeys-lfu, allkeys-lrfu,
+    /// allkeys-random, volatile-lru, volatile-lfu, volatile-random, volatile-ttl
     #[arg(long, env = "RINGWISE_MAX_MEMORY_POLICY", default_value = "noeviction", value_name = "POLICY",
           value_parser = policy)]
     pub max_memory_policy: EvictionPolicy,
@@ -151,6 +151,31 @@ impl LimitOptions {
     }
 }
 
+/// The whole value of `--max-memory-policy`. The released field [`LimitOptions::max_memory_policy`] can hold only its base.
+#[derive(Clone, Debug)]
+pub(super) struct PolicyOption(pub(super) PolicyChoice);
+
+impl FromArgMatches for PolicyOption {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let name = matches.get_raw("max_memory_policy").and_then(|values| values.last()?.to_str());
+        Ok(Self(name.and_then(PolicyChoice::named).unwrap_or_default()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|updated| *self = updated)
+    }
+}
+
+impl Args for PolicyOption {
+    fn augment_args(command: Command) -> Command {
+        command
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        command
+    }
+}
+
 fn share(text: &str) -> Result<MemoryShare, String> {
     MemoryShare::parse(text)
         .ok_or_else(|| format!("{text:?} is neither a size such as 100mb nor a percentage such as 5%"))
@@ -170,8 +195,8 @@ fn segment(text: &str) -> Result<u64, String> {
 }
 
 fn policy(text: &str) -> Result<EvictionPolicy, String> {
-    let names = || EvictionPolicy::ALL.map(EvictionPolicy::name).join(", ");
-    EvictionPolicy::named(text).ok_or_else(|| format!("expected one of {}", names()))
+    let names = || PolicyChoice::all().map(PolicyChoice::name).collect::<Vec<_>>().join(", ");
+    PolicyChoice::named(text).map(|choice| choice.base).ok_or_else(|| format!("expected one of {}", names()))
 }
 
 fn between(text: &str, max: u64) -> Result<usize, String> {

@@ -19,7 +19,7 @@ const LOG_EVERY: Duration = Duration::from_secs(3);
 const REQUEST_MAX: usize = 512 * 1024;
 
 /// The Redis version that is reported during loading. It is the same version that the server reports once it is ready.
-const REDIS_VERSION: &str = "7.4.0";
+const REDIS_VERSION: &str = "8.4.0";
 
 /// The error reply during loading. It has Redis's exact wording, because some libraries compare the whole text.
 const LOADING: &str = "LOADING Redis is loading the dataset in memory";

@@ -73,7 +73,6 @@ fn sandbox_support(lua: &Lua) -> Result<Table> {
         ("charge", lua.create_function(current_run::charge)?),
         ("is_interrupted", lua.create_function(is_interrupted)?),
         ("has_stack_left", lua.create_function(has_stack_left)?),
-        ("to_int", lua.create_function(|_, number| Ok(standard::to_int(number)))?),
         ("reject_write", lua.create_function(reject_write)?),
         ("reject_read", lua.create_function(reject_read)?),
     ])

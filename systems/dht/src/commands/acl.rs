@@ -34,7 +34,7 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_server("acl|dryrun", -4, OPERATOR, |args| Ok(ServerCommand::Acl(AclCommand::DryRun(args))), "Checks whether a user may send a request."),
     on_server("acl|genpass", -2, OPEN, generate_password, "Returns a random password."),
     on_stores("acl|getuser", 3, OPERATOR, ANY_STORE, get_user, "Describes a user."),
-    on_server("acl|help", 2, LOADING | STALE, |_| Ok(ServerCommand::Help(HELP)), "Lists the subcommands."),
+    on_server("acl|help", 2, LOADING | STALE, |_| Ok(ServerCommand::Help("acl")), "Lists the subcommands."),
     on_stores("acl|list", 2, OPERATOR, ANY_STORE, |a, k, r| list(a, k, r, User::line), "Returns the rules of all users."),
     on_server("acl|load", 2, OPERATOR, |_| Ok(ServerCommand::Acl(AclCommand::Load)), "Replaces the users with those of the ACL file."),
     on_server("acl|log", -2, OPERATOR, log, "Returns or removes the recent denials."),
@@ -45,36 +45,6 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_server("acl|whoami", 2, OPEN, |_| Ok(ServerCommand::Acl(AclCommand::WhoAmI)), "Returns the user of the connection."),
     on_stores("acl-replace", 2, CHANGES | INTERNAL, Reach::Node, |a, k, r| k.change_definitions(|k| replace_users(a, k, r)), ""),
 ]};
-
-const HELP: &[&str] = &[
-    "ACL <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    "CAT [<category>]",
-    "    Lists the categories, or the commands of one category.",
-    "DELUSER <user> [<user> ...]",
-    "    Removes users and disconnects their clients.",
-    "DRYRUN <user> <command> [<arg> ...]",
-    "    Checks whether a user may send a request, without executing it.",
-    "GENPASS [<bits>]",
-    "    Returns a random password, by default of 256 bits.",
-    "GETUSER <user>",
-    "    Describes a user.",
-    "LIST",
-    "    Returns the rules of all users.",
-    "LOAD",
-    "    Replaces the users with those of the ACL file.",
-    "LOG [<count> | RESET]",
-    "    Returns or removes the recent denials.",
-    "SAVE",
-    "    Writes the users to the ACL file.",
-    "SETUSER <user> [<rule> ...]",
-    "    Creates or changes a user.",
-    "USERS",
-    "    Returns the names of all users.",
-    "WHOAMI",
-    "    Returns the user of the connection.",
-    "HELP",
-    "    Returns this text.",
-];
 
 fn cat(args: Args<'_>) -> Result<ServerCommand<'_>> {
     args.check_subcommand_length(2, "ACL")?;

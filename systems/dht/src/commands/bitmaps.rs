@@ -9,6 +9,7 @@ use crate::config::keyspace_events::Class;
 use crate::keyspace::Keyspace;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
+use crate::values::bit_count;
 use core::ops::Range;
 use state::View;
 use wire::resp::integer;
@@ -111,13 +112,11 @@ fn bit_at(bytes: &[u8], offset: usize) -> bool {
 }
 
 fn count_ones(bytes: &[u8], bits: Range<usize>) -> usize {
-    let (words, rest) = bytes[bits.start / 8..bits.end / 8].as_chunks();
-    let in_words: usize = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones() as usize).sum();
-    let in_rest: usize = rest.iter().map(|byte| byte.count_ones() as usize).sum();
+    let in_bytes = bit_count::count_ones(&bytes[bits.start / 8..bits.end / 8]);
     let earlier_in_byte = |offset: usize| {
         bytes.get(offset / 8).map_or(0, |byte| (byte & !(0xff >> (offset % 8))).count_ones() as usize)
     };
-    in_words + in_rest + earlier_in_byte(bits.end) - earlier_in_byte(bits.start)
+    in_bytes + earlier_in_byte(bits.end) - earlier_in_byte(bits.start)
 }
 
 fn find_bit(bytes: &[u8], bits: Range<usize>, bit: bool) -> Option<usize> {

@@ -1,7 +1,6 @@
 //! CLUSTER and the other commands of cluster clients.
 
 use crate::commands::args::Args;
-use crate::commands::help;
 use crate::commands::row::*;
 use crate::commands::scan::write_all;
 use crate::commands::server_command::{ClusterQuery, FixedReply, ServerCommand};
@@ -19,7 +18,7 @@ pub(super) const FAMILY: Family = Family { group: "cluster", categories: &[], co
     container("cluster", "Describes the owners of slots."),
     on_stores("cluster|countkeysinslot", 3, STALE, Reach::One(store_of_slot), count_keys, "Returns the number of keys in a slot."),
     on_stores("cluster|getkeysinslot", 4, STALE, Reach::One(store_of_slot), get_keys, "Returns keys of a slot."),
-    on_server("cluster|help", 2, LOADING | STALE, |args| enabled(&args, ServerCommand::Help(help::CLUSTER)), "Lists the subcommands."),
+    on_server("cluster|help", 2, LOADING | STALE, |args| enabled(&args, ServerCommand::Help("cluster")), "Lists the subcommands."),
     on_server("cluster|info", 2, STALE, |args| query(&args, ClusterQuery::Info), "Returns the state of the cluster."),
     on_server("cluster|keyslot", 3, STALE, key_slot, "Returns the slot of a key."),
     on_server("cluster|links", 2, STALE, |args| enabled(&args, ServerCommand::Fixed(FixedReply::EmptyArray)), "Returns an empty list."),

@@ -2,7 +2,6 @@
 
 use crate::acl::user::WORD_MAX;
 use crate::commands::args::Args;
-use crate::commands::help;
 use crate::commands::row::*;
 use crate::commands::server_command::{
     ClientCommand, ClientFilter, Credentials, Hello, Query, ReplyMode, ServerCommand,
@@ -22,7 +21,7 @@ pub(super) const FAMILY: Family = Family { group: "connection", categories: &["c
     on_server("client|getname", 2, OPEN, |_| client_command(ClientCommand::GetName), "Returns the name of the connection."),
     on_server("client|getredir", 2, OPEN, |_| Ok(ServerCommand::Tracking(TrackingCommand::GetRedirect)),
         "Returns the ID of the client that receives the invalidations."),
-    on_server("client|help", 2, LOADING | STALE, |_| Ok(ServerCommand::Help(help::CLIENT)), "Lists the subcommands."),
+    on_server("client|help", 2, LOADING | STALE, |_| Ok(ServerCommand::Help("client")), "Lists the subcommands."),
     on_server("client|id", 2, OPEN, |_| client_command(ClientCommand::Id), "Returns the id of the connection."),
     on_server("client|info", 2, OPEN, |_| client_command(ClientCommand::Info), "Describes the connection."),
     on_server("client|kill", -3, ADMIN | OPEN, kill, "Closes connections."),

@@ -29,7 +29,7 @@ pub(super) const FAMILY: Family = Family { group: "scripting", categories: &["sc
     on_stores("function|dump", 2, NOSCRIPT, Reach::Node, dump, "Returns all libraries as a payload for FUNCTION RESTORE."),
     on_stores("function|flush", -2, CHANGES, Reach::Node, |a, k, r| k.change_definitions(|k| flush(a, k, r)),
         "Removes all libraries."),
-    on_server("function|help", 2, LOADING | STALE, |_| Ok(ServerCommand::Help(HELP)), "Lists the subcommands."),
+    on_server("function|help", 2, LOADING | STALE, |_| Ok(ServerCommand::Help("function")), "Lists the subcommands."),
     on_server("function|kill", 2, NOSCRIPT | ALLOW_BUSY, |_| Ok(ServerCommand::KillScript { is_function: true }),
         "Ends the running function, unless it has written."),
     on_stores("function|list", -2, NOSCRIPT, Reach::Node, list, "Describes the libraries and their functions."),
@@ -40,28 +40,6 @@ pub(super) const FAMILY: Family = Family { group: "scripting", categories: &["sc
     on_server("function|stats", 2, NOSCRIPT | ALLOW_BUSY, |_| Ok(ServerCommand::FunctionStats),
         "Returns the running function, and the numbers of libraries and functions."),
 ]};
-
-const HELP: &[&str] = &[
-    "FUNCTION <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    "DELETE <library>",
-    "    Removes a library.",
-    "DUMP",
-    "    Returns all libraries as a payload for FUNCTION RESTORE.",
-    "FLUSH [ASYNC|SYNC]",
-    "    Removes all libraries.",
-    "KILL",
-    "    Ends the running function, unless it has written.",
-    "LIST [LIBRARYNAME <pattern>] [WITHCODE]",
-    "    Describes the libraries and their functions.",
-    "LOAD [REPLACE] <code>",
-    "    Adds a library, and returns its name.",
-    "RESTORE <payload> [APPEND|REPLACE|FLUSH]",
-    "    Adds the libraries of a payload. APPEND fails if one of them exists, REPLACE replaces it, and FLUSH first removes all.",
-    "STATS",
-    "    Returns the running function, and the numbers of libraries and functions.",
-    "HELP",
-    "    Returns this text.",
-];
 
 /// `FUNCTION LOAD [REPLACE] code`.
 fn load(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {

@@ -1,7 +1,6 @@
 //! The commands on keys of any type, and on whole databases.
 
 use crate::commands::args::Args;
-use crate::commands::help;
 use crate::commands::row::*;
 use crate::commands::server_command::ServerCommand;
 use crate::config::DATABASES;
@@ -21,20 +20,20 @@ pub(super) const INSPECTS_SECOND: &[KeySpec] = &[key(2, "RO")];
 #[rustfmt::skip]
 pub(super) const FAMILY: Family = Family { group: "generic", categories: &["keyspace"], commands: &[
     on_keys("copy", -3, WRITE | DENYOOM, &[key(1, "RO access"), key(2, "OW update")], copy, "Copies a value to another key."),
-    on_keys("del", -2, WRITE, &[every(1, "RM delete")], del, "Deletes keys."),
-    on_keys("exists", -2, READONLY | FAST, &[every(1, "RO")], |a, k, r| count(a, k, r, |k, key| k.inspect(key).is_some()), "Counts the given keys that exist."),
+    on_keys("del", -2, WRITE | PREFETCHES, &[every(1, "RM delete")], del, "Deletes keys."),
+    on_keys("exists", -2, READONLY | FAST | PREFETCHES, &[every(1, "RO")], |a, k, r| count(a, k, r, |k, key| k.inspect(key).is_some()), "Counts the given keys that exist."),
     on_keys("move", 3, WRITE | FAST, READS_AND_UPDATES, move_key, "Moves a key to another database."),
     container("object", "Inspects a value."),
     on_keys("object|encoding", 3, READONLY, INSPECTS_SECOND, encoding, "Returns the Redis name of a value's encoding."),
     on_keys("object|freq", 3, READONLY, INSPECTS_SECOND, frequency, "Returns the logarithmic access counter of a key."),
-    on_server("object|help", 2, LOADING | STALE, |_| Ok(ServerCommand::Help(help::OBJECT)), "Lists the subcommands."),
+    on_server("object|help", 2, LOADING | STALE, |_| Ok(ServerCommand::Help("object")), "Lists the subcommands."),
     on_keys("object|idletime", 3, READONLY, INSPECTS_SECOND, idle_time, "Returns the seconds since a key was last used."),
     on_keys("object|refcount", 3, READONLY, INSPECTS_SECOND, reference_count, "Returns the reference count that Redis would have."),
     on_keys("rename", 3, WRITE, &[key(1, "RW access delete"), key(2, "OW update")], rename, "Renames a key."),
     on_keys("renamenx", 3, WRITE | FAST, &[key(1, "RW access delete"), key(2, "OW insert")], renamenx, "Renames a key if the new name is free."),
-    on_keys("touch", -2, READONLY | FAST, &[every(1, "RO")], |a, k, r| count(a, k, r, |k, key| k.read(key).is_some()), "Marks keys as used."),
+    on_keys("touch", -2, READONLY | FAST | PREFETCHES, &[every(1, "RO")], |a, k, r| count(a, k, r, |k, key| k.read(key).is_some()), "Marks keys as used."),
     on_keys("type", 2, READONLY | FAST, INSPECTS, type_of, "Returns the type of a value."),
-    on_keys("unlink", -2, WRITE | FAST, &[every(1, "RM delete")], del, "Deletes keys, as DEL does."),
+    on_keys("unlink", -2, WRITE | FAST | PREFETCHES, &[every(1, "RM delete")], del, "Deletes keys, as DEL does."),
     on_stores("flushall", -1, WRITE | IRREVERSIBLE, Reach::Port, |a, k, r| flush(a, k, r, 0..DATABASES), "Deletes all keys.").in_categories(DANGEROUS).in_group("server"),
     on_stores("flushdb", -1, WRITE | IRREVERSIBLE, Reach::Port, |a, k, r| flush(a, k, r, k.database..k.database + 1), "Deletes all keys of the selected database.").in_categories(DANGEROUS).in_group("server"),
     on_stores("swapdb", 3, WRITE | FAST | IRREVERSIBLE, Reach::Node, swapdb, "Exchanges two databases.").in_categories(DANGEROUS).in_group("server"),
@@ -50,11 +49,12 @@ fn count(
     reply: &mut Reply<'_>,
     visit: fn(&mut Keyspace<'_>, Key<'_>) -> bool,
 ) -> Result {
-    let is_counted = |index: &usize| {
-        let key = args.key(*index, keyspace);
-        visit(keyspace, key)
-    };
-    reply.count((1..args.len()).filter(is_counted).count());
+    let mut count = 0;
+    keyspace.for_each_key(args.from(1), |keyspace, key| {
+        count += usize::from(visit(keyspace, key));
+        Ok(())
+    })?;
+    reply.count(count);
     Ok(())
 }
 

@@ -43,5 +43,5 @@ pub(super) fn condition(keys: Range<usize>, wanted: Type, timeout: &[u8], now_ms
         return Err("ERR timeout is out of range".into());
     }
     let timeout = (timeout_ms > 0.0).then(|| Duration::from_millis(timeout_ms as u64));
-    Ok(Condition { keys, destination: None, wanted: Some(wanted), timeout })
+    Ok(Condition { keys, destination: None, wanted: Some(wanted), timeout, errand: None })
 }

@@ -4,7 +4,6 @@
 //! connection, so the client's core changes them.
 
 use crate::commands::args::Args;
-use crate::commands::help;
 use crate::commands::row::*;
 use crate::commands::server_command::ServerCommand;
 use crate::keyspace::Keyspace;
@@ -32,7 +31,7 @@ pub(super) const FAMILY: Family = Family { group: "pubsub", categories: &["pubsu
     container("pubsub", "Inspects subscriptions."),
     on_keys("pubsub|channels", -2, INSPECTING, &[], |args, keyspace, reply| channels(Channel, args, keyspace, reply),
         "Lists the channels that have subscribers."),
-    on_server("pubsub|help", 2, LOADING | STALE, |_| Ok(ServerCommand::Help(help::PUBSUB)), "Lists the subcommands.").in_categories(&[]),
+    on_server("pubsub|help", 2, LOADING | STALE, |_| Ok(ServerCommand::Help("pubsub")), "Lists the subcommands.").in_categories(&[]),
     on_keys("pubsub|numpat", 2, INSPECTING, &[], count_patterns, "Returns the number of patterns that have subscribers."),
     on_keys("pubsub|numsub", -2, INSPECTING, &[], |args, keyspace, reply| count_subscribers(Channel, args, keyspace, reply),
         "Returns the number of subscribers of each channel."),

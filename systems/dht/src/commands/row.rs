@@ -82,6 +82,8 @@ pub(crate) enum StoreOf {
     /// The store of the core identified by a scan cursor. A request that arrives at a core's own port uses that core's store instead.
     Scan(u64),
     Slot(Slot),
+    /// No single store is enough.
+    All,
 }
 
 /// The commands of one file, with their group and their default ACL categories.
@@ -333,6 +335,8 @@ pub(crate) const REPLICATED: Flags = 1 << 24;
 /// The command changes the users or the stored settings. A replicated node logs such a change, although the command is not in the
 /// category `@write`.
 pub(crate) const CHANGES_USERS: Flags = 1 << 25;
+/// The command prefetches its keys itself.
+pub(crate) const PREFETCHES: Flags = 1 << 26;
 
 /// The names of the flags in COMMAND, in the order of their bits.
 pub(super) const FLAG_NAMES: [&str; 17] = [

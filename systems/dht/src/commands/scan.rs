@@ -49,9 +49,12 @@ impl<'r> ScanOptions<'r> {
     pub(super) fn parse(args: &Args<'r>, mut index: usize) -> Result<Self> {
         let mut options = Self::default();
         while index < args.len() {
-            if args.is(index, "NOVALUES") {
-                if !args.is(0, "HSCAN") {
-                    return Err("ERR NOVALUES option can only be used in HSCAN".into());
+            if let Some((option, command)) = [("NOVALUES", "HSCAN"), ("NOSCORES", "ZSCAN")]
+                .iter()
+                .find(|(option, _)| args.is(index, option))
+            {
+                if !args.is(0, command) {
+                    return Err(format!("ERR {option} option can only be used in {command}").into());
                 }
                 options.without_values = true;
                 index += 1;
@@ -96,8 +99,11 @@ pub(super) fn write_all(elements: &[impl AsRef<[u8]>], reply: &mut Reply<'_>) {
     elements.iter().for_each(|element| reply.bulk(element.as_ref()));
 }
 
+/// The first call of a scan gets all stores, because clients expect it to complete the scan of a small database. Later calls stop only the
+/// core of their cursor.
 fn store_of_cursor(args: &Args<'_>) -> Option<StoreOf> {
-    parse_cursor(args.at(1)).ok().map(|cursor| StoreOf::Scan(Cursor::from(cursor).store))
+    let cursor = parse_cursor(args.at(1)).ok()?;
+    Some(if cursor == 0 { StoreOf::All } else { StoreOf::Scan(Cursor::from(cursor).store) })
 }
 
 fn scan(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {

@@ -18,27 +18,11 @@ pub(super) const FAMILY: Family = Family { group: "scripting", categories: &["sc
     on_server("script|debug", 3, NOSCRIPT, debug, "Accepts only NO, because there is no debugger."),
     on_keys("script|exists", -3, NOSCRIPT, &[], exists, "Returns whether scripts are cached."),
     on_stores("script|flush", -2, NOSCRIPT | IRREVERSIBLE, Reach::Node, flush, "Removes all cached scripts."),
-    on_server("script|help", 2, LOADING | STALE, |_| Ok(ServerCommand::Help(HELP)), "Lists the subcommands."),
+    on_server("script|help", 2, LOADING | STALE, |_| Ok(ServerCommand::Help("script")), "Lists the subcommands."),
     on_server("script|kill", 2, NOSCRIPT | ALLOW_BUSY, |_| Ok(ServerCommand::KillScript { is_function: false }),
         "Ends the running script, unless it has written."),
     on_stores("script|load", 3, NOSCRIPT | STALE, Reach::Node, load, "Caches a script and returns its SHA-1 digest."),
 ]};
-
-const HELP: &[&str] = &[
-    "SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    "DEBUG NO",
-    "    Has no effect, because there is no debugger.",
-    "EXISTS <sha1> [<sha1> ...]",
-    "    Returns 1 for each script that is cached, and 0 for any other.",
-    "FLUSH [ASYNC|SYNC]",
-    "    Removes all cached scripts.",
-    "KILL",
-    "    Ends the running script, unless it has written.",
-    "LOAD <script>",
-    "    Caches a script without running it.",
-    "HELP",
-    "    Returns this text.",
-];
 
 /// Parses a SHA-1 digest that a client has sent in upper or lower case.
 pub(crate) fn parse_sha(word: &[u8]) -> Option<Sha> {

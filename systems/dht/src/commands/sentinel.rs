@@ -17,7 +17,7 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_server("sentinel|ckquorum", 3, DISCOVERY, |args| ask(args, SentinelQuery::Quorum), "Checks that a majority is reachable."),
     on_server("sentinel|failover", 3, OPERATOR, |args| sentinel(SentinelCommand::Failover(args.at(1))), "Transfers the leadership."),
     on_server("sentinel|get-master-addr-by-name", 3, DISCOVERY, |args| ask(args, SentinelQuery::Address), "Returns the leader's address."),
-    on_server("sentinel|help", 2, DISCOVERY, |_| Ok(ServerCommand::Help(HELP)), "Lists the subcommands."),
+    on_server("sentinel|help", 2, DISCOVERY, |_| Ok(ServerCommand::Help("sentinel")), "Lists the subcommands."),
     on_server("sentinel|master", 3, DISCOVERY, |args| ask(args, SentinelQuery::Master), "Describes the leader."),
     on_server("sentinel|masters", 2, DISCOVERY, |args| ask(args, SentinelQuery::Masters), "Describes the leader, in a list."),
     on_server("sentinel|myid", 2, DISCOVERY, |args| ask(args, SentinelQuery::MyId), "Returns the ID of this node."),
@@ -25,28 +25,6 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_server("sentinel|sentinels", 3, DISCOVERY, |args| ask(args, SentinelQuery::Sentinels), "Describes the other nodes."),
     on_server("sentinel|slaves", 3, DISCOVERY, |args| ask(args, SentinelQuery::Replicas), "Describes the followers."),
 ]};
-
-const HELP: &[&str] = &[
-    "SENTINEL <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    "CKQUORUM <name>",
-    "    Check that this node can reach a majority of the voters.",
-    "FAILOVER <name>",
-    "    Transfer the leadership to another voter.",
-    "GET-MASTER-ADDR-BY-NAME <name>",
-    "    Return the host and the port of the leader.",
-    "MASTER <name>",
-    "    Describe the leader.",
-    "MASTERS",
-    "    Describe the leader in a list, which is empty if there is no leader.",
-    "MYID",
-    "    Return the ID of this node.",
-    "REPLICAS <name>",
-    "    Describe the followers. SLAVES does the same.",
-    "SENTINELS <name>",
-    "    Describe the other nodes, which also answer SENTINEL.",
-    "HELP",
-    "    Print this help.",
-];
 
 fn sentinel(command: SentinelCommand<'_>) -> Result<ServerCommand<'_>> {
     Ok(ServerCommand::Sentinel(command))

@@ -1,7 +1,6 @@
 //! The commands about the server: INFO, CONFIG, SLOWLOG, SAVE, SHUTDOWN and others.
 
 use crate::commands::args::Args;
-use crate::commands::help;
 use crate::commands::keys::{INSPECTS_SECOND, describe_entry};
 use crate::commands::replicaof::{psync, replicaof};
 use crate::commands::row::*;
@@ -21,8 +20,8 @@ const CHANGES_SETTINGS: Flags = OPERATOR | NO_MULTI | IRREVERSIBLE | CHANGES_USE
 const CONNECTION: &[&str] = &["connection"];
 const DANGEROUS: &[&str] = &["admin", "dangerous"];
 const HELP: &str = "Lists the subcommands.";
-const NO_ISSUES: &str = "Sam, I detected no issues in this instance: what keys, values and connections take is counted \
-                         exactly, and nothing else grows.\n";
+const NO_ISSUES: &str =
+    "There is nothing to report. INFO memory shows the memory of keys, values and connections.\n";
 
 #[rustfmt::skip]
 pub(super) const FAMILY: Family = Family { group: "server", categories: &[], commands: &[
@@ -34,12 +33,12 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_server("command|docs", -2, ANY_STATE, describe, "Returns the summaries of commands.").in_categories(CONNECTION),
     on_server("command|getkeys", -3, ANY_STATE, describe, "Returns the keys of a request.").in_categories(CONNECTION),
     on_server("command|getkeysandflags", -3, ANY_STATE, describe, "Returns the keys of a request and how it uses them.").in_categories(CONNECTION),
-    on_server("command|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help(help::COMMAND)), HELP).in_categories(CONNECTION),
+    on_server("command|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help("command")), HELP).in_categories(CONNECTION),
     on_server("command|info", -2, ANY_STATE, describe, "Describes commands.").in_categories(CONNECTION),
     on_server("command|list", -2, ANY_STATE, list, "Returns the names of commands.").in_categories(CONNECTION),
     container("config", "Reads and changes parameters."),
     on_server("config|get", -3, OPERATOR, |args| Ok(ServerCommand::ConfigGet(args)), "Returns the values of parameters."),
-    on_server("config|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help(help::CONFIG)), HELP),
+    on_server("config|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help("config")), HELP),
     on_server("config|resetstat", 2, OPERATOR, |_| query(Query::ResetStats), "Resets the counters of INFO."),
     on_server("config|rewrite", 2, OPERATOR, |_| Err("ERR CONFIG REWRITE is not supported: edit the configuration file".into()), "Is refused."),
     on_server("config|set", -4, OPERATOR, config_set, "Changes parameters. A replicated shard stores them, and any other server keeps them until it restarts."),
@@ -50,14 +49,15 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     container("latency", "Inspects slow events."),
     on_server("latency|doctor", 2, OPERATOR, |args| query(Query::Latency(LatencyQuery::Doctor { threshold_ms: args.limits.latency_ms })), "Returns a report about slow events."),
     on_server("latency|graph", 3, OPERATOR, |args| query(Query::Latency(LatencyQuery::Graph(shown(args.at(1))))), "Draws the samples of an event."),
-    on_server("latency|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help(help::LATENCY)), HELP),
-    on_server("latency|histogram", -2, OPERATOR, |_| fixed(FixedReply::EmptyMap), "Returns an empty map."),
+    on_server("latency|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help("latency")), HELP),
+    on_server("latency|histogram", -2, OPERATOR, histogram, "Returns the distribution of the times of commands."),
     on_server("latency|history", 3, OPERATOR, |args| query(Query::Latency(LatencyQuery::History(shown(args.at(1))))), "Returns the samples of an event."),
     on_server("latency|latest", 2, OPERATOR, |_| query(Query::Latency(LatencyQuery::Latest)), "Returns the latest sample of each event."),
     on_server("latency|reset", -2, OPERATOR, latency_reset, "Removes samples."),
+    on_server("lolwut", -1, READONLY | FAST, lolwut, "Returns a picture and the version."),
     container("memory", "Inspects memory."),
     on_server("memory|doctor", 2, 0, |_| fixed(FixedReply::Text(NO_ISSUES)), "Returns a fixed text."),
-    on_server("memory|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help(help::MEMORY)), HELP),
+    on_server("memory|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help("memory")), HELP),
     on_server("memory|malloc-stats", 2, 0, |_| fixed(FixedReply::Text("Stats not supported for the current allocator")), "Returns a fixed text."),
     on_server("memory|purge", 2, 0, |_| Ok(ServerCommand::Ok), "Has no effect."),
     on_server("memory|stats", 2, 0, |_| query(Query::MemoryStats), "Returns the memory usage of keys and of clients."),
@@ -68,7 +68,7 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_server("replconf", -1, OPERATOR | ALLOW_BUSY, replconf, "Sets the options of SYNC."),
     on_server("replicaof", 3, SNAPSHOT | STALE, replicaof, "Follows a Redis or Valkey server, or with NO ONE stops following it."),
     container("replication", "Administers a replicated cluster."),
-    on_server("replication|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help(help::REPLICATION)), HELP),
+    on_server("replication|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help("replication")), HELP),
     on_server("replication|promote", 2, OPERATOR | NO_MULTI, |_| Ok(ServerCommand::ChangeRole(RoleChange::ForcePromotion)),
         "Stops following a Redis server even if the copy of its data is incomplete."),
     on_server("replication|recover", 2, OPERATOR | NO_MULTI, |_| query(Query::ChangeCluster(ClusterChange::Recover)),
@@ -87,7 +87,7 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_server("slaveof", 3, SNAPSHOT | STALE, replicaof, "Is the old name of REPLICAOF."),
     container("slowlog", "Inspects slow commands."),
     on_server("slowlog|get", -2, ADMIN | ANY_STATE, slowlog_get, "Returns the newest entries."),
-    on_server("slowlog|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help(help::SLOWLOG)), HELP),
+    on_server("slowlog|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help("slowlog")), HELP),
     on_server("slowlog|len", 2, ADMIN | ANY_STATE, |_| query(Query::SlowlogLen), "Returns the number of entries."),
     on_server("slowlog|reset", 2, ADMIN | ANY_STATE, |_| query(Query::ResetSlowlog), "Removes all entries."),
     on_stores("store-settings", -3, CHANGES_SETTINGS | INTERNAL, Reach::Node, settings::store, ""),
@@ -178,8 +178,25 @@ fn slowlog_get(args: Args<'_>) -> Result<ServerCommand<'_>> {
 /// LATENCY RESET ignores all event names after this many. The limit is higher than the number of event kinds.
 const EVENTS_MAX: usize = 64;
 
+/// LATENCY HISTOGRAM ignores all names after this many. The limit is higher than the number of commands.
+const HISTOGRAMS_MAX: usize = 1024;
+
 fn latency_reset(args: Args<'_>) -> Result<ServerCommand<'_>> {
     query(Query::Latency(LatencyQuery::Reset(args.from(1).take(EVENTS_MAX).map(shown).collect())))
+}
+
+/// `LATENCY HISTOGRAM [command …]`. Unknown commands are ignored.
+fn histogram(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    let names = args.from(1).take(HISTOGRAMS_MAX).map(|name| shown(name).to_ascii_lowercase());
+    query(Query::Histograms(names.collect()))
+}
+
+/// `LOLWUT [VERSION number]`. Every version has the same picture.
+fn lolwut(args: Args<'_>) -> Result<ServerCommand<'_>> {
+    if args.is(1, "VERSION") && args.len() > 2 {
+        args.integer(2)?;
+    }
+    Ok(ServerCommand::Lolwut)
 }
 
 /// `MEMORY USAGE key [SAMPLES count]`. The size of a collection is known, so nothing is sampled.

@@ -18,8 +18,8 @@ pub(crate) enum ServerCommand<'r> {
     Ok,
     NoReply,
     Fixed(FixedReply),
-    /// The lines of a HELP subcommand.
-    Help(&'static [&'static str]),
+    /// The subcommand HELP of the command with this name.
+    Help(&'static str),
     Ping(Option<&'r [u8]>),
     Echo(&'r [u8]),
     Hello(Hello<'r>),
@@ -53,6 +53,7 @@ pub(crate) enum ServerCommand<'r> {
         to: Option<(&'r [u8], i64)>,
     },
     Time,
+    Lolwut,
     LastSave,
     Snapshot(SnapshotRequest),
     /// REPLCONF.
@@ -158,7 +159,6 @@ pub(crate) enum FixedReply {
     Integer(i64),
     Text(&'static str),
     EmptyArray,
-    EmptyMap,
 }
 
 /// The options of HELLO. Anything that is not given stays as it is.
@@ -301,6 +301,8 @@ pub enum Query {
     /// The newest entries of the ACL LOG, at most this many.
     AclLog(u64),
     ResetAclLog,
+    /// LATENCY HISTOGRAM for the commands with these names, or for all commands if the list is empty.
+    Histograms(Vec<String>),
 }
 
 impl Query {
@@ -336,7 +338,7 @@ pub struct Pause {
 /// The sections of INFO that a client asks for.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub enum InfoSections {
-    /// All sections except `commandstats`.
+    /// All sections except `commandstats` and `latencystats`.
     Default,
     All,
     /// The names are in lower case.

@@ -1,7 +1,6 @@
 //! SHARDING, which administers the shards of a cluster.
 
 use crate::commands::args::Args;
-use crate::commands::help;
 use crate::commands::row::*;
 use crate::commands::server_command::ServerCommand;
 use crate::protocol::errors::{Error, Result, shown};
@@ -15,7 +14,7 @@ pub(super) const FAMILY: Family = Family { group: "cluster", categories: &[], co
     container("sharding", "Administers the shards of a cluster."),
     on_server("sharding|cancel", 2, OPERATOR, |_| Ok(ServerCommand::ChangeShards(ShardRequest::Cancel)), "Cancels a rebalance or a drain."),
     on_server("sharding|drain", -3, OPERATOR, |args| start(&args, Goal::Drain(shown(args.at(1))), 2), "Begins to move all slots away from a shard."),
-    on_server("sharding|help", 2, LOADING | STALE, |_| Ok(ServerCommand::Help(help::SHARDING)), "Lists the subcommands."),
+    on_server("sharding|help", 2, LOADING | STALE, |_| Ok(ServerCommand::Help("sharding")), "Lists the subcommands."),
     on_server("sharding|rebalance", -2, OPERATOR, |args| start(&args, Goal::Rebalance(Vec::new()), 1), "Begins to give all shards equal shares of the slots."),
     on_server("sharding|remove", 3, OPERATOR, |args| Ok(ServerCommand::ChangeShards(ShardRequest::Remove(shown(args.at(1))))), "Removes a shard without slots."),
     on_server("sharding|status", 2, OPERATOR | ALLOW_BUSY, |_| Ok(ServerCommand::ShardStatus), "Returns this node's view of the shards as JSON."),

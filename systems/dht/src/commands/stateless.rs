@@ -1,7 +1,9 @@
 //! Replies to the server commands that need no state of a connection or of the server. Scripts can use these commands too.
 
 use crate::commands::describe::describe;
+use crate::commands::help;
 use crate::commands::server_command::{FixedReply, ServerCommand};
+use crate::config::REDIS_VERSION;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
 use machine::WallTime;
@@ -17,8 +19,10 @@ pub(crate) fn write_stateless(command: &ServerCommand<'_>, now: WallTime, reply:
         ServerCommand::Ping(None) => writer.simple("PONG"),
         ServerCommand::Ping(Some(word)) | ServerCommand::Echo(word) => writer.bulk(word),
         ServerCommand::Fixed(fixed) => write_fixed(*fixed, writer),
-        ServerCommand::Help(lines) => write_help(lines, writer),
+        ServerCommand::Help(container) => help::write(container, writer),
         ServerCommand::Wait(wanted) => wanted.write_reply(false, 0, writer),
+        ServerCommand::Lolwut => writer
+            .verbatim(*b"txt", format!("{RING}\nRingwise dht, for Redis ver. {REDIS_VERSION}\n").as_bytes()),
         ServerCommand::Time => write_time(now, writer),
         ServerCommand::Describe(args) => describe(args, writer)?,
         _ => return Err(NOT_FROM_SCRIPT),
@@ -26,12 +30,13 @@ pub(crate) fn write_stateless(command: &ServerCommand<'_>, now: WallTime, reply:
     Ok(())
 }
 
+const RING: &str = "    o - o\n  /       \\\n o         o\n  \\       /\n    o - o\n";
+
 fn write_fixed(reply: FixedReply, writer: &mut Writer<'_>) {
     match reply {
         FixedReply::Integer(number) => writer.integer(number),
         FixedReply::Text(text) => writer.verbatim(*b"txt", text.as_bytes()),
         FixedReply::EmptyArray => writer.array(0),
-        FixedReply::EmptyMap => writer.map(0),
     }
 }
 
@@ -42,9 +47,4 @@ fn write_time(now: WallTime, writer: &mut Writer<'_>) {
     for number in [micros / 1_000_000, micros % 1_000_000] {
         writer.bulk(itoa::Buffer::new().format(number).as_bytes());
     }
-}
-
-fn write_help(lines: &[&str], writer: &mut Writer<'_>) {
-    writer.array(lines.len());
-    lines.iter().for_each(|line| writer.simple(line));
 }

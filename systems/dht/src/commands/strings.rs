@@ -28,8 +28,8 @@ pub(super) const FAMILY: Family = Family { group: "string", categories: &["strin
     on_keys("incr", 2, WRITE | DENYOOM | FAST, READS_AND_UPDATES, |a, k, r| increment(a, k, r, 1), "Adds one to an integer."),
     on_keys("incrby", 3, WRITE | DENYOOM | FAST, READS_AND_UPDATES, |a, k, r| increment(a, k, r, a.integer(2)?), "Adds a number to an integer."),
     on_keys("incrbyfloat", 3, WRITE | DENYOOM | FAST, READS_AND_UPDATES, incrbyfloat, "Increments a floating-point number."),
-    on_keys("mget", -2, READONLY | FAST, &[every(1, "RO access")], mget, "Returns several strings."),
-    on_keys("mset", -3, WRITE | DENYOOM, &[every(2, "OW update")], mset, "Stores several strings."),
+    on_keys("mget", -2, READONLY | FAST | PREFETCHES, &[every(1, "RO access")], mget, "Returns several strings."),
+    on_keys("mset", -3, WRITE | DENYOOM | PREFETCHES, &[every(2, "OW update")], mset, "Stores several strings."),
     on_keys("msetex", -4, WRITE | DENYOOM, &[counted(2, "OW update")], msetex, "Stores several strings with one expiry and one condition."),
     on_keys("msetnx", -3, WRITE | DENYOOM, &[every(2, "OW insert")], msetnx, "Stores several strings if none of the keys exists."),
     on_keys("psetex", 4, WRITE | DENYOOM, OVERWRITES, |a, k, r| set_expiring(a, k, r, MILLIS),
@@ -166,14 +166,13 @@ fn digest(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -
 
 fn mget(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     reply.array(args.len() - 1);
-    for index in 1..args.len() {
-        match keyspace.read(args.key(index, keyspace)) {
+    keyspace.for_each_key(args.from(1), |keyspace, key| {
+        match keyspace.read(key) {
             Some(ValueRef::String(value)) => reply.value(Some(value)),
             Some(_) | None => reply.null(),
         }
-        reply.check_length(args.limits.reply_max)?;
-    }
-    Ok(())
+        reply.check_length(args.limits.reply_max)
+    })
 }
 
 fn mset(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
@@ -221,9 +220,12 @@ fn set_pairs(
         pairs.clone().step_by(2).all(|index| keyspace.exists(args.key(index, keyspace)) == must_exist)
     });
     if is_allowed {
-        pairs
-            .step_by(2)
-            .for_each(|index| store(keyspace, args.key(index, keyspace), args.value(index + 1), expiry));
+        let mut value = pairs.start + 1;
+        keyspace.for_each_key(pairs.step_by(2).map(|index| args.at(index)), |keyspace, key| {
+            store(keyspace, key, args.value(value), expiry);
+            value += 2;
+            Ok(())
+        })?;
     }
     Ok(is_allowed)
 }

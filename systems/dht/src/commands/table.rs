@@ -3,13 +3,14 @@
 use crate::commands::row::{Command, Family, Find, Handler, INTERNAL, KeySpec, PUBSUB, REPLICATED};
 use crate::commands::{
     acl, bitmaps, cluster, connection, definitions, dump, expiry, field_expiry, functions, geo, hashes,
-    hyperloglog, keys, lcs, lists, pubsub, restore, scan, scripts, sentinel, server, sets, sharding, sort,
-    sorted_sets, streams, strings, transactions,
+    hyperloglog, increx, keys, lcs, lists, migrate, pubsub, restore, scan, scripts, sentinel, server, sets,
+    sharding, sort, sorted_sets, streams, strings, transactions,
 };
 use crate::protocol::errors::{Error, Result, SHOWN_MAX, shown, shown_up_to};
 
 const FAMILIES: &[Family] = &[
     strings::FAMILY,
+    increx::FAMILY,
     lcs::FAMILY,
     bitmaps::FAMILY,
     hyperloglog::FAMILY,
@@ -26,6 +27,7 @@ const FAMILIES: &[Family] = &[
     sort::FAMILY,
     dump::FAMILY,
     restore::FAMILY,
+    migrate::FAMILY,
     transactions::FAMILY,
     pubsub::FAMILY,
     connection::FAMILY,

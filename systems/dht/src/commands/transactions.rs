@@ -14,5 +14,6 @@ pub(super) const FAMILY: Family = Family { group: "transactions", categories: &[
     on_server("watch", -2, ANY_TIME, |args| Ok(ServerCommand::Watch(&args.words[1..])), "Makes the next EXEC fail if any of the keys changes.").with_keys(&[every(1, "RO")]),
     on_keys("watch-key", 2, INTERNAL, INSPECTS, |args, keyspace, _| { keyspace.watch(args.key(1, keyspace)); Ok(()) }, ""),
     on_keys("unwatch-key", 2, INTERNAL, INSPECTS, |args, keyspace, _| { keyspace.unwatch(args.key(1, keyspace)); Ok(()) }, ""),
+    on_keys("retry-wait", 2, INTERNAL, INSPECTS, |args, keyspace, _| { keyspace.signal_waiters(args.key(1, keyspace)); Ok(()) }, ""),
     on_keys("end-wait", 2, INTERNAL, INSPECTS, |args, keyspace, _| { keyspace.remove_ended_waiters(args.key(1, keyspace), 1); Ok(()) }, ""),
 ]};

@@ -1,6 +1,7 @@
 //! The policies of `maxmemory-policy`, which choose the keys that are evicted when memory is full.
 
 use rkyv::{Archive, Deserialize, Serialize};
+use state::Tracking;
 
 /// The number of keys that are sampled to choose one for eviction, as in Redis.
 pub(crate) const SAMPLES: usize = 5;
@@ -75,12 +76,43 @@ impl EvictionPolicy {
             _ => keys,
         }
     }
+}
 
-    /// Returns the access statistic that the table must keep for this policy.
-    pub(crate) const fn track(self) -> state::Track {
-        match self {
-            Self::AllKeysLfu | Self::VolatileLfu => state::Track::Frequency,
-            _ => state::Track::Recency,
+/// A value of `maxmemory-policy`. [`EvictionPolicy`] is released and cannot gain variants, so `allkeys-lrfu` is `allkeys-lru` together with
+/// `Settings::weighs_accesses`.
+#[doc(hidden)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct PolicyChoice {
+    pub base: EvictionPolicy,
+    pub weighs_accesses: bool,
+}
+
+impl PolicyChoice {
+    const LRFU: Self = Self { base: EvictionPolicy::AllKeysLru, weighs_accesses: true };
+
+    /// Returns all choices.
+    pub fn all() -> impl Iterator<Item = Self> {
+        EvictionPolicy::ALL.into_iter().map(|base| Self { base, weighs_accesses: false }).chain([Self::LRFU])
+    }
+
+    /// Returns the choice with this name, ignoring case.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        Self::all().find(|choice| choice.name().eq_ignore_ascii_case(name))
+    }
+
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        if self == Self::LRFU { "allkeys-lrfu" } else { self.base.name() }
+    }
+
+    /// Returns the access statistic that the table must keep.
+    pub(crate) fn tracking(self) -> Tracking {
+        match self.base {
+            EvictionPolicy::AllKeysLfu | EvictionPolicy::VolatileLfu => Tracking::Frequency,
+            _ if self == Self::LRFU => Tracking::WeightedRecency,
+            _ => Tracking::Recency,
         }
     }
 }

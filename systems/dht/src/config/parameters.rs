@@ -5,7 +5,7 @@
 //! start-up as a precaution.
 
 use crate::config::encoding_parameters::{self, EncodingParameters, Syntax};
-use crate::config::eviction_policy::{EvictionPolicy, SAMPLES};
+use crate::config::eviction_policy::{PolicyChoice, SAMPLES};
 use crate::config::keyspace_events::KeyspaceEvents;
 use crate::config::memory_amount::MemoryShare;
 use crate::config::output_limits::OutputLimits;
@@ -22,7 +22,7 @@ use wire::parse_bytes;
 pub enum ConfigChange {
     ClientsMax(u32),
     MemoryMax(u64),
-    Policy(EvictionPolicy),
+    Policy(PolicyChoice),
     Output(OutputLimits),
     ClientsMemory(MemoryShare),
     IdleMaxS(u32),
@@ -65,7 +65,10 @@ impl ConfigChange {
         match self {
             Self::ClientsMax(value) => limits.clients_max = value,
             Self::MemoryMax(value) => limits.memory_max = value,
-            Self::Policy(value) => limits.policy = value,
+            Self::Policy(value) => {
+                limits.policy = value.base;
+                settings.weighs_accesses = value.weighs_accesses;
+            }
             Self::Output(value) => limits.output = value,
             Self::ClientsMemory(value) => limits.clients_memory = value,
             Self::IdleMaxS(value) => limits.idle_max_s = value,
@@ -134,7 +137,7 @@ pub(crate) fn all(
         ("maxclients", limits.clients_max.to_string()),
         ("maxmemory", limits.memory_max.to_string()),
         ("maxmemory-clients", limits.clients_memory.to_string()),
-        ("maxmemory-policy", limits.policy.name().into()),
+        ("maxmemory-policy", settings.policy(limits.policy).name().into()),
         ("maxmemory-samples", SAMPLES.to_string()),
         ("notify-keyspace-events", settings.keyspace_events.to_string()),
         ("port", tls.plain_port(config).to_string()),
@@ -275,7 +278,7 @@ pub(super) fn parse_one(
         "client-output-buffer-limit" => {
             ConfigChange::Output(limits.output.changed(&text).map_err(|why| failed(name, why))?)
         }
-        "maxmemory-policy" => ConfigChange::Policy(EvictionPolicy::named(&text).ok_or_else(unknown_policy)?),
+        "maxmemory-policy" => ConfigChange::Policy(PolicyChoice::named(&text).ok_or_else(unknown_policy)?),
         "proto-max-bulk-len" if parse_bytes(&text) == Some(limits.value_max as u64) => return Ok(None),
         _ if current.as_bytes().eq_ignore_ascii_case(value) => return Ok(None),
         "maxmemory-samples" if wire::resp::integer(value).is_none() => {
@@ -285,6 +288,7 @@ pub(super) fn parse_one(
     }))
 }
 
+/// The text is that of Redis, so it does not list `allkeys-lrfu`.
 fn unknown_policy() -> Error {
     failed(
         "maxmemory-policy",
@@ -332,7 +336,10 @@ mod tests {
             let text = format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}");
             check(line, Err(&text));
         }
-        let both = vec![ConfigChange::MemoryMax(1 << 20), ConfigChange::Policy(EvictionPolicy::AllKeysLru)];
+        let both = vec![
+            ConfigChange::MemoryMax(1 << 20),
+            ConfigChange::Policy(PolicyChoice::named("allkeys-lru").unwrap()),
+        ];
         check("maxmemory 1mb MAXMEMORY-policy AllKeys-LRU", Ok(both));
         let output = OutputLimits::default().changed("normal 1mb 0 0").expect("the limits are valid");
         check(

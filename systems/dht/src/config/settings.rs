@@ -4,6 +4,7 @@
 use crate::arrangement::Spread;
 use crate::config::Config;
 use crate::config::access_control::AccessControl;
+use crate::config::eviction_policy::{EvictionPolicy, PolicyChoice};
 use crate::config::keyspace_events::KeyspaceEvents;
 use crate::config::replica_of::ReplicaOf;
 use crate::config::replication::Replication;
@@ -29,6 +30,8 @@ pub struct FullConfig {
     /// When the node uses more than one core.
     #[doc(hidden)]
     pub spread: Spread,
+    #[doc(hidden)]
+    pub host: Host,
     /// For simulations. If this is set, the service panics after any event that leaves its state inconsistent.
     #[doc(hidden)]
     pub checks_invariants: bool,
@@ -46,9 +49,21 @@ impl FullConfig {
             acl: None,
             page_tokens: web::Tokens::default(),
             spread: Spread::default(),
+            host: Host::default(),
             checks_invariants: false,
         }
     }
+}
+
+/// The facts about the machine and the process that INFO shows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Host {
+    /// The operating system, its release and the architecture.
+    pub os: String,
+    /// The memory of the machine.
+    pub memory_bytes: u64,
+    /// Random bytes that differ after each start.
+    pub run_id: [u8; 20],
 }
 
 impl From<Config> for FullConfig {
@@ -85,6 +100,9 @@ pub struct Settings {
     pub failed_logins_max: u32,
     /// The settings for following a Redis or Valkey server. By default, the node follows none.
     pub replica_of: ReplicaOf,
+    /// Turns [`EvictionPolicy::AllKeysLru`] into `allkeys-lrfu`, which keeps a key longer if it has been used repeatedly. Other policies
+    /// ignore this field. The default is false.
+    pub weighs_accesses: bool,
 }
 
 impl Settings {
@@ -94,6 +112,10 @@ impl Settings {
     pub const SCRIPT_TIME_MS_MAX: u64 = i32::MAX as u64;
     /// The smallest value of `script-memory-limit`, in bytes. Lua's own libraries already use part of this memory.
     pub const SCRIPT_MEMORY_MIN: usize = 1 << 20;
+
+    pub(crate) fn policy(&self, base: EvictionPolicy) -> PolicyChoice {
+        PolicyChoice { base, weighs_accesses: self.weighs_accesses }
+    }
 }
 
 impl Default for Settings {
@@ -108,6 +130,7 @@ impl Default for Settings {
             acl_log_max: 128,
             failed_logins_max: 200,
             replica_of: ReplicaOf::default(),
+            weighs_accesses: false,
         }
     }
 }

@@ -21,7 +21,7 @@ use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
 use crate::stats::Stats;
 use crate::timer::Timer;
-use machine::{Instant, Parcel, Ticket, WallTime, Work};
+use machine::{Instant, Now, Parcel, Ticket, WallTime, Work};
 use std::sync::Arc;
 use wire::resp::Writer;
 
@@ -43,6 +43,8 @@ pub(super) struct LongScript {
 #[derive(Debug)]
 struct Job {
     collected: Collected,
+    /// The position of the request in its transaction.
+    start: Mark,
     control: Arc<ScriptControl>,
     journal: Journal,
     stats: Stats,
@@ -58,8 +60,9 @@ impl Engine {
         let control = Arc::<ScriptControl>::default();
         self.announce(LongScriptEvent::Began(control.clone()));
         let (journal, stats) = (self.journal.fork(), Stats::new(self.shard));
+        let start = collected.transaction.position;
         self.long_script.queued =
-            Some(Box::new(Job { collected, control, journal, stats, replies: Buffer::default() }));
+            Some(Box::new(Job { collected, start, control, journal, stats, replies: Buffer::default() }));
     }
 
     #[inline]
@@ -68,8 +71,14 @@ impl Engine {
         let (limits, now, warn, has_other_nodes) =
             (self.limits, self.now, self.scripts.warn, self.cluster.has_other_nodes());
         let run = move || {
-            let Job { collected: Collected { transaction, stores, .. }, control, journal, stats, replies } =
-                &mut *job;
+            let Job {
+                collected: Collected { transaction, stores, .. },
+                control,
+                journal,
+                stats,
+                replies,
+                ..
+            } = &mut *job;
             let mut executor = Executor {
                 keyspace: Keyspace::new(stores, journal, now),
                 environment: Environment {
@@ -109,7 +118,7 @@ impl Engine {
     }
 
     pub(crate) fn on_long_script_done(&mut self, result: Parcel, cx: &mut impl DhtContext) {
-        let Job { mut collected, journal, stats, mut replies, .. } =
+        let Job { mut collected, start, journal, stats, mut replies, .. } =
             *result.open::<Box<Job>>().expect("the pool runs only scripts");
         cx.cancel_timer(Timer::LongScript.id());
         self.announce(LongScriptEvent::Ended);
@@ -125,6 +134,15 @@ impl Engine {
         self.stats.merge(&stats.counters);
         self.stats.script_denials.extend(stats.script_denials);
         let Collected { transaction, stores, .. } = &mut collected;
+        let now = Now { at: cx.now(), wall: cx.wall_time() };
+        request::with(&transaction.requests, start, |request| {
+            self.stats.long_script_timed(
+                request,
+                transaction.home,
+                now.at.since(self.long_script.began_at),
+                now,
+            );
+        });
         let mut buffer = core::mem::take(self.outbox.replies(transaction.home));
         let start = buffer.end();
         replies.copy(Mark::default(), replies.end(), &mut buffer);

@@ -17,8 +17,6 @@ const EXPIRY_WAIT_MIN: Duration = Duration::from_millis(10);
 /// The maximum delay before an expiry step. The delay is computed from the wall clock, so if that clock jumps forward, keys are removed at
 /// most this much too late.
 const EXPIRY_WAIT_MAX: Duration = Duration::from_secs(1);
-/// The maximum number of keys that one step evicts. Evicting them takes about a millisecond.
-const EVICTIONS_MAX: usize = 1024;
 /// After the last step that freed a large amount of memory, the core keeps purging for this long. A purge asks the allocator to return free
 /// pages to the operating system. The value must exceed the allocator's own purge delay.
 const PURGE_WAIT: Duration = Duration::from_millis(100);
@@ -63,7 +61,7 @@ impl Engine {
 
     /// Background work pauses during a change of the arrangement, because the change has to wait for the events of that work.
     #[inline]
-    fn may_maintain(&self) -> bool {
+    pub(super) fn may_maintain(&self) -> bool {
         !self.stores.is_empty() && !self.rearrangement.is_parking()
     }
 
@@ -112,11 +110,12 @@ impl Engine {
             self.stores.iter().filter_map(|store| store.next_expiry()).any(|expiry| expiry <= self.now);
         self.maintenance.has_backlog = self.maintenance.reclaim(&mut self.stores, self.now)
             || (has_expired && !self.journal.are_removals_suspended);
-        for _ in 0..EVICTIONS_MAX {
-            if !(self.must_evict() && self.evict()) {
-                break;
-            }
-        }
+        self.evict_excess();
+        self.end_removals();
+    }
+
+    /// Ends an event that has removed keys without a request.
+    pub(super) fn end_removals(&mut self) {
         // Clear the journal's flag that delays replies, because no reply depends on these removals yet.
         self.journal.take_must_wait();
         self.serve_own_waiters();

@@ -1,68 +1,87 @@
 //! The memory limit of the node.
 //!
-//! Each holder reports its memory use to the active cores whenever the amount has changed by a small fraction of the limit, so they know
-//! the total without a query. Redis chooses its victims from all keys with equal probability. To approximate that, keys are evicted on the
-//! cores that have the most evictable keys, not on those that use the most memory. A core with one huge value is thus not singled out.
+//! A core that needs memory [chooses a holder](super::memory_shares), which may be itself. That holder evicts a small batch of keys. The
+//! write does not wait for another holder, but counts the batch as freed at once.
 
 use super::Engine;
+use super::memory_shares::MemoryShares;
+use crate::execution::outbox::Shipment;
 use crate::keyspace::Keyspace;
+use crate::keyspace::eviction::{Candidates, Ranks, sample_ranks};
 use crate::keyspace::stores::Stores;
 use crate::message::{DhtContext, MemoryUse, Message};
 use crate::protocol::errors::{Error, Result};
 use crate::shard_map::slot_ranges::SlotRanges;
-use machine::{CoreId, ShardInfo};
+use core::time::Duration;
+use machine::{CoreId, Rng, Seed, ShardInfo, WallTime};
 
 /// A core publishes its memory use when the amount has changed by `1 / PUBLISH_STEPS` of the core's equal share of the limit.
 const PUBLISH_STEPS: u64 = 256;
+/// While another holder's memory changes near the limit, a core publishes new ranks this often.
+const RANKS_INTERVAL: Duration = Duration::from_millis(100);
 /// The memory that a write may need in addition to the size of its arguments, in bytes.
 const WRITE_OVERHEAD: u64 = 64;
-/// Once the node exceeds its limit by `1 / EXCESS_SHARE` of the limit, every core evicts keys for its own writes, even if it has few
-/// evictable keys.
+/// Once the node exceeds its limit by `1 / EXCESS_SHARE` of the limit, every core evicts its own keys for its writes.
 const EXCESS_SHARE: u64 = 64;
+/// The most bytes in a batch of evictions, unless one write needs more. A batch takes less than a millisecond.
+const BATCH_BYTES_MAX: u64 = 16 * 1024;
+/// One step of the maintenance chooses a holder at most this often, and evicts at most this many keys.
+const STEP_BATCHES_MAX: usize = 16;
+const STEP_EVICTIONS_MAX: usize = 1024;
 
 #[derive(Debug)]
 pub(super) struct MemoryLimit {
-    /// The memory use that each core last published. The entry of this core stays zero.
-    cores: Vec<MemoryUse>,
-    /// The sum of `cores`.
-    others: MemoryUse,
-    published: MemoryUse,
+    shares: MemoryShares,
+    candidates: Candidates,
+    random: Rng,
+    published_at: WallTime,
+    /// The bytes that batches have freed since then. Other cores count requested batches as freed, but do not see the writes that use this
+    /// memory again, so batches make a report due even if the total stays the same.
+    batch_bytes: u64,
+    is_report_due: bool,
     /// The memory of this core's keys that transactions have borrowed.
     pub(super) lent_bytes: u64,
 }
 
 impl MemoryLimit {
-    pub(super) fn new(shard: ShardInfo) -> Self {
-        let none = MemoryUse::default();
-        Self { cores: vec![none; shard.cores.into()], others: none, published: none, lent_bytes: 0 }
+    pub(super) fn new(shard: ShardInfo, seed: Seed) -> Self {
+        Self {
+            shares: MemoryShares::new(shard),
+            candidates: Candidates::default(),
+            random: seed.stream("evictions"),
+            published_at: WallTime::default(),
+            batch_bytes: 0,
+            is_report_due: false,
+            lent_bytes: 0,
+        }
     }
 }
 
 impl Engine {
     pub(crate) fn on_memory_use(&mut self, core: CoreId, now: MemoryUse) {
-        let before = core::mem::replace(&mut self.memory.cores[core.index()], now);
-        let others = &mut self.memory.others;
-        others.bytes = others.bytes + now.bytes - before.bytes;
-        others.evictable = others.evictable + now.evictable - before.evictable;
+        let before = self.memory.shares.set(core, now);
+        let age = Duration::from_micros(self.now.micros().abs_diff(self.memory.published_at.micros()));
+        // A report that only renews the ranks causes no further reports.
+        let has_changed = (now.bytes, now.evictable) != (before.bytes, before.evictable);
+        self.memory.is_report_due |=
+            has_changed && age >= RANKS_INTERVAL && self.is_near_limit() && self.own_evictable() > 0;
     }
 
-    pub(super) fn memory_use_of(&self, stores: &Stores) -> MemoryUse {
+    pub(super) fn memory_use_of(&mut self, stores: &mut Stores) -> MemoryUse {
         let size = stores.size();
-        MemoryUse { bytes: size.bytes, evictable: size.evictable(self.limits.policy) }
+        let ranks = sample_ranks(stores, self.limits.policy, &mut self.memory.random, self.now);
+        MemoryUse { bytes: size.bytes, evictable: size.evictable(self.limits.policy), ranks }
     }
 
     /// Replaces all earlier reports by the memory use of each holder of a new arrangement. An inactive core gets no updates, so it keeps no
     /// numbers either, and leaves the limit to the holders.
     pub(super) fn reset_memory_uses(&mut self, holders: &[MemoryUse]) {
-        self.memory = MemoryLimit::new(self.shard);
+        self.memory = MemoryLimit::new(self.shard, Seed::new(self.memory.random.next_u64()));
         if self.cluster.arrangement().active().any(|core| core == self.shard.core) {
-            for (core, memory) in self.shard.all_cores().zip(holders) {
-                if core == self.shard.core {
-                    self.memory.published = *memory
-                } else {
-                    self.on_memory_use(core, *memory)
-                }
-            }
+            self.shard
+                .all_cores()
+                .zip(holders)
+                .for_each(|(core, memory)| _ = self.memory.shares.set(core, *memory));
         }
     }
 
@@ -73,18 +92,32 @@ impl Engine {
         if self.limits.memory_max == 0 || arrangement.is_gathered() || self.rearrangement.is_parking() {
             return;
         }
-        let now = MemoryUse { bytes: self.own_bytes(), evictable: self.own_evictable() };
-        let before = self.memory.published;
-        let step = self.limits.memory_max / PUBLISH_STEPS / u64::from(arrangement.data_cores);
-        if now.bytes.abs_diff(before.bytes) > step
-            || now.evictable.abs_diff(before.evictable) > before.evictable / 16
+        let (bytes, evictable) = (self.own_bytes(), self.own_evictable());
+        let before = self.memory.shares.own();
+        if self.memory.is_report_due
+            || bytes.abs_diff(before.bytes).max(self.memory.batch_bytes) > self.step_bytes()
+            || evictable.abs_diff(before.evictable) > before.evictable / 16
         {
-            self.memory.published = now;
+            let now = MemoryUse { bytes, evictable, ranks: self.own_ranks() };
+            self.memory.shares.set(self.shard.core, now);
+            (self.memory.published_at, self.memory.batch_bytes, self.memory.is_report_due) =
+                (self.now, 0, false);
             arrangement
                 .active()
                 .filter(|core| *core != self.shard.core)
                 .for_each(|core| cx.send_to_core(core, Message::MemoryUse(now)));
         }
+    }
+
+    fn own_ranks(&mut self) -> Ranks {
+        if self.stores.is_empty() {
+            return self.memory.shares.own().ranks;
+        }
+        sample_ranks(&mut self.stores, self.limits.policy, &mut self.memory.random, self.now)
+    }
+
+    fn step_bytes(&self) -> u64 {
+        self.limits.memory_max / PUBLISH_STEPS / u64::from(self.cluster.arrangement().data_cores)
     }
 
     #[inline]
@@ -114,7 +147,7 @@ impl Engine {
 
     fn own_evictable(&self) -> u64 {
         if self.has_lent_stores() {
-            self.memory.published.evictable
+            self.memory.shares.own().evictable
         } else {
             self.stores.size().evictable(self.limits.policy)
         }
@@ -123,22 +156,19 @@ impl Engine {
     /// The bytes by which the node would exceed its limit if it allocated `more` additional bytes.
     #[inline]
     fn excess(&self, more: u64) -> u64 {
-        (self.own_bytes() + self.memory.others.bytes + more).saturating_sub(self.limits.memory_max)
+        (self.own_bytes() + self.memory.shares.others_bytes + more).saturating_sub(self.limits.memory_max)
     }
 
-    /// Whether this core's stores have at least roughly the average number of evictable keys. At least one core always meets this condition.
-    fn has_most_evictable(&self) -> bool {
-        let own = self.own_evictable();
-        own > 0
-            && own * u64::from(self.shard.cores) * 8
-                >= (own + self.memory.others.evictable) * self.stores.len() as u64 * 7
+    fn is_near_limit(&self) -> bool {
+        self.limits.memory_max > 0 && self.excess(self.limits.memory_max / EXCESS_SHARE) > 0
     }
 
     /// Fails if a write of `bytes` bytes would exceed the limit and eviction cannot help.
     pub(crate) fn check_memory(&self, bytes: u64) -> Result {
         let needed = bytes + WRITE_OVERHEAD;
-        let is_hopeless =
-            || needed > self.limits.memory_max || self.own_evictable() + self.memory.others.evictable == 0;
+        let is_hopeless = || {
+            needed > self.limits.memory_max || self.own_evictable() + self.memory.shares.others_evictable == 0
+        };
         if self.limits.memory_max > 0 && self.excess(needed) > 0 && is_hopeless() {
             Err(Error::OUT_OF_MEMORY)
         } else {
@@ -158,24 +188,93 @@ impl Engine {
             return Ok(());
         }
         self.check_memory(bytes)?;
-        if excess > self.limits.memory_max / EXCESS_SHARE || self.has_most_evictable() {
-            let enough = self.own_bytes().saturating_sub(excess.min(2 * needed));
-            while self.own_bytes() > enough && self.evict() {}
+        let wanted = excess.min(2 * needed);
+        let is_behind = excess > self.limits.memory_max / EXCESS_SHARE + needed && self.own_evictable() > 0;
+        if is_behind || self.memory.shares.others_evictable == 0 {
+            self.evict_bytes(wanted, usize::MAX);
+        } else {
+            let (holder, bytes) = (self.choose_holder(), wanted.max(self.batch_bytes()));
+            if holder == self.shard.core {
+                self.evict_batch(bytes, usize::MAX);
+            } else {
+                self.request_batch(holder, bytes);
+            }
         }
         self.check_memory(bytes)
     }
 
-    /// Whether the maintenance timer should evict keys of this core.
+    /// Whether the maintenance timer should evict keys.
     pub(super) fn must_evict(&self) -> bool {
         self.limits.memory_max > 0
             && !self.journal.are_removals_suspended
             && self.excess(0) > 0
-            && self.has_most_evictable()
+            && self.own_evictable() + self.memory.shares.others_evictable > 0
     }
 
-    /// Evicts one key. Returns false if none could be found.
-    pub(super) fn evict(&mut self) -> bool {
-        let mut keyspace = Keyspace::new(&mut self.stores, &mut self.journal, self.now);
-        keyspace.evict(self.limits.policy, |slot| self.locks.is_held(slot))
+    /// Does one step of the maintenance, which every holder runs while it sees the node above its limit.
+    pub(super) fn evict_excess(&mut self) {
+        if !self.must_evict() {
+            return;
+        }
+        if self.memory.shares.others_evictable == 0 {
+            return self.evict_bytes(self.excess(0), STEP_EVICTIONS_MAX);
+        }
+        let holders: [CoreId; STEP_BATCHES_MAX] = core::array::from_fn(|_| self.choose_holder());
+        match holders.iter().filter(|holder| **holder == self.shard.core).count() as u64 {
+            // The other holders may not know of the excess.
+            0 => self.request_batch(holders[0], self.batch_bytes()),
+            batches => self.evict_batch(self.excess(0).min(batches * self.batch_bytes()), STEP_EVICTIONS_MAX),
+        }
+    }
+
+    pub(super) fn on_eviction_request(&mut self, bytes: u64) {
+        if self.may_maintain() && !self.journal.are_removals_suspended && self.limits.memory_max > 0 {
+            self.evict_batch(bytes, usize::MAX);
+            self.end_removals();
+        } else {
+            self.memory.is_report_due = true;
+        }
+    }
+
+    fn choose_holder(&mut self) -> CoreId {
+        self.memory.shares.choose_holder(self.own_evictable(), &mut self.memory.random)
+    }
+
+    fn batch_bytes(&self) -> u64 {
+        self.step_bytes().clamp(1, BATCH_BYTES_MAX)
+    }
+
+    fn request_batch(&mut self, holder: CoreId, bytes: u64) {
+        self.memory.shares.expect_eviction(holder, bytes);
+        self.outbox.ship(holder, Shipment::Evict(bytes));
+    }
+
+    fn evict_batch(&mut self, bytes: u64, keys_max: usize) {
+        let before = self.own_bytes();
+        self.evict_bytes(bytes, keys_max);
+        let freed = before.saturating_sub(self.own_bytes());
+        self.memory.batch_bytes += freed;
+        self.memory.is_report_due |= freed < bytes;
+    }
+
+    /// Evicts keys of this core until `bytes` are free, `keys_max` keys are gone, or no key can be found.
+    fn evict_bytes(&mut self, bytes: u64, keys_max: usize) {
+        let enough = self.own_bytes().saturating_sub(bytes);
+        for _ in 0..keys_max {
+            if self.own_bytes() <= enough || !self.evict() {
+                return;
+            }
+        }
+    }
+
+    fn evict(&mut self) -> bool {
+        let MemoryLimit { candidates, random, .. } = &mut self.memory;
+        !self.stores.is_empty()
+            && Keyspace::new(&mut self.stores, &mut self.journal, self.now).evict(
+                self.limits.policy,
+                candidates,
+                random,
+                |slot| self.locks.is_held(slot),
+            )
     }
 }

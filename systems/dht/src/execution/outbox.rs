@@ -54,6 +54,8 @@ pub(crate) enum Shipment {
     Common(Box<Common>, Source),
     /// A core without stores passes a large value to core 0, which frees it in steps.
     Discard(Box<dyn Object>),
+    /// The receiver should free this many bytes by evicting keys.
+    Evict(u64),
     /// Core 0 asks for the receiver's `Load` since the previous request.
     LoadRequest,
     Load(CoreLoad),
@@ -216,6 +218,7 @@ impl Shipment {
                 | Self::EndStrictOrder
                 | Self::Common(..)
                 | Self::Discard(_)
+                | Self::Evict(_)
                 | Self::LoadRequest
                 | Self::Load(_)
                 | Self::Rearrangement(_)

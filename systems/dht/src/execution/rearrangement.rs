@@ -108,7 +108,8 @@ impl Engine {
         self.keep_stats_of(&stores);
         let mut shares: Vec<Stores> =
             plan.to.holders().rev().map(|core| stores.split_off(plan.to.first_store(core))).collect();
-        let memory: Arc<[MemoryUse]> = shares.iter().rev().map(|stores| self.memory_use_of(stores)).collect();
+        let memory: Arc<[MemoryUse]> =
+            shares.iter_mut().rev().map(|stores| self.memory_use_of(stores)).collect();
         for core in self.shard.all_cores() {
             let resumption = Resumption {
                 plan,

@@ -243,17 +243,16 @@ impl Transaction {
         let extent = match (reach, port) {
             (Reach::Node | Reach::NodeIf(_), _) | (Reach::Port, None) => Extent::All,
             (_, Some(store)) => Extent::Only(store),
-            (Reach::One(select), None) => {
-                Extent::HolderOf(match select(&request.args(router.limits, None)) {
-                    Some(StoreOf::Slot(slot)) => cluster.store_of(slot),
-                    Some(StoreOf::Scan(store)) if store < stores.into() => {
-                        self.scan_end = stores;
-                        StoreId(store as u16)
-                    }
-                    // The argument is invalid, or refers to a store that does not exist. The command will report the error or find no keys.
-                    Some(StoreOf::Scan(_)) | None => cluster.nearest_store(),
-                })
-            }
+            (Reach::One(select), None) => match select(&request.args(router.limits, None)) {
+                Some(StoreOf::All) => Extent::All,
+                Some(StoreOf::Slot(slot)) => Extent::HolderOf(cluster.store_of(slot)),
+                Some(StoreOf::Scan(store)) if store < stores.into() => {
+                    self.scan_end = stores;
+                    Extent::HolderOf(StoreId(store as u16))
+                }
+                // The argument is invalid, or refers to a store that does not exist. The command will report the error or find no keys.
+                Some(StoreOf::Scan(_)) | None => Extent::HolderOf(cluster.nearest_store()),
+            },
         };
         self.route_to_stores(extent, cluster);
     }

@@ -43,7 +43,7 @@ impl Engine {
 
     pub(super) fn pass_settings_to_stores(&mut self) {
         for store in self.stores.iter_mut() {
-            store.databases.track(self.limits.policy.track());
+            store.databases.track(self.settings.policy(self.limits.policy).tracking());
             store.hll_sparse_max = self.encoding.hll_sparse_max();
             store.stream_chunk_max = self.encoding.stream_chunk_max();
             store.programs.interpreter.set_memory_max(self.settings.script_memory_max);

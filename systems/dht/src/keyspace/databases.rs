@@ -3,7 +3,7 @@
 
 use crate::config::DATABASES;
 use machine::{Rng, WallTime};
-use state::{Entry, Slot, Table, Track};
+use state::{Entry, Slot, Table, Tracking};
 
 /// A time at which nothing has expired. Snapshots and recovery use it, because they must see every stored entry.
 pub(crate) const BEFORE_ANY_EXPIRY: WallTime = WallTime::from_micros(0);
@@ -16,13 +16,13 @@ pub(crate) struct Databases {
     used: usize,
     /// The source of the hash seeds. All tables use the same seeds, so a key has the same location in every database.
     hash_keys: Rng,
-    track: Track,
+    track: Tracking,
 }
 
 impl Databases {
     pub(crate) fn new(hash_keys: Rng) -> Self {
         let tables = core::array::from_fn(|_| Table::new(&mut hash_keys.clone()));
-        Self { tables, used: 1, hash_keys, track: Track::default() }
+        Self { tables, used: 1, hash_keys, track: Tracking::default() }
     }
 
     #[inline]
@@ -54,7 +54,7 @@ impl Databases {
     /// Returns an empty table in which keys have the same locations as in these databases.
     pub(super) fn new_table(&self) -> Table {
         let mut empty = Table::new(&mut self.hash_keys.clone());
-        empty.track(self.track);
+        empty.set_tracking(self.track);
         empty
     }
 
@@ -71,9 +71,9 @@ impl Databases {
     }
 
     /// Sets which access statistic the tables update whenever a key is used: recency or frequency.
-    pub(crate) fn track(&mut self, track: Track) {
+    pub(crate) fn track(&mut self, track: Tracking) {
         self.track = track;
-        self.tables.iter_mut().for_each(|table| table.track(track));
+        self.tables.iter_mut().for_each(|table| table.set_tracking(track));
     }
 
     /// The memory that all entries use, in bytes.

@@ -19,7 +19,7 @@ use machine::WallTime;
 use scripting::Library;
 use sets::SetEffect;
 use sorted_sets::SortedSetEffect;
-use state::{Entry, Slot, SlotSet};
+use state::{Slot, SlotSet};
 use streams::StreamEffect;
 
 /// The size in bytes of a bitmap with one bit for each slot.
@@ -284,11 +284,11 @@ impl<'a> Effect<'a> {
     }
 }
 
-/// Writes the effects that recreate the value and expiry of `entry` under a key that does not exist yet.
-pub(crate) fn write_value(entry: &Entry<'_>, into: &mut Vec<u8>) {
-    match ValueRef::of(entry) {
+/// Writes the effects that recreate a value and its expiry under a key that does not exist yet.
+pub(crate) fn write_value(value: ValueRef<'_>, expiry: Option<WallTime>, into: &mut Vec<u8>) {
+    match value {
         ValueRef::String(value) => {
-            return Effect::Set { value: value.as_bytes(), expiry: entry.expiry }.write(into);
+            return Effect::Set { value: value.as_bytes(), expiry }.write(into);
         }
         ValueRef::Hash(hash) => hash.iter().for_each(|field| Effect::SetField(field).write(into)),
         ValueRef::List(list) => list.for_each(|element| Effect::Push(End::Back, element).write(into)),
@@ -296,8 +296,8 @@ pub(crate) fn write_value(entry: &Entry<'_>, into: &mut Vec<u8>) {
         ValueRef::SortedSet(sorted_set) => sorted_sets::write_all(sorted_set, into),
         ValueRef::Stream(stream) => streams::write_all(stream, into),
     }
-    if entry.expiry.is_some() {
-        Effect::Expiry(entry.expiry).write(into);
+    if expiry.is_some() {
+        Effect::Expiry(expiry).write(into);
     }
 }
 

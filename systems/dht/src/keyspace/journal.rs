@@ -12,6 +12,7 @@ use crate::keyspace::events::Events;
 use crate::keyspace::invalidations::Invalidations;
 use crate::keyspace::saved_keys::SavedKeys;
 use crate::keyspace::waiters::ReadyKeys;
+use crate::values::ValueRef;
 use state::{Entry, Slot};
 
 /// Event counts of a core since start-up.
@@ -177,7 +178,7 @@ impl Journal {
     /// Adds a whole value for the key of the last `begin_key` call.
     pub(super) fn record_value(&mut self, entry: &Entry<'_>) {
         if self.is_enabled {
-            effect::write_value(entry, &mut self.effects);
+            effect::write_value(ValueRef::of(entry), entry.expiry, &mut self.effects);
         }
     }
 

@@ -1,21 +1,16 @@
-//! Removals that no client asks for: active expiry and eviction. Both are logged as deletions.
+//! Work that no client asks for: active expiry, which is logged as a deletion, and the compaction of memory.
 
 use super::Keyspace;
-use crate::config::eviction_policy::{EvictionPolicy, SAMPLES};
 use crate::config::keyspace_events::Class;
 use crate::keyspace::effect::Effect;
-use crate::keyspace::saved_keys::Name;
 use crate::keyspace::store::Store;
-use machine::{Rng, WallTime};
-use state::table::Policy;
-use state::{Slot, Table};
+use machine::WallTime;
+use state::Table;
 
 /// The number of table entries that one step of active expiry examines. Such a step takes some tens of microseconds.
 const EXPIRY_ENTRIES: usize = 1024;
 /// To find expired hash fields, one step examines at most this many segments of hashes in each database. A segment has at most 64 fields.
 const EXPIRY_SEGMENTS: usize = 32;
-/// An eviction gives up after this many attempts to pick a key that is not locked.
-const DRAWS_MAX: usize = 16;
 
 impl Store {
     /// Returns a lower bound on the time at which the next key or hash field expires.
@@ -46,17 +41,6 @@ impl Store {
         let database = self.next_to_compact();
         database.inspect(|database| self.compactor.step(self.databases.table_mut(*database))).is_some()
     }
-}
-
-fn evictable(table: &Table, policy: EvictionPolicy) -> u64 {
-    policy.evictable(table.len() as u64, table.expiring() as u64)
-}
-
-/// Returns the item at the position `drawn`, where each item takes up as many positions as its weight, and the offset within that item.
-fn pick<T>(mut items: impl Iterator<Item = (T, u64)>, mut drawn: u64) -> Option<(T, u64)> {
-    let (item, _) =
-        items.find(|(_, weight)| drawn.checked_sub(*weight).map(|rest| drawn = rest).is_none())?;
-    Some((item, drawn))
 }
 
 impl Keyspace<'_> {
@@ -109,55 +93,5 @@ impl Keyspace<'_> {
                 self.stores[store].field_expiries[usize::from(database)].set(&name, None);
             }
         }
-    }
-
-    /// Evicts one key from any of the stores, skipping keys in locked slots. Returns false if no key to evict was found.
-    pub(crate) fn evict(&mut self, policy: EvictionPolicy, is_locked: impl Fn(Slot) -> bool) -> bool {
-        self.stores.measure();
-        let mut random = self.stores[0].random.clone();
-        let draws = (0..DRAWS_MAX).map_while(|_| self.choose_victim(policy, &mut random));
-        let victim = draws
-            .filter(|(_, slot, _)| !is_locked(*slot))
-            .map(|(database, slot, name)| (database, slot, Name::from_slice(name)))
-            .next();
-        self.stores[0].random = random;
-        let Some((database, slot, name)) = victim else { return false };
-        // A victim that had already expired is counted as expired, not as evicted.
-        let key = self.key_in_slot(&name, slot).in_database(database);
-        if self.remove(key) {
-            self.journal.counters.evicted += 1;
-            self.notify(Class::EVICTED, "evicted", key);
-        }
-        true
-    }
-
-    /// Returns the database, the slot and the name of the key that the policy prefers among a few samples. The samples come from all
-    /// stores and databases, each in proportion to its number of evictable keys.
-    fn choose_victim(&self, policy: EvictionPolicy, random: &mut Rng) -> Option<(u8, Slot, &[u8])> {
-        let count = self.stores.size().evictable(policy);
-        let draw_table = |random: &mut Rng| {
-            let stores = self.stores.iter().map(|store| (store, store.measured.evictable(policy)));
-            let (store, drawn) = pick(stores, random.below(count.max(1)))?;
-            let tables =
-                store.databases.iter().map(|(database, table)| ((database, table), evictable(table, policy)));
-            pick(tables, drawn).map(|(table, _)| table)
-        };
-        let of_table = policy.of_table();
-        let samples = (0..of_table.samples(SAMPLES)).filter_map(|_| {
-            let (database, table) = match of_table {
-                // The key that expires first can be found exactly.
-                Policy::VolatileTtl => {
-                    let tables = self.stores.iter().flat_map(|store| store.databases.iter());
-                    tables
-                        .filter(|(_, table)| table.expiring() > 0)
-                        .min_by_key(|(_, table)| table.next_expiry())
-                }
-                _ => draw_table(random),
-            }?;
-            Some((database, table.draw_victim(of_table, random, self.now)?))
-        });
-        samples
-            .max_by_key(|(_, (score, ..))| *score)
-            .map(|(database, (_, slot, name))| (database, slot, name))
     }
 }

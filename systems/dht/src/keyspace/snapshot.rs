@@ -318,7 +318,7 @@ impl Output for Effects {
             }
             None => {
                 key_effect.write(&mut self.effects);
-                effect::write_value(entry, &mut self.effects);
+                effect::write_value(ValueRef::of(entry), entry.expiry, &mut self.effects);
             }
         }
     }

@@ -12,7 +12,7 @@ use crate::values::Type;
 use core::ops::Range;
 use core::sync::atomic::{AtomicU8, Ordering};
 use core::time::Duration;
-use machine::CoreId;
+use machine::{Address, Blob, CoreId};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -56,6 +56,35 @@ pub(crate) struct Condition {
     pub(crate) wanted: Option<Type>,
     /// With `None`, the command waits indefinitely.
     pub(crate) timeout: Option<Duration>,
+    pub(crate) errand: Option<Errand>,
+}
+
+/// What the client's core does while a command is blocked.
+#[derive(Clone, Debug)]
+pub(crate) enum Errand {
+    /// The core has the command retried at intervals, because time alone can satisfy it.
+    Poll,
+    Transfer(Box<KeyTransfer>),
+}
+
+/// The keys that a MIGRATE sends to another server.
+#[derive(Clone, Debug)]
+pub(crate) struct KeyTransfer {
+    pub(crate) target: Address,
+    pub(crate) timeout: Duration,
+    /// AUTH if there are credentials, SELECT, and a RESTORE for each key.
+    pub(crate) requests: Blob,
+    /// The number of replies before those of the keys.
+    pub(crate) preamble_replies: usize,
+    /// Each name is paired with a digest of the key as it was sent.
+    pub(crate) keys: Vec<(Vec<u8>, [u8; 16])>,
+    pub(crate) is_copy: bool,
+}
+
+impl Condition {
+    pub(crate) fn transfer(&self) -> Option<&KeyTransfer> {
+        if let Some(Errand::Transfer(transfer)) = &self.errand { Some(transfer) } else { None }
+    }
 }
 
 #[derive(Debug)]

@@ -9,7 +9,6 @@
 
 mod loaded;
 pub(crate) mod logged_commands;
-pub(crate) mod stream_deletion;
 
 pub use crate::rdb::read::file::{RdbKey, RdbReader, RdbRecord};
 pub use crate::rdb::read::input::ReadError;
@@ -36,7 +35,7 @@ use machine::{Seed, WallTime};
 use state::{Expiry, Slot, Value};
 use std::collections::BTreeMap;
 
-/// The input may use this many different databases. Each of them costs up to about a megabyte.
+/// The input may use this many different databases. Each of them needs a store.
 const DATABASES_MAX: usize = 1024;
 
 /// The maximum length of a string in Redis, in bytes.
@@ -110,6 +109,16 @@ impl Loader {
         store(&mut keyspace, located, &key.value, expiry);
     }
 
+    /// Returns the outcome for a key of an RDB file if it is a string, which need not be stored for that.
+    #[must_use]
+    pub fn load_string<'k>(&self, key: &'k RdbKey<'_>) -> Option<Loaded<'k>> {
+        let Decoded::String(value) = &key.value else { return None };
+        Some(match key.expiry_ms.map(expiry_at) {
+            Some(expiry) if expiry <= self.now => Loaded::Expired,
+            expiry => Loaded::string(self.selected, &key.name, value, expiry),
+        })
+    }
+
     /// Returns the function libraries that the commands have loaded.
     #[must_use]
     pub fn libraries(&self) -> Vec<LoadedLibrary> {
@@ -131,10 +140,6 @@ impl Loader {
             Translation::Same => self.execute_known(words),
             Translation::Words(words) => self.execute_known(&words),
             Translation::Nothing => Ok(()),
-            Translation::DeleteEntries { key, group, options } => {
-                let deleted = stream_deletion::delete_entries(&mut self.keyspace(), key, group, options);
-                deleted.ok_or_else(|| Failure::Unsupported("its arguments are invalid".to_owned()))
-            }
             Translation::OnUnsupported { key, description } => {
                 if !self.contains(key) {
                     self.set_placeholder(key, description, Expiry::Never);

@@ -16,7 +16,6 @@ use crate::keyspace::stores::Stores;
 use crate::keyspace::upstream::{Contents, Position, Upstream};
 use crate::keyspace::{Keyspace, expiry_at};
 use crate::log::import::logged_commands::{Translation, translate};
-use crate::log::import::stream_deletion::delete_entries;
 use crate::protocol::buffer::Buffer;
 use crate::protocol::errors::{Error, SHOWN_MAX};
 use crate::protocol::reply::{Reply, ReplyFormat};
@@ -225,10 +224,6 @@ impl Applier<'_> {
                 Translation::Same => self.call(words)?,
                 Translation::Words(words) => self.call(&words)?,
                 Translation::Nothing => _ = self.batch.warnings.insert(UNTRACKED_STATE),
-                Translation::DeleteEntries { key, group, options } => {
-                    delete_entries(&mut self.keyspace, key, group, options)
-                        .ok_or("its arguments are invalid")?
-                }
                 Translation::OnUnsupported { description, .. } => {
                     return Err(format!("dht cannot store {description}"));
                 }

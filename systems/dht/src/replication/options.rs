@@ -23,7 +23,7 @@ impl Replica {
             ("sentinel-name", self.config.sentinel_name.to_string()),
             ("job-queues", self.config.job_queues.join(",")),
             ("maxmemory", config.limits.memory_max.to_string()),
-            ("maxmemory-policy", config.limits.policy.name().to_owned()),
+            ("maxmemory-policy", settings.policy(config.limits.policy).name().to_owned()),
             ("max-value", config.limits.value_max.to_string()),
             ("databases", config.limits.databases.to_string()),
             ("notify-keyspace-events", settings.keyspace_events.to_string()),

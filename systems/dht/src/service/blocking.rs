@@ -9,13 +9,22 @@ use crate::execution::blocking::FirstAttempt;
 use crate::execution::outbox::Shipment;
 use crate::execution::transaction::Transaction;
 use crate::keyspace::events::Cores;
-use crate::keyspace::waiters::{WaitToken, Waiter};
+use crate::keyspace::waiters::{Errand, WaitToken, Waiter};
 use crate::message::DhtContext;
 use crate::protocol::reply::{ReplyFormat, ReplyTo};
+use crate::timer::Timer;
+use core::time::Duration;
 use machine::{ConnId, Ticket};
 use state::Slot;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 const END_WAIT: usize = id_of("end-wait");
+const RETRY_WAIT: usize = id_of("retry-wait");
+const NOBODY: ReplyTo =
+    ReplyTo { conn: ConnId::from_bits(u64::MAX), ticket: Ticket(0), format: ReplyFormat::Silent };
+/// Redis checks for pending entries that have become idle at the same interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl DhtCore {
     pub(super) fn start_blocking(
@@ -40,8 +49,40 @@ impl DhtCore {
             }
             FirstAttempt::Blocked(waiter) => {
                 self.clients.begin_wait(session, waiter.token.clone());
+                self.begin_errand(session.conn, &waiter, cx);
                 self.clients.on_blocked(session, waiter, cx);
             }
+        }
+    }
+
+    pub(super) fn begin_errand(&mut self, client: ConnId, waiter: &Arc<Waiter>, cx: &mut impl DhtContext) {
+        match waiter.condition.errand {
+            None => {}
+            Some(Errand::Transfer(_)) => self.begin_key_transfer(client, waiter.clone(), cx),
+            Some(Errand::Poll) => {
+                if self.polled_waiters.is_empty() {
+                    cx.set_timer(Timer::Polls.id(), POLL_INTERVAL);
+                }
+                self.polled_waiters.push(waiter.clone());
+            }
+        }
+    }
+
+    pub(super) fn poll_waiters(&mut self, cx: &mut impl DhtContext) {
+        self.polled_waiters.retain(|waiter| !waiter.token.is_taken());
+        let mut keys = BTreeSet::new();
+        for waiter in self.polled_waiters.iter().filter(|_| !self.engine.is_rearranging()) {
+            request::for_each(&waiter.request, |request| {
+                keys.extend(
+                    request.words[waiter.condition.keys.clone()]
+                        .iter()
+                        .map(|key| (waiter.database, key.to_vec())),
+                );
+            });
+        }
+        keys.into_iter().for_each(|(database, key)| self.tell_owner(RETRY_WAIT, NOBODY, database, &key));
+        if !self.polled_waiters.is_empty() {
+            cx.set_timer(Timer::Polls.id(), POLL_INTERVAL);
         }
     }
 
@@ -69,12 +110,10 @@ impl DhtCore {
     /// Removes a waiter from the queues of this core's keys after its wait has ended. A transaction may currently hold one of the keys, so
     /// the removal is submitted as an internal command, which can wait for the key.
     pub(super) fn remove_waiter(&mut self, waiter: &Waiter) {
-        let nobody =
-            ReplyTo { conn: ConnId::from_bits(u64::MAX), ticket: Ticket(0), format: ReplyFormat::Silent };
         request::for_each(&waiter.request, |request| {
             for key in &request.words[waiter.condition.keys.clone()] {
                 if self.engine.cluster.is_own(Slot::of(key)) {
-                    self.tell_owner(END_WAIT, nobody, waiter.database, key);
+                    self.tell_owner(END_WAIT, NOBODY, waiter.database, key);
                 }
             }
         });

@@ -142,6 +142,9 @@ impl DhtCore {
         if let Some(session) = self.clients.take_by_link(conn) {
             return self.on_link_closed(session, conn, cx);
         }
+        if self.key_transfers.owns(conn) {
+            return self.close_key_transfer(conn, cx);
+        }
         if self.opening_pipes.sources.remove(&conn).is_some() {
             return cx.abort(conn);
         }
@@ -164,6 +167,9 @@ impl DhtCore {
                 return self.assign_pipe(conn, from, cx);
             }
             return replica.on_bytes(conn, input, cx);
+        }
+        if self.key_transfers.owns(conn) {
+            return self.on_key_transfer_bytes(conn, input, cx);
         }
         if let Some(receiver) = self.engine.receiver_of(conn) {
             receiver.on_bytes(input.bytes(), cx);

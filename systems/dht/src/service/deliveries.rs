@@ -15,6 +15,7 @@ impl DhtCore {
         match shipment {
             Shipment::Export(id, part) => return self.on_export_part(id, part, cx),
             Shipment::Blocked(conn, waiter) => {
+                self.begin_errand(conn, &waiter, cx);
                 self.clients.on_blocked_late(conn, waiter, cx);
                 return self.check_blocked_permission(conn, cx);
             }

@@ -127,6 +127,7 @@ impl Results {
             Query::Info(sections) => {
                 reply.resp().verbatim(*b"txt", info::text(sections, &self.server, self.cores).as_bytes())
             }
+            Query::Histograms(names) => info::write_histograms(&self.cores, names, &mut reply.resp()),
             Query::MemoryStats => info::write_memory(&self.cores, &mut reply.resp()),
             Query::ListClients(_) => reply.resp().verbatim(*b"txt", self.text.as_bytes()),
             Query::KillClients { is_old_form: false, .. } | Query::Unblock { .. } => {
@@ -348,7 +349,7 @@ impl DhtCore {
     pub(super) fn answer(&mut self, query: &Query, cx: &mut impl DhtContext) -> QueryResult {
         let stats = &mut self.engine.stats;
         match query {
-            Query::Info(_) | Query::MemoryStats | Query::Role => {
+            Query::Info(_) | Query::MemoryStats | Query::Histograms(_) | Query::Role => {
                 self.engine.stores.iter().for_each(|store| store.programs.interpreter.collect_garbage());
                 return QueryResult::Stats(Box::new(self.core_stats()));
             }
@@ -421,6 +422,8 @@ impl DhtCore {
         let running_seconds = self.snapshots.began_at.map(|began_at| now.since(began_at).as_secs());
         ServerInfo {
             pid: self.config.pid,
+            host: self.host.clone(),
+            policy: self.settings.policy(self.config.limits.policy),
             port: self.config.resp.map_or(0, |at| at.port()),
             tls_port: self.tls.port,
             uptime_seconds: now.since(self.started_at).as_secs(),

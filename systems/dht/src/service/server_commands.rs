@@ -113,6 +113,7 @@ impl DhtCore {
             | ServerCommand::Echo(_)
             | ServerCommand::Fixed(_)
             | ServerCommand::Help(_)
+            | ServerCommand::Lolwut
             | ServerCommand::Time => {
                 let _ =
                     self.clients.try_reply(session, |reply| write_stateless(&command, cx.wall_time(), reply));

@@ -50,7 +50,7 @@ impl DhtCore {
         }
         let Request { command, words, reply_to, database, .. } = *request;
         let is_watch = command.name == "watch";
-        let may_block = command.has(BLOCKING) && command.may_block(words);
+        let may_block = (command.has(BLOCKING) || command.name == "migrate") && command.may_block(words);
         let mut bytes = Vec::new();
         // The pipe may still hold watches that the client has ended, so clear them before the first new WATCH.
         if is_watch && session.routing.watch == WatchState::None {

@@ -6,6 +6,7 @@ use super::connections::Listeners;
 use super::encrypted_pipes::OpeningPipes;
 use super::exports::Exports;
 use super::invalidations::InvalidationDelivery;
+use super::key_transfers::KeyTransfers;
 use super::scripts::ScriptBatch;
 use super::settings::NodeSettings;
 use super::shutdown::Shutdown;
@@ -27,6 +28,7 @@ use crate::membership::discovery::Announcer;
 use crate::message::DhtContext;
 use crate::stats::metrics_server;
 use machine::{Instant, Seed, ShardInfo, Slab};
+use std::sync::Arc;
 
 impl DhtCore {
     pub(super) fn new(config: &Config, shard: ShardInfo, seed: Seed) -> Self {
@@ -68,6 +70,9 @@ impl DhtCore {
             shutdown: Shutdown::Running { saves: true },
             spreading: Spreading::default(),
             transfers: Transfers::default(),
+            key_transfers: KeyTransfers::default(),
+            polled_waiters: Vec::new(),
+            host: Arc::default(),
             checks_invariants: false,
             config,
         }
@@ -76,6 +81,7 @@ impl DhtCore {
     /// Applies the parts of the configuration that [`Config`] has no fields for.
     pub(super) fn configure(&mut self, config: FullConfig, seed: Seed) {
         self.spreading = Spreading::new(config.spread, self.shard, seed);
+        self.host = Arc::new(config.host);
         self.checks_invariants = config.checks_invariants;
         self.replication = config.replication;
         self.node_settings.configured.settings = config.settings.clone();

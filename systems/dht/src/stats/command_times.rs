@@ -5,23 +5,30 @@
 //! average is blurred when it shares events with other commands.
 
 use crate::commands::table::COMMANDS;
+use crate::stats::histogram::Histogram;
 use core::time::Duration;
 
 /// Time by command.
 #[derive(Debug)]
 pub(super) struct CommandTimes {
     pub(super) nanos: Vec<u64>,
+    pub(super) histograms: Vec<Histogram>,
     /// The number of requests per command in the current event, including those executed for other cores.
     in_event: Vec<(u16, u64)>,
 }
 
 impl CommandTimes {
     pub(super) fn new() -> Self {
-        Self { nanos: vec![0; COMMANDS.len()], in_event: Vec::with_capacity(COMMANDS.len()) }
+        Self {
+            nanos: vec![0; COMMANDS.len()],
+            histograms: vec![Histogram::default(); COMMANDS.len()],
+            in_event: Vec::with_capacity(COMMANDS.len()),
+        }
     }
 
     pub(super) fn reset(&mut self) {
         self.nanos.fill(0);
+        self.histograms.fill(Histogram::default());
         self.in_event.clear();
     }
 
@@ -40,18 +47,13 @@ impl CommandTimes {
     #[inline]
     pub(super) fn end_event(&mut self, took: Duration) -> (u64, Option<usize>) {
         let nanos = took.as_nanos() as u64;
-        let Some((last, of_last)) = self.in_event.pop() else { return (0, None) };
-        let last = usize::from(last);
-        if self.in_event.is_empty() {
-            self.nanos[last] += nanos;
-            return (of_last, Some(last));
-        }
-        let count = of_last + self.in_event.iter().map(|(_, count)| count).sum::<u64>();
-        // The product cannot overflow for any realistic duration and count.
-        let share = |part: u64| nanos.saturating_mul(part) / count;
-        self.nanos[last] += share(of_last);
+        let Some(&(last, _)) = self.in_event.last() else { return (0, None) };
+        let (last, count) = (usize::from(last), self.in_event.iter().map(|(_, count)| count).sum());
+        let each = nanos / count;
+        self.nanos[last] += nanos - each * count;
         for (command, part) in self.in_event.drain(..) {
-            self.nanos[usize::from(command)] += share(part);
+            self.nanos[usize::from(command)] += each * part;
+            self.histograms[usize::from(command)].add(each, part);
         }
         (count, Some(last))
     }

@@ -4,6 +4,7 @@ use crate::commands::table::COMMANDS;
 use crate::keyspace::store::Store;
 use crate::membership::view::View;
 use crate::stats::arrangement::ArrangementStats;
+use crate::stats::histogram::Histogram;
 use crate::stats::recent_traffic::RecentTraffic;
 use crate::stats::replicaof::ReplicaOfStatus;
 use machine::CoreId;
@@ -109,6 +110,7 @@ pub struct CoreStats {
     pub failed: Vec<u64>,
     /// Time that requests took, by command, in nanoseconds.
     pub nanos: Vec<u64>,
+    pub histograms: Vec<Histogram>,
     /// The peak memory used by keys and values, in bytes.
     pub bytes_peak: u64,
     /// Error replies, by their first word.

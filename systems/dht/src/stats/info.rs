@@ -2,22 +2,29 @@
 
 use crate::acl::denial::Reason;
 use crate::arrangement::StoreId;
+use crate::commands::row::INTERNAL;
 use crate::commands::server_command::InfoSections;
 use crate::commands::table::COMMANDS;
+use crate::config::eviction_policy::PolicyChoice;
+use crate::config::settings::Host;
 use crate::config::{Durability, Limits, REDIS_VERSION};
 use crate::stats::core_stats::{CoreStats, LOG_GROUPS};
+use crate::stats::histogram::Histogram;
 use crate::stats::recent_traffic::{self, Traffic};
 use crate::stats::replication::info_lines;
 use crate::stats::runtime_stats::{CoreRuntimeStats, RuntimeStats};
 use core::fmt::Write as _;
 use machine::Instant;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use wire::resp::Writer;
 
 /// The process-wide values that INFO shows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ServerInfo {
     pub(crate) pid: u32,
+    pub(crate) host: Arc<Host>,
+    pub(crate) policy: PolicyChoice,
     /// The RESP port; 0 for none.
     pub(crate) port: u16,
     pub(crate) tls_port: Option<u16>,
@@ -95,6 +102,7 @@ pub(crate) fn text(sections: &InfoSections, info: &ServerInfo, mut cores: Vec<Co
     section("cores", "Cores", true, each_core);
     section("commandstats", "Commandstats", false, commands);
     section("errorstats", "Errorstats", true, errors);
+    section("latencystats", "Latencystats", false, latencies);
     section("cluster", "Cluster", true, cluster);
     section("keyspace", "Keyspace", true, keyspace);
     text
@@ -146,8 +154,10 @@ fn server(text: &mut String, info: &ServerInfo, _: &[CoreStats]) {
     versions(text);
     let mode = if info.is_cluster { "cluster" } else { "standalone" };
     line(text, "redis_mode", if info.is_sentinel { "sentinel" } else { mode });
+    line(text, "os", &info.host.os);
     line(text, "arch_bits", usize::BITS);
     line(text, "process_id", info.pid);
+    line(text, "run_id", info.host.run_id.map(|byte| format!("{byte:02x}")).concat());
     line(text, "tcp_port", info.port);
     if let Some(port) = info.tls_port {
         line(text, "tls_port", port);
@@ -185,13 +195,15 @@ fn memory_lines(text: &mut String, info: &ServerInfo, cores: &[CoreStats]) {
     line(text, "used_memory_peak", peak);
     line(text, "used_memory_peak_human", human(peak));
     line(text, "used_memory_dataset", dataset);
+    line(text, "total_system_memory", info.host.memory_bytes);
+    line(text, "total_system_memory_human", human(info.host.memory_bytes));
     line(text, "mem_clients_normal", held);
     program_lines(text, cores);
     let memory_max = info.limits.memory_max;
     line(text, "maxmemory", memory_max);
     line(text, "maxmemory_human", human(memory_max));
     line(text, "maxmemory_per_core", memory_max / u64::from(info.cores.max(1)));
-    line(text, "maxmemory_policy", info.limits.policy.name());
+    line(text, "maxmemory_policy", info.policy.name());
     line(text, "mem_allocator", "mimalloc");
 }
 
@@ -382,6 +394,38 @@ fn commands(text: &mut String, _: &ServerInfo, cores: &[CoreStats]) {
                 entry.name
             );
         }
+    }
+}
+
+/// Iterates over the names and the histograms of the commands that have been used.
+fn histograms(cores: &[CoreStats]) -> impl Iterator<Item = (&'static str, Histogram)> {
+    COMMANDS.iter().enumerate().filter(|(_, command)| !command.has(INTERNAL)).filter_map(
+        |(index, command)| {
+            Some((
+                command.name,
+                Histogram::sum(cores.iter().filter_map(|stats| stats.histograms.get(index)))?,
+            ))
+        },
+    )
+}
+
+fn latencies(text: &mut String, _: &ServerInfo, cores: &[CoreStats]) {
+    for (name, histogram) in histograms(cores) {
+        let percentiles =
+            [50.0, 99.0, 99.9].map(|percent| format!("p{percent}={:.3}", histogram.percentile_us(percent)));
+        line(text, &format!("latency_percentiles_usec_{name}"), percentiles.join(","));
+    }
+}
+
+/// Writes the reply to LATENCY HISTOGRAM.
+pub(crate) fn write_histograms(cores: &[CoreStats], names: &[String], into: &mut Writer<'_>) {
+    let wanted: Vec<_> = histograms(cores)
+        .filter(|(name, _)| names.is_empty() || names.iter().any(|wanted| wanted == name))
+        .collect();
+    into.map(wanted.len());
+    for (name, histogram) in wanted {
+        into.bulk(name.as_bytes());
+        histogram.write(into);
     }
 }
 

@@ -19,6 +19,7 @@ pub(super) const ALL_KEYS: usize = usize::MAX;
 const SECRET_REQUESTS: &[&[&str]] = &[
     &["auth"],
     &["hello"],
+    &["migrate"],
     &["dht.pipe"],
     &["nodes"],
     &["acl", "setuser"],

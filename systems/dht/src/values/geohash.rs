@@ -146,18 +146,51 @@ pub(crate) enum Shape {
 }
 
 /// The area of a search.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Area {
     pub(crate) centre: Position,
     pub(crate) shape: Shape,
     /// The unit of the shape's lengths, in metres.
     pub(crate) unit_m: f64,
+    /// If there are vertices, the area is limited to their polygon, whose edges are straight on a map of longitudes and latitudes.
+    pub(crate) polygon: Vec<Position>,
 }
 
 impl Area {
+    /// Returns the area of a polygon. As in Valkey, its centre is the mean of the vertices in space. Its shape is a circle around it.
+    pub(crate) fn of_polygon(polygon: Vec<Position>) -> Self {
+        let [x, y, z] = polygon.iter().fold([0.0; 3], |[x, y, z], vertex| {
+            let (longitude, latitude) = (vertex.longitude * DEGREE, vertex.latitude * DEGREE);
+            [x + latitude.cos() * longitude.cos(), y + latitude.cos() * longitude.sin(), z + latitude.sin()]
+        });
+        let latitude = (z.atan2(x.hypot(y)) / DEGREE).clamp(-LATITUDE_MAX, LATITUDE_MAX);
+        let centre = Position { longitude: y.atan2(x) / DEGREE, latitude };
+        // No point of the polygon is farther away than a way along the equator and a meridian.
+        let reach = |of: fn(&Position) -> f64| {
+            polygon.iter().map(|vertex| (of(vertex) - of(&centre)).abs()).fold(0.0, f64::max)
+        };
+        let radius =
+            (reach(|vertex| vertex.longitude) + reach(|vertex| vertex.latitude)) * DEGREE * EARTH_RADIUS_M;
+        Self { centre, shape: Shape::Circle { radius }, unit_m: 1.0, polygon }
+    }
+
+    /// Counts the edges that cross the parallel east of a position.
+    fn is_in_polygon(&self, Position { longitude, latitude }: Position) -> bool {
+        let edges = self.polygon.iter().zip(self.polygon.iter().cycle().skip(1));
+        let crossings = edges.filter(|(from, to)| {
+            let share = (latitude - from.latitude) / (to.latitude - from.latitude);
+            (from.latitude > latitude) != (to.latitude > latitude)
+                && longitude < from.longitude + share * (to.longitude - from.longitude)
+        });
+        crossings.count() % 2 == 1
+    }
+
     /// Returns the distance of a position from the centre in metres, if the position is inside the area.
     pub(crate) fn distance_if_inside(&self, position: Position) -> Option<f64> {
         match self.shape {
+            _ if !self.polygon.is_empty() => {
+                self.is_in_polygon(position).then(|| self.centre.distance(position))
+            }
             Shape::Circle { radius } => {
                 let distance = self.centre.distance(position);
                 (distance <= radius * self.unit_m).then_some(distance)
@@ -245,7 +278,12 @@ mod tests {
             let radius = 10_f64.powi(round % 6 + 1);
             let centre = Position { longitude: within(160.0), latitude: within(60.0) };
             let shapes = [Shape::Circle { radius }, Shape::Box { width: 2.0 * radius, height: radius }];
-            let area = Area { centre, shape: shapes[usize::from(within(1.0) < 0.0)], unit_m: 1.0 };
+            let area = Area {
+                centre,
+                shape: shapes[usize::from(within(1.0) < 0.0)],
+                unit_m: 1.0,
+                polygon: Vec::new(),
+            };
             let [east, north] = [within(radius / 1e5), within(radius / 1e5)];
             let position = Position { longitude: centre.longitude + east, latitude: centre.latitude + north };
             let stored = Position::of_score(position.score());

@@ -10,6 +10,7 @@ mod tests;
 
 use crate::protocol::errors::{Error, Result};
 use sparse::Outcome;
+use wide::{u8x16, u32x4};
 
 const INDEX_BITS: u32 = 14;
 const REGISTERS: usize = 1 << INDEX_BITS;
@@ -73,6 +74,10 @@ impl<'a> HyperLogLogRef<'a> {
 
     /// Estimates the cardinality from the registers.
     pub(crate) fn count(self) -> Result<i64> {
+        if self.is_dense() {
+            let mut union = Union::default();
+            return union.add(self).map(|()| union.count());
+        }
         let mut histogram = [0; 64];
         self.for_each_run(|_, length, rank| histogram[usize::from(rank)] += length)?;
         Ok(estimate(&histogram))
@@ -92,16 +97,9 @@ impl<'a> HyperLogLogRef<'a> {
         ((group >> shift) & 63 < rank.into()).then_some((offset, bytes))
     }
 
-    /// Calls `visit` for each run of equal registers, with the index of its first register, its length and its value.
+    /// Calls `visit` for each run of a sparse HyperLogLog, with the index of its first register, its length and its value.
     #[inline]
     fn for_each_run(self, mut visit: impl FnMut(usize, usize, u8)) -> Result {
-        if self.is_dense() {
-            for (number, bytes) in self.0[HEADER..].chunks_exact(3).enumerate() {
-                let group = read_group(bytes);
-                (0..4).for_each(|place| visit(number * 4 + place, 1, (group >> (place * 6)) as u8 & 63));
-            }
-            return Ok(());
-        }
         let mut index = 0;
         for run in self.runs() {
             if index + run.length > REGISTERS {
@@ -117,6 +115,15 @@ impl<'a> HyperLogLogRef<'a> {
 /// Reads the three bytes that hold four dense registers.
 fn read_group(bytes: &[u8]) -> u32 {
     u32::from_le_bytes([bytes[0], bytes[1], bytes[2], 0])
+}
+
+/// Expands sixteen dense registers to one byte each.
+#[inline]
+fn expand(bytes: &[u8; 12]) -> u8x16 {
+    let groups = u32x4::from_array(core::array::from_fn(|group| read_group(&bytes[3 * group..])));
+    let place = |place: u32| (groups << (2 * place)) & u32x4::splat(63 << (8 * place));
+    let ranks = (place(0) | place(1) | place(2) | place(3)).to_array().map(u32::to_le_bytes);
+    u8x16::from_array(ranks.as_flattened().try_into().expect("four words have sixteen bytes"))
 }
 
 /// A copy of a HyperLogLog that can be changed.
@@ -205,7 +212,15 @@ impl Default for Union {
 
 impl Union {
     pub(crate) fn add(&mut self, other: HyperLogLogRef<'_>) -> Result {
-        self.has_dense |= other.is_dense();
+        if other.is_dense() {
+            self.has_dense = true;
+            for (own, bytes) in
+                self.registers.as_chunks_mut().0.iter_mut().zip(other.0[HEADER..].as_chunks().0)
+            {
+                *own = u8x16::from_array(*own).max(expand(bytes)).to_array();
+            }
+            return Ok(());
+        }
         other.for_each_run(|index, length, rank| {
             self.registers[index..index + length].iter_mut().for_each(|own| *own = rank.max(*own));
         })
@@ -216,9 +231,12 @@ impl Union {
     }
 
     pub(crate) fn count(&self) -> i64 {
-        let mut histogram = [0; 64];
-        self.registers.iter().for_each(|rank| histogram[usize::from(*rank)] += 1);
-        estimate(&histogram)
+        // Neighbouring registers often have the same rank. With one histogram, each increment would wait for the previous one.
+        let mut histograms = [[0; 64]; 4];
+        for ranks in self.registers.as_chunks::<4>().0 {
+            histograms.iter_mut().zip(ranks).for_each(|(counts, rank)| counts[usize::from(rank & 63)] += 1);
+        }
+        estimate(&core::array::from_fn(|rank| histograms.iter().map(|counts| counts[rank]).sum()))
     }
 }
 

@@ -9,7 +9,7 @@ mod big_natural;
 use big_natural::BigNatural;
 
 /// A finite number or an infinity.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LongDouble {
     negative: bool,
     /// The magnitude is `mantissa` × 2^`exponent`. The top bit is set unless the number is zero.
@@ -30,8 +30,40 @@ const POWER_MAX: i64 = 20_000;
 /// Digits written after the point.
 const DIGITS: u32 = 17;
 
+impl PartialOrd for LongDouble {
+    fn partial_cmp(&self, other: &Self) -> Option<core::cmp::Ordering> {
+        // The mantissa is normalized, so the exponent and then the mantissa order the magnitudes.
+        let ordinal = |number: &Self| {
+            let magnitude = match number.mantissa {
+                _ if number.infinite => i128::MAX,
+                0 => 0,
+                mantissa => (i128::from(number.exponent) - i128::from(i32::MIN)) << 64 | i128::from(mantissa),
+            };
+            if number.negative { -magnitude } else { magnitude }
+        };
+        Some(ordinal(self).cmp(&ordinal(other)))
+    }
+}
+
+impl PartialEq for LongDouble {
+    fn eq(&self, other: &Self) -> bool {
+        self.partial_cmp(other).is_some_and(core::cmp::Ordering::is_eq)
+    }
+}
+
 impl LongDouble {
     const ZERO: Self = Self { negative: false, mantissa: 0, exponent: 0, infinite: false };
+
+    /// The largest finite number.
+    pub(crate) const MAX: Self = Self { mantissa: u64::MAX, exponent: TOP_MAX - 64, ..Self::ZERO };
+
+    pub(crate) const fn negated(self) -> Self {
+        Self { negative: !self.negative, ..self }
+    }
+
+    pub(crate) const fn is_finite(self) -> bool {
+        !self.infinite
+    }
 
     /// Parses a decimal number, a hexadecimal number with the prefix `0x`, or `inf`. Returns `None` for any other text,
     /// and for a number that overflows or underflows.

@@ -13,7 +13,7 @@ mod word;
 
 pub(crate) use chunk::Entry;
 pub(crate) use entries::{Entries, Threshold};
-pub(crate) use group::{Activity, Delivery, Group, Pending, Position};
+pub(crate) use group::{Activity, Delivery, Group, NOBODY, Pending, Position};
 pub(crate) use id::Id;
 pub(crate) use word::Word;
 

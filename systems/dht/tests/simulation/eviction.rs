@@ -22,7 +22,6 @@ fn round(
 ) -> (Vec<u8>, Vec<[Vec<u8>; 2]>) {
     let (mut requests, mut allowed) = (Vec::new(), Vec::new());
     for number in 0..200 {
-        // The keys use only a few slots, which keeps the memory overhead of the slots' tables low.
         let key = rng.below(4_000);
         let key = format!("{{{}}}key{key}", key % 32);
         if rng.below(4) == 0 {
@@ -197,4 +196,76 @@ fn lowering_the_limit_neither_refuses_nor_delays_writes() {
         write_all(&mut simulation, client, (KEYS..KEYS + 500).map(write));
         check_settles_at(&mut simulation, limit);
     });
+}
+
+/// Returns how many of the keys with this prefix and a number below `count` exist.
+fn existing(simulation: &mut Simulation<Dht>, client: Client, prefix: &str, count: usize) -> usize {
+    let keys: Vec<_> = (0..count).map(|key| format!("{prefix}{key}")).collect();
+    let reply = ask(simulation, client, &format!("EXISTS {}", keys.join(" ")), "\r\n");
+    reply[1..].trim().parse().expect("EXISTS returns an integer")
+}
+
+#[test]
+fn hot_keys_survive_whatever_their_slot_and_database() {
+    const HOT: usize = 500;
+    for (seed, policy) in (0..).zip([
+        "allkeys-lru",
+        "allkeys-lfu",
+        "allkeys-lrfu",
+        "volatile-lru",
+        "volatile-lfu",
+        "volatile-ttl",
+    ]) {
+        let (mut simulation, hot) = start(seed + 1, LIMIT, EvictionPolicy::NoEviction);
+        let cold = simulation.client();
+        check(
+            &mut simulation,
+            cold,
+            &[(&format!("CONFIG SET maxmemory-policy {policy}"), "+OK"), ("SELECT 3", "+OK")],
+        );
+        let value = "v".repeat(200);
+        write_all(&mut simulation, hot, (0..HOT).map(|key| format!("SET {{hot}}{key} {value} EX 100")));
+        for round in 0..20 {
+            write_all(&mut simulation, hot, (0..HOT).map(|key| format!("GETEX {{hot}}{key} EX 9999")));
+            write_all(
+                &mut simulation,
+                cold,
+                (0..500).map(|key| format!("SET {{cold{}}}{round}:{key} {value} EX 999", key % 3)),
+            );
+            simulation.run_for(Duration::from_secs(1));
+        }
+        let left = existing(&mut simulation, hot, "{hot}", HOT);
+        assert!(simulation.metrics(NODE).number("ringwise_dht_evicted_total") > 5_000);
+        assert!(left >= HOT * 95 / 100, "{policy}: only {left} hot keys are left");
+    }
+}
+
+#[test]
+fn a_scan_evicts_hot_keys_under_lru_but_not_under_lrfu() {
+    let left_after_scan = |policy: &str| {
+        let (mut simulation, client) = start(1, LIMIT, EvictionPolicy::NoEviction);
+        check(&mut simulation, client, &[(&format!("CONFIG SET maxmemory-policy {policy}"), "+OK")]);
+        let value = "v".repeat(1_000);
+        write_all(&mut simulation, client, (0..800).map(|key| format!("SET hot{} {value}", key % 200)));
+        for round in 0..8 {
+            simulation.run_for(Duration::from_secs(1));
+            write_all(&mut simulation, client, (0..250).map(|key| format!("SET {round}:{key} {value}")));
+        }
+        existing(&mut simulation, client, "hot", 200)
+    };
+    assert!(left_after_scan("allkeys-lru") < 20);
+    assert!(left_after_scan("allkeys-lrfu") > 180);
+}
+
+#[test]
+fn small_keys_in_many_slots_and_databases_take_little_memory() {
+    let (mut simulation, client) = start(1, 0, EvictionPolicy::NoEviction);
+    write_all(
+        &mut simulation,
+        client,
+        (0..8_000).map(|key| format!("SELECT {}\r\nSET key:{key} value", key % 8)),
+    );
+    simulation.run_for(Duration::from_secs(1));
+    let bytes = simulation.metrics(NODE).number("ringwise_dht_bytes");
+    assert!(bytes < 8_000 * 100, "{bytes} bytes");
 }

@@ -7,13 +7,17 @@
 use crate::dump::differences;
 use crate::model::{Data, Model, is_read_only};
 use crate::resp::{Reply, Request};
+use machine::Seed;
 use std::collections::BTreeMap;
 
 /// A set of operations, with one bit for each.
 pub(crate) type Operations = u128;
 pub(crate) const OPERATIONS_MAX: usize = Operations::BITS as usize;
-/// The search gives up and fails after visiting this many states. Correct histories need far fewer.
-const STATES_MAX: usize = 200_000;
+/// An early choice between concurrent writes may show only in the final data, and the search then tries all later choices in vain. So after
+/// this many states it starts again, with other preferences and a quarter more states.
+const FIRST_ATTEMPT_STATES: usize = 1000;
+/// The check fails if this many attempts, with about 200,000 states in all, have found no order.
+const ATTEMPTS_MAX: usize = 18;
 
 #[derive(Debug)]
 pub(crate) enum Action {
@@ -101,9 +105,27 @@ impl History {
         found: &Data,
         now_ms: i64,
     ) -> Result<(), String> {
-        let mut search = Search { history: self, kept, found, now_ms, visited: BTreeMap::new(), states: 0 };
-        if search.explore(0, initial.clone(), false) {
-            return Ok(());
+        let mut random = Seed::new(1).stream("preferences");
+        let mut search = Search {
+            history: self,
+            kept,
+            found,
+            now_ms,
+            visited: BTreeMap::new(),
+            states_left: 0,
+            preferences: (0..self.len() as u64).collect(),
+        };
+        let mut states = FIRST_ATTEMPT_STATES;
+        for _ in 0..ATTEMPTS_MAX {
+            (search.visited, search.states_left) = (BTreeMap::new(), states);
+            if search.explore(0, initial.clone(), false) {
+                return Ok(());
+            }
+            if search.states_left > 0 {
+                break;
+            }
+            states += states / 4;
+            search.preferences.fill_with(|| random.next_u64());
         }
         Err(search.describe_failure())
     }
@@ -149,7 +171,9 @@ struct Search<'a> {
     /// The models that the search has reached. The key has two parts: the set of applied operations, and whether some prefix of the order
     /// so far has produced the data in `found`.
     visited: BTreeMap<(Operations, bool), Vec<Model>>,
-    states: usize,
+    states_left: usize,
+    /// Among the operations that can be next, the one with the lowest of these numbers is tried first.
+    preferences: Vec<u64>,
 }
 
 impl<'a> Search<'a> {
@@ -159,15 +183,18 @@ impl<'a> Search<'a> {
         if has_matched && self.history.ended & !applied == 0 {
             return true;
         }
+        if self.states_left == 0 {
+            return false;
+        }
         let models = self.visited.entry((applied, has_matched)).or_default();
-        if self.states == STATES_MAX || models.contains(&model) {
+        if models.contains(&model) {
             return false;
         }
         models.push(model.clone());
-        self.states += 1;
+        self.states_left -= 1;
         let mut candidates: Vec<_> = self.candidates(applied).collect();
-        candidates.sort_by_key(|(_, operation)| {
-            (!operation.is_read_only(), matches!(operation.ending, Ending::Unknown))
+        candidates.sort_by_key(|(index, operation)| {
+            (!operation.is_read_only(), matches!(operation.ending, Ending::Unknown), self.preferences[*index])
         });
         for (index, operation) in candidates {
             let Ok(outcomes) = operation.apply(&model) else { continue };
@@ -212,8 +239,8 @@ impl<'a> Search<'a> {
             let [action, ending] = [format!("{action:?}"), format!("{ending:?}")];
             lines.push(format!("{index} beside {concurrent:?}: {action:.400} -> {ending:.200}"));
         }
-        if self.states == STATES_MAX {
-            lines.push(format!("the search gave up after {STATES_MAX} states"));
+        if self.states_left == 0 {
+            lines.push(format!("the search gave up after {ATTEMPTS_MAX} attempts"));
         }
         if self.history.ended & !applied == 0 {
             lines.push(

@@ -222,7 +222,7 @@ fn without_eviction_only_writes_are_refused_at_the_memory_limit() {
         &mut simulation,
         client,
         &[
-            ("CONFIG SET maxmemory 100kb", "+OK"),
+            ("CONFIG SET maxmemory 10kb", "+OK"),
             ("SET key1 longer-than-before", REFUSED),
             ("APPEND key2 x", REFUSED),
             ("INCRBY key3 100000", REFUSED),

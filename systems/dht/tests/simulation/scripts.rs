@@ -55,6 +55,17 @@ impl LongScript {
 }
 
 #[test]
+fn a_long_script_appears_in_the_slowlog() {
+    let mut script = LongScript::new(1, config(Limits::default()));
+    script.start(3);
+    let simulation = &mut script.simulation;
+    simulation.run_for(Duration::from_secs(3));
+    let client = simulation.client();
+    let shown = crate::ask_for_a_second(simulation, client, "SLOWLOG GET 1\r\n");
+    assert!(shown.contains("\r\n:300") && shown.to_lowercase().contains("eval"), "{shown}");
+}
+
+#[test]
 fn a_killed_script_changes_no_key_and_aborts_no_watcher() {
     for cores in [1, 4] {
         let mut script = LongScript::new(cores, config(Limits::default()));

@@ -85,6 +85,17 @@ fn slowlog_has_work_for_other_cores() {
 }
 
 #[test]
+fn each_command_has_a_latency_distribution() {
+    let mut simulation = simulation(1, Faults::none());
+    let client = simulation.client();
+    check(&mut simulation, client, &[("SET key value", "+OK"); 20]);
+    let info = ask_for_a_second(&mut simulation, client, "INFO latencystats\r\n");
+    assert!(info.contains("latency_percentiles_usec_set:p50="), "{info}");
+    let histogram = ask_for_a_second(&mut simulation, client, "LATENCY HISTOGRAM set\r\n");
+    assert!(histogram.contains("calls\r\n:20\r\n") && histogram.ends_with(":20\r\n"), "{histogram}");
+}
+
+#[test]
 fn latency_has_samples_by_event() {
     let mut simulation = simulation(2, Faults { slow_event: 200, ..Faults::none() });
     let client = simulation.client();

@@ -1,14 +1,27 @@
 //! Writes and removes the records of a segment, and compacts the segment when old records have left too many holes in its memory.
 
-use super::{HOLE_BYTES_MIN, Segment};
-use crate::table::chunks::{CHUNK, Chunks};
+use super::Segment;
+use crate::slot::Slot;
+use crate::table::chunks::{Chunks, STEP};
 use crate::table::content::{Body, Content};
 use crate::table::large::Large;
 use crate::table::record::{self, Draft, Record};
 use crate::table::size_classes::SizeClasses;
 use crate::table::usage::Usage;
 
+/// A segment is compacted once this share of its memory is unused, in addition to one step of a chunk's growth.
+const UNUSED_SHARE: usize = 8;
+
 impl Segment {
+    /// Appends a position, for which the caller must write a record.
+    pub(super) fn add_position(&mut self, slot: Slot, tag: u8) -> usize {
+        let at = self.len();
+        self.len += 1;
+        self.tags[at] = tag;
+        self.slots.iter_mut().for_each(|slots| slots[at] = slot);
+        at
+    }
+
     /// Writes the record for position `at`, replacing a record of `old` bytes. Returns how many entries moved.
     pub(super) fn write_record(
         &mut self,
@@ -25,72 +38,96 @@ impl Segment {
         {
             return self.write_draft(at, &Draft::inside(tag, key, value.as_bytes(), deadline, used), old);
         }
-        let large = Large::new(key, body);
+        let (in_record, in_large) =
+            if Large::should_hold_key(key, &body) { (&[][..], key) } else { (key, &[][..]) };
+        let large = Large::new(in_large, body);
         sizes.add(large.footprint());
         let place = self.large_entries.get_or_insert_default().put(large);
-        self.write_draft(at, &Draft::outside(tag, place, deadline, used), old)
+        self.write_draft(at, &Draft::outside(tag, in_record, place, deadline, used), old)
     }
 
     /// Writes `draft` as the record for position `at`. If the draft fits into the `old` bytes of the previous record, it overwrites that
     /// record. Otherwise the draft is written after the last record. Returns how many entries moved.
     pub(super) fn write_draft(&mut self, at: usize, draft: &Draft<'_>, old: usize) -> usize {
         let size = draft.size();
+        let mut moved = 0;
         if size <= old {
-            draft.write(self.chunks.at_mut(self.offset(at)));
-            self.hole_bytes += (old - size) as u16;
+            draft.write(self.chunks.at_mut(self.offsets[at]));
+            if !self.chunks.give_back(self.offsets[at] + size as u16, old - size) {
+                self.hole_bytes += (old - size) as u16;
+            }
             return self.maybe_compact();
         }
-        self.hole_bytes += old as u16;
-        let mut moved = 0;
-        if !self.chunks.has_room(size) && usize::from(self.hole_bytes) >= CHUNK / 2 {
-            moved = self.compact(Some(at));
+        if old > 0 {
+            moved = self.release(self.offsets[at], old);
         }
-        let offset = self.chunks.take(size);
-        self.set_offset(at, offset);
-        draft.write(self.chunks.at_mut(offset));
+        if !self.chunks.has_room(size) && usize::from(self.hole_bytes) >= STEP {
+            moved = self.compact(Some(at), size);
+        }
+        self.offsets[at] = self.chunks.take(size, 0);
+        draft.write(self.chunks.at_mut(self.offsets[at]));
         moved
     }
 
-    /// Compacts the segment if it is empty, or if its holes total at least `HOLE_BYTES_MIN` and removing them would free a chunk. Returns
-    /// how many entries moved.
-    pub(super) fn maybe_compact(&mut self) -> usize {
-        let hole_bytes = usize::from(self.hole_bytes);
-        let is_due = hole_bytes >= HOLE_BYTES_MIN && hole_bytes >= self.chunks.end() || self.len == 0;
-        if is_due { self.compact(None) } else { 0 }
+    /// Releases the `size` bytes of an old record, by moving the last record there if it fits. Returns how many entries moved.
+    fn release(&mut self, offset: u16, size: usize) -> usize {
+        if self.chunks.give_back(offset, size) {
+            return 0;
+        }
+        self.hole_bytes += size as u16;
+        let offsets = &self.offsets[..self.len()];
+        let from = offsets.iter().copied().max().filter(|last| *last > offset);
+        let Some(last) = offsets.iter().position(|other| Some(*other) == from) else { return 0 };
+        let last_size = self.record(last).size();
+        if last_size > size || !self.chunks.give_back(self.offsets[last], last_size) {
+            return 0;
+        }
+        self.chunks.copy(self.offsets[last], offset, last_size);
+        self.offsets[last] = offset;
+        self.hole_bytes -= last_size as u16;
+        1
     }
 
-    /// Rewrites all records without holes, dropping the record at `except`. Returns how many entries moved.
-    pub(super) fn compact(&mut self, except: Option<usize>) -> usize {
+    /// Compacts the segment if it is empty, or if too much of its memory is unused. Returns how many entries moved.
+    pub(super) fn maybe_compact(&mut self) -> usize {
+        let unused_max = STEP + STEP.max(self.chunks.allocated() / UNUSED_SHARE);
+        if self.len == 0 || self.unused_bytes() >= unused_max { self.compact(None, 0) } else { 0 }
+    }
+
+    /// Rewrites all records without holes, dropping the record at `except` and leaving room for `spare` bytes. Returns how many entries
+    /// moved.
+    fn compact(&mut self, except: Option<usize>, spare: usize) -> usize {
+        let kept = (0..self.len()).filter(|at| Some(*at) != except);
+        let mut following = spare + kept.clone().map(|at| self.record(at).size()).sum::<usize>();
         let mut chunks = Chunks::default();
-        let mut moved = 0;
-        for at in (0..self.len()).filter(|at| Some(*at) != except) {
-            let old = self.chunks.at(self.offset(at));
+        for at in kept.clone() {
+            let old = self.chunks.at(self.offsets[at]);
             let size = Record::at(old).size();
-            let new = chunks.take(size);
-            chunks.at_mut(new)[..size].copy_from_slice(&old[..size]);
-            self.set_offset(at, new);
-            moved += 1;
+            following -= size;
+            self.offsets[at] = chunks.take(size, following);
+            chunks.at_mut(self.offsets[at])[..size].copy_from_slice(&old[..size]);
         }
         self.chunks = chunks;
         self.hole_bytes = 0;
-        moved
+        kept.count()
     }
 
-    /// Removes an entry, leaving a hole, and gives its position to the segment's last entry. Returns the removed entry's [`Large`]
-    /// allocation, if it has one.
-    pub(super) fn remove_record(&mut self, at: usize, sizes: &mut SizeClasses) -> Option<Large> {
+    /// Removes an entry, and gives its position to the segment's last entry. Returns the removed entry's [`Large`] allocation, if it has
+    /// one, and how many entries moved.
+    pub(super) fn remove_record(&mut self, at: usize, sizes: &mut SizeClasses) -> (Option<Large>, usize) {
         let record = self.record(at);
         let (size, outside) = (record.size(), record.outside());
-        self.hole_bytes += size as u16;
+        let moved = self.release(self.offsets[at], size);
         let large =
             outside.map(|place| self.take_large(place)).inspect(|large| sizes.remove(large.footprint()));
         let last = self.len() - 1;
-        self.set_tag(at, self.tag_at(last));
-        self.set_offset(at, self.offset(last));
+        self.tags[at] = self.tags[last];
+        self.offsets[at] = self.offsets[last];
+        self.slots.iter_mut().for_each(|slots| slots[at] = slots[last]);
         self.set_expiring(at, self.expiring & (1 << last) != 0);
         self.set_expiring(last, false);
         self.len -= 1;
-        large
+        (large, moved)
     }
 
     pub(super) fn take_large(&mut self, place: usize) -> Large {
@@ -114,7 +151,7 @@ impl Segment {
         let mut taken: Vec<(u16, usize)> = Vec::new();
         for at in 0..self.len() {
             assert_eq!(self.record(at).expires(), self.expiring & (1 << at) != 0);
-            taken.push((self.offset(at), self.record(at).size()));
+            taken.push((self.offsets[at], self.record(at).size()));
         }
         assert!(
             self.expiring.checked_shr(self.len.into()).unwrap_or(0) == 0,
@@ -127,7 +164,7 @@ impl Segment {
         );
         let live: usize = taken.iter().map(|(_, size)| size).sum();
         assert!(
-            live + usize::from(self.hole_bytes) <= self.chunks.allocated(),
+            live + self.unused_bytes() <= self.chunks.allocated(),
             "records and holes exceed the allocation"
         );
         let outside = (0..self.len()).filter(|at| self.record(*at).outside().is_some()).count();

@@ -1,8 +1,9 @@
 //! Operations on whole segments: splitting, merging and relocating.
 
-use super::Segment;
+use super::{Segment, bits};
 use crate::table::record::{self, Record};
 use crate::table::relocation::Relocator;
+use crate::table::span::{Span, point};
 
 /// How much of the relocator's work budget is charged for visiting a segment. A visit usually causes a cache miss.
 const VISIT_WORK: usize = 4;
@@ -23,34 +24,46 @@ impl SegmentCursor {
 }
 
 impl Segment {
-    /// Splits the segment on the next bit of the hash. Entries with that bit set move to `upper`, and the rest are
-    /// compacted into `self`. Returns how many entries moved.
-    pub(in crate::table) fn split_into(&mut self, upper: &mut Self, hash_of: impl Fn(&[u8]) -> u32) -> usize {
-        let bit = 1u32 << (31 - self.depth);
-        let Self { next, walk_at, listings, prefix, .. } = *self;
-        let lower = Self { next, walk_at, listings, prefix, ..Self::new(self.depth + 1) };
-        let mut whole = core::mem::replace(self, lower);
-        upper.depth = self.depth;
-        upper.prefix = prefix | bit;
-        for at in 0..whole.len() {
-            let half = if hash_of(whole.key(at)) & bit == 0 { &mut *self } else { &mut *upper };
-            whole.move_entry(at, half);
+    /// Keeps the lower half of the span, and returns a segment for the upper half and how many entries moved. The segment must be
+    /// unregistered.
+    pub(in crate::table) fn split(&mut self, hash_of: impl Fn(&[u8]) -> u32) -> (Self, usize) {
+        let [lower, upper] = self.span.halves();
+        let is_upper = |at: &usize| {
+            let hash = if self.span.is_shared() { 0 } else { hash_of(self.key(*at)) };
+            point(self.slot(*at), hash) >= upper.first()
+        };
+        let in_upper = (0..self.len()).filter(is_upper).fold(0, |positions, at| positions | 1 << at);
+        let in_lower = self.positions() & !in_upper;
+        // With hash tags, many splits in a row can leave all entries on one side.
+        if in_upper == 0 {
+            self.set_span(lower);
+            return (Self::new(upper), 0);
         }
-        whole.len()
+        let mut whole = core::mem::replace(self, Self::new(lower));
+        if in_lower == 0 {
+            whole.set_span(upper);
+            return (whole, 0);
+        }
+        let mut upper = Self::new(upper);
+        let moved = whole.move_entries(in_lower, self) + whole.move_entries(in_upper, &mut upper);
+        (upper, moved)
     }
 
-    /// Takes over the entries and the hash range of `sibling`. Both segments must first be removed from the expiry
-    /// hints and the segment indexes. Returns the number of entries moved, which is the length of the smaller segment.
+    /// Takes over the entries and the span of `sibling`. Both segments must be unregistered. Returns the number of entries moved, which is
+    /// the length of the smaller segment.
     pub(in crate::table) fn merge(&mut self, mut sibling: Self) -> usize {
         if sibling.len() > self.len() {
             core::mem::swap(self, &mut sibling);
         }
-        for at in 0..sibling.len() {
-            sibling.move_entry(at, self);
-        }
-        self.depth -= 1;
-        self.prefix &= sibling.prefix;
-        sibling.len()
+        self.set_span(self.span.parent());
+        sibling.move_entries(sibling.positions(), self)
+    }
+
+    /// Changes the span to one that covers all entries.
+    fn set_span(&mut self, span: Span) {
+        let own_slot = || Box::new([self.span.first_slot(); _]);
+        self.slots = span.is_shared().then(|| self.slots.take().unwrap_or_else(own_slot));
+        self.span = span;
     }
 
     /// Relocates the segment's heap blocks, starting at `cursor`. Returns true if the segment is finished.
@@ -78,22 +91,26 @@ impl Segment {
         true
     }
 
-    /// Moves the entry at a position to another segment, which must have room. The old position must not be used again.
-    fn move_entry(&mut self, at: usize, to: &mut Self) {
-        let bytes = self.chunks.at(self.offset(at));
-        let record = Record::at(bytes);
-        let (size, outside) = (record.size(), record.outside());
-        let place = to.len();
-        to.set_expiring(place, record.expires());
-        let offset = to.chunks.take(size);
-        to.set_tag(place, self.tag_at(at));
-        to.set_offset(place, offset);
-        to.len += 1;
-        let destination = to.chunks.at_mut(offset);
-        destination[..size].copy_from_slice(&bytes[..size]);
-        if let Some(outside) = outside {
-            let large = self.take_large(outside);
-            record::set_outside(destination, to.large_entries.get_or_insert_default().put(large));
+    /// Moves the entries at some positions to another segment, which must have room, and returns their number. The old positions must not
+    /// be used again.
+    fn move_entries(&mut self, positions: u64, to: &mut Self) -> usize {
+        let mut following: usize = bits(positions).map(|at| self.record(at).size()).sum();
+        for at in bits(positions) {
+            let bytes = self.chunks.at(self.offsets[at]);
+            let record = Record::at(bytes);
+            let (size, outside) = (record.size(), record.outside());
+            following -= size;
+            let position = to.add_position(self.slot(at), self.tags[at]);
+            to.set_expiring(position, record.expires());
+            to.walk_at = to.walk_at.min(record.deadline());
+            to.offsets[position] = to.chunks.take(size, following);
+            let destination = to.chunks.at_mut(to.offsets[position]);
+            destination[..size].copy_from_slice(&bytes[..size]);
+            if let Some(outside) = outside {
+                let large = self.take_large(outside);
+                record::set_outside(destination, to.large_entries.get_or_insert_default().put(large));
+            }
         }
+        positions.count_ones() as usize
     }
 }

@@ -71,7 +71,7 @@ fn keys_of(mut export: &[u8]) -> Vec<String> {
             (b"SADD", Some((_, members))) => {
                 members.extend(words[1..].iter().map(|word| (word.clone(), word.clone())))
             }
-            // When XNACK releases a pending stream entry, dht assigns the entry to a consumer with an empty name. Redis and Valkey have no
+            // When XNACK releases a pending stream entry, dht assigns the entry to a hidden consumer with an empty name. Redis has no
             // such consumer, so the command that creates it is skipped.
             (b"XGROUP", _) if words.last().is_some_and(String::is_empty) => {}
             ([b'X', ..], Some((line, _))) => {

@@ -10,7 +10,7 @@ use mlua::{Lua, LuaString, MultiValue, Result, Table, Value};
 use wire::resp::Version;
 
 /// The Redis version that this server matches in its replies and edge cases. Scripts and clients use it to detect features.
-pub const REDIS_VERSION: &str = "7.4.0";
+pub const REDIS_VERSION: &str = "8.4.0";
 
 /// A simple command takes about as long as this many Lua instructions.
 const COMMAND_INSTRUCTIONS: usize = 50;

@@ -1,7 +1,7 @@
 -- Restricts a Lua state to the globals of Redis, makes them read-only, and returns the function that starts runs.
 --
--- Redis patches Lua to get read-only tables and to fix some bugs. We use Lua unchanged, so scripts see empty views of the shared
--- tables, and the affected standard functions are wrapped. Each wrapper keeps the original in a local variable of the same name,
+-- Redis patches Lua to get read-only tables. Our patch only fixes bugs, so scripts see empty views of the shared tables, and the
+-- affected standard functions are wrapped. Each wrapper keeps the original in a local variable of the same name,
 -- because Lua names that variable in messages about bad arguments.
 
 local support, redis_while_loading = ...
@@ -10,19 +10,15 @@ local GLOBAL_NAMES = [[
   _VERSION assert bit cjson cmsgpack collectgarbage coroutine error gcinfo getmetatable ipairs load loadstring math next os pairs pcall
   rawequal rawget rawset redis select setmetatable string struct table tonumber tostring type unpack xpcall]]
 
--- A native function can return at most this many values.
-local RESULTS_MAX = 8000
 -- The matcher recurses for each quantifier of a pattern, and has no limit of its own.
 local QUANTIFIERS_MAX = 1000
--- The lexer overflows an integer on a delimiter of a gigabyte.
-local SOURCE_BYTES_MAX = 2 ^ 29
 -- Each coroutine counts its instructions from zero, so a short one would never reach the hook. Its creation counts instead.
 local COROUTINE_INSTRUCTIONS = 1000
 -- The collector visits about a kilobyte in the time of this many instructions.
 local KILOBYTE_INSTRUCTIONS = 200
 
 local charge, is_interrupted, translate = support.charge, support.is_interrupted, support.translate
-local error, next, select, tonumber, type, xpcall = error, next, select, tonumber, type, xpcall
+local error, next, select, type, xpcall = error, next, select, type, xpcall
 
 local globals = {}
 for name in GLOBAL_NAMES:gmatch("%S+") do
@@ -150,7 +146,6 @@ do
 
   local function load_text(source, name)
     if type(source) == "string" then
-      if #source > SOURCE_BYTES_MAX then return nil, "the source code is too long" end
       charge(#source)
       -- After a space, Lua reads bytecode as text and rejects it.
       if byte(source) == BYTECODE_MARK then return loadstring(" " .. source, name or source) end
@@ -159,7 +154,7 @@ do
   end
   globals.loadstring = load_text
 
-  -- The reader is not called from the parser, where a garbage collection could free the name of the chunk.
+  -- The pieces are joined first, so that the source is charged and checked for bytecode as a whole.
   function globals.load(reader, name)
     if type(reader) ~= "function" then error("bad argument #1 to 'load' (function expected, got " .. type(reader) .. ")") end
     local pieces = {}
@@ -174,22 +169,6 @@ do
 end
 
 -- Arguments that would crash Lua
-
-do
-  local unpack, to_int = unpack, support.to_int
-
-  -- The number of results overflows an integer if the first index is less than 1.
-  function globals.unpack(...)
-    local t, first, last = ...
-    if first and first ~= 1 and type(t) == "table" then
-      local from, to = tonumber(first), tonumber(last or #t)
-      if from and to and not (from >= 1 and from < 2 ^ 31) and to_int(to) - to_int(from) >= RESULTS_MAX then
-        error("too many results to unpack")
-      end
-    end
-    return unpack(...)
-  end
-end
 
 do
   local find, gmatch, gsub, match, has_stack_left = string.find, string.gmatch, string.gsub, string.match, support.has_stack_left

@@ -26,7 +26,7 @@ pub(super) fn install(lua: &Lua, globals: &Table) -> Result<()> {
 }
 
 /// Converts a number as Lua's native functions do where they expect an `int`.
-pub(super) fn to_int(number: f64) -> i32 {
+fn to_int(number: f64) -> i32 {
     truncate(number) as i32
 }
 

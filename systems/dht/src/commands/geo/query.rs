@@ -108,6 +108,7 @@ pub(super) fn parse(args: &Args<'_>, syntax: Syntax, set: SortedSetRef<'_>) -> R
     let mut options =
         Options { destination: (syntax == Syntax::SearchStore).then_some(1), ..Options::default() };
     let mut is_from_member = false;
+    let mut polygon = None;
     while index < args.len() {
         let name = index;
         index += 1;
@@ -137,6 +138,12 @@ pub(super) fn parse(args: &Args<'_>, syntax: Syntax, set: SortedSetRef<'_>) -> R
             options.stores_distance = args.is(name, "STOREDIST");
         } else if syntax == Syntax::SearchStore && is("STOREDIST", 0) {
             options.stores_distance = true;
+        } else if polygon.is_some() {
+            return Err(Error::SYNTAX);
+        } else if is_search && centre.is_none() && shape.is_none() && is("BYPOLYGON", 1) {
+            let vertices = vertices(args, name + 1)?;
+            index += 2 * vertices.len();
+            polygon = Some(vertices);
         } else if is_search && (centre.is_none() || is_from_member) && is("FROMMEMBER", 1) {
             centre = Some(position_of(name + 1)?);
             is_from_member = true;
@@ -159,14 +166,29 @@ pub(super) fn parse(args: &Args<'_>, syntax: Syntax, set: SortedSetRef<'_>) -> R
     let missing = |choices: &str| {
         format!("ERR exactly one of {choices} can be specified for {}", String::from_utf8_lossy(args.at(0)))
     };
-    let centre = centre.ok_or_else(|| missing("FROMMEMBER or FROMLONLAT"))?;
-    let (shape, unit_m) = shape.ok_or_else(|| missing("BYRADIUS and BYBOX"))?;
+    let area = match polygon {
+        Some(vertices) => Area::of_polygon(vertices),
+        None => {
+            let centre = centre.ok_or_else(|| missing("FROMMEMBER or FROMLONLAT"))?;
+            let (shape, unit_m) = shape.ok_or_else(|| missing("BYRADIUS and BYBOX"))?;
+            Area { centre, shape, unit_m, polygon: Vec::new() }
+        }
+    };
     match (options.count, options.takes_any) {
         (None, true) => return Err("ERR the ANY argument requires COUNT argument".into()),
         (Some(_), false) => options.order = options.order.or(Some(Order::NearestFirst)),
         _ => {}
     }
-    Ok((Area { centre, shape, unit_m }, options))
+    Ok((area, options))
+}
+
+/// Parses the number of vertices at `index`, and the positions after it.
+fn vertices(args: &Args<'_>, index: usize) -> Result<Vec<Position>> {
+    let count = args.count(index, 0, "ERR invalid number of vertices")?;
+    if !(3..=(args.len() - index - 1) / 2).contains(&count) {
+        return Err("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices".into());
+    }
+    (0..count).map(|vertex| position(args, index + 1 + 2 * vertex)).collect()
 }
 
 /// Parses a longitude at `index` and the latitude after it.

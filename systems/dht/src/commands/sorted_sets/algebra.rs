@@ -33,6 +33,8 @@ enum Aggregate {
     Sum,
     Min,
     Max,
+    /// The sum of the weights of the inputs that have the member.
+    Count,
 }
 
 /// A score and a member. The member is normally borrowed. It is owned only if a plain set stores it as an integer, which must be converted
@@ -43,6 +45,8 @@ type Scored<'a> = (f64, Cow<'a, [u8]>);
 struct Input<'a> {
     operand: Operand<'a>,
     weight: f64,
+    /// Whether every score counts as 1.
+    ignores_scores: bool,
 }
 
 /// A parsed request with the values of its keys.
@@ -63,7 +67,7 @@ fn zero_if_nan(score: f64) -> f64 {
 impl Aggregate {
     fn combine(self, total: f64, score: f64) -> f64 {
         match self {
-            Self::Sum => zero_if_nan(total + score),
+            Self::Sum | Self::Count => zero_if_nan(total + score),
             Self::Min if score < total => score,
             Self::Max if score > total => score,
             Self::Min | Self::Max => total,
@@ -79,11 +83,15 @@ impl<'a> Input<'a> {
         }
     }
 
+    fn weighted(self, score: f64) -> f64 {
+        if self.ignores_scores { self.weight } else { score * self.weight }
+    }
+
     /// Returns the weighted score of a member, which may be NaN.
     fn score(self, member: &[u8]) -> Option<f64> {
         match self.operand {
             Operand::Plain(set) => set.contains(member).then_some(self.weight),
-            Operand::Sorted(set) => set.score(member).map(|score| score * self.weight),
+            Operand::Sorted(set) => set.score(member).map(|score| self.weighted(score)),
         }
     }
 
@@ -95,7 +103,7 @@ impl<'a> Input<'a> {
                 element::Element::Integer(_) => (self.weight, Cow::Owned(member.to_vec())),
             })),
             Operand::Sorted(set) => Box::new(set.iter().map(move |Element { score, member }| {
-                (zero_if_nan(score * self.weight), Cow::Borrowed(member))
+                (zero_if_nan(self.weighted(score)), Cow::Borrowed(member))
             })),
         }
     }
@@ -125,7 +133,7 @@ impl<'a> Job<'a> {
             inputs: keyspace
                 .operands(&keys)?
                 .into_iter()
-                .map(|operand| Input { operand, weight: 1.0 })
+                .map(|operand| Input { operand, weight: 1.0, ignores_scores: false })
                 .collect(),
             aggregate: Aggregate::Sum,
             with_scores: false,
@@ -158,8 +166,16 @@ impl<'a> Job<'a> {
                 }
             } else if combines_scores && args.is(index, "AGGREGATE") {
                 index += 1;
-                let choices = [("SUM", Aggregate::Sum), ("MIN", Aggregate::Min), ("MAX", Aggregate::Max)];
+                let choices = [
+                    ("SUM", Aggregate::Sum),
+                    ("MIN", Aggregate::Min),
+                    ("MAX", Aggregate::Max),
+                    ("COUNT", Aggregate::Count),
+                ];
                 self.aggregate = args.choice(index, &choices).ok_or(Error::SYNTAX)?;
+                self.inputs
+                    .iter_mut()
+                    .for_each(|input| input.ignores_scores = matches!(self.aggregate, Aggregate::Count));
             } else if output == Output::Reply && args.is(index, "WITHSCORES") {
                 self.with_scores = true;
             } else if output == Output::Count && following >= 1 && args.is(index, "LIMIT") {

@@ -84,8 +84,11 @@ pub(super) fn zscan(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Re
     let next = set.scan(cursor, options.count, |element| {
         if options.matches(element.member) {
             writer.bulk(element.member);
-            writer.double(element.score);
-            count += 2;
+            count += 1;
+            if !options.without_values {
+                writer.double(element.score);
+                count += 1;
+            }
         }
     });
     reply.array(2);

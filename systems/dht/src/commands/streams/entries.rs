@@ -1,6 +1,7 @@
 //! The commands on the entries of one stream: XADD, XTRIM, XDEL, XSETID and XLEN.
 
 use super::parse::{self, NewId, is_option};
+use super::references::{self, References};
 use super::replies::write_id;
 use crate::commands::args::Args;
 use crate::keyspace::Keyspace;
@@ -21,11 +22,17 @@ struct Trimming {
     threshold: Option<Threshold>,
     is_approximate: bool,
     limit: Option<usize>,
+    references: Option<References>,
 }
 
 impl Trimming {
     /// Parses the option at `index` and advances past it. Returns false if that word is not a trimming option.
     fn parse_option(&mut self, args: &Args<'_>, index: &mut usize) -> Result<bool> {
+        if let Some(references) = References::parse(args, *index).filter(|_| self.references.is_none()) {
+            self.references = Some(references);
+            *index += 1;
+            return Ok(true);
+        }
         let is_max_len = is_option(args, *index, "MAXLEN");
         if is_max_len || is_option(args, *index, "MINID") {
             if self.threshold.is_some() {
@@ -70,15 +77,23 @@ impl Trimming {
     #[inline]
     fn apply(&self, editor: &mut StreamEditor<'_, '_>) -> usize {
         let Some(threshold) = self.threshold else { return 0 };
-        let entries = editor.stream().entries();
-        let count = match self.is_approximate {
-            true => entries.excess_in_chunks(
-                threshold,
-                self.limit.map_or(default_limit(editor.chunk_max), parse::unlimited_if_zero),
-            ),
-            false => entries.excess(threshold),
+        let limit = match self.is_approximate {
+            true => self.limit.map_or(default_limit(editor.chunk_max), parse::unlimited_if_zero),
+            false => usize::MAX,
         };
-        editor.trim(count);
+        let entries = editor.stream().entries();
+        let count = match self.references.unwrap_or_default() {
+            References::Keep => {
+                let count = if self.is_approximate {
+                    entries.excess_in_chunks(threshold, limit)
+                } else {
+                    entries.excess(threshold)
+                };
+                editor.trim(count);
+                count
+            }
+            references => references::trim(editor, threshold, limit, references),
+        };
         if count > 0 {
             editor.notify("xtrim");
         }

@@ -10,22 +10,6 @@ use crate::protocol::reply::Reply;
 use crate::values::stream::{Activity, Group, Id, Position};
 use smallvec::SmallVec;
 
-pub(super) const HELP: &[&str] = &[
-    "XGROUP <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    "CREATE <key> <group> <id|$> [MKSTREAM] [ENTRIESREAD <count>]",
-    "    Creates a group that reads the entries after the ID. MKSTREAM also creates a missing stream.",
-    "CREATECONSUMER <key> <group> <consumer>",
-    "    Adds a consumer to a group.",
-    "DELCONSUMER <key> <group> <consumer>",
-    "    Removes a consumer and forgets its pending entries.",
-    "DESTROY <key> <group>",
-    "    Removes a group with all its consumers.",
-    "SETID <key> <group> <id|$> [ENTRIESREAD <count>]",
-    "    Makes a group continue after the ID. The count is used to compute its lag.",
-    "HELP",
-    "    Returns this list.",
-];
-
 const KEY_REQUIRED: Error = Error::new(
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option to create an \
      empty stream automatically.",

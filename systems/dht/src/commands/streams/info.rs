@@ -7,20 +7,8 @@ use crate::commands::args::Args;
 use crate::keyspace::Keyspace;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
-use crate::values::stream::{Group, Id, Pending, Position, Stream};
+use crate::values::stream::{Group, Id, NOBODY, Pending, Position, Stream};
 use wire::resp::Writer;
-
-pub(super) const HELP: &[&str] = &[
-    "XINFO <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    "CONSUMERS <key> <group>",
-    "    Lists the consumers of a group, with their pending entries and idle times.",
-    "GROUPS <key>",
-    "    Lists the groups of a stream, with their positions and lags.",
-    "STREAM <key> [FULL [COUNT <count>]]",
-    "    Describes a stream. FULL includes its entries, groups and consumers.",
-    "HELP",
-    "    Returns this list.",
-];
 
 /// Without COUNT, XINFO STREAM FULL returns at most this many items in each list of entries or of pending entries.
 const DEFAULT_COUNT: usize = 10;
@@ -53,7 +41,7 @@ pub(super) fn consumers(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mu
     let now_ms = keyspace.clock_ms;
     let since = |time_ms: u64| now_ms.saturating_sub(time_ms) as i64;
     let group = existing_stream(args, keyspace)?.group(args.at(2)).ok_or_else(|| no_group(args))?;
-    write_array(group.consumers(), &mut reply.resp(), |consumer, into| {
+    write_array(group.listed_consumers(), &mut reply.resp(), |consumer, into| {
         into.map(4);
         field("name", into).bulk(&consumer.name);
         field("pending", into).integer(consumer.pending_count() as i64);
@@ -69,7 +57,7 @@ pub(super) fn groups(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
     write_array(stream.groups(), &mut reply.resp(), |group, into| {
         into.map(6);
         field("name", into).bulk(&group.name);
-        field("consumers", into).integer(group.consumer_count() as i64);
+        field("consumers", into).integer(group.listed_consumers().count() as i64);
         field("pending", into).integer(group.pending_count() as i64);
         write_progress(group.position, &extent, into);
     });
@@ -130,9 +118,9 @@ fn write_full_group(group: &Group, extent: &Extent, count: usize, into: &mut Wri
     write_progress(group.position, extent, into);
     field("pel-count", into).integer(group.pending_count() as i64);
     write_array(group.pending_from(Id::MIN).take(count), field("pending", into), |pending, into| {
-        write_pending(pending, pending.delivery.time_ms, into)
+        write_pending(pending, pending.delivery.time_ms as i64, into)
     });
-    write_array(group.consumers(), field("consumers", into), |consumer, into| {
+    write_array(group.listed_consumers(), field("consumers", into), |consumer, into| {
         into.map(5);
         field("name", into).bulk(&consumer.name);
         field("seen-time", into).integer(consumer.activity.seen_ms as i64);
@@ -152,11 +140,11 @@ fn write_full_group(group: &Group, extent: &Extent, count: usize, into: &mut Wri
 }
 
 /// Writes a pending entry. `milliseconds` is either the entry's delivery time or its idle time.
-fn write_pending(pending: &Pending, milliseconds: u64, into: &mut Writer<'_>) {
+fn write_pending(pending: &Pending, milliseconds: i64, into: &mut Writer<'_>) {
     into.array(4);
     write_id(pending.delivery.id, into);
     into.bulk(&pending.owner);
-    into.integer(milliseconds as i64);
+    into.integer(milliseconds);
     into.integer(pending.delivery.count as i64);
 }
 
@@ -201,7 +189,11 @@ impl<'r> Selection<'r> {
         let in_range = pending.take_while(|pending| pending.delivery.id <= self.end);
         let selected = in_range.filter(|pending| idle_ms(pending) >= self.idle_min_ms).take(self.count);
         check_owners(selected.clone(), args)?;
-        write_array(selected, into, |pending, into| write_pending(pending, idle_ms(pending), into));
+        // A released entry has no idle time.
+        let is_released = |pending: &Pending| *pending.owner == *NOBODY && pending.delivery.time_ms == 0;
+        write_array(selected, into, |pending, into| {
+            write_pending(pending, if is_released(pending) { -1 } else { idle_ms(pending) as i64 }, into)
+        });
         Ok(())
     }
 }
@@ -235,9 +227,13 @@ fn write_summary(group: &Group, into: &mut Writer<'_>) {
     };
     write_id(first.delivery.id, into);
     write_id(last.delivery.id, into);
-    write_array(group.consumers().filter(|consumer| consumer.pending_count() > 0), into, |consumer, into| {
-        into.array(2);
-        into.bulk(&consumer.name);
-        into.bulk(itoa::Buffer::new().format(consumer.pending_count()).as_bytes());
-    });
+    write_array(
+        group.listed_consumers().filter(|consumer| consumer.pending_count() > 0),
+        into,
+        |consumer, into| {
+            into.array(2);
+            into.bulk(&consumer.name);
+            into.bulk(itoa::Buffer::new().format(consumer.pending_count()).as_bytes());
+        },
+    );
 }

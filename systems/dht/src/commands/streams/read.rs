@@ -7,16 +7,16 @@ use super::groups::note_attempt;
 use super::lag::Extent;
 use super::parse::{self, is_option};
 use super::ranges::Selection;
-use super::replies::{no_key_or_group, write_array, write_entry, write_id};
+use super::replies::{no_key_or_group, write_entry, write_id, write_id_and_fields};
 use crate::commands::args::Args;
 use crate::commands::attempt::Attempt;
 use crate::keyspace::streams::StreamEditor;
-use crate::keyspace::waiters::Condition;
+use crate::keyspace::waiters::{Condition, Errand};
 use crate::keyspace::{Key, Keyspace};
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
 use crate::values::Type;
-use crate::values::stream::{Delivery, Entry, Id, Stream};
+use crate::values::stream::{Delivery, Entry, Group, Id, Stream};
 use core::ops::Range;
 use core::time::Duration;
 use machine::Piece;
@@ -29,7 +29,8 @@ const NEW_NEEDS_GROUP: Error = Error::new(
 
 /// Returns the indexes of the keys, or an empty range if the request is invalid.
 pub(super) fn key_positions(words: &[&[u8]]) -> Range<usize> {
-    const OPTION_LENGTHS: [(&[u8], usize); 4] = [(b"BLOCK", 2), (b"COUNT", 2), (b"GROUP", 3), (b"NOACK", 1)];
+    const OPTION_LENGTHS: [(&[u8], usize); 5] =
+        [(b"BLOCK", 2), (b"CLAIM", 2), (b"COUNT", 2), (b"GROUP", 3), (b"NOACK", 1)];
     let mut index = 1;
     while let Some(word) = words.get(index) {
         let rest = words.len() - index - 1;
@@ -54,6 +55,9 @@ struct Read<'r> {
     /// The names of the group and the consumer.
     member: Option<[&'r [u8]; 2]>,
     is_no_ack: bool,
+    /// CLAIM: pending entries that have been idle for this long are delivered before the new entries.
+    idle_min_ms: Option<u64>,
+    now_ms: u64,
 }
 
 /// A stream, and where to read it.
@@ -77,7 +81,14 @@ impl<'r> Read<'r> {
                 "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
             )),
         };
-        let mut read = Self { count: usize::MAX, block_ms: None, member: None, is_no_ack: false };
+        let mut read = Self {
+            count: usize::MAX,
+            block_ms: None,
+            member: None,
+            is_no_ack: false,
+            idle_min_ms: None,
+            now_ms: now_ms as u64,
+        };
         let mut index = 1;
         while !is_option(args, index, "STREAMS") {
             if is_option(args, index, "BLOCK") {
@@ -90,6 +101,13 @@ impl<'r> Read<'r> {
                 only_for_group("GROUP")?;
                 read.member = Some([args.at(index + 1), args.at(index + 2)]);
                 index += 3;
+            } else if is_option(args, index, "CLAIM") {
+                only_for_group("CLAIM")?;
+                let idle_ms =
+                    args.integer(index + 1).or(Err("ERR min-idle-time is not an integer or out of range"))?;
+                read.idle_min_ms =
+                    Some(idle_ms.try_into().or(Err("ERR min-idle-time must be a positive integer"))?);
+                index += 2;
             } else if args.is(index, "NOACK") {
                 only_for_group("NOACK")?;
                 read.is_no_ack = true;
@@ -145,6 +163,7 @@ impl<'r> Read<'r> {
             // XREADGROUP must also wake up when its stream is deleted, because the consumer then gets an error.
             wanted: self.member.is_none().then_some(Type::Stream),
             timeout: (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms)),
+            errand: self.idle_min_ms.map(|_| Errand::Poll),
         };
         let resolved =
             sources.iter().filter(|_| self.member.is_none() && matches!(attempt, Attempt::First(_)));
@@ -166,13 +185,25 @@ impl<'r> Read<'r> {
             return Ok((after, has_entries_after(after)));
         };
         let missing = || no_key_or_group(key, group, " in XREADGROUP with GROUP option");
-        let group = stream.and_then(|stream| stream.group(group)).ok_or_else(missing)?;
+        let (stream, group) =
+            stream.zip(stream.and_then(|stream| stream.group(group))).ok_or_else(missing)?;
         let after = match word {
             [symbol @ (b'$' | b'+')] => return Err(meaningless(char::from(*symbol))),
             b">" => NEW,
             _ => parse::id(word)?,
         };
-        Ok((after, after != NEW || has_entries_after(group.position.last_id)))
+        let has_claimable = || self.claimable(stream, group).next().is_some();
+        Ok((after, after != NEW || has_entries_after(group.position.last_id) || has_claimable()))
+    }
+
+    /// Iterates over the pending entries that the option CLAIM selects, in the order of their IDs.
+    fn claimable(&self, stream: &Stream, group: &Group) -> impl Iterator<Item = Delivery> {
+        self.idle_min_ms.into_iter().flat_map(move |idle_min_ms| {
+            group.pending_from(Id::MIN).map(|pending| pending.delivery).filter(move |last| {
+                self.now_ms.saturating_sub(last.time_ms) >= idle_min_ms
+                    && stream.entries().get(last.id).is_some()
+            })
+        })
     }
 
     /// Writes the key and the entries of one stream. Returns false, and writes nothing, if the stream is left out of the reply.
@@ -202,21 +233,51 @@ impl<'r> Read<'r> {
         into: &mut Writer<'_>,
     ) -> bool {
         let stream = editor.stream();
-        let mut position = stream.group(group).expect("the group was resolved").position;
-        let entries = entries_after(stream, position.last_id).take(self.count);
-        let has_entries = write_entries(key, entries.clone(), into);
-        let extent = Extent::of(stream);
+        let members = stream.group(group).expect("the group was resolved");
+        let mut position = members.position;
+        let mut claimed: Vec<Delivery> = self.claimable(stream, members).collect();
+        claimed.sort_by_key(|last| last.time_ms);
+        claimed.truncate(self.count);
+        let entries = entries_after(stream, position.last_id).take(self.count - claimed.len());
+        let new_count = entries.clone().count();
+        let has_entries = claimed.len() + new_count > 0;
+        if has_entries {
+            write_key(key, into);
+            into.array(claimed.len() + new_count);
+        }
         let mut deliveries = SmallVec::<[Delivery; 16]>::new();
-        for Entry { id, .. } in entries {
+        for Delivery { id, time_ms, count } in claimed {
+            let entry = stream.entries().get(id).expect("a claimable entry exists");
+            self.write_delivered(entry, now_ms.saturating_sub(time_ms), count, into);
+            deliveries.push(Delivery {
+                id,
+                time_ms: now_ms,
+                count: count.saturating_add(1).min(i64::MAX as u64),
+            });
+        }
+        let extent = Extent::of(stream);
+        for entry @ Entry { id, .. } in entries {
+            self.write_delivered(entry, 0, 0, into);
             position = extent.advance(position, id);
             deliveries.extend((!self.is_no_ack).then_some(Delivery { id, time_ms: now_ms, count: 1 }));
         }
-        if has_entries {
+        if new_count > 0 {
             editor.set_group(group, position);
         }
         note_attempt(editor, group, consumer, now_ms, !deliveries.is_empty());
         editor.assign(group, consumer, &deliveries);
         has_entries
+    }
+
+    /// With the option CLAIM, an entry is followed by its idle time and by the number of its earlier deliveries.
+    fn write_delivered(&self, entry: Entry<'_>, idle_ms: u64, deliveries: u64, into: &mut Writer<'_>) {
+        if self.idle_min_ms.is_none() {
+            return write_entry(entry, into);
+        }
+        into.array(4);
+        write_id_and_fields(entry, into);
+        into.integer(idle_ms as i64);
+        into.integer(deliveries as i64);
     }
 
     fn deliver_again(
@@ -275,20 +336,6 @@ fn write_key(key: Key<'_>, into: &mut Writer<'_>) {
         into.array(2);
     }
     into.bulk(key.name);
-}
-
-/// Writes a key with its entries, if there are any. Returns whether it wrote anything.
-fn write_entries<'a>(
-    key: Key<'_>,
-    entries: impl Iterator<Item = Entry<'a>> + Clone,
-    into: &mut Writer<'_>,
-) -> bool {
-    let has_entries = entries.clone().next().is_some();
-    if has_entries {
-        write_key(key, into);
-        write_array(entries, into, write_entry);
-    }
-    has_entries
 }
 
 pub(super) fn xread(

@@ -21,6 +21,11 @@ pub(super) fn write_id(id: Id, into: &mut Writer<'_>) {
 #[inline]
 pub(super) fn write_entry(entry: Entry<'_>, into: &mut Writer<'_>) {
     into.array(2);
+    write_id_and_fields(entry, into);
+}
+
+#[inline]
+pub(super) fn write_id_and_fields(entry: Entry<'_>, into: &mut Writer<'_>) {
     write_id(entry.id, into);
     let fields = entry.fields();
     into.array(2 * fields.len());

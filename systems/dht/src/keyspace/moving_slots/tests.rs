@@ -34,7 +34,7 @@ fn contents(store: &Store) -> Vec<Vec<u8>> {
         visit_slot(table, slot, |entry| {
             assert!(store.ownership.serves(slot));
             let mut item = [&[database], entry.key].concat();
-            effect::write_value(&entry, &mut item);
+            effect::write_value(crate::values::ValueRef::of(&entry), entry.expiry, &mut item);
             items.push(item);
         });
     }

@@ -7,7 +7,8 @@ use crate::rdb::write::dump;
 use crate::values::ValueRef;
 use machine::WallTime;
 use scripting::Library;
-use state::{Entry, Slot};
+use state::table::ENTRY_OVERHEAD;
+use state::{Entry, Slot, View};
 use std::sync::Arc;
 
 /// Once a part of a snapshot has this many bytes, it ends after the current key.
@@ -37,7 +38,13 @@ impl<'a> Loaded<'a> {
         {
             return Self::Unsupported { name: entry.key, description };
         }
-        Self::Key(LoadedKey { database, entry })
+        let (name, value, expiry, bytes) = (entry.key, ValueRef::of(&entry), entry.expiry, entry.cost());
+        Self::Key(LoadedKey { database, name, value, expiry, bytes })
+    }
+
+    pub(super) fn string(database: u64, name: &'a [u8], value: &'a [u8], expiry: Option<WallTime>) -> Self {
+        let bytes = name.len() + value.len() + ENTRY_OVERHEAD;
+        Self::Key(LoadedKey { database, name, value: ValueRef::String(View::Bytes(value)), expiry, bytes })
     }
 }
 
@@ -46,14 +53,17 @@ impl<'a> Loaded<'a> {
 pub struct LoadedKey<'a> {
     /// The number of the key's database. It may be higher than any database number that dht supports.
     pub database: u64,
-    entry: Entry<'a>,
+    name: &'a [u8],
+    value: ValueRef<'a>,
+    expiry: Option<WallTime>,
+    bytes: usize,
 }
 
 impl LoadedKey<'_> {
     /// The name of the key.
     #[must_use]
     pub fn name(&self) -> &[u8] {
-        self.entry.key
+        self.name
     }
 
     /// The key's hash slot, which is below 16,384.
@@ -65,13 +75,13 @@ impl LoadedKey<'_> {
     /// The time at which the key expires.
     #[must_use]
     pub fn expiry(&self) -> Option<WallTime> {
-        self.entry.expiry
+        self.expiry
     }
 
     /// The name of the value's type, in the plural.
     #[must_use]
     pub fn plural(&self) -> &'static str {
-        match ValueRef::of(&self.entry) {
+        match self.value {
             ValueRef::String(_) => "strings",
             ValueRef::Hash(_) => "hashes",
             ValueRef::List(_) => "lists",
@@ -84,24 +94,24 @@ impl LoadedKey<'_> {
     /// The memory that the key uses, in bytes. This is also an upper bound on the length of each element.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.entry.cost()
+        self.bytes
     }
 
     /// Calls `visit` with each request that rebuilds the key, until `visit` returns false. The first request is a SET or a DEL.
     pub fn each_request(&self, mut visit: impl FnMut(&[&[u8]]) -> bool) -> bool {
-        export::rebuild(self.entry.key, ValueRef::of(&self.entry), self.entry.expiry, &mut visit)
+        export::rebuild(self.name, self.value, self.expiry, &mut visit)
     }
 
     /// Whether the key is a stream with consumer groups. Only RESTORE can recreate the times at which consumers were last seen.
     #[must_use]
     pub fn has_groups(&self) -> bool {
-        matches!(ValueRef::of(&self.entry), ValueRef::Stream(stream) if stream.groups().next().is_some())
+        matches!(self.value, ValueRef::Stream(stream) if stream.groups().next().is_some())
     }
 
     /// Returns the value serialized as by DUMP.
     #[must_use]
     pub fn payload(&self) -> Vec<u8> {
-        dump(ValueRef::of(&self.entry))
+        dump(self.value)
     }
 }
 
@@ -135,9 +145,11 @@ impl SnapshotWriter {
     pub fn add(&mut self, key: &LoadedKey<'_>, write: impl FnMut(&[u8])) {
         let name = key.name();
         Effect::Key { database: key.database as u8, slot: Slot::of(name), name }.write(&mut self.effects);
-        // The input may contain a key twice.
-        Effect::Delete.write(&mut self.effects);
-        effect::write_value(&key.entry, &mut self.effects);
+        // The input may contain a key twice. A string replaces any earlier value by itself.
+        if !matches!(key.value, ValueRef::String(_)) {
+            Effect::Delete.write(&mut self.effects);
+        }
+        effect::write_value(key.value, key.expiry, &mut self.effects);
         if self.effects.len() >= PART_BYTES {
             self.flush(write);
         }

@@ -22,12 +22,6 @@ pub(crate) enum Translation<'a> {
     Words(Vec<&'a [u8]>),
     /// The command changes nothing that dht stores.
     Nothing,
-    /// XDELEX or, if there is a group, XACKDEL.
-    DeleteEntries {
-        key: &'a [u8],
-        group: Option<&'a [u8]>,
-        options: &'a [&'a [u8]],
-    },
     /// The command changes a value whose type dht does not have.
     OnUnsupported {
         key: &'a [u8],
@@ -55,11 +49,6 @@ pub(crate) fn translate<'a>(words: &'a [&'a [u8]]) -> Translation<'a> {
         (b"LREM", [key, b"-9223372036854775808", element]) => {
             Translation::Words(vec![words[0], key, b"0", element])
         }
-        (b"XDELEX", [key, options @ ..]) => Translation::DeleteEntries { key, group: None, options },
-        (b"XACKDEL", [key, group, options @ ..]) => {
-            Translation::DeleteEntries { key, group: Some(group), options }
-        }
-        (b"XNACK", [key, group, mode, _, count, rest @ ..]) => as_claim(key, group, mode, count, rest),
         (
             b"ARSET" | b"ARMSET" | b"ARINSERT" | b"ARRING" | b"ARSEEK" | b"ARDEL" | b"ARDELRANGE",
             [key, ..],
@@ -76,7 +65,7 @@ pub(crate) fn translate<'a>(words: &'a [&'a [u8]]) -> Translation<'a> {
     }
 }
 
-/// Removes these options from XADD or XTRIM: `IDMP producer message`, `IDMPAUTO producer`, `KEEPREF` (which is the default), and a `LIMIT`
+/// Removes these options from XADD or XTRIM: `IDMP producer message`, `IDMPAUTO producer`, and a `LIMIT`
 /// that has no effect.
 fn without_newer_options<'a>(words: &[&'a [u8]]) -> Translation<'a> {
     let mut kept = Vec::with_capacity(words.len());
@@ -89,8 +78,7 @@ fn without_newer_options<'a>(words: &[&'a [u8]]) -> Translation<'a> {
         let (length, is_kept) = match rest.get(1) {
             _ if is("IDMP") => (3, false),
             _ if is("IDMPAUTO") => (2, false),
-            _ if is("KEEPREF") => (1, false),
-            _ if is("NOMKSTREAM") => (1, true),
+            _ if is("NOMKSTREAM") || is("KEEPREF") || is("DELREF") || is("ACKED") => (1, true),
             Some(&(b"=" | b"~")) if is("MAXLEN") || is("MINID") => (3, true),
             _ if is("MAXLEN") || is("MINID") => (2, true),
             // Redis logs approximate trimming (`~`) as exact trimming (`=`), and ignores the LIMIT option when it replays the command.
@@ -120,27 +108,6 @@ fn with_one_condition<'a>(start: &[&'a [u8]], options: &[&'a [u8]]) -> Option<Tr
     }
     conditions.dedup_by(|one, other| one.eq_ignore_ascii_case(other));
     Some(Translation::Words([start, &conditions, fields].concat()))
-}
-
-/// Translates XNACK, which releases pending entries, into XCLAIM. The entries are assigned to a consumer with an empty name and get the
-/// delivery time 0, so other consumers can claim them at once.
-fn as_claim<'a>(
-    key: &'a [u8],
-    group: &'a [u8],
-    mode: &[u8],
-    count: &[u8],
-    rest: &[&'a [u8]],
-) -> Translation<'a> {
-    let Some((ids, options)) =
-        wire::resp::integer(count).and_then(|count| rest.split_at_checked(count as usize))
-    else {
-        return Translation::Same;
-    };
-    let deliveries: &[&[u8]] =
-        if mode.eq_ignore_ascii_case(b"FATAL") { &[b"RETRYCOUNT", b"9223372036854775807"] } else { &[] };
-    Translation::Words(
-        [&[b"XCLAIM", key, group, b"", b"0"], ids, &[b"TIME", b"0", b"JUSTID"], deliveries, options].concat(),
-    )
 }
 
 /// Classifies the error of a replayed command. If the error depends on the data, Redis would reject the command too. Any other error may

@@ -5,6 +5,9 @@ use super::tree::{Item, Tree};
 use crate::values::block_size::ARC_OVERHEAD;
 use std::sync::Arc;
 
+/// The name of the consumer that has the entries which XNACK has released. The consumer is hidden unless a client uses the same name.
+pub(crate) const NOBODY: &[u8] = b"";
+
 /// How far a group has read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Position {
@@ -78,6 +81,12 @@ impl Group {
     /// Iterates over the consumers in the order of their names.
     pub(crate) fn consumers(&self) -> impl Iterator<Item = &Consumer> + Clone {
         self.consumers.iter()
+    }
+
+    /// Like [`consumers`](Self::consumers), without the one that stands for [nobody](NOBODY).
+    pub(crate) fn listed_consumers(&self) -> impl Iterator<Item = &Consumer> + Clone {
+        self.consumers()
+            .filter(|consumer| *consumer.name != *NOBODY || consumer.activity != Activity::default())
     }
 
     pub(crate) fn consumer(&self, name: &[u8]) -> Option<&Consumer> {

@@ -12,7 +12,12 @@ use dht::import::SnapshotWriter;
 use machine::NodeId;
 use reactor::{ExitError, FirstSnapshot};
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, SyncSender};
+use std::thread;
 use tempfile::TempDir;
+
+/// The most parts of the snapshot that wait to be written.
+const QUEUED_PARTS_MAX: usize = 16;
 
 /// The files in which Redis keeps its data.
 pub(crate) struct RedisFiles<'a> {
@@ -61,13 +66,14 @@ impl<'a> RedisFiles<'a> {
             self.data.is_none().then(|| TempDir::with_prefix("dht-")).transpose().map_err(no_directory)?;
         let data =
             self.data.or(temporary.as_ref().map(TempDir::path)).expect("there is one of the two directories");
-        let Some(snapshot) = FirstSnapshot::begin(data, node, "dht", dht::LOG_VERSION)? else {
+        let begin = || FirstSnapshot::begin(data, node, "dht", dht::LOG_VERSION);
+        let Some(snapshot) = begin()? else {
             self.warn("dht has already run with this data directory");
             return Ok(None);
         };
         let shown = path.display();
         logs::say(Level::Info, &format!("loading the Redis data in {shown}"));
-        let count = self.convert(&path, snapshot, config).map_err(|error| {
+        let count = self.convert(&path, snapshot, begin, config).map_err(|error| {
             ExitError::unreadable(format!(
                 "{}. Nothing was loaded. Correct this and start again, or move the files of Redis away to start without \
                  keys. If the files are intact, `dht import` can then load the keys that dht supports",
@@ -78,14 +84,60 @@ impl<'a> RedisFiles<'a> {
         Ok(Some(Converted { temporary }))
     }
 
-    /// Writes the snapshot, and returns the number of its keys.
-    fn convert(&self, path: &Path, mut snapshot: FirstSnapshot, config: &Config) -> Result<u64, ExitError> {
+    /// Writes the snapshot, and returns the number of its keys. `begin` begins the snapshot again.
+    fn convert(
+        &self,
+        path: &Path,
+        mut snapshot: FirstSnapshot,
+        begin: impl Fn() -> Result<Option<FirstSnapshot>, ExitError>,
+        config: &Config,
+    ) -> Result<u64, ExitError> {
+        // Nearly every dump has only keys and is intact, so it is first converted in one pass. The general way then reports any problem.
+        if !self.is("appendonly", "yes") {
+            let source = Source::OnlyKeys(self.open(path)?);
+            if let Ok(count) = Self::write(source, path, snapshot, Report::silent(), config) {
+                return Ok(count);
+            }
+            snapshot = begin()?
+                .ok_or_else(|| ExitError::unreadable("another process has used the data directory"))?;
+        }
         let mut report = Report::logged();
         let truncation_hint =
             self.is("aof-load-truncated", "no").then_some("`aof-load-truncated yes` loads the complete part");
         let source = Source::verify(self.open(path)?, truncation_hint, &mut report)?;
+        Self::write(source, path, snapshot, report, config)
+    }
+
+    /// Encodes the keys on this thread, and writes them on another.
+    fn write(
+        source: Source,
+        path: &Path,
+        mut snapshot: FirstSnapshot,
+        report: Report,
+        config: &Config,
+    ) -> Result<u64, ExitError> {
+        let (parts, received) = mpsc::sync_channel::<Vec<u8>>(QUEUED_PARTS_MAX);
+        let (count, written) = thread::scope(|scope| {
+            let writing = scope.spawn(|| received.into_iter().try_for_each(|part| snapshot.write(&part)));
+            (Self::encode(source, path, parts, report, config), writing.join())
+        });
+        written.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        count.and_then(|count| snapshot.commit().map(|()| count))
+    }
+
+    fn encode(
+        source: Source,
+        path: &Path,
+        parts: SyncSender<Vec<u8>>,
+        mut report: Report,
+        config: &Config,
+    ) -> Result<u64, ExitError> {
         let mut writer = SnapshotWriter::default();
         source.libraries().iter().for_each(|library| writer.add_library(library));
+        // The writing thread stops only because of an error, which replaces this one.
+        let send = |part: &[u8]| {
+            parts.send(part.to_vec()).map_err(|_| ExitError::unreadable("the snapshot was not written"))
+        };
         let mut written = Ok(());
         source.each_key(|loaded| {
             match report.count_if_missing(loaded) {
@@ -97,7 +149,7 @@ impl<'a> RedisFiles<'a> {
                 }
                 Some(key) => {
                     report.imported += 1;
-                    writer.add(&key, |part| written = written.clone().and_then(|()| snapshot.write(part)));
+                    writer.add(&key, |part| written = send(part));
                 }
                 None => {}
             }
@@ -112,8 +164,8 @@ impl<'a> RedisFiles<'a> {
             );
             return Err(ExitError::unreadable(sentence));
         }
-        writer.flush(|part| written = written.clone().and_then(|()| snapshot.write(part)));
-        written.and_then(|()| snapshot.commit()).map(|()| report.imported)
+        writer.flush(|part| written = send(part));
+        written.map(|()| report.imported)
     }
 
     fn open(&self, path: &Path) -> Result<Vec<InputFile>, ExitError> {

@@ -24,20 +24,33 @@ pub(super) struct Report {
     /// The number of items that were left out, keyed by a description such as "arrays".
     left_out: BTreeMap<String, u64>,
     notes: BTreeSet<String>,
-    /// Whether messages go to the server's log instead of standard error.
-    is_logged: bool,
+    output: Output,
+}
+
+/// Where the messages of a report go.
+#[derive(Clone, Copy, Debug, Default)]
+enum Output {
+    #[default]
+    StandardError,
+    Log,
+    Nowhere,
 }
 
 impl Report {
     /// Returns a report for a server that is starting.
     pub(super) fn logged() -> Self {
-        Self { is_logged: true, ..Self::default() }
+        Self { output: Output::Log, ..Self::default() }
+    }
+
+    /// Returns a report that only counts.
+    pub(super) fn silent() -> Self {
+        Self { output: Output::Nowhere, ..Self::default() }
     }
 
     /// Prints a note, unless it was printed before.
     pub(super) fn note(&mut self, note: String) {
         if !self.notes.contains(&note) {
-            show(self.is_logged, &note);
+            show(self.output, &note);
             self.notes.insert(note);
         }
     }
@@ -56,21 +69,21 @@ impl Report {
     /// example "commands of modules".
     pub(super) fn leave_out(&mut self, name: &[u8], description: &str) {
         let count = self.left_out.entry(description.to_owned()).or_default();
-        count_and_show(self.is_logged, count, || {
+        count_and_show(self.output, count, || {
             format!("left out \"{}\" ({description})", shorten(name).escape_ascii())
         });
     }
 
     /// Counts a key that the server did not accept.
     pub(super) fn refuse(&mut self, key: &[u8], error: &str) {
-        count_and_show(self.is_logged, &mut self.refused, || {
+        count_and_show(self.output, &mut self.refused, || {
             format!("the server refused \"{}\": {error}", key.escape_ascii())
         });
     }
 
     /// Counts a command of the input that would also fail in Redis.
     pub(super) fn fail_command(&mut self, message: impl FnOnce() -> String) {
-        count_and_show(self.is_logged, &mut self.failed_commands, message);
+        count_and_show(self.output, &mut self.failed_commands, message);
     }
 
     /// Returns the text that follows the number of imported keys in the summary. It is empty if nothing went wrong.
@@ -116,13 +129,17 @@ pub(super) fn shorten(key: &[u8]) -> &[u8] {
     &key[..key.len().min(KEY_SHOWN_MAX)]
 }
 
-fn count_and_show(is_logged: bool, count: &mut u64, message: impl FnOnce() -> String) {
+fn count_and_show(output: Output, count: &mut u64, message: impl FnOnce() -> String) {
     *count += 1;
     if *count <= SHOWN_MAX {
-        show(is_logged, &message());
+        show(output, &message());
     }
 }
 
-fn show(is_logged: bool, message: &str) {
-    if is_logged { logs::say(Level::Warn, message) } else { eprintln!("{message}") }
+fn show(output: Output, message: &str) {
+    match output {
+        Output::StandardError => eprintln!("{message}"),
+        Output::Log => logs::say(Level::Warn, message),
+        Output::Nowhere => {}
+    }
 }

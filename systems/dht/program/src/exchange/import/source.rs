@@ -8,10 +8,12 @@ use crate::exchange::connection::now;
 use dht::import::{Loaded, LoadedLibrary, Loader};
 use reactor::ExitError;
 
-/// Input that has been verified.
+/// The input of an import.
 pub(super) enum Source {
     /// Snapshots and exports. They describe one key after another, so only one key is in memory at a time.
     Files(Vec<InputFile>, Vec<LoadedLibrary>),
+    /// Files that have not been verified, and that are read only once. Reading them fails at anything but keys of a snapshot.
+    OnlyKeys(Vec<InputFile>),
     /// The keys that result from replaying any other input, such as an append-only file.
     Replayed(Box<Loader>),
 }
@@ -50,7 +52,7 @@ impl Source {
             return Ok(Self::Replayed(Box::new(replay.finish())));
         }
         if contents.has_export {
-            stream(&files, |_| Ok(()))?;
+            stream(&files, false, |_| Ok(()))?;
         }
         let mut loader = Loader::new(now());
         contents.libraries.iter().for_each(|code| load_library(&mut loader, code, report));
@@ -60,6 +62,7 @@ impl Source {
     pub(super) fn libraries(&self) -> Vec<LoadedLibrary> {
         match self {
             Self::Files(_, libraries) => libraries.clone(),
+            Self::OnlyKeys(_) => Vec::new(),
             Self::Replayed(loader) => loader.libraries(),
         }
     }
@@ -69,7 +72,8 @@ impl Source {
         visit: impl FnMut(Loaded<'_>) -> Result<(), ExitError>,
     ) -> Result<(), ExitError> {
         match self {
-            Self::Files(files, _) => stream(&files, visit),
+            Self::Files(files, _) => stream(&files, false, visit),
+            Self::OnlyKeys(files) => stream(&files, true, visit),
             Self::Replayed(loader) => loader.take_all(visit),
         }
     }
@@ -112,31 +116,37 @@ impl Contents {
 /// Reads files that are snapshots or exports, and passes each key to `visit` as soon as the whole key has been read.
 fn stream(
     files: &[InputFile],
+    has_only_keys: bool,
     mut visit: impl FnMut(Loaded<'_>) -> Result<(), ExitError>,
 ) -> Result<(), ExitError> {
     let mut loader = Loader::new(now());
-    // The name of the key that is being loaded. An empty or stale name is harmless, because `Loader::take` ignores a missing key.
-    let mut current = Vec::new();
+    // The name of the key that is being loaded.
+    let mut current: Option<Vec<u8>> = None;
     for file in files {
         let read = reader::read(file, |record| {
             if !matches!(record, Record::Command { role: Role::ContinuesKey, .. }) {
-                loader.take(&current, &mut visit)?;
+                current.take().map_or(Ok(()), |name| loader.take(&name, &mut visit))?;
             }
             match record {
                 Record::Select(database) => {
                     loader.select(database).map_err(|failure| unsupported("SELECT", &failure))
                 }
-                Record::Key(key) => {
-                    loader.insert(&key);
-                    key.name[..].clone_into(&mut current);
-                    Ok(())
+                Record::Key(key) => match loader.load_string(&key) {
+                    Some(loaded) => visit(loaded),
+                    None => {
+                        loader.insert(&key);
+                        loader.take(&key.name, &mut visit)
+                    }
+                },
+                _ if has_only_keys => {
+                    Err(ExitError::unreadable("the input has more than the keys of a snapshot"))
                 }
                 Record::Command { role: Role::Logged, .. } => {
                     Err(ExitError::unreadable("the input changed after it was verified"))
                 }
                 Record::Command { words, position, role } => {
                     if role == Role::BeginsKey {
-                        words[1].clone_into(&mut current);
+                        current = Some(words[1].to_vec());
                     }
                     let place = || format!("{} at byte {position} of {}", words[0].escape_ascii(), file.name);
                     loader.execute(&words).map_err(|failure| unsupported(&place(), &failure))
@@ -146,5 +156,5 @@ fn stream(
         });
         read.map_err(|stop| stop.error)?;
     }
-    loader.take(&current, visit)
+    current.map_or(Ok(()), |name| loader.take(&name, visit))
 }

@@ -1,0 +1,18 @@
+//! The facts about the machine and the process that INFO shows.
+
+use dht::Host;
+use std::hash::{BuildHasher as _, RandomState};
+
+pub(crate) fn describe() -> Host {
+    let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
+    let memory = read("/proc/meminfo");
+    let total_kib = memory
+        .lines()
+        .find_map(|line| line.strip_prefix("MemTotal:")?.trim().strip_suffix(" kB")?.parse().ok());
+    let random = RandomState::new();
+    Host {
+        os: format!("Linux {} {}", read("/proc/sys/kernel/osrelease").trim(), std::env::consts::ARCH),
+        memory_bytes: total_kib.unwrap_or(0u64) * 1024,
+        run_id: core::array::from_fn(|index| random.hash_one(index) as u8),
+    }
+}

@@ -1,0 +1,172 @@
+//! Sends the keys of a blocked [MIGRATE](crate::commands::migrate) to the other server, and ends the client's wait.
+
+use super::DhtCore;
+use crate::commands::request::{self, Request};
+use crate::commands::table::{COMMANDS, id_of};
+use crate::execution::transaction::Transaction;
+use crate::keyspace::waiters::{KeyTransfer, Waiter};
+use crate::message::DhtContext;
+use crate::protocol::errors::shown_up_to;
+use crate::timer::Timer;
+use core::time::Duration;
+use machine::{ConnId, Dial, Input, Instant};
+use state::Slot;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+const MIGRATE_END: usize = id_of("migrate-end");
+/// The other server's replies are single lines of at most this many bytes.
+const REPLY_BYTES_MAX: usize = 4096;
+/// The timeout applies to each reply. It is extended by the time that sending all keys takes at this rate, in bytes per second.
+const RATE_MIN: f64 = 1e6;
+/// While the arrangement changes, the end of a transfer is tried again this often.
+const RETRY_INTERVAL: Duration = Duration::from_millis(1);
+const IO_ERROR: &str = "IOERR error or timeout reading to target instance";
+
+/// The transfers of this core's clients, by their connections to the other servers.
+#[derive(Debug, Default)]
+pub(super) struct KeyTransfers(BTreeMap<ConnId, Progress>);
+
+#[derive(Debug)]
+struct Progress {
+    client: ConnId,
+    waiter: Arc<Waiter>,
+    /// The transfer ends at this time at the latest.
+    deadline: Instant,
+    /// For each reply so far, whether it reports success.
+    replies: Vec<bool>,
+    error: Option<String>,
+}
+
+impl KeyTransfers {
+    pub(super) fn owns(&self, link: ConnId) -> bool {
+        self.0.contains_key(&link)
+    }
+}
+
+impl Progress {
+    fn transfer(&self) -> &KeyTransfer {
+        self.waiter.condition.transfer().expect("the waiter has a transfer")
+    }
+
+    fn is_complete(&self) -> bool {
+        self.replies.len() == self.transfer().preamble_replies + self.transfer().keys.len()
+    }
+
+    fn extend_deadline(&mut self, now: Instant) {
+        let KeyTransfer { timeout, requests, .. } = self.transfer();
+        let allowed = timeout.saturating_add(Duration::from_secs_f64(requests.len() as f64 / RATE_MIN));
+        self.deadline =
+            Instant::from_nanos(now.nanos().saturating_add(allowed.as_nanos().min(u64::MAX.into()) as u64));
+    }
+
+    /// Returns false if the other server does not speak the protocol.
+    fn read_replies(&mut self, input: &mut Input<'_>) -> bool {
+        while !self.is_complete() {
+            let Some(end) = input.bytes().iter().position(|byte| *byte == b'\n') else { break };
+            match input.bytes()[..end].trim_ascii_end() {
+                b"+OK" => self.replies.push(true),
+                [b'-', text @ ..] => {
+                    self.replies.push(false);
+                    let text = shown_up_to(REPLY_BYTES_MAX, text);
+                    self.error.get_or_insert(format!("ERR Target instance replied with error: {text}"));
+                }
+                _ => return false,
+            }
+            input.consume(end + 1);
+        }
+        input.bytes().len() <= REPLY_BYTES_MAX
+    }
+
+    /// Returns the names and the digests of the keys to delete, alternately.
+    fn moved_keys(&self) -> impl Iterator<Item = &[u8]> {
+        let transfer = self.transfer();
+        let (preamble, of_keys) = self.replies.split_at(transfer.preamble_replies.min(self.replies.len()));
+        // If SELECT has failed, the keys are in a wrong database.
+        let may_delete = !transfer.is_copy && !preamble.contains(&false);
+        let stored =
+            transfer.keys.iter().zip(of_keys).filter(move |(_, is_stored)| may_delete && **is_stored);
+        stored.flat_map(|((name, digest), _)| [&name[..], digest])
+    }
+}
+
+impl DhtCore {
+    pub(super) fn begin_key_transfer(
+        &mut self,
+        client: ConnId,
+        waiter: Arc<Waiter>,
+        cx: &mut impl DhtContext,
+    ) {
+        let mut progress = Progress { client, waiter, deadline: cx.now(), replies: Vec::new(), error: None };
+        progress.extend_deadline(cx.now());
+        let KeyTransfer { target, requests, .. } = progress.transfer();
+        let link = cx.dial(Dial { to: target.clone(), from: None, tls: None, by: progress.deadline });
+        cx.write_blob(link, requests.clone());
+        self.key_transfers.0.insert(link, progress);
+        self.schedule_key_transfers(cx);
+    }
+
+    pub(super) fn on_key_transfer_bytes(
+        &mut self,
+        link: ConnId,
+        input: &mut Input<'_>,
+        cx: &mut impl DhtContext,
+    ) {
+        let progress = self.key_transfers.0.get_mut(&link).expect("the caller has found the transfer");
+        if progress.read_replies(input) && !progress.is_complete() {
+            return progress.extend_deadline(cx.now());
+        }
+        self.close_key_transfer(link, cx);
+    }
+
+    pub(super) fn close_key_transfer(&mut self, link: ConnId, cx: &mut impl DhtContext) {
+        self.key_transfers.0.entry(link).and_modify(|progress| progress.deadline = cx.now());
+        cx.abort(link);
+        self.end_due_key_transfers(cx);
+    }
+
+    pub(super) fn end_due_key_transfers(&mut self, cx: &mut impl DhtContext) {
+        if self.engine.is_rearranging() {
+            return cx.set_timer(Timer::KeyTransfers.id(), RETRY_INTERVAL);
+        }
+        let due: Vec<_> =
+            self.key_transfers.0.extract_if(.., |_, progress| progress.deadline <= cx.now()).collect();
+        for (link, progress) in due {
+            cx.abort(link);
+            self.end_key_transfer(&progress, cx);
+        }
+        self.schedule_key_transfers(cx);
+    }
+
+    fn schedule_key_transfers(&self, cx: &mut impl DhtContext) {
+        cx.set_timer_at(
+            Timer::KeyTransfers.id(),
+            self.key_transfers.0.values().map(|progress| progress.deadline).min(),
+        );
+    }
+
+    /// If the wait has ended already, for example because the client has gone, the keys stay on both servers.
+    fn end_key_transfer(&mut self, progress: &Progress, cx: &mut impl DhtContext) {
+        if !progress.waiter.token.take() {
+            return;
+        }
+        let Some(mut session) = self.clients.take(progress.client) else { return };
+        self.clients.end_wait(&mut session, false, cx);
+        let error = progress.error.as_deref().unwrap_or(if progress.is_complete() { "" } else { IO_ERROR });
+        let words: Vec<&[u8]> = [b"", error.as_bytes()].into_iter().chain(progress.moved_keys()).collect();
+        request::for_each(&progress.waiter.request, |request| {
+            let reply_to = session.reserve_reply_as(request.reply_to.format);
+            let Some(first_key) = words.get(2) else {
+                return self.clients.complete_reply(&mut session, reply_to, |reply| {
+                    reply.ok();
+                    if error.is_empty() { Ok(()) } else { Err(error.to_owned().into()) }
+                });
+            };
+            let (command, slot) = (&COMMANDS[MIGRATE_END], Slot::of(first_key));
+            let request = Request { command, words: &words, slot, reply_to, ..*request };
+            let router = self.engine.router(session.port.store());
+            self.submit(&mut session, Transaction::for_command(&request, self.shard.core, router));
+        });
+        self.clients.release(session, cx);
+    }
+}
