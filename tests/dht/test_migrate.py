@@ -1,5 +1,6 @@
 """Tests MIGRATE between dht and Redis, and with targets that fail."""
 
+import contextlib
 import socket
 
 import pytest
@@ -7,6 +8,7 @@ import redis
 from support.redis_server import Redis
 from support.resp import Wire
 from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 
 
 @pytest.fixture
@@ -51,16 +53,26 @@ def test_only_the_keys_that_the_target_has_stored_are_deleted(source):
         assert source.get("taken") == target.get("taken") == b"new"
 
 
-def test_a_key_that_changes_during_the_transfer_is_kept(server, source, listener):
+def test_a_key_that_is_migrated_to_its_own_server_is_kept(server, source):
+    source.set("key", "value")
+    with pytest.raises(redis.ResponseError, match="was changed"):
+        source.migrate(*server.resp, "key", 0, 10_000, replace=True)
+    assert source.get("key") == b"value"
+    source.migrate(*server.resp, "key", 1, 10_000)
+    assert list(source.info("keyspace")) == ["db1"]
+
+
+@pytest.mark.parametrize(("change", "value"), [("SET changed new", b"new"), ("DEL changed", None)])
+def test_a_change_during_the_transfer_is_kept_and_reported(server, source, listener, change, value):
     source.mset({"changed": "old", "same": "old"})
     with Wire(server.resp) as wire:
         wire.send(b'MIGRATE 127.0.0.1 %d "" 0 60000 KEYS changed same\r\nEXISTS same\r\n' % listener.getsockname()[1])
         with listener.accept()[0] as target:
-            source.set("changed", "new")
+            source.execute_command(change)
             target.sendall(b"+OK\r\n" * 3)
             assert wire.reply().startswith(b"-ERR the key 'changed' was changed")
         assert wire.reply() == b":0\r\n"
-    assert source.get("changed") == b"new"
+    assert source.get("changed") == value
 
 
 def test_a_silent_target_causes_a_timeout(source, listener):
@@ -68,3 +80,19 @@ def test_a_silent_target_causes_a_timeout(source, listener):
     with pytest.raises(redis.ResponseError, match="IOERR"):
         source.migrate(*listener.getsockname(), "key", 0, 50)
     assert source.get("key") == b"value"
+
+
+def test_a_client_that_leaves_keeps_its_keys(server, source, listener):
+    source.mset({"a": 1, "b": 2})
+    with Wire(server.resp) as wire:
+        wire.send(b'MIGRATE 127.0.0.1 %d "" 0 60000 KEYS a b\r\n' % listener.getsockname()[1])
+        target, _ = listener.accept()
+        assert source.info()["blocked_clients"] == 1
+    until(lambda: source.info()["blocked_clients"] == 0, "the end of the wait")
+    with target:
+        target.sendall(b"+OK\r\n" * 3)
+        target.settimeout(WAIT_SECONDS_MAX)
+        with contextlib.suppress(ConnectionResetError):
+            while target.recv(4096):
+                pass
+    assert source.dbsize() == 2

@@ -8,7 +8,7 @@ use super::span::{Span, slot_at};
 use super::{Table, hash_by};
 use crate::slot::Slot;
 
-/// Sibling segments are merged when they have at most this many entries together. This is half the number of entries at
+/// A sparse segment is merged with its sibling if the two have at most this many entries together. This is half the number of entries at
 /// which a segment is split, so a table of steady size neither splits nor merges segments.
 const MERGED_ENTRIES_MAX: usize = SEGMENT_ENTRIES_MAX / 2;
 

@@ -60,6 +60,8 @@ use size_classes::SizeClasses;
 use usage::Usage;
 
 /// The maximum number of entries that one call moves. For [`Table::expire_some`], the limit applies to each segment that it visits.
+/// Clearing or moving a slot that shares a segment with other slots first splits that segment, at most once for each bit of the slot.
+/// The limit then applies to each split.
 pub const MOVES_MAX: usize = SEGMENT_ENTRIES_MAX;
 
 /// The expiry of a value that is being set.

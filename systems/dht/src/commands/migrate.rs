@@ -1,8 +1,8 @@
 //! MIGRATE, which moves keys to another server.
 //!
 //! Redis stops all clients until the other server has answered. Here only the calling client waits. The command encodes the keys and
-//! blocks. The client's core then [sends them](crate::service::key_transfers), and finishes with the internal command `migrate-end`. That
-//! command deletes only keys that have not changed meanwhile, so no write is lost.
+//! blocks. The client's core then [sends them](crate::service::key_transfers), and finishes with the internal command `migrate-end`. The
+//! keys are watched meanwhile, and only unchanged keys are deleted. So no write is lost, and neither is a key whose target is this store.
 
 use crate::commands::args::Args;
 use crate::commands::attempt::Attempt;
@@ -16,8 +16,8 @@ use crate::rdb;
 use crate::values::ValueRef;
 use core::ops::Range;
 use core::time::Duration;
-use state::Entry;
-use twox_hash::XxHash3_128;
+use machine::WallTime;
+use std::collections::BTreeSet;
 use wire::resp::{integer, write_request};
 
 const KEYS: &KeyOptions = &KeyOptions { keyword: None, is_half: false, positions: key_positions };
@@ -27,7 +27,7 @@ pub(super) const FAMILY: Family = Family { group: "generic", categories: &["keys
     // Monitors do not see the command, because it can contain a password.
     Command { flags: WRITE | SKIP_MONITOR, ..blocking("migrate", -6, 0, &[in_options(3, KEYS, "RW access delete")], migrate,
         "Moves keys to another server. It cannot be used in a transaction or a script.") },
-    on_keys("migrate-end", -4, WRITE | INTERNAL, &[KeySpec { begin: 2, find: Find::Rest { step: 2 }, usage: "RW delete" }], finish, ""),
+    on_keys("migrate-end", -5, WRITE | INTERNAL, &[KeySpec { begin: 3, find: Find::Rest { step: 2 }, usage: "RW delete" }], finish, ""),
 ]};
 
 /// The timeout if the request has none, as in Redis.
@@ -76,13 +76,6 @@ fn key_positions(words: &[&[u8]]) -> Range<usize> {
     Options::parse(words).map_or(0..0, |options| options.keys)
 }
 
-/// Returns the value of a key in the format of DUMP, and a digest of the value and the expiry.
-fn encode(entry: &Entry<'_>) -> (Vec<u8>, [u8; 16]) {
-    let payload = rdb::write::dump(ValueRef::of(entry));
-    let digest = XxHash3_128::oneshot_with_seed(entry.expiry.map_or(0, |expiry| expiry.micros()), &payload);
-    (payload, digest.to_le_bytes())
-}
-
 /// `MIGRATE host port key database timeout [COPY] [REPLACE] [AUTH password | AUTH2 user password] [KEYS key …]`.
 fn migrate(
     args: &Args<'_>,
@@ -99,14 +92,14 @@ fn migrate(
     }
     write_request(&mut requests, &[b"SELECT", args.at(4)]);
     let (mut keys, now_ms) = (Vec::new(), keyspace.now.millis());
-    for name in &args.words[options.keys] {
+    for name in args.words[options.keys].iter().collect::<BTreeSet<_>>() {
         let Some(entry) = keyspace.peek(keyspace.key(name)) else { continue };
-        let (payload, digest) = encode(&entry);
+        let payload = rdb::write::dump(ValueRef::of(&entry));
         let ttl_ms =
             entry.expiry.map_or(0, |expiry| expiry.millis().saturating_sub(now_ms).max(1)).to_string();
         let words = [b"RESTORE", *name, ttl_ms.as_bytes(), &payload, b"REPLACE"];
         write_request(&mut requests, &words[..4 + usize::from(options.replaces)]);
-        keys.push((name.to_vec(), digest));
+        keys.push((name.to_vec(), entry.expiry.map_or(i64::MAX as u64, WallTime::millis)));
         if requests.len() > args.limits.request_max {
             return Err(
                 "ERR the keys have more bytes than a request may have; migrate fewer keys at once".into()
@@ -128,8 +121,13 @@ fn migrate(
         requests: requests.into(),
         preamble_replies: 1 + usize::from(!options.credentials.is_empty()),
         keys,
-        is_copy: options.is_copy,
+        // The client's own watches must stay separate.
+        watcher: (!options.is_copy).then_some(!keyspace.client),
     };
+    if let Some(watcher) = transfer.watcher {
+        keyspace.client = watcher;
+        transfer.keys.iter().for_each(|(name, _)| keyspace.watch(keyspace.key(name)));
+    }
     let errand = Some(Errand::Transfer(Box::new(transfer)));
     attempt.block(
         Condition { keys: 0..0, destination: None, wanted: None, timeout: None, errand },
@@ -139,21 +137,25 @@ fn migrate(
     Ok(())
 }
 
-/// `migrate-end error key digest …` deletes the keys that the other server has stored. `error` is empty if it has stored all of them.
+/// `migrate-end watcher error key expiry …` ends the watches, and deletes the keys that the other server has stored. `error` is empty if it
+/// has stored all of them. `expiry` is empty for a key that it has not stored.
 fn finish(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
+    keyspace.client = args.integer(1)? as u64;
     let mut changed = None;
-    for index in (2..args.len()).step_by(2) {
+    for index in (3..args.len()).step_by(2) {
         let key = args.key(index, keyspace);
-        if keyspace.peek(key).is_some_and(|entry| encode(&entry).1 == args.at(index + 1)) {
+        let has_changed = keyspace.unwatch(key);
+        let Some(expiry_ms) = integer(args.at(index + 1)) else { continue };
+        if !has_changed {
             keyspace.delete(key);
-        } else if keyspace.exists(key) {
+        } else if keyspace.exists(key) || expiry_ms as u64 > keyspace.now.millis() {
             changed = Some(key.name);
         }
     }
-    match (args.at(1), changed) {
+    match (args.at(2), changed) {
         ([], None) => reply.ok(),
         ([], Some(key)) => reply.resp().error(format!(
-            "ERR the key '{}' was changed during MIGRATE and is kept; the target instance has its earlier value",
+            "ERR the key '{}' was changed during MIGRATE, so it was not deleted here; the target instance has its earlier value",
             shown(key)
         )),
         (error, _) => reply.resp().error(error),

@@ -23,6 +23,9 @@ const RANKS_INTERVAL: Duration = Duration::from_millis(100);
 const WRITE_OVERHEAD: u64 = 64;
 /// Once the node exceeds its limit by `1 / EXCESS_SHARE` of the limit, every core evicts its own keys for its writes.
 const EXCESS_SHARE: u64 = 64;
+/// One write evicts at most `1 / HOLDER_SHARE` of the chosen holder's memory, because the holder's remaining keys may be hot. The holder with
+/// the most memory frees the rest.
+const HOLDER_SHARE: u64 = 8;
 /// The most bytes in a batch of evictions, unless one write needs more. A batch takes less than a millisecond.
 const BATCH_BYTES_MAX: u64 = 16 * 1024;
 /// One step of the maintenance chooses a holder at most this often, and evicts at most this many keys.
@@ -190,14 +193,15 @@ impl Engine {
         self.check_memory(bytes)?;
         let wanted = excess.min(2 * needed);
         let is_behind = excess > self.limits.memory_max / EXCESS_SHARE + needed && self.own_evictable() > 0;
-        if is_behind || self.memory.shares.others_evictable == 0 {
+        if self.memory.shares.others_evictable == 0 {
             self.evict_bytes(wanted, usize::MAX);
         } else {
-            let (holder, bytes) = (self.choose_holder(), wanted.max(self.batch_bytes()));
-            if holder == self.shard.core {
-                self.evict_batch(bytes, usize::MAX);
-            } else {
-                self.request_batch(holder, bytes);
+            let holder = if is_behind { self.shard.core } else { self.choose_holder() };
+            let share = self.bytes_of(holder).div_ceil(HOLDER_SHARE);
+            self.evict_on(holder, wanted.max(self.batch_bytes()).min(share));
+            if wanted > share {
+                let largest = self.memory.shares.largest_holder(self.own_bytes(), self.own_evictable());
+                self.evict_on(largest, wanted - share);
             }
         }
         self.check_memory(bytes)
@@ -242,6 +246,18 @@ impl Engine {
 
     fn batch_bytes(&self) -> u64 {
         self.step_bytes().clamp(1, BATCH_BYTES_MAX)
+    }
+
+    fn bytes_of(&self, holder: CoreId) -> u64 {
+        if holder == self.shard.core { self.own_bytes() } else { self.memory.shares.of(holder).bytes }
+    }
+
+    fn evict_on(&mut self, holder: CoreId, bytes: u64) {
+        if holder == self.shard.core {
+            self.evict_batch(bytes, usize::MAX);
+        } else {
+            self.request_batch(holder, bytes);
+        }
     }
 
     fn request_batch(&mut self, holder: CoreId, bytes: u64) {

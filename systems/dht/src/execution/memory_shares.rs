@@ -29,7 +29,23 @@ impl MemoryShares {
     }
 
     pub(super) fn own(&self) -> &MemoryUse {
-        &self.reports[self.own.index()]
+        self.of(self.own)
+    }
+
+    pub(super) fn of(&self, core: CoreId) -> &MemoryUse {
+        &self.reports[core.index()]
+    }
+
+    /// Returns the holder with the most memory among those that have evictable keys. The arguments are this core's current numbers.
+    pub(super) fn largest_holder(&self, own_bytes: u64, own_evictable: u64) -> CoreId {
+        let size = |(core, report): &(CoreId, &MemoryUse)| {
+            if *core == self.own {
+                (own_evictable > 0, own_bytes)
+            } else {
+                (report.evictable > 0, report.bytes)
+            }
+        };
+        (0..).map(CoreId).zip(&self.reports).max_by_key(size).map_or(self.own, |(core, _)| core)
     }
 
     /// Replaces a core's report, and returns the previous one.

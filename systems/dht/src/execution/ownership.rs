@@ -165,7 +165,7 @@ impl Engine {
     }
 }
 
-/// Fails if a key of the request belongs to another shard. Internal commands only maintain watches and waiters, so they always run.
+/// Fails if a key of the request belongs to another shard. Internal commands always run, because they must end watches and waiters.
 #[inline]
 pub(super) fn check_served(request: &Request<'_>, keyspace: &Keyspace<'_>) -> Result {
     let is_served =

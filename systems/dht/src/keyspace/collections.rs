@@ -56,7 +56,7 @@ impl KeyJournal<'_> {
 impl Keyspace<'_> {
     /// Lets `edit` change a collection. A missing key is an empty collection, and a collection that ends up empty is removed.
     ///
-    /// One edit must never empty a collection and then add to it. Recovery applies the effects one by one, so recovery would remove the key
+    /// One edit must never empty a collection and then add to it. Recovery applies removals one by one, so it would remove the key
     /// as soon as the collection is empty, and the key's expiry would be lost.
     #[inline]
     pub(super) fn edit<C: Collection, R>(

@@ -76,9 +76,10 @@ pub(crate) struct KeyTransfer {
     pub(crate) requests: Blob,
     /// The number of replies before those of the keys.
     pub(crate) preamble_replies: usize,
-    /// Each name is paired with a digest of the key as it was sent.
-    pub(crate) keys: Vec<(Vec<u8>, [u8; 16])>,
-    pub(crate) is_copy: bool,
+    /// Each name is paired with the key's expiry, in Unix milliseconds.
+    pub(crate) keys: Vec<(Vec<u8>, u64)>,
+    /// The client ID under which the keys are watched. It is `None` with the option COPY, which deletes no key.
+    pub(crate) watcher: Option<u64>,
 }
 
 impl Condition {

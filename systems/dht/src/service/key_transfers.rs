@@ -7,6 +7,7 @@ use crate::execution::transaction::Transaction;
 use crate::keyspace::waiters::{KeyTransfer, Waiter};
 use crate::message::DhtContext;
 use crate::protocol::errors::shown_up_to;
+use crate::protocol::reply::{ReplyFormat, ReplyTo};
 use crate::timer::Timer;
 use core::time::Duration;
 use machine::{ConnId, Dial, Input, Instant};
@@ -19,8 +20,8 @@ const MIGRATE_END: usize = id_of("migrate-end");
 const REPLY_BYTES_MAX: usize = 4096;
 /// The timeout applies to each reply. It is extended by the time that sending all keys takes at this rate, in bytes per second.
 const RATE_MIN: f64 = 1e6;
-/// While the arrangement changes, the end of a transfer is tried again this often.
-const RETRY_INTERVAL: Duration = Duration::from_millis(1);
+/// While the arrangement changes or clients are paused, the end of a transfer is tried again this often.
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 const IO_ERROR: &str = "IOERR error or timeout reading to target instance";
 
 /// The transfers of this core's clients, by their connections to the other servers.
@@ -78,15 +79,18 @@ impl Progress {
         input.bytes().len() <= REPLY_BYTES_MAX
     }
 
-    /// Returns the names and the digests of the keys to delete, alternately.
-    fn moved_keys(&self) -> impl Iterator<Item = &[u8]> {
+    /// Returns the name of each watched key, with its expiry if the key is to be deleted.
+    fn outcomes(&self) -> Vec<(&[u8], String)> {
         let transfer = self.transfer();
         let (preamble, of_keys) = self.replies.split_at(transfer.preamble_replies.min(self.replies.len()));
         // If SELECT has failed, the keys are in a wrong database.
-        let may_delete = !transfer.is_copy && !preamble.contains(&false);
-        let stored =
-            transfer.keys.iter().zip(of_keys).filter(move |(_, is_stored)| may_delete && **is_stored);
-        stored.flat_map(|((name, digest), _)| [&name[..], digest])
+        let is_stored = |index| !preamble.contains(&false) && of_keys.get(index) == Some(&true);
+        let watched = transfer.keys.iter().enumerate().filter(|_| transfer.watcher.is_some());
+        watched
+            .map(|(index, (name, expiry_ms))| {
+                (&name[..], if is_stored(index) { expiry_ms.to_string() } else { String::new() })
+            })
+            .collect()
     }
 }
 
@@ -126,7 +130,8 @@ impl DhtCore {
     }
 
     pub(super) fn end_due_key_transfers(&mut self, cx: &mut impl DhtContext) {
-        if self.engine.is_rearranging() {
+        if !self.key_transfers.0.is_empty() && (self.engine.is_rearranging() || self.clients.pause.is_some())
+        {
             return cx.set_timer(Timer::KeyTransfers.id(), RETRY_INTERVAL);
         }
         let due: Vec<_> =
@@ -147,23 +152,40 @@ impl DhtCore {
 
     /// If the wait has ended already, for example because the client has gone, the keys stay on both servers.
     fn end_key_transfer(&mut self, progress: &Progress, cx: &mut impl DhtContext) {
-        if !progress.waiter.token.take() {
-            return;
-        }
-        let Some(mut session) = self.clients.take(progress.client) else { return };
+        let command = &COMMANDS[MIGRATE_END];
+        let watcher = (progress.transfer().watcher.unwrap_or(0) as i64).to_string();
+        let outcomes = progress.outcomes();
+        let session = if progress.waiter.token.take() { self.clients.take(progress.client) } else { None };
+        let Some(mut session) = session else {
+            request::for_each(&progress.waiter.request, |request| {
+                let reply_to = ReplyTo { format: ReplyFormat::Silent, ..request.reply_to };
+                for (key, _) in &outcomes {
+                    let words = &[b"", watcher.as_bytes(), b"", key, b""];
+                    self.engine.forward(&Request {
+                        command,
+                        words,
+                        slot: Slot::of(key),
+                        reply_to,
+                        ..*request
+                    });
+                }
+            });
+            return self.deliver_own_shipments(cx);
+        };
         self.clients.end_wait(&mut session, false, cx);
         let error = progress.error.as_deref().unwrap_or(if progress.is_complete() { "" } else { IO_ERROR });
-        let words: Vec<&[u8]> = [b"", error.as_bytes()].into_iter().chain(progress.moved_keys()).collect();
+        let pairs = outcomes.iter().flat_map(|(key, expiry)| [*key, expiry.as_bytes()]);
+        let words: Vec<&[u8]> =
+            [b"", watcher.as_bytes(), error.as_bytes()].into_iter().chain(pairs).collect();
         request::for_each(&progress.waiter.request, |request| {
             let reply_to = session.reserve_reply_as(request.reply_to.format);
-            let Some(first_key) = words.get(2) else {
+            let Some((first_key, _)) = outcomes.first() else {
                 return self.clients.complete_reply(&mut session, reply_to, |reply| {
                     reply.ok();
                     if error.is_empty() { Ok(()) } else { Err(error.to_owned().into()) }
                 });
             };
-            let (command, slot) = (&COMMANDS[MIGRATE_END], Slot::of(first_key));
-            let request = Request { command, words: &words, slot, reply_to, ..*request };
+            let request = Request { command, words: &words, slot: Slot::of(first_key), reply_to, ..*request };
             let router = self.engine.router(session.port.store());
             self.submit(&mut session, Transaction::for_command(&request, self.shard.core, router));
         });

@@ -241,6 +241,27 @@ fn hot_keys_survive_whatever_their_slot_and_database() {
 }
 
 #[test]
+fn a_large_write_does_not_empty_a_core_with_small_keys() {
+    for tag in ["b", "c", "d", "e"] {
+        let config =
+            config(Limits { memory_max: 8 << 20, policy: EvictionPolicy::AllKeysLru, ..Limits::default() });
+        let simulation = &mut Simulation::new(1, crate::always_spread(node_setup(config).cores(2)));
+        let client = simulation.client();
+        write_all(simulation, client, (0..3_000).map(|key| format!("SET {{a}}cold{key} value")));
+        simulation.run_for(Duration::from_secs(2));
+        write_all(simulation, client, (0..760).map(|key| format!("SETRANGE {{{tag}}}{key} 10000 v")));
+        simulation.run_for(Duration::from_secs(2));
+        write_all(simulation, client, (0..1_000).map(|key| format!("SET {{a}}hot{key} value")));
+        let value = "v".repeat(1 << 20);
+        let write = format!("*3\r\n$3\r\nSET\r\n$3\r\n{{{tag}}}\r\n${}\r\n{value}", value.len());
+        check(simulation, client, &[(&write, "+OK")]);
+        check_settles_at(simulation, 8 << 20);
+        let left = existing(simulation, client, "{a}hot", 1_000);
+        assert!(left > 900, "{tag}: only {left} hot keys are left");
+    }
+}
+
+#[test]
 fn a_scan_evicts_hot_keys_under_lru_but_not_under_lrfu() {
     let left_after_scan = |policy: &str| {
         let (mut simulation, client) = start(1, LIMIT, EvictionPolicy::NoEviction);

@@ -40,7 +40,7 @@ impl Rules {
     }
 
     fn redeliver(&self, last: Delivery) -> Delivery {
-        let count = self.retry_count.unwrap_or(last.count.wrapping_add(u64::from(!self.is_just_id)));
+        let count = self.retry_count.unwrap_or(if self.is_just_id { last.count } else { last.next_count() });
         Delivery { id: last.id, time_ms: self.time_ms, count }
     }
 

@@ -7,6 +7,7 @@ use crate::keyspace::Keyspace;
 use crate::keyspace::streams::StreamEditor;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
+use crate::values::stream::NOBODY;
 use crate::values::stream::{Activity, Group, Id, Position};
 use smallvec::SmallVec;
 
@@ -114,9 +115,14 @@ pub(super) fn create_consumer(args: &Args<'_>, keyspace: &mut Keyspace<'_>, repl
 
 pub(super) fn delete_consumer(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     edit(args, keyspace, false, |editor| {
-        reply.count(
-            existing_group(args, editor)?.consumer(args.at(3)).map_or(0, |consumer| consumer.pending_count()),
-        );
+        let group = existing_group(args, editor)?;
+        // The hidden owner of released entries cannot be deleted.
+        if args.at(3) == NOBODY && group.listed_consumers().next().is_none_or(|first| *first.name != *NOBODY)
+        {
+            reply.count(0);
+            return Ok(());
+        }
+        reply.count(group.consumer(args.at(3)).map_or(0, |consumer| consumer.pending_count()));
         editor.remove_consumer(args.at(2), args.at(3));
         editor.notify("xgroup-delconsumer");
         Ok(())

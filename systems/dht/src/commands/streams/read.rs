@@ -17,10 +17,12 @@ use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
 use crate::values::Type;
 use crate::values::stream::{Delivery, Entry, Group, Id, Stream};
+use core::cmp::Reverse;
 use core::ops::Range;
 use core::time::Duration;
 use machine::Piece;
 use smallvec::SmallVec;
+use std::collections::BinaryHeap;
 use wire::resp::{Version, Writer};
 
 const NEW_NEEDS_GROUP: Error = Error::new(
@@ -196,14 +198,17 @@ impl<'r> Read<'r> {
         Ok((after, after != NEW || has_entries_after(group.position.last_id) || has_claimable()))
     }
 
-    /// Iterates over the pending entries that the option CLAIM selects, in the order of their IDs.
+    /// Iterates over the pending entries that the option CLAIM selects, starting with those that have been idle longest.
     fn claimable(&self, stream: &Stream, group: &Group) -> impl Iterator<Item = Delivery> {
-        self.idle_min_ms.into_iter().flat_map(move |idle_min_ms| {
-            group.pending_from(Id::MIN).map(|pending| pending.delivery).filter(move |last| {
-                self.now_ms.saturating_sub(last.time_ms) >= idle_min_ms
-                    && stream.entries().get(last.id).is_some()
-            })
-        })
+        let pending = self.idle_min_ms.into_iter().flat_map(|idle_min_ms| {
+            let all = group.pending_from(Id::MIN).map(|pending| pending.delivery);
+            all.filter(move |last| self.now_ms.saturating_sub(last.time_ms) >= idle_min_ms)
+        });
+        let mut idle: BinaryHeap<_> =
+            pending.map(|last| Reverse((last.time_ms, last.id, last.count))).collect();
+        core::iter::from_fn(move || idle.pop())
+            .map(|Reverse((time_ms, id, count))| Delivery { id, time_ms, count })
+            .filter(|last| stream.entries().get(last.id).is_some())
     }
 
     /// Writes the key and the entries of one stream. Returns false, and writes nothing, if the stream is left out of the reply.
@@ -235,9 +240,7 @@ impl<'r> Read<'r> {
         let stream = editor.stream();
         let members = stream.group(group).expect("the group was resolved");
         let mut position = members.position;
-        let mut claimed: Vec<Delivery> = self.claimable(stream, members).collect();
-        claimed.sort_by_key(|last| last.time_ms);
-        claimed.truncate(self.count);
+        let claimed: Vec<Delivery> = self.claimable(stream, members).take(self.count).collect();
         let entries = entries_after(stream, position.last_id).take(self.count - claimed.len());
         let new_count = entries.clone().count();
         let has_entries = claimed.len() + new_count > 0;
@@ -246,14 +249,10 @@ impl<'r> Read<'r> {
             into.array(claimed.len() + new_count);
         }
         let mut deliveries = SmallVec::<[Delivery; 16]>::new();
-        for Delivery { id, time_ms, count } in claimed {
+        for last @ Delivery { id, time_ms, count } in claimed {
             let entry = stream.entries().get(id).expect("a claimable entry exists");
             self.write_delivered(entry, now_ms.saturating_sub(time_ms), count, into);
-            deliveries.push(Delivery {
-                id,
-                time_ms: now_ms,
-                count: count.saturating_add(1).min(i64::MAX as u64),
-            });
+            deliveries.push(Delivery { id, time_ms: now_ms, count: last.next_count() });
         }
         let extent = Extent::of(stream);
         for entry @ Entry { id, .. } in entries {
@@ -297,10 +296,10 @@ impl<'r> Read<'r> {
         write_key(source.key, into);
         into.array(pending.clone().count());
         let mut deliveries = Vec::new();
-        for Delivery { id, count, .. } in pending {
+        for last @ Delivery { id, .. } in pending {
             if let Some(entry) = stream.entries().get(id) {
                 write_entry(entry, into);
-                deliveries.push(Delivery { id, time_ms: now_ms, count: count.wrapping_add(1) });
+                deliveries.push(Delivery { id, time_ms: now_ms, count: last.next_count() });
             } else {
                 into.array(2);
                 write_id(id, into);

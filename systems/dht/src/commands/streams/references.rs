@@ -62,7 +62,8 @@ pub(super) fn trim(
     let delivered_to_all = stream.groups().map(|group| group.position.last_id).min().unwrap_or(Id::MAX);
     let is_old =
         |id: &Id| *id <= delivered_to_all && !matches!(threshold, Threshold::MinId(min) if *id >= min);
-    let unneeded = oldest.take_while(is_old).enumerate().filter(|(_, id)| !is_referenced(stream, *id));
+    let unneeded =
+        oldest.take(limit).take_while(is_old).enumerate().filter(|(_, id)| !is_referenced(stream, *id));
     let removed: Vec<(usize, Id)> = unneeded.take(excess).collect();
     let leading = removed.iter().zip(0..).take_while(|((position, _), index)| position == index).count();
     let counters = stream.counters();

@@ -34,6 +34,13 @@ pub(crate) struct Delivery {
     pub(crate) count: u64,
 }
 
+impl Delivery {
+    /// Returns the count after one more delivery. `XNACK FATAL` sets the largest count, which must stay.
+    pub(crate) fn next_count(self) -> u64 {
+        self.count.saturating_add(1).min(i64::MAX as u64)
+    }
+}
+
 /// An entry that was delivered and not acknowledged.
 #[derive(Clone, Debug)]
 pub(crate) struct Pending {
@@ -85,8 +92,7 @@ impl Group {
 
     /// Like [`consumers`](Self::consumers), without the one that stands for [nobody](NOBODY).
     pub(crate) fn listed_consumers(&self) -> impl Iterator<Item = &Consumer> + Clone {
-        self.consumers()
-            .filter(|consumer| *consumer.name != *NOBODY || consumer.activity != Activity::default())
+        self.consumers().filter(|consumer| *consumer.name != *NOBODY || consumer.activity.seen_ms != 0)
     }
 
     pub(crate) fn consumer(&self, name: &[u8]) -> Option<&Consumer> {
