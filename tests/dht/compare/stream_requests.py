@@ -251,6 +251,9 @@ def is_comparable(request, version):
     idle_min_ms = number_after(words, 3) if b"CLAIM" in name else options.get(b"IDLE", 0)
     if 0 < idle_min_ms < int(IDLE_MIN_MS):
         return False
+    if version < (8, 2) and options.get(b"ENTRIESREAD", 0) > 0:
+        # Redis 8.2 and dht cap this number at the number of added entries.
+        return False
     if 0 <= options.get(b"BLOCK", -1) < 2**62 and options[b"BLOCK"] != 1:
         # This request could block for long.
         return False

@@ -26,7 +26,8 @@ pub(super) const FAMILY: Family = Family { group: "connection", categories: &["c
     on_server("client|info", 2, OPEN, |_| client_command(ClientCommand::Info), "Describes the connection."),
     on_server("client|kill", -3, ADMIN | OPEN, kill, "Closes connections."),
     on_server("client|list", -2, ADMIN | OPEN, list, "Describes all connections."),
-    on_server("client|maint_notifications", -3, OPEN, ignored_switch, "Has no effect, because this server announces no maintenance."),
+    // Libraries send this command unasked, so it must not fill the ACL log.
+    on_server("client|maint_notifications", -3, OPEN | NO_AUTH, ignored_switch, "Has no effect, because this server announces no maintenance."),
     on_server("client|no-evict", 3, ADMIN | OPEN, ignored_switch, "Has no effect, because clients are never evicted."),
     on_server("client|no-touch", 3, OPEN, ignored_switch, "Has no effect."),
     on_server("client|pause", -3, ADMIN | OPEN, pause, "Delays all commands, or those that may write."),

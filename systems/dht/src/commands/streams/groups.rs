@@ -60,6 +60,12 @@ fn existing_group<'e>(args: &Args<'_>, editor: &'e StreamEditor<'_, '_>) -> Resu
     editor.stream().group(args.at(2)).ok_or_else(|| no_group(args))
 }
 
+/// As since Redis 8.2, a group cannot have read more entries than were added, because its lag would then be negative.
+fn set_position(args: &Args<'_>, editor: &mut StreamEditor<'_, '_>, last_id: Id, entries_read: Option<u64>) {
+    let entries_read = entries_read.map(|read| read.min(editor.stream().counters().entries_added));
+    editor.set_group(args.at(2), Position { last_id, entries_read });
+}
+
 pub(super) fn create(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) -> Result {
     let Options { makes_stream, entries_read } = Options::parse(args)?;
     edit(args, keyspace, makes_stream, |editor| {
@@ -69,7 +75,7 @@ pub(super) fn create(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
         if editor.stream().group(args.at(2)).is_some() {
             return Err("BUSYGROUP Consumer Group name already exists".into());
         }
-        editor.set_group(args.at(2), Position { last_id, entries_read });
+        set_position(args, editor, last_id, entries_read);
         editor.notify("xgroup-create");
         reply.ok();
         Ok(())
@@ -84,7 +90,7 @@ pub(super) fn set_id(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
         args.check_subcommand_length(6, "XGROUP")?;
         let last_id =
             if args.is(3, "$") { editor.stream().counters().last_id } else { parse::bound(args.at(3), 0)? };
-        editor.set_group(args.at(2), Position { last_id, entries_read });
+        set_position(args, editor, last_id, entries_read);
         editor.notify("xgroup-setid");
         reply.ok();
         Ok(())
