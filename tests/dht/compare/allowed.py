@@ -64,6 +64,14 @@ def both_errors(theirs, ours, _):
     return isinstance(theirs, Error) and isinstance(ours, Error)
 
 
+def syntax_first(theirs, ours, asked):
+    return both_errors(theirs, ours, asked) and (ours == b"ERR syntax error" or ours.startswith(b"ERR ENX flag"))
+
+
+def password_first(theirs, ours, asked):
+    return both_errors(theirs, ours, asked) and theirs.startswith(b"ERR Syntax error") and ours.startswith(b"WRONGPASS")
+
+
 def same_text(theirs, ours, asked):
     return both_errors(theirs, ours, asked) and theirs.decode(errors="replace") == ours.decode()
 
@@ -312,6 +320,8 @@ TABLE = [
         "counts down between the two requests; no time here is later than the year 586,000",
     ),
     Allowed(["client|kill"], both_errors, "of several faults another one is told"),
+    Allowed(["increx"], syntax_first, "dht checks the syntax of all options before their values"),
+    Allowed(["hello"], password_first, "like Redis 7.0, dht checks the password before the options that follow it"),
     Allowed(
         ["expire", "pexpire", "expireat", "pexpireat", "hgetex", "hsetex", "function|list", "function|load"],
         cut_short,

@@ -77,6 +77,10 @@ fn info(command: &Command, into: &mut Writer<'_>) {
             [first.begin.into(), -1, (*step).into()]
         }
         (Some(KeySpec { begin, find: Find::AllButLast, .. }), _) => [(*begin).into(), -2, 1],
+        // MIGRATE has its key at a fixed position, unless an option lists several.
+        (Some(KeySpec { begin, find: Find::Options(KeyOptions { keyword: None, .. }), .. }), None) => {
+            [(*begin).into(), (*begin).into(), 1]
+        }
         _ => [0; 3],
     };
     range.into_iter().for_each(|number| into.integer(number));
