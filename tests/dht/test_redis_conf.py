@@ -321,3 +321,14 @@ def test_cluster_tools_accept_several_nodes(home):
         for key in range(100):
             cluster.set(key, "value")
         check_cluster(first.keys["resp"], 100)
+
+
+@pytest.mark.parametrize("policy", ["allkeys-lru", "allkeys-lrfu"])
+def test_recovered_keys_count_as_just_used(tmp_path, policy):
+    options = ("--data", tmp_path, "--max-memory-policy", policy)
+    with Server(*options) as server, redis.Redis(*server.resp) as client:
+        client.set("string", 1)
+        client.rpush("list", 1)
+    with Server(*options) as server, redis.Redis(*server.resp) as client:
+        assert client.info("memory")["maxmemory_policy"] == policy
+        assert all(client.object("idletime", key) < 3600 for key in ("string", "list"))

@@ -8,7 +8,7 @@ WITHOUT_ARGUMENTS = """
     discard exec multi unwatch
 """.split()  # noqa: SIM905
 CONTAINERS = ["acl", "client", "cluster", "config", "function", "latency", "memory", "module", "object", "slowlog"]
-WITH_HELP = ["acl", "client", "cluster", "command", "config", "latency", "memory", "object", "slowlog"]
+WITH_HELP = ["acl", "client", "cluster", "command", "config", "latency", "memory", "module", "object", "slowlog"]
 # These commands must be sent exactly as generated below, so that they are refused or change nothing. With other
 # arguments, they could pause the reference server or make it a replica.
 EXACT = ["acl|setuser", "acl|log", "acl|list", "acl|genpass", "client|pause", "client|tracking", "replicaof", "slaveof"]

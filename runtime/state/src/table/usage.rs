@@ -40,7 +40,9 @@ impl From<Track> for Tracking {
 
 /// With `Tracking::WeightedRecency`, time is measured in eighths of a second, so that the keys of one scan differ in age.
 const TICKS_PER_SECOND: u32 = 8;
-const TICKS: u32 = 0x3f_ffff;
+const WEIGHTED_SECONDS: u32 = 0x7_ffff;
+const TICK_SHIFT: u32 = 19;
+const ACCESSES_SHIFT: u32 = 22;
 /// The factors of the idle time after 0, 1, 2 and more accesses. An entry that was used often may stay idle 16 times as long as a new one.
 const IDLE_FACTORS: [u32; 4] = [16, 4, 2, 1];
 
@@ -57,8 +59,9 @@ const SECONDS: u32 = 0xff_ffff;
 const IDLE_MAX: u64 = SECONDS as u64 / 2;
 
 /// The encoded usage data. With `Tracking::Recency`, it is the second of the last use, modulo 2^24 (194 days). With `Tracking::Frequency`,
-/// it is the minute of the last use, modulo 2^16, together with a counter. With `Tracking::WeightedRecency`, it is the tick of the last
-/// use, modulo 2^22 (6 days), together with a counter of two bits.
+/// it is the minute of the last use, modulo 2^16, together with a counter. With `Tracking::WeightedRecency`, it is the second of the last
+/// use, modulo 2^19 (6 days), below the tick within that second and a counter of two bits. The second has the same position as with
+/// `Tracking::Recency`, so a table that changes to this mode keeps the order of its entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Usage(u32);
 
@@ -96,7 +99,9 @@ impl Usage {
             }
             (Tracking::Frequency, _, Some(count)) => Self::counted(count, now),
             (Tracking::WeightedRecency, Some(idle), _) => {
-                let ticks = idle.saturating_mul(TICKS_PER_SECOND.into()).min(u64::from(TICKS / 2));
+                let ticks = idle
+                    .saturating_mul(TICKS_PER_SECOND.into())
+                    .min(u64::from(WEIGHTED_SECONDS / 2 * TICKS_PER_SECOND));
                 Self::weighted(self.accesses(), tick(now).wrapping_sub(ticks as u32))
             }
             _ => self,
@@ -147,15 +152,18 @@ impl Usage {
     }
 
     const fn weighted(accesses: u32, tick: u32) -> Self {
-        Self((tick & TICKS) << 2 | accesses)
+        let (second, within) = (tick / TICKS_PER_SECOND, tick % TICKS_PER_SECOND);
+        Self(accesses << ACCESSES_SHIFT | within << TICK_SHIFT | second & WEIGHTED_SECONDS)
     }
 
     const fn accesses(self) -> u32 {
-        self.0 & 3
+        self.0 >> ACCESSES_SHIFT
     }
 
     const fn idle_ticks(self, now: WallTime) -> u32 {
-        tick(now).wrapping_sub(self.0 >> 2) & TICKS
+        let seconds = second(now).wrapping_sub(self.0) & WEIGHTED_SECONDS;
+        (seconds * TICKS_PER_SECOND + tick(now) % TICKS_PER_SECOND)
+            .saturating_sub((self.0 >> TICK_SHIFT) % TICKS_PER_SECOND)
     }
 
     const fn counted(count: u8, now: WallTime) -> Self {
@@ -199,13 +207,20 @@ mod tests {
     #[test]
     fn repeated_accesses_outweigh_recency_only_for_a_while() {
         let (track, mut rng) = (Tracking::WeightedRecency, Seed::new(1).stream("uses"));
-        let at = |second: u64| WallTime::from_millis((u64::from(TICKS / 8) - 5 + second) * 1_000);
+        let at = |second: u64| WallTime::from_millis((u64::from(WEIGHTED_SECONDS) - 5 + second) * 1_000);
         let hot =
             (0..5).fold(Usage::fresh(track, at(0)), |usage, _| usage.after_access(track, &mut rng, at(0)));
         let evicts_hot_key =
             |now| hot.staleness(track, at(now)) > Usage::fresh(track, at(now - 1)).staleness(track, at(now));
         assert!(!evicts_hot_key(15) && evicts_hot_key(20));
         assert_eq!(Usage::from_bytes(hot.to_bytes()).idle_seconds(track, at(20)), 20);
+    }
+
+    #[test]
+    fn idle_time_survives_the_change_to_weighted_recency() {
+        let at = |second: u64| WallTime::from_millis((1_800_000_000 + second) * 1_000 + 999);
+        let usage = Usage::fresh(Tracking::Recency, at(0));
+        assert_eq!([0, 90].map(|idle| usage.idle_seconds(Tracking::WeightedRecency, at(idle))), [0, 90]);
     }
 
     #[test]

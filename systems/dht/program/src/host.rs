@@ -1,7 +1,9 @@
-//! The facts about the machine and the process that INFO shows.
+//! The facts about the machine and the process that the service cannot find out by itself.
 
 use dht::Host;
+use machine::WallTime;
 use std::hash::{BuildHasher as _, RandomState};
+use std::time::UNIX_EPOCH;
 
 pub(crate) fn describe() -> Host {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
@@ -14,5 +16,6 @@ pub(crate) fn describe() -> Host {
         os: format!("Linux {} {}", read("/proc/sys/kernel/osrelease").trim(), std::env::consts::ARCH),
         memory_bytes: total_kib.unwrap_or(0u64) * 1024,
         run_id: core::array::from_fn(|index| random.hash_one(index) as u8),
+        started_at: WallTime::from_millis(UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64)),
     }
 }

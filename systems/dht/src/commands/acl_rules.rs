@@ -12,7 +12,7 @@ use crate::config::settings::Settings;
 /// were written for Redis can be loaded.
 const ABSENT: &str = "cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|count-failure-reports cluster|delslots \
     cluster|delslotsrange cluster|failover cluster|flushslots cluster|forget cluster|meet cluster|myshardid cluster|replicate \
-    cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot module|help module|load module|loadex \
+    cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot module|load module|loadex \
     module|unload restore-asking @bloom @cms @cuckoo @json @search @tdigest @timeseries @topk";
 
 pub(crate) fn rule_context(grants_all_channels: bool) -> RuleContext {

@@ -63,6 +63,7 @@ pub(super) const FAMILY: Family = Family { group: "server", categories: &[], com
     on_server("memory|stats", 2, 0, |_| query(Query::MemoryStats), "Returns the memory usage of keys and of clients."),
     on_keys("memory|usage", -3, READONLY, INSPECTS_SECOND, memory_usage, "Returns the bytes that a key and its value use."),
     container("module", "Inspects modules."),
+    on_server("module|help", 2, ANY_STATE, |_| Ok(ServerCommand::Help("module")), HELP),
     on_server("module|list", 2, ADMIN | NOSCRIPT, |_| fixed(FixedReply::EmptyArray), "Returns an empty list."),
     on_server("psync", -3, SNAPSHOT | NO_MULTI, psync, "Is refused, except as the last step of the primary's FAILOVER."),
     on_server("replconf", -1, OPERATOR | ALLOW_BUSY, replconf, "Sets the options of SYNC."),

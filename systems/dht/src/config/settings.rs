@@ -10,6 +10,7 @@ use crate::config::replica_of::ReplicaOf;
 use crate::config::replication::Replication;
 use crate::config::tls::TlsSetup;
 use core::time::Duration;
+use machine::WallTime;
 
 /// The configuration of a [`DhtWithSettings`](crate::DhtWithSettings).
 #[derive(Clone, Debug, Default)]
@@ -55,7 +56,7 @@ impl FullConfig {
     }
 }
 
-/// The facts about the machine and the process that INFO shows.
+/// The facts about the machine and the process that the service cannot find out by itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Host {
     /// The operating system, its release and the architecture.
@@ -64,6 +65,8 @@ pub struct Host {
     pub memory_bytes: u64,
     /// Random bytes that differ after each start.
     pub run_id: [u8; 20],
+    /// The time of the start. Recovered keys count as used at this time.
+    pub started_at: WallTime,
 }
 
 impl From<Config> for FullConfig {

@@ -196,6 +196,7 @@ impl Engine {
             let state = self.role.replicated_mut().expect("the role has not changed");
             match directive {
                 Directive::Apply { effects, time } => {
+                    self.stores.replay_time = self.now;
                     match apply_on_follower(&effects, &mut self.stores) {
                         Some(changes) => self.stats.work.commands += changes,
                         None => cx.fail("the leader has sent changes that this version does not recognize: upgrade this node"),

@@ -52,7 +52,9 @@ pub(crate) fn apply_on_follower(effects: &[u8], stores: &mut Stores) -> Option<u
 
 fn apply_with(mut effects: &[u8], stores: &mut Stores, flush: fn(&mut Store, u8, &[u8])) -> Option<u64> {
     let mut journal = Journal::default();
+    let clock_ms = stores.replay_time.millis();
     let mut keyspace = Keyspace::new(stores, &mut journal, BEFORE_ANY_EXPIRY);
+    keyspace.clock_ms = clock_ms;
     let mut batch = Batch::default();
     while !effects.is_empty() {
         let effect = Effect::read(&mut effects);

@@ -7,6 +7,7 @@ use crate::keyspace::journal::Journal;
 use crate::keyspace::saved_keys::Part;
 use crate::protocol::errors::{Error, Result};
 use crate::values::{Collection, Type, downcast_mut};
+use machine::WallTime;
 use state::Value;
 use state::table::Content;
 
@@ -111,7 +112,13 @@ impl Keyspace<'_> {
                 });
                 if let Some(bytes) = &packed {
                     let content = Content::bytes(C::TYPE as u8, Value::Bytes(bytes));
-                    table.put((key.location, key.name), Some(place), content, expiry, self.now);
+                    table.put(
+                        (key.location, key.name),
+                        Some(place),
+                        content,
+                        expiry,
+                        WallTime::from_millis(self.clock_ms),
+                    );
                 }
                 outcome.expect("the value is an object")
             }
@@ -124,7 +131,13 @@ impl Keyspace<'_> {
                         Some(bytes) => Content::bytes(C::TYPE as u8, Value::Bytes(bytes)),
                         None => Content::object(C::TYPE as u8, Box::new(collection)),
                     };
-                    table.put((key.location, key.name), place, content, expiry, self.now);
+                    table.put(
+                        (key.location, key.name),
+                        place,
+                        content,
+                        expiry,
+                        WallTime::from_millis(self.clock_ms),
+                    );
                 }
                 outcome
             }

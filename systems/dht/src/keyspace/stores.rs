@@ -7,6 +7,7 @@
 use crate::arrangement::StoreId;
 use crate::keyspace::store::{Size, Store};
 use core::ops::{Index, IndexMut};
+use machine::WallTime;
 use state::table::EntryLocation;
 use state::{Slot, Table};
 use std::sync::Arc;
@@ -23,6 +24,8 @@ pub(crate) struct Stores {
     /// The stores that may have changed since [`measure`](Self::measure), and since [`end_review`](Self::end_review).
     unmeasured: Marks,
     unreviewed: Marks,
+    /// The keys that logged effects create count as used at this time.
+    pub(crate) replay_time: WallTime,
 }
 
 /// A set of indexes. Indexes that differ by a multiple of 64 share a bit, which can only cause needless work.
@@ -69,7 +72,14 @@ impl Stores {
     fn of(all: Vec<Box<Store>>, owners: Option<Arc<[StoreId]>>) -> Self {
         let total =
             all.iter().fold(Size::default(), |sum, store| sum.updated(Size::default(), store.measured));
-        Self { all, owners, total, unmeasured: Marks::ALL, unreviewed: Marks::ALL }
+        Self {
+            all,
+            owners,
+            total,
+            unmeasured: Marks::ALL,
+            unreviewed: Marks::ALL,
+            replay_time: WallTime::default(),
+        }
     }
 
     #[inline]

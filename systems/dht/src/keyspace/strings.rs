@@ -124,7 +124,7 @@ impl Keyspace<'_> {
         value: Value<'_>,
         expiry: Option<machine::WallTime>,
     ) {
-        let now = self.now;
+        let now = machine::WallTime::from_millis(self.clock_ms);
         let content = Content::bytes(Type::String as u8, value);
         self.table_mut(key).put((key.location, key.name), place, content, expiry, now);
     }

@@ -81,6 +81,7 @@ impl DhtCore {
     /// Applies the parts of the configuration that [`Config`] has no fields for.
     pub(super) fn configure(&mut self, config: FullConfig, seed: Seed) {
         self.spreading = Spreading::new(config.spread, self.shard, seed);
+        self.engine.stores.replay_time = config.host.started_at;
         self.host = Arc::new(config.host);
         self.checks_invariants = config.checks_invariants;
         self.replication = config.replication;

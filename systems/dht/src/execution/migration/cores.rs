@@ -68,6 +68,7 @@ impl Engine {
         let work = &mut self.migration_work;
         match instruction {
             Instruction::Apply(effects) => {
+                self.stores.replay_time = self.now;
                 apply_on_follower(&effects, &mut self.stores).expect("core 0 has checked the effects");
                 self.on_effects_applied(Source::ThisNode);
             }

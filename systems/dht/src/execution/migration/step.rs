@@ -117,7 +117,10 @@ impl<'a> Step<'a> {
         self.logged_bytes += effects.len();
         self.engine.journal.record_encoded(&effects);
         match &mut self.stores {
-            Some(stores) => _ = apply_on_follower(&effects, stores).expect("the effects are valid"),
+            Some(stores) => {
+                stores.replay_time = self.engine.now;
+                apply_on_follower(&effects, stores).expect("the effects are valid");
+            }
             None => self.engine.instruct(Instruction::Apply(effects.into())),
         }
     }
