@@ -11,7 +11,7 @@ use wide::u8x16;
 const LEVELS: usize = 4;
 const BLOCK_BYTES: usize = 16 << LEVELS;
 /// The hardware does not prefetch across pages, so memory is prefetched this many bytes ahead.
-const PREFETCH_DISTANCE: usize = 2048;
+const PREFETCH_DISTANCE: usize = 8192;
 
 pub(crate) fn count_ones(bytes: &[u8]) -> usize {
     let (blocks, rest) = bytes.as_chunks::<BLOCK_BYTES>();

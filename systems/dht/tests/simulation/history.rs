@@ -6,9 +6,9 @@
 
 use crate::dump::differences;
 use crate::model::{Data, Model, is_read_only};
-use crate::resp::{Reply, Request};
+use crate::resp::{Command, Reply, Request};
 use machine::Seed;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A set of operations, with one bit for each.
 pub(crate) type Operations = u128;
@@ -16,8 +16,8 @@ pub(crate) const OPERATIONS_MAX: usize = Operations::BITS as usize;
 /// An early choice between concurrent writes may show only in the final data, and the search then tries all later choices in vain. So after
 /// this many states it starts again, with other preferences and a quarter more states.
 const FIRST_ATTEMPT_STATES: usize = 1000;
-/// The check fails if this many attempts, with about 200,000 states in all, have found no order.
-const ATTEMPTS_MAX: usize = 18;
+/// The check fails if this many attempts, with about 270,000 states in all, have found no order.
+const ATTEMPTS_MAX: usize = 19;
 
 #[derive(Debug)]
 pub(crate) enum Action {
@@ -113,15 +113,17 @@ impl History {
             now_ms,
             visited: BTreeMap::new(),
             states_left: 0,
+            prunes: false,
             preferences: (0..self.len() as u64).collect(),
         };
         let mut states = FIRST_ATTEMPT_STATES;
-        for _ in 0..ATTEMPTS_MAX {
+        for attempt in 0..ATTEMPTS_MAX {
+            search.prunes = attempt % 2 == 1;
             (search.visited, search.states_left) = (BTreeMap::new(), states);
             if search.explore(0, initial.clone(), false) {
                 return Ok(());
             }
-            if search.states_left > 0 {
+            if search.states_left > 0 && !search.prunes {
                 break;
             }
             states += states / 4;
@@ -172,6 +174,8 @@ struct Search<'a> {
     /// so far has produced the data in `found`.
     visited: BTreeMap<(Operations, bool), Vec<Model>>,
     states_left: usize,
+    /// Whether the search abandons states that [seem hopeless](Self::seems_hopeless). That can only make it miss an order.
+    prunes: bool,
     /// Among the operations that can be next, the one with the lowest of these numbers is tried first.
     preferences: Vec<u64>,
 }
@@ -183,7 +187,7 @@ impl<'a> Search<'a> {
         if has_matched && self.history.ended & !applied == 0 {
             return true;
         }
-        if self.states_left == 0 {
+        if self.states_left == 0 || (self.prunes && !has_matched && self.seems_hopeless(applied, &model)) {
             return false;
         }
         let models = self.visited.entry((applied, has_matched)).or_default();
@@ -211,6 +215,26 @@ impl<'a> Search<'a> {
             }
         }
         false
+    }
+
+    /// Whether a key differs from the final data, although no remaining write names it or changes whole databases.
+    fn seems_hopeless(&self, applied: Operations, model: &Model) -> bool {
+        let remaining =
+            self.history.operations.iter().enumerate().filter(|(index, _)| applied & 1 << index == 0);
+        let commands = remaining.flat_map(|(_, operation)| match &operation.action {
+            Action::Request(_, Request::Command(command)) => core::slice::from_ref(command),
+            Action::Request(_, Request::Transaction(commands)) => commands,
+            Action::AdvanceTo(_) => &[],
+        });
+        let words: BTreeSet<_> =
+            commands.filter(|command| !is_read_only(command)).flat_map(Command::words).collect();
+        if ["FLUSHDB", "FLUSHALL", "SWAPDB"].iter().any(|name| words.contains(name.as_bytes())) {
+            return false;
+        }
+        self.current_data(model).iter().zip(self.found).any(|(expected, found)| {
+            let mut keys = expected.keys().chain(found.keys());
+            keys.any(|key| !words.contains(&key[..]) && expected.get(key) != found.get(key))
+        })
     }
 
     fn candidates(&self, applied: Operations) -> impl Iterator<Item = (usize, &'a Operation)> + use<'a> {

@@ -12,7 +12,7 @@ use state::{Entry, Slot, View};
 use std::sync::Arc;
 
 /// Once a part of a snapshot has this many bytes, it ends after the current key.
-const PART_BYTES: usize = 1024 * 1024;
+const PART_BYTES: usize = 64 * 1024;
 
 /// The outcome for one key.
 #[derive(Debug)]
@@ -166,7 +166,8 @@ impl SnapshotWriter {
             write(&record::snapshot_start(1));
         }
         let mut record = RecordWriter::default();
-        record.add(&core::mem::take(&mut self.effects));
+        record.add(&self.effects);
+        self.effects.clear();
         record.finish(write);
     }
 }

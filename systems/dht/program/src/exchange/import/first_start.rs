@@ -17,7 +17,7 @@ use std::thread;
 use tempfile::TempDir;
 
 /// The most parts of the snapshot that wait to be written.
-const QUEUED_PARTS_MAX: usize = 16;
+const QUEUED_PARTS_MAX: usize = 64;
 
 /// The files in which Redis keeps its data.
 pub(crate) struct RedisFiles<'a> {
