@@ -12,6 +12,6 @@ fn main() -> ! {
     // size of the data when values are replaced by values of other sizes. A shorter delay would cause more page faults under
     // steady load, because pages of buffers that are about to be reused would also be returned to the operating system.
     allocator::set_purge_delay_ms(25);
-    allocator::start_with_small_pages(48 << 20);
+    allocator::start_with_small_pages(128 << 20);
     ringwise_dht::main()
 }
