@@ -28,6 +28,11 @@ class Handler(http.server.BaseHTTPRequestHandler):
     wbufsize = -1
 
     def do_GET(self):
+        if behaviour == "broken":
+            return self.send_error(500 if self.headers["X-Forwarded-Proto"] == "https" else 301)
+        if self.path == "/hang-up":
+            self.close_connection = True
+            return
         if self.path == "/upload":
             print("uploading", flush=True)
         self.rfile.read(int(self.headers.get("Content-Length", 0)))

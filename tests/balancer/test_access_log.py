@@ -82,6 +82,8 @@ def test_a_line_records_the_request_and_response():
             "bytes": len(body),
             "referer": headers["Referer"],
             "user_agent": headers["User-Agent"],
+            "host": "{}:{}".format(*balancer.http),
+            "error": None,
             "replica": "Server-1",
             "retries": 0,
             "cut": False,

@@ -71,6 +71,8 @@ pub(crate) struct Entry {
     pub(crate) responded_at: Option<Instant>,
     /// Whether the client or the replica disconnected before the end of the response.
     pub(crate) is_cut: bool,
+    /// Why the balancer refused the request or could not complete it.
+    pub(crate) error: Option<Box<str>>,
     received_at: Instant,
     pub(crate) request: RequestText,
 }
@@ -156,6 +158,7 @@ impl Entry {
             sent_at: None,
             responded_at: None,
             is_cut: false,
+            error: None,
             received_at,
             request,
         })
@@ -240,7 +243,7 @@ mod tests {
             whole,
             "{\"time\":\"2026-12-21T18:24:22.097Z\",\"client\":\"127.0.0.1\",\"method\":\"GET\",\"target\":\"/a?b\",\
              \"protocol\":\"HTTP/1.1\",\"status\":200,\"bytes\":1234,\"referer\":\"http://a/\",\
-             \"user_agent\":\"curl/8 (x)\",\"replica\":\"Server-1\",\"retries\":0,\"wait_ms\":0.1,\
+             \"user_agent\":\"curl/8 (x)\",\"host\":\"a\",\"error\":null,\"replica\":\"Server-1\",\"retries\":0,\"wait_ms\":0.1,\
              \"response_ms\":3.2,\"total_ms\":3.4,\"cut\":false}\n",
         );
         check(
@@ -248,8 +251,8 @@ mod tests {
             b"no HTTP\r\n\r\n",
             |entry| (entry.retries, entry.is_cut) = (2, true),
             "{\"time\":\"2026-12-21T18:24:22.097Z\",\"client\":\"127.0.0.1\",\"method\":null,\"target\":null,\
-             \"protocol\":null,\"status\":null,\"bytes\":0,\"referer\":null,\"user_agent\":null,\"replica\":null,\
-             \"retries\":2,\"wait_ms\":null,\"response_ms\":null,\"total_ms\":3.4,\"cut\":true}\n",
+             \"protocol\":null,\"status\":null,\"bytes\":0,\"referer\":null,\"user_agent\":null,\"host\":null,\
+             \"error\":null,\"replica\":null,\"retries\":2,\"wait_ms\":null,\"response_ms\":null,\"total_ms\":3.4,\"cut\":true}\n",
         );
     }
 

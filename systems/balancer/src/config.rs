@@ -332,6 +332,8 @@ pub struct Settings {
     pub replica_http2: bool,
     /// Whether [`HealthCheck::Connect`] also waits for the replica's HTTP/2 preface.
     pub(crate) checks_http2_preface: bool,
+    /// Whether HTTP health checks have the header `X-Forwarded-Proto: https`.
+    pub(crate) checks_as_https: bool,
     /// The certificates of all applications. This field is ignored in the settings of an individual application.
     pub https: Https,
     /// Whether plain requests are redirected to HTTPS.
@@ -387,6 +389,7 @@ impl From<Config> for Settings {
             replica_tls: false,
             replica_http2: false,
             checks_http2_preface: false,
+            checks_as_https: false,
             https: Https::default(),
             redirects_to_https: false,
             admin_requires_tls: false,

@@ -234,7 +234,9 @@ impl Controller {
             ArchivedMessage::ReplicaChanged { .. }
             | ArchivedMessage::PoolChanged { .. }
             | ArchivedMessage::ControlResponse { .. } => unreachable!("core 0 sends these"),
-            ArchivedMessage::TokenRequest { .. } | ArchivedMessage::TokenResponse { .. } => {
+            ArchivedMessage::ReplicaBusy { .. }
+            | ArchivedMessage::TokenRequest { .. }
+            | ArchivedMessage::TokenResponse { .. } => {
                 unreachable!("the proxy handles these")
             }
         }

@@ -6,6 +6,7 @@
 
 mod probes;
 
+pub(crate) use probes::CheckStyle;
 pub use probes::{CheckFailure, ProbeResult, Probes};
 
 use crate::config::HealthConfig;

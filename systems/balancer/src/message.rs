@@ -26,6 +26,8 @@ pub enum Message {
     ControlResponse { conn: u64, status: u16, body: String },
     /// To core 0: the sending core is shutting down and has no clients left.
     ClientsGone,
+    /// To all cores: the sending core has begun or ceased to keep a replica busy without a pause.
+    ReplicaBusy { pool: u32, index: u16, id: u32, is_busy: bool },
     /// To the core that owns a client's rate limit bucket: take a token for one request.
     TokenRequest { ticket: u64, bucket: u64, interval_ns: u64, burst: u32 },
     /// The response to a token request. `wait_ns` is 0 if a token was taken, and otherwise the time until a token is available.

@@ -12,11 +12,13 @@
 
 mod access;
 mod applications;
+mod busy_replicas;
 mod caller;
 mod change_log;
 mod client;
 mod control_requests;
 mod error_responses;
+mod failure_log;
 mod forwarded;
 mod hang_up;
 mod headers;
@@ -40,6 +42,7 @@ use crate::metrics::RequestMetrics;
 use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
 use crate::rules::Buckets;
 use applications::{Apps, Pools};
+pub(crate) use busy_replicas::BUSY_CHECK;
 pub(crate) use caller::Caller;
 pub(crate) use client::{AdminRequest, ClientPort, OwnRequest};
 use client::{Client, Phase};
@@ -95,6 +98,8 @@ pub(crate) struct Proxy {
     next_ticket: u64,
     /// Whether [`STALL_CHECK`] is set.
     is_stall_check_due: bool,
+    /// Whether [`BUSY_CHECK`] is set.
+    is_busy_check_due: bool,
     /// The rate limit buckets that this core owns.
     buckets: Buckets,
     /// The requests that wait for a rate limit token from another core, by ticket. A client has one such request at a time.
@@ -131,6 +136,7 @@ impl Proxy {
             freed: Vec::new(),
             next_ticket: 0,
             is_stall_check_due: false,
+            is_busy_check_due: false,
             buckets: Buckets::default(),
             awaiting_tokens: BTreeMap::new(),
             stripped_target: String::new(),

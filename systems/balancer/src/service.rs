@@ -9,7 +9,7 @@ use crate::config::{Config, Settings};
 use crate::control::JSON;
 use crate::controller::Controller;
 use crate::message::{ArchivedMessage, ArchivedReplicaChange, Context, Message, parse_join_address};
-use crate::proxy::{ClientPort, OwnRequest, Proxy, ReceivedRequest, STALL_CHECK};
+use crate::proxy::{BUSY_CHECK, ClientPort, OwnRequest, Proxy, ReceivedRequest, STALL_CHECK};
 use crate::replica_id::{PoolId, ReplicaInstance};
 use crate::replicas::ReplicaRegistry;
 use crate::rules::Bucket;
@@ -24,7 +24,7 @@ use std::time::Duration;
 
 const CONTROL_CORE: CoreId = CoreId(0);
 
-// The service's timers, apart from the proxy's `STALL_CHECK`. Connection timers have ids of at least 2^32.
+// The service's timers, apart from the proxy's `STALL_CHECK` and `BUSY_CHECK`. Connection timers have ids of at least 2^32.
 const CONTROLLER: TimerId = TimerId(1);
 const CLEANUP: TimerId = TimerId(2);
 const SLOW_START: TimerId = TimerId(3);
@@ -183,6 +183,10 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
                 let conn = ConnId::from_bits(conn.to_native());
                 self.proxy.respond(conn, status.to_native(), JSON, body.as_bytes(), cx);
             }
+            ArchivedMessage::ReplicaBusy { pool, index, id, is_busy } => {
+                let replica = ReplicaInstance::new(index.into(), id.into());
+                self.proxy.on_replica_busy(PoolId(pool.into()), replica, *is_busy);
+            }
             ArchivedMessage::TokenRequest { ticket, bucket, interval_ns, burst } => {
                 let bucket =
                     Bucket { id: bucket.into(), interval_ns: interval_ns.into(), burst: burst.into() };
@@ -217,6 +221,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
                 cx.set_timer(CLEANUP, CLEANUP_INTERVAL);
             }
             SLOW_START => self.continue_slow_starts(cx),
+            BUSY_CHECK => self.proxy.check_busy_replicas(cx),
             STALL_CHECK => self.proxy.check_stalls(cx),
             UNPLACED => {
                 self.is_placing = false;

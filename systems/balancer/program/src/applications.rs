@@ -16,9 +16,8 @@ impl Serve {
     /// Returns the top-level settings, which contain the settings of each application. `running` holds the names of the
     /// applications that already have a running version.
     ///
-    /// A missing directory or env file is an error only if the application has no running or saved version to use
-    /// instead. If it were always an error, one broken application would keep the balancer from restarting and from
-    /// deploying the others.
+    /// One broken application must not keep the balancer from restarting or from deploying the others. So a missing directory or env
+    /// file is an error only if a reload adds the application, or if no application at all can run.
     pub(super) fn all_settings(
         &self,
         (traffic, admin): (SocketAddr, SocketAddr),
@@ -49,7 +48,7 @@ impl Serve {
             let problem =
                 match args.read_replica_files(&mut own, state).and_then(|()| pin_directory(&mut own)) {
                     Ok(()) => None,
-                    Err(error) if is_running || saved.as_ref().is_some_and(History::has_deploys) => {
+                    Err(error) if running.is_empty() || is_running || has_deploys(saved.as_ref()) => {
                         Some(place.locate(error).sentence.into())
                     }
                     Err(error) => return Err(place.locate(error)),
@@ -62,7 +61,15 @@ impl Serve {
             app.saved = saved;
             Ok(app)
         };
-        settings.applications = Some(sections.iter().map(application).collect::<Result<_, _>>()?);
+        let applications: Arc<[Application]> = sections.iter().map(application).collect::<Result<_, _>>()?;
+        let cannot_run = |app: &Application| app.problem.is_some() && !has_deploys(app.saved.as_ref());
+        if running.is_empty()
+            && applications.iter().all(cannot_run)
+            && let Some(problem) = applications.first().and_then(|app| app.problem.as_deref())
+        {
+            return Err(ExitError::misuse(problem));
+        }
+        settings.applications = Some(applications);
         settings.has_bash = Path::new("/bin/bash").exists();
         settings.config.control_on_traffic_port = false;
         Ok(settings)
@@ -87,6 +94,10 @@ impl Serve {
         }
         Ok(())
     }
+}
+
+fn has_deploys(saved: Option<&History>) -> bool {
+    saved.is_some_and(History::has_deploys)
 }
 
 /// Resolves the symbolic links in the path of the replicas' directory, so that a version keeps its directory if a link changes

@@ -27,8 +27,8 @@ macro_rules! name {
 #[derive(Debug)]
 pub(crate) struct RequestText {
     text: Vec<u8>,
-    /// The ranges in `text` of the client, method, target, referer and user agent.
-    values: [Option<Range<usize>>; 5],
+    /// The ranges in `text` of the client, method, target, referer, user agent and host.
+    values: [Option<Range<usize>>; 6],
     pub(crate) protocol: Option<&'static str>,
 }
 
@@ -41,6 +41,7 @@ impl RequestText {
             head.map(|head| head.target.as_bytes()),
             field("referer"),
             field("user-agent"),
+            head.and_then(|head| head.host).map(str::as_bytes),
         ]
         .map(|value| value.map(|value| &value[..value.len().min(VALUE_MAX)]));
         let mut text = Vec::with_capacity(values.iter().flatten().map(|value| value.len()).sum());
@@ -52,7 +53,7 @@ impl RequestText {
         Self { text, values, protocol: head.map(|head| head.version.as_str()) }
     }
 
-    fn values(&self) -> [Option<&[u8]>; 5] {
+    fn values(&self) -> [Option<&[u8]>; 6] {
         self.values.each_ref().map(|range| Some(&self.text[range.clone()?]))
     }
 }
@@ -65,7 +66,7 @@ pub(super) fn write(
     date: &mut DateText,
     into: &mut Vec<u8>,
 ) {
-    let [client, method, target, referer, user_agent] = entry.request.values();
+    let [client, method, target, referer, user_agent, host] = entry.request.values();
     let protocol = entry.request.protocol;
     let mut line = Line { into, format };
     match format {
@@ -108,6 +109,8 @@ pub(super) fn write(
             line.number(entry.bytes);
             line.text(name!("referer"), referer);
             line.text(name!("user_agent"), user_agent);
+            line.text(name!("host"), host);
+            line.text(name!("error"), entry.error.as_deref().map(str::as_bytes));
         }
     }
     line.text(name!("replica"), entry.replica.as_deref().map(str::as_bytes));

@@ -8,7 +8,7 @@ use super::bounded_load::{FULL_WEIGHT, Load, mean_bound};
 use super::choice::{Choice, ChoiceReason, JUMPS_MAX, choose};
 use super::key::Key;
 use super::key_owners::KeyOwners;
-use crate::config::Settings;
+use crate::config::{KeyFrom, Settings};
 use crate::health::FailureCounts;
 use crate::replica_id::{ReplicaIndex, ReplicaInstance};
 use machine::{Address, ConnId, Instant, Rng, Tls};
@@ -17,6 +17,20 @@ use std::time::Duration;
 
 /// The initial weight of a replica in slow start, the period in which a new replica ramps up to its full share of requests.
 const WEIGHT_FIRST: u32 = FULL_WEIGHT / 10;
+
+/// A request that would go to a busy replica looks at this many other replicas for an idle one.
+const IDLE_CANDIDATES_MAX: usize = 16;
+
+/// For how long this core has had requests in flight to a replica without a pause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Streak {
+    /// There was a pause after the last check.
+    None,
+    /// The last check found requests.
+    Begun,
+    /// Two checks have found requests.
+    Long,
+}
 
 /// Whether a replica gets requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +64,11 @@ pub struct ReplicaView {
     /// The number of requests in flight whose transfer has stalled.
     pub(crate) stalled: u32,
     pub(crate) failures: FailureCounts,
+    streak: Streak,
+    /// Whether this core's last report says that the replica is busy.
+    is_reported_busy: bool,
+    /// The number of cores whose last report says so.
+    busy_cores: u16,
     /// When slow start began, or `None` if the replica receives its full share.
     slow_since: Option<Instant>,
 }
@@ -75,6 +94,7 @@ pub struct CoreView {
     /// This core's portion of [`Settings::stalled_max`].
     stalled_max: u32,
     factor: u32,
+    avoids_busy: bool,
     slow_start: Duration,
     /// Whether any replica is serving or is expected to serve soon.
     is_expecting: bool,
@@ -84,6 +104,13 @@ pub struct CoreView {
 fn core_limit(max: u32, core: u16, cores: u16) -> u32 {
     let (each, rest) = (max / u32::from(cores), max % u32::from(cores));
     each + u32::from(u32::from(core) < rest)
+}
+
+/// Whether any replica may get any request, so that a busy replica can be avoided.
+fn may_avoid_busy(settings: &Settings) -> bool {
+    settings.config.key == KeyFrom::RequestId
+        && settings.config.load_factor > 0
+        && settings.rules.cookie.is_none()
 }
 
 impl CoreView {
@@ -98,6 +125,7 @@ impl CoreView {
             max: core_limit(config.replica_max, core, cores),
             stalled_max: core_limit(settings.stalled_max, core, cores),
             factor: config.load_factor,
+            avoids_busy: may_avoid_busy(settings),
             slow_start: config.timeouts.slow_start,
             is_expecting: true,
         }
@@ -118,6 +146,7 @@ impl CoreView {
         self.stalled_max = core_limit(settings.stalled_max, core, cores);
         self.max = core_limit(config.replica_max, core, cores);
         (self.factor, self.slow_start) = (config.load_factor, config.timeouts.slow_start);
+        self.avoids_busy = may_avoid_busy(settings);
         for load in &mut self.loads {
             load.max = self.max;
         }
@@ -174,6 +203,9 @@ impl CoreView {
             queue: VecDeque::new(),
             stalled: 0,
             failures: FailureCounts::default(),
+            streak: Streak::None,
+            is_reported_busy: false,
+            busy_cores: 0,
             slow_since: (!is_warm).then_some(now),
         });
         self.owners.join(name, instance.index);
@@ -239,7 +271,10 @@ impl CoreView {
     ) -> Option<Placement> {
         let index = match pinned {
             Some(index) if !tried.contains(&index) => index,
-            _ => self.choose(key, tried, rng)?.replica,
+            _ => {
+                let chosen = self.choose(key, tried, rng)?.replica;
+                self.idle_instead_of(chosen, tried, rng).unwrap_or(chosen)
+            }
         };
         let has_room = self.has_room(index);
         let load = &mut self.loads[index.as_usize()];
@@ -251,6 +286,53 @@ impl CoreView {
         } else {
             load.waiting += 1;
             Some(Placement::Wait(index))
+        }
+    }
+
+    /// If `chosen` is busy with a long request, returns an idle replica.
+    #[inline]
+    fn idle_instead_of(
+        &self,
+        chosen: ReplicaIndex,
+        tried: &[ReplicaIndex],
+        rng: &mut Rng,
+    ) -> Option<ReplicaIndex> {
+        let is_busy = |index| self.replica(index).is_some_and(|replica| replica.busy_cores > 0);
+        if !self.avoids_busy || !is_busy(chosen) || self.owners.is_empty() {
+            return None;
+        }
+        let count = self.owners.len();
+        let first = rng.below(count as u64) as usize;
+        let mut others = (first..first + count.min(IDLE_CANDIDATES_MAX))
+            .filter_map(|position| self.owners.member(position % count));
+        others.find(|index| self.load(*index).total() == 0 && !is_busy(*index) && !tried.contains(index))
+    }
+
+    pub(crate) fn avoids_busy(&self) -> bool {
+        self.avoids_busy && self.owners.len() > 1
+    }
+
+    /// Calls `report` for each replica that has become busy with this core's requests, or has ceased to be so.
+    pub(crate) fn check_busy(&mut self, mut report: impl FnMut(ReplicaInstance, bool)) {
+        for (replica, load) in self.replicas.iter_mut().zip(&self.loads) {
+            let Some(replica) = replica else { continue };
+            replica.streak = match replica.streak {
+                _ if load.in_flight == 0 => Streak::None,
+                Streak::None => Streak::Begun,
+                Streak::Begun | Streak::Long => Streak::Long,
+            };
+            let is_busy = replica.streak == Streak::Long;
+            if core::mem::replace(&mut replica.is_reported_busy, is_busy) != is_busy {
+                report(replica.instance, is_busy);
+            }
+        }
+    }
+
+    /// Records a report of [`check_busy`](Self::check_busy) from any core.
+    pub(crate) fn count_busy(&mut self, instance: ReplicaInstance, is_busy: bool) {
+        if let Some(replica) = self.replica_mut(instance.index).filter(|replica| replica.instance == instance)
+        {
+            replica.busy_cores = replica.busy_cores.saturating_add_signed(if is_busy { 1 } else { -1 });
         }
     }
 
@@ -327,8 +409,10 @@ impl CoreView {
         debug_assert!(load.in_flight > 0, "the request was not counted as in flight");
         load.in_flight = load.in_flight.saturating_sub(1);
         self.total = self.total.saturating_sub(1);
-        load.in_flight == 0
-            && self.replica(index).is_some_and(|replica| replica.rotation == Rotation::Draining)
+        let is_idle = load.in_flight == 0;
+        let Some(replica) = self.replica_mut(index).filter(|_| is_idle) else { return false };
+        replica.streak = Streak::None;
+        replica.rotation == Rotation::Draining
     }
 
     /// Returns the candidate replicas for a key in order of preference, without duplicates.

@@ -100,6 +100,9 @@ pub(crate) struct Version {
     /// Each version has its own health check, because a new version may be checked at a path that the old one does not
     /// serve.
     pub(crate) health_check: HealthCheck,
+    /// Set if the version was created while the application had a [problem](Application::problem). Such a version runs no replicas.
+    #[serde(default)]
+    pub(crate) is_incomplete: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -159,7 +162,13 @@ impl History {
 impl Version {
     pub(crate) fn new(number: u32, app: &Application, now: WallTime) -> Self {
         let health_check = app.settings.config.health.check.clone();
-        Self { number, created_at: now.millis() / 1000, code: Code::of(app), health_check }
+        Self {
+            number,
+            created_at: now.millis() / 1000,
+            code: Code::of(app),
+            health_check,
+            is_incomplete: app.problem.is_some(),
+        }
     }
 
     /// Whether the configured code or health check differs from this version's.

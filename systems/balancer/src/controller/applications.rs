@@ -49,6 +49,9 @@ impl App {
         if let Some(scale) = self.history.scale.filter(|scale| scale.configured == settings.config.replicas) {
             settings.config.replicas = scale.replicas;
         }
+        if version.is_incomplete {
+            settings.config.replicas = 0;
+        }
         settings
     }
 
@@ -81,7 +84,15 @@ impl Controller {
             let new = || App::new(configured, History::at_start(configured, cx.clocks().wall));
             let app = self.apps.entry(name.clone()).or_insert_with(new);
             app.configured = configured.clone();
-            if is_plain && app.operation.is_none() {
+            if app.history.active.is_incomplete
+                && let Some(problem) = &configured.problem
+            {
+                let message = format!(
+                    "the application is not started: {problem}; correct this, and run `balancer reload`"
+                );
+                log(self.settings.config.warn, name, &message);
+                app.last_failure = Some(message);
+            } else if is_plain && app.operation.is_none() {
                 if !app.history.has_deploys() {
                     app.history.active.follow(configured);
                 }
@@ -108,17 +119,18 @@ impl Controller {
         }
     }
 
-    /// Handles an application that only redirected requests before this reload, and that needs replicas after it. If the
-    /// application has had no deploy, its first version has never run. That version is then replaced with a version made from
-    /// the current configuration.
+    /// Handles an application that only redirected requests or could not start before this reload, and that needs replicas after it. If
+    /// the application has had no deploy, its first version has never run. That version is then replaced with a version made from the
+    /// current configuration.
     fn discard_unused_version(&mut self, configured: &Application, cx: &mut impl Context) {
         if let Some(app) = self.apps.get_mut(&configured.name)
-            && app.configured.only_redirects()
+            && (app.configured.only_redirects() || app.history.active.is_incomplete)
             && !configured.only_redirects()
             && !app.history.has_deploys()
             && configured.problem.is_none()
         {
             app.history = History::at_start(configured, cx.clocks().wall);
+            app.last_failure = None;
             let unused = app.active;
             self.retire(unused, cx.now());
         }

@@ -173,6 +173,13 @@ impl Controller {
         if version.health_check == HealthCheck::Connect && !settings.replica_http2 {
             settings.config.health.check = first_request(&app.configured.route);
         }
+        // Frameworks redirect a plain request to HTTPS before they run any code of the application, so a broken release would pass.
+        let serves_https =
+            !self.settings.https.hosts.is_empty() || !self.settings.config.trusted_proxies.is_empty();
+        let expects_page = matches!(&settings.config.health.check,
+            HealthCheck::Http { statuses, .. } if statuses.iter().any(|(first, _)| *first <= 200));
+        settings.checks_as_https =
+            serves_https && expects_page && settings.config.forwarded_headers.x_forwarded;
         let patience = if version.code.is_static() { settings.config.timeouts.start } else { Duration::ZERO };
         operation.output.version = Some(version.number);
         let id = self.open_pool(name, Some(version), settings, &[], cx);

@@ -5,6 +5,7 @@
 use super::{Controller, Phase, log};
 use crate::config::{Driver, HealthCheck, Run, Settings, Version};
 use crate::docker::{Engine, Template};
+use crate::health::CheckStyle;
 use crate::health::{ProbeResult, Probes};
 use crate::message::{Context, Message, PoolChange};
 use crate::replica_id::{PoolId, ReplicaInstance};
@@ -208,7 +209,13 @@ impl Controller {
                     HealthCheck::Connect => pool.settings.checks_http2_preface,
                     HealthCheck::Http { .. } => pool.registry.has_http2,
                 };
-                pool.probes.check_health_over(dial, is_http2, replica, &check, cx);
+                pool.probes.check_health_over(
+                    dial,
+                    CheckStyle { is_http2, is_as_https: pool.settings.checks_as_https },
+                    replica,
+                    &check,
+                    cx,
+                );
             }
             Action::CancelProbes(replica) => pool.probes.cancel(replica, cx),
             Action::Signal(child, signal) => cx.signal(child, signal),

@@ -64,6 +64,14 @@ impl fmt::Display for CheckFailure {
     }
 }
 
+/// How a health check is sent.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct CheckStyle {
+    pub(crate) is_http2: bool,
+    /// Whether the request looks like that of a visitor who uses HTTPS.
+    pub(crate) is_as_https: bool,
+}
+
 #[derive(Debug)]
 struct Probe {
     replica: ReplicaInstance,
@@ -152,25 +160,35 @@ impl Probes {
         by: Instant,
         cx: &mut impl Context,
     ) {
-        self.check_health_over(Dial { to: at, from: None, tls: None, by }, false, replica, check, cx);
+        self.check_health_over(
+            Dial { to: at, from: None, tls: None, by },
+            CheckStyle::default(),
+            replica,
+            check,
+            cx,
+        );
     }
 
-    /// Starts a health check on the connection that `dial` describes, using HTTP/2 if `is_http2` is set.
+    /// Starts a health check on the connection that `dial` describes.
     pub(crate) fn check_health_over(
         &mut self,
         dial: Dial,
-        is_http2: bool,
+        style: CheckStyle,
         replica: ReplicaInstance,
         check: &HealthCheck,
         cx: &mut impl Context,
     ) {
         let at = dial.to.clone();
-        let conn = http2::dial(dial, is_http2, cx);
+        let conn = http2::dial(dial, style.is_http2, cx);
         let kind = match check {
             HealthCheck::Connect => ProbeKind::Connect(at),
             HealthCheck::Http { path, host, statuses } => {
                 let host = host.as_deref().map_or_else(|| at.to_string(), str::to_owned);
-                match ClientRequest::get(path).header("Host", host).header("Connection", "close").to_bytes() {
+                let mut request = ClientRequest::get(path).header("Host", host).header("Connection", "close");
+                if style.is_as_https {
+                    request = request.header("X-Forwarded-Proto", "https");
+                }
+                match request.to_bytes() {
                     Ok(bytes) => cx.write(conn, &bytes),
                     // The path or the host is invalid, which the option parser normally prevents. No request is
                     // sent, so the check fails.

@@ -6,6 +6,7 @@
 //! configuration and its pool have arrived.
 
 use super::client::Phase;
+use super::failure_log::FailureLog;
 use super::retries::RetryBudget;
 use super::{AppIndex, Proxy};
 use crate::balancing::{CoreView, Key};
@@ -29,6 +30,7 @@ pub(crate) struct App {
     pub(super) stripped: Box<str>,
     pub(super) metrics: AppMetrics,
     pub(super) retry_budget: RetryBudget,
+    pub(super) failure_log: FailureLog,
     pub(super) is_configured: bool,
     pub(super) active: Option<PoolId>,
     /// The canary's pool and its share of the requests, where [`WHOLE_SHARE`] means all requests.
@@ -44,6 +46,7 @@ impl App {
             stripped: Box::default(),
             metrics: AppMetrics::default(),
             retry_budget: RetryBudget::new(),
+            failure_log: FailureLog::default(),
             is_configured: false,
             active: None,
             canary: None,

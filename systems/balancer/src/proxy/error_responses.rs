@@ -10,7 +10,7 @@ use machine::ConnId;
 use std::borrow::Cow;
 use std::time::Duration;
 use web::{BASIC, Login, page_headers};
-use wire::http::{Asked, Framing, HeadWriter, Version};
+use wire::http::{Asked, Framing, HeadWriter, Version, date};
 
 const HTML: &str = "text/html; charset=utf-8";
 
@@ -44,6 +44,7 @@ impl Proxy {
         cx: &mut impl Context,
     ) {
         self.metrics.count_error(status);
+        self.log_failure(conn, format_args!("a request got status {status}"), message, cx);
         self.send_own(conn, self.error_response(conn, status, message), cx);
     }
 
@@ -74,6 +75,9 @@ impl Proxy {
         let Some(client) = self.clients.get_mut(conn) else { return };
         if client.is_traffic {
             self.metrics.count_error(status);
+        }
+        if let Some(entry) = &mut client.log {
+            entry.error = Some(message.into());
         }
         client.keep_alive = false;
         self.send_own(conn, self.error_response(conn, status, message), cx);
@@ -138,6 +142,7 @@ impl Proxy {
         self.scratch.clear();
         let mut writer = HeadWriter::response(&mut self.scratch, Version::Http11, status, "");
         writer.known("Content-Type", content_type);
+        writer.field("Date", date(cx.clocks().wall.millis() / 1000)).expect("a date is a valid value");
         // Error pages for proxied requests get no security headers, because the content security policy in those headers
         // would block the pages' inline styles.
         if !client.is_traffic {

@@ -228,6 +228,9 @@ impl Proxy {
         }
         self.await_body_or_response(conn, is_complete, cx);
         self.resume_client(conn, cx);
+        if self.pools[pool].view.avoids_busy() {
+            self.schedule_busy_check(cx);
+        }
     }
 
     fn await_body_or_response(&mut self, conn: ConnId, is_complete: bool, cx: &mut impl Context) {

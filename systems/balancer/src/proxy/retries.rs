@@ -71,7 +71,10 @@ impl Proxy {
             }
             Phase::Sent => self.send_error_response(to, 502, why, cx),
             Phase::Tunnel => self.close_client(to, cx),
-            Phase::Responding => self.cut_response(to, cx),
+            Phase::Responding => {
+                self.log_failure(to, format_args!("a response was cut short"), why, cx);
+                self.cut_response(to, cx);
+            }
             Phase::Idle | Phase::Queued | Phase::ReceivingOwn | Phase::AwaitingOwn => {}
         }
     }
