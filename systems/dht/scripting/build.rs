@@ -1,5 +1,7 @@
 //! Compiles Lua 5.1 from the crate `lua-src`, with the changes in `lua.patch`.
 
+#![allow(clippy::disallowed_methods, reason = "a build script is not a service")]
+
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -157,7 +157,7 @@ pub(super) struct PolicyOption(pub(super) PolicyChoice);
 
 impl FromArgMatches for PolicyOption {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let name = matches.get_raw("max_memory_policy").and_then(|values| values.last()?.to_str());
+        let name = matches.get_raw("max_memory_policy").and_then(|mut values| values.next_back()?.to_str());
         Ok(Self(name.and_then(PolicyChoice::named).unwrap_or_default()))
     }
 

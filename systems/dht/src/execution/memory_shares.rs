@@ -1,4 +1,4 @@
-//! What a core knows of the memory of the other holders, and the choice of the holder that must evict keys.
+//! A core's view of the memory of the other holders, and the choice of the holder that must evict keys.
 //!
 //! Each holder reports its memory use to the active cores whenever the amount has changed by a small fraction of the limit, so they know
 //! the total without a query. A report also has the ranks of some random keys. To choose a holder, a core imitates an eviction among all

@@ -59,7 +59,7 @@ pub(crate) struct Condition {
     pub(crate) errand: Option<Errand>,
 }
 
-/// What the client's core does while a command is blocked.
+/// The work of the client's core while a command is blocked.
 #[derive(Clone, Debug)]
 pub(crate) enum Errand {
     /// The core has the command retried at intervals, because time alone can satisfy it.

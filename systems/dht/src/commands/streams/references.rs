@@ -8,7 +8,7 @@ use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::Reply;
 use crate::values::stream::{Id, Stream, Threshold};
 
-/// What happens if an entry that is to be deleted is still pending in a group, or has not been delivered to it.
+/// The treatment of an entry that is to be deleted but is still pending in a group, or has not been delivered to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum References {
     /// The entry is deleted, and stays pending.
