@@ -1,7 +1,7 @@
 //! MIGRATE, which moves keys to another server.
 //!
 //! Redis stops all clients until the other server has answered. Here only the calling client waits. The command encodes the keys and
-//! blocks. The client's core then [sends them](crate::service::key_transfers), and finishes with the internal command `migrate-end`. The
+//! blocks. The client's core then sends them (`service/key_transfers.rs`), and finishes with the internal command `migrate-end`. The
 //! keys are watched meanwhile, and only unchanged keys are deleted. So no write is lost, and neither is a key whose target is this store.
 
 use crate::commands::args::Args;

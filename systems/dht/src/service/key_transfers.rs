@@ -1,4 +1,4 @@
-//! Sends the keys of a blocked [MIGRATE](crate::commands::migrate) to the other server, and ends the client's wait.
+//! Sends the keys of a blocked MIGRATE (`commands/migrate.rs`) to the other server, and ends the client's wait.
 
 use super::DhtCore;
 use crate::commands::request::{self, Request};
