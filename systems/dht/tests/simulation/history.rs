@@ -6,9 +6,9 @@
 
 use crate::dump::differences;
 use crate::model::{Data, Model, is_read_only};
-use crate::resp::{Command, Reply, Request};
+use crate::resp::{Reply, Request};
 use machine::Seed;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// A set of operations, with one bit for each.
 pub(crate) type Operations = u128;
@@ -52,6 +52,8 @@ struct Operation {
     action: Action,
     ending: Ending,
     predecessors: Operations,
+    /// The number of operations that ended before this one.
+    end_rank: u64,
 }
 
 #[derive(Debug, Default)]
@@ -84,6 +86,7 @@ impl History {
             action,
             ending: Ending::Unknown,
             predecessors: self.ended | follows,
+            end_rank: u64::MAX,
         });
         self.len() - 1
     }
@@ -93,6 +96,7 @@ impl History {
             self.acknowledged |= 1 << index;
         }
         self.operations[index].ending = ending;
+        self.operations[index].end_rank = self.ended.count_ones().into();
         self.ended |= 1 << index;
     }
 
@@ -113,21 +117,22 @@ impl History {
             now_ms,
             visited: BTreeMap::new(),
             states_left: 0,
-            prunes: false,
             preferences: (0..self.len() as u64).collect(),
         };
         let mut states = FIRST_ATTEMPT_STATES;
         for attempt in 0..ATTEMPTS_MAX {
-            search.prunes = attempt % 2 == 1;
             (search.visited, search.states_left) = (BTreeMap::new(), states);
             if search.explore(0, initial.clone(), false) {
                 return Ok(());
             }
-            if search.states_left > 0 && !search.prunes {
+            if search.states_left > 0 {
                 break;
             }
             states += states / 4;
-            search.preferences.fill_with(|| random.next_u64());
+            // A request that was delayed for long has probably been executed just before its reply.
+            let preference =
+                |operation: &Operation| if attempt == 0 { operation.end_rank } else { random.next_u64() };
+            search.preferences = self.operations.iter().map(preference).collect();
         }
         Err(search.describe_failure())
     }
@@ -174,8 +179,6 @@ struct Search<'a> {
     /// so far has produced the data in `found`.
     visited: BTreeMap<(Operations, bool), Vec<Model>>,
     states_left: usize,
-    /// Whether the search abandons states that [seem hopeless](Self::seems_hopeless). That can only make it miss an order.
-    prunes: bool,
     /// Among the operations that can be next, the one with the lowest of these numbers is tried first.
     preferences: Vec<u64>,
 }
@@ -187,7 +190,7 @@ impl<'a> Search<'a> {
         if has_matched && self.history.ended & !applied == 0 {
             return true;
         }
-        if self.states_left == 0 || (self.prunes && !has_matched && self.seems_hopeless(applied, &model)) {
+        if self.states_left == 0 {
             return false;
         }
         let models = self.visited.entry((applied, has_matched)).or_default();
@@ -217,26 +220,6 @@ impl<'a> Search<'a> {
         false
     }
 
-    /// Whether a key differs from the final data, although no remaining write names it or changes whole databases.
-    fn seems_hopeless(&self, applied: Operations, model: &Model) -> bool {
-        let remaining =
-            self.history.operations.iter().enumerate().filter(|(index, _)| applied & 1 << index == 0);
-        let commands = remaining.flat_map(|(_, operation)| match &operation.action {
-            Action::Request(_, Request::Command(command)) => core::slice::from_ref(command),
-            Action::Request(_, Request::Transaction(commands)) => commands,
-            Action::AdvanceTo(_) => &[],
-        });
-        let words: BTreeSet<_> =
-            commands.filter(|command| !is_read_only(command)).flat_map(Command::words).collect();
-        if ["FLUSHDB", "FLUSHALL", "SWAPDB"].iter().any(|name| words.contains(name.as_bytes())) {
-            return false;
-        }
-        self.current_data(model).iter().zip(self.found).any(|(expected, found)| {
-            let mut keys = expected.keys().chain(found.keys());
-            keys.any(|key| !words.contains(&key[..]) && expected.get(key) != found.get(key))
-        })
-    }
-
     fn candidates(&self, applied: Operations) -> impl Iterator<Item = (usize, &'a Operation)> + use<'a> {
         let operations = self.history.operations.iter().enumerate();
         operations.filter(move |(index, operation)| {
@@ -257,7 +240,8 @@ impl<'a> Search<'a> {
         let longest = self.visited.iter().max_by_key(|((applied, _), _)| progress(*applied));
         let (&(applied, _), models) = longest.expect("the initial state was visited");
         let mut lines = Vec::new();
-        for (index, Operation { action, ending, predecessors }) in self.history.operations.iter().enumerate()
+        for (index, Operation { action, ending, predecessors, .. }) in
+            self.history.operations.iter().enumerate()
         {
             let concurrent: Vec<usize> = (0..index).filter(|other| predecessors & 1 << other == 0).collect();
             let [action, ending] = [format!("{action:?}"), format!("{ending:?}")];
