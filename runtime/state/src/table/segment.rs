@@ -57,7 +57,7 @@ const _: () = assert!(size_of::<Segment>() == 320, "five cache lines");
 /// The memory of a segment without its allocations. It includes an estimate of its share of the directory and of the segment index.
 const SEGMENT_BYTES: usize = size_of::<Segment>() + 6 * size_of::<SegmentId>();
 
-/// What a segment adds to the totals of its table.
+/// The amounts that a segment adds to the totals of its table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Totals {
     pub(super) len: usize,
