@@ -98,7 +98,7 @@ impl UnconsumedInput {
         self.append(unconsumed);
     }
 
-    /// Whether so much of a large value is missing that the kernel should receive directly into its buffer.
+    /// Returns true if the missing part of a large value is long enough for the kernel to receive it directly into the value's buffer.
     pub(super) fn wants_direct_receive(&self) -> bool {
         self.large.as_ref().is_some_and(|large| large.len() + DIRECT_RECEIVE_MIN <= self.required)
     }
