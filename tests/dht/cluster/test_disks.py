@@ -77,7 +77,9 @@ def test_a_restored_majority_is_reported_and_the_newer_data_can_be_kept(nodes):
         shutil.rmtree(nodes.data(name))
         (nodes.folder / f"old-{name}").rename(nodes.data(name))
     restart("ab")
-    nodes.write("a", "restored")
+    # The second write tells the follower that the first one is committed. A follower that did not know could side with node c.
+    for _ in range(2):
+        nodes.write("a", "restored")
     # The nodes must still know their history after a snapshot has replaced their logs.
     for name in "ab":
         assert nodes.request(name, "SAVE") == b"OK"

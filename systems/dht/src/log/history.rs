@@ -37,11 +37,16 @@ impl History {
     /// Records a committed entry. Entries must be added in order.
     pub(crate) fn add(&mut self, index: u64, term: u64, time_us: u64) {
         self.last_index = index;
-        if self.terms.last().is_none_or(|last| last.term != term) {
+        if !self.ends_in(term) {
             let began_us = if self.terms.is_empty() { 0 } else { time_us };
             self.terms.drain(..(self.terms.len() + 1).saturating_sub(TERMS_MAX));
             self.terms.push(Mark { index, term, began_us });
         }
+    }
+
+    /// Whether the last entry has this term.
+    pub(crate) fn ends_in(&self, term: u64) -> bool {
+        self.terms.last().is_some_and(|last| last.term == term)
     }
 
     /// Returns the mark of the last entry.

@@ -52,6 +52,22 @@ impl Replica {
         leader != Some(self.me()) && leader.and_then(|node| self.links.status_of(node)).is_none_or(is_ahead)
     }
 
+    /// Compares the histories again, after this node has applied the first entry of a term. A node that has crashed does not know that its
+    /// last entries were committed, so its history can diverge from another member's after the two have met.
+    pub(super) fn compare_histories(&mut self, cx: &mut impl DhtContext) {
+        let members = self.links.up.iter().filter(|(_, link)| link.node.is_some());
+        let statuses: Vec<_> =
+            members.filter_map(|(conn, link)| Some((*conn, link.status.clone()?))).collect();
+        for (conn, status) in statuses {
+            if self.has_diverged(conn, &status, cx) {
+                self.identify_links();
+                self.publish_view(cx);
+            } else {
+                self.send_status(conn, cx);
+            }
+        }
+    }
+
     /// Compares the [history](crate::log::history) of a member with this node's, and returns whether they have diverged. The link then
     /// carries only statuses, so that neither side overwrites writes of which the other side may hold the last copy.
     pub(super) fn has_diverged(&mut self, conn: ConnId, status: &Status, cx: &mut impl DhtContext) -> bool {

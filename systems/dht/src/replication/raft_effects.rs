@@ -38,12 +38,20 @@ impl Replica {
     /// Logs the group's records and handles its effects, until it has no more.
     pub(super) fn drive(&mut self, cx: &mut impl DhtContext) {
         while !self.has_ended {
-            let effects = self.group.effects(&mut |record| {
+            let mut effects = self.group.effects(&mut |record| {
                 self.snapshots.log_bytes += record.len() as u64;
                 cx.append_record(&replicated::group_record(record))
             });
             if effects.is_empty() {
                 break;
+            }
+            // The histories must be compared before a message tells another member that an entry of a new term is committed.
+            let history = &self.entries.history;
+            if effects
+                .iter()
+                .any(|effect| matches!(effect, Effect::Committed { term, .. } if !history.ends_in(*term)))
+            {
+                effects.sort_by_key(|effect| matches!(effect, Effect::Send { .. }));
             }
             for effect in effects {
                 if !self.has_ended {
@@ -73,6 +81,7 @@ impl Replica {
         if self.install.is_some() {
             return;
         }
+        let begins_term = !self.entries.history.ends_in(term);
         match self.entries.read(index, term, entry) {
             Some(Committed::Effects(effects)) => {
                 let effects = effects.into();
@@ -86,6 +95,9 @@ impl Replica {
                 "the leader has sent a log entry that this version does not recognize: upgrade this node",
                 cx,
             ),
+        }
+        if begins_term {
+            self.compare_histories(cx);
         }
     }
 

@@ -293,6 +293,36 @@ fn divergence_after_a_restored_majority_is_reported_as_soon_as_the_members_meet(
     });
 }
 
+/// After a crash, a node does not know that its last entries were committed. Its history then agrees with the newer node's when they meet,
+/// and diverges only when it applies those entries.
+#[test]
+fn divergence_in_entries_that_are_applied_after_the_members_meet_is_reported() {
+    let coverage = with_common_command_line(12, |cluster| {
+        let (newer, restored) = split(cluster);
+        restore_old_disks(&restored, cluster);
+        restored.iter().for_each(|host| cluster.start(*host));
+        write("restored", &restored, cluster);
+        restored.iter().for_each(|host| cluster.sim.kill(*host));
+        // The newer node stops instead if Raft itself notices the divergence first.
+        newer.iter().for_each(|host| cluster.host(*host).expected_failure = Some("restored from an old copy"));
+        cluster.members().into_iter().for_each(|host| cluster.start(host));
+        cluster.run_for(3000 * MS);
+        let is_reported = !cluster.sim.is_alive(newer[0])
+            || cluster.view(newer[0]).members.iter().any(|member| member.has_diverged);
+        if is_reported {
+            cluster.count("divergence");
+        }
+        for host in restored.iter().filter(|_| !is_reported) {
+            assert_has("day", *host, cluster);
+        }
+        restored.iter().chain(&newer[1..]).for_each(|host| cluster.sim.kill(*host));
+        cluster.start(newer[0]);
+        recover(newer[0], cluster);
+        assert_has("day", newer[0], cluster);
+    });
+    coverage.assert_all(&["divergence"]);
+}
+
 #[test]
 fn a_restored_minority_catches_up_or_stops() {
     with_common_command_line(4, |cluster| {
