@@ -304,7 +304,9 @@ fn divergence_in_entries_that_are_applied_after_the_members_meet_is_reported() {
         write("restored", &restored, cluster);
         restored.iter().for_each(|host| cluster.sim.kill(*host));
         // The newer node stops instead if Raft itself notices the divergence first.
-        newer.iter().for_each(|host| cluster.host(*host).expected_failure = Some("restored from an old copy"));
+        newer
+            .iter()
+            .for_each(|host| cluster.host(*host).expected_failure = Some("restored from an old copy"));
         cluster.members().into_iter().for_each(|host| cluster.start(host));
         cluster.run_for(3000 * MS);
         let is_reported = !cluster.sim.is_alive(newer[0])
