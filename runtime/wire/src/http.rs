@@ -48,6 +48,8 @@ mod framing;
 mod limits;
 mod lines;
 mod method;
+#[doc(hidden)]
+pub mod path;
 mod progress;
 mod request;
 mod response;

@@ -16,6 +16,9 @@ pub mod auth;
 pub mod cluster_auth;
 mod duration;
 #[cfg(feature = "protocols")]
+#[doc(hidden)]
+pub mod fastcgi;
+#[cfg(feature = "protocols")]
 pub mod frame;
 #[cfg(feature = "protocols")]
 pub mod http;
