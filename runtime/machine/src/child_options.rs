@@ -1,4 +1,4 @@
-//! Options for an [isolated](crate::Limit::Isolated) child process. They are not fields of `Command`. Adding a field to
+//! Options for a child process, most of them for an [isolated](crate::Limit::Isolated) one. They are not fields of `Command`. Adding a field to
 //! [`Command`] would break existing services, so each option is an entry of `Command::env`, with a name that no
 //! environment variable can have.
 
@@ -28,6 +28,17 @@ pub const LEASE_GRACE: &str = "==lease";
 /// The reason that [`Unstarted`](crate::ChildEvent::Unstarted) reports if a child was stopped, or not started, because
 /// the lease had expired.
 pub const LEASE_EXPIRED: &str = "its lease expired";
+
+/// Runs a child that is not isolated as the user with this name, with that user's groups and `HOME`. The command's first argument is the
+/// program, and its `program` must be [`NEEDS_RESTART`].
+pub const USER: &str = "==user";
+
+/// A hot upgrade keeps the supervisor, which may be from a release that ignores [`USER`]. With this text as the program, such a supervisor
+/// fails with a useful message, instead of running the child as the wrong user.
+pub const NEEDS_RESTART: &str = "a process of another user before the next full restart";
+
+/// With [`USER`], the path of a FIFO that becomes the child's standard output and standard error. The user needs no access to it.
+pub const OUTPUT: &str = "==output";
 
 /// Whether an entry of the environment is an option.
 #[must_use]

@@ -18,7 +18,9 @@ use core::borrow::Borrow;
 use core::ops::Range;
 use core::task::Waker;
 use core::time::Duration;
+use std::fs::File;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 /// The handle through which a [`Service`](crate::Service) requests I/O, timers, storage and processes, and sends
 /// messages.
@@ -72,6 +74,28 @@ pub trait Context {
 
     /// Sends a blob without copying it.
     fn write_blob(&mut self, conn: ConnId, blob: Blob);
+
+    /// Like [`write`](Self::write), but may send large `bytes` at once instead of copying them. They can then leave before the messages and
+    /// log records of this turn.
+    #[doc(hidden)]
+    fn write_through(&mut self, conn: ConnId, bytes: &[u8]) {
+        self.write(conn, bytes);
+    }
+
+    /// Returns whether [`write_file`](Self::write_file) works on this connection. It works on the reactor's sockets without TLS.
+    #[doc(hidden)]
+    fn can_write_files(&self, conn: ConnId) -> bool {
+        let _ = conn;
+        false
+    }
+
+    /// Sends a range of a file without copying it. The core waits for the disk if the range is not in the page cache. The connection is
+    /// reset if the file has become too short.
+    #[doc(hidden)]
+    fn write_file(&mut self, conn: ConnId, file: Arc<File>, range: Range<u64>) {
+        let _ = (conn, file, range);
+        self.fail("this context cannot send files");
+    }
 
     /// Sends a piece of a reply that a [`ReplyQueue`](crate::ReplyQueue) has released.
     fn write_piece(&mut self, conn: ConnId, piece: Piece<'_>) {

@@ -152,6 +152,19 @@ impl<M: Message> Context for CoreContext<M> {
         self.queue_blob(conn, blob);
     }
 
+    fn write_through(&mut self, conn: ConnId, bytes: &[u8]) {
+        let sent = if bytes.len() >= machine::blob::BLOB_MIN { self.send_through(conn, bytes) } else { 0 };
+        self.queue_bytes(conn, &bytes[sent..]);
+    }
+
+    fn can_write_files(&self, conn: ConnId) -> bool {
+        self.is_plain_socket(conn)
+    }
+
+    fn write_file(&mut self, conn: ConnId, file: std::sync::Arc<std::fs::File>, range: std::ops::Range<u64>) {
+        self.queue_file(conn, file, range);
+    }
+
     fn writable_bytes(&self, conn: ConnId) -> usize {
         self.connections.writable_bytes(conn, self.limits.output_high)
     }

@@ -43,6 +43,8 @@ const WORK_PER_CALL: usize = 20;
 /// connection has to buffer. Without a bound, one `io_uring_enter` call can fill 32 buffers for one connection on Linux
 /// 6, and twenty times as many on Linux 7.3.
 const RECEIVE_BYTES_MAX: u32 = 512 * 1024;
+/// Bounds a single receive, whatever the size of the buffers.
+const RECEIVE_ONCE_BYTES: u32 = 16 * 1024;
 /// The offset of the receive byte limit in a submission entry (`optlen` in linux/io_uring.h). The `io-uring` crate does
 /// not expose it.
 const RECEIVE_BOUND_OFFSET: usize = 44;
@@ -118,9 +120,10 @@ impl Ring {
         self.push(entry, tag);
     }
 
-    /// Like `receive`, but the request ends after it has filled at most one buffer.
+    /// Like `receive`, but the request ends after one receive of at most [`RECEIVE_ONCE_BYTES`].
     pub(crate) fn receive_once(&mut self, fd: RawFd, tag: Tag) {
-        let receive = opcode::Recv::new(types::Fd(fd), std::ptr::null_mut(), 0).buf_group(BUFFER_GROUP);
+        let receive = opcode::Recv::new(types::Fd(fd), std::ptr::null_mut(), RECEIVE_ONCE_BYTES)
+            .buf_group(BUFFER_GROUP);
         self.push(receive.build().flags(squeue::Flags::BUFFER_SELECT), tag);
     }
 

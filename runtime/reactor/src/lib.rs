@@ -54,6 +54,8 @@ pub use released::*;
 pub use run::{run, run_local, run_with_setup, run_with_stand_in};
 pub use stand_in::StandIn;
 pub use supervisor::ProcessSupervisor;
+#[doc(hidden)]
+pub use supervisor::accounts::{Account, with_privilege_in_supervisor};
 pub use wal::WalOptions;
 pub use wal::generations::first_snapshot::FirstSnapshot;
 pub use wal::generations::{LogSummary, RecoveryScope, inspect_logs};

@@ -14,6 +14,7 @@
 //! grandchildren, for which it has no pidfd. Identifying the children by PID is safe, because no other process reaps
 //! these children, and a PID is not reused until its process has been reaped.
 
+pub(crate) mod accounts;
 pub(crate) mod children;
 mod client;
 mod core_io;

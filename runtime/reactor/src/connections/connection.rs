@@ -134,6 +134,8 @@ pub(super) struct Connection {
     /// has disappeared.
     pub(super) is_hangup_polled: bool,
     pub(super) has_rx_timestamps: bool,
+    /// Whether the socket has been prepared for sendfile(2).
+    pub(super) sends_files: bool,
     pub(super) sent_at: Option<Instant>,
     pub(super) sent_bytes: u64,
     /// The connect attempts that are in flight for this connection.
@@ -166,6 +168,7 @@ impl Connection {
             charge: None,
             is_hangup_polled: false,
             has_rx_timestamps: false,
+            sends_files: false,
             sent_at: None,
             sent_bytes: 0,
             attempts: Vec::new(),

@@ -1,7 +1,10 @@
-//! The unsent output of a connection: runs of copied bytes interleaved with blobs.
+//! The unsent output of a connection: runs of copied bytes interleaved with blobs and ranges of files.
 
 use machine::Blob;
 use std::collections::VecDeque;
+use std::fs::File;
+use std::ops::Range;
+use std::sync::Arc;
 
 #[derive(Default)]
 pub(super) struct OutputBuffer {
@@ -17,13 +20,23 @@ pub(super) struct OutputBuffer {
 enum Chunk {
     Bytes(Vec<u8>),
     Blob(Blob),
+    File(Arc<File>, Range<u64>),
 }
 
 impl Chunk {
+    /// Returns the bytes that are in memory. Only a file has none.
     fn bytes(&self) -> &[u8] {
         match self {
             Self::Bytes(bytes) => bytes,
             Self::Blob(blob) => blob,
+            Self::File(..) => &[],
+        }
+    }
+
+    fn len(&self) -> usize {
+        match self {
+            Self::Bytes(_) | Self::Blob(_) => self.bytes().len(),
+            Self::File(_, range) => (range.end - range.start) as usize,
         }
     }
 }
@@ -83,14 +96,22 @@ impl OutputBuffer {
     }
 
     pub(super) fn push_blob(&mut self, blob: Blob) {
-        if blob.is_empty() {
+        self.push_chunk(Chunk::Blob(blob));
+    }
+
+    pub(super) fn push_file(&mut self, file: Arc<File>, range: Range<u64>) {
+        self.push_chunk(Chunk::File(file, range));
+    }
+
+    fn push_chunk(&mut self, chunk: Chunk) {
+        if chunk.len() == 0 {
             return;
         }
-        self.waiting += blob.len();
+        self.waiting += chunk.len();
         if !self.tail.is_empty() {
             self.chunks.push_back(Chunk::Bytes(std::mem::take(&mut self.tail)));
         }
-        self.chunks.push_back(Chunk::Blob(blob));
+        self.chunks.push_back(chunk);
     }
 
     /// Returns all unsent output if it is contiguous, which is the common case.
@@ -103,21 +124,28 @@ impl OutputBuffer {
         &self.chunks.front().map_or(&self.tail[..], Chunk::bytes)[self.sent..]
     }
 
-    /// Fills `into` with the next unsent slices and returns their number.
+    /// Fills `into` with the next unsent slices, up to the first file, and returns their number.
     pub(super) fn slices<'a>(&'a self, into: &mut [&'a [u8]; SLICES_MAX]) -> usize {
         let parts = self.chunks.iter().map(Chunk::bytes).chain(std::iter::once(&self.tail[..]));
         let mut count = 0;
-        for (part, slot) in parts.zip(into.iter_mut()) {
+        for (part, slot) in parts.take_while(|part| !part.is_empty()).zip(into.iter_mut()) {
             *slot = if count == 0 { &part[self.sent..] } else { part };
             count += 1;
         }
-        if into[count - 1].is_empty() { count - 1 } else { count }
+        count
+    }
+
+    /// If the chunk after the first `slices` slices is a file, returns the file and its unsent range.
+    pub(super) fn file_at(&self, slices: usize) -> Option<(&File, Range<u64>)> {
+        let Chunk::File(file, range) = self.chunks.get(slices)? else { return None };
+        let sent = if slices == 0 { self.sent as u64 } else { 0 };
+        Some((file, range.start + sent..range.end))
     }
 
     pub(super) fn consume(&mut self, mut count: usize) {
         self.waiting -= count;
         while let Some(first) = self.chunks.front() {
-            let left = first.bytes().len() - self.sent;
+            let left = first.len() - self.sent;
             if count < left {
                 self.sent += count;
                 return;

@@ -1,16 +1,19 @@
-//! Sending. Writes are buffered per connection and flushed at the end of the turn.
+//! Sending. Writes are buffered per connection and flushed at the end of the turn, unless the service asks to write them through.
 
 use super::budget::THROTTLED_OUTPUT_MAX;
 use super::connection::{Connection, Kind, Owner, State, WriteHalf};
 use super::output_buffer::{OutputBuffer, SLICES_MAX};
-use super::socket::{disconnect_reason, shut_down_write};
+use super::socket::{disconnect_reason, prepare_for_files, shut_down_write};
 use super::tag;
 use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::{Op, Tag};
 use crate::timers::clock;
 use machine::{Blob, BufferPressure, ConnId, DisconnectReason};
+use std::fs::File;
 use std::io;
-use std::os::fd::RawFd;
+use std::ops::Range;
+use std::os::fd::{AsRawFd as _, RawFd};
+use std::sync::Arc;
 
 /// The number of sends in one batch when receive timestamps are enabled. The clock is read once per batch, and that
 /// reading is recorded as the time of every send in the batch. Each send takes microseconds, so the recorded times are
@@ -32,6 +35,52 @@ impl<M> CoreContext<M> {
 
     pub(crate) fn queue_blob(&mut self, id: ConnId, blob: Blob) {
         self.queue(id, |output, _| output.push_blob(blob));
+    }
+
+    pub(crate) fn is_plain_socket(&self, id: ConnId) -> bool {
+        let conn = self.connections.table.get(id.0);
+        conn.is_some_and(|conn| conn.kind == Kind::Socket && conn.tls.is_none() && conn.fd.is_some())
+    }
+
+    pub(crate) fn queue_file(&mut self, id: ConnId, file: Arc<File>, range: Range<u64>) {
+        let Some(conn) = self.connections.usable(id) else { return };
+        assert!(conn.tls.is_none(), "a file cannot be sent over TLS without reading it");
+        if !std::mem::replace(&mut conn.sends_files, true)
+            && conn.fd.as_ref().is_none_or(|fd| prepare_for_files(fd).is_err())
+        {
+            return self.disconnect(id, DisconnectReason::Reset);
+        }
+        self.queue(id, |output, _| output.push_file(file, range));
+    }
+
+    /// Sends the waiting output and then `bytes` with one system call, if the socket has room. Returns how many of `bytes` were sent. The
+    /// caller must queue the rest, even if it is empty, so that the next flush handles any error and any deferred action.
+    pub(crate) fn send_through(&mut self, id: ConnId, bytes: &[u8]) -> usize {
+        let is_ready =
+            |conn: &&mut Connection| conn.kind == Kind::Socket && conn.tls.is_none() && conn.can_send_now();
+        let Some(conn) = self.connections.usable(id).filter(is_ready) else { return 0 };
+        let Some(waiting) = conn.output.single().filter(|_| conn.write_half == WriteHalf::Open) else {
+            return 0;
+        };
+        let earlier = waiting.len();
+        self.counters.sends += 1;
+        let sent = match send_slices(conn.raw(), conn.kind, &[waiting, bytes][usize::from(earlier == 0)..], 0)
+        {
+            Ok(sent) => sent,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
+            Err(error) => {
+                self.disconnect(id, disconnect_reason(&error));
+                return 0;
+            }
+        };
+        self.counters.bytes_out += sent as u64;
+        conn.output.consume(sent.min(earlier));
+        conn.sent_at = Some(self.now.at);
+        conn.sent_bytes += sent as u64;
+        if sent < earlier + bytes.len() {
+            self.wait_for_send_room(id);
+        }
+        sent.saturating_sub(earlier)
     }
 
     /// Queues output on a connection, which may belong to the service or to the cluster links.
@@ -236,22 +285,48 @@ impl<M> CoreContext<M> {
     }
 }
 
-/// Sends as much output as fits in one system call. Returns the number of bytes offered and the call's result.
+/// Sends as much output as fits in one system call, or in two if a file follows other output. Returns the number of bytes offered and the
+/// number sent.
 fn send_now(conn: &Connection) -> (usize, io::Result<usize>) {
     if let Some(bytes) = conn.output.single() {
-        return (bytes.len(), send_slices(conn.raw(), conn.kind, &[bytes]));
+        return (bytes.len(), send_slices(conn.raw(), conn.kind, &[bytes], 0));
     }
     let mut slices = [&[][..]; SLICES_MAX];
     let count = conn.output.slices(&mut slices);
     let offered = slices[..count].iter().map(|slice| slice.len()).sum();
-    (offered, send_slices(conn.raw(), conn.kind, &slices[..count]))
+    let Some((file, range)) = conn.output.file_at(count) else {
+        return (offered, send_slices(conn.raw(), conn.kind, &slices[..count], 0));
+    };
+    if count > 0 {
+        // MSG_MORE lets the head of a response share a packet with the start of the file.
+        match send_slices(conn.raw(), conn.kind, &slices[..count], libc::MSG_MORE) {
+            Ok(sent) if sent == offered => {}
+            incomplete => return (offered, incomplete),
+        }
+    }
+    let length = (range.end - range.start) as usize;
+    match send_file(conn.raw(), file, range.start, length) {
+        // The next flush meets the same error.
+        Err(_) if offered > 0 => (offered, Ok(offered)),
+        result => (offered + length, result.map(|sent| offered + sent)),
+    }
+}
+
+fn send_file(socket: RawFd, file: &File, offset: u64, length: usize) -> io::Result<usize> {
+    let mut offset = offset as libc::off_t;
+    // SAFETY: the kernel writes only to `offset`. SIGPIPE is ignored.
+    match unsafe { libc::sendfile(socket, file.as_raw_fd(), &raw mut offset, length) } {
+        0 => Err(io::ErrorKind::UnexpectedEof.into()),
+        ..0 => Err(io::Error::last_os_error()),
+        sent => Ok(sent as usize),
+    }
 }
 
 /// Sends the slices with one non-blocking system call.
-fn send_slices(fd: RawFd, kind: Kind, slices: &[&[u8]]) -> io::Result<usize> {
+fn send_slices(fd: RawFd, kind: Kind, slices: &[&[u8]], flags: libc::c_int) -> io::Result<usize> {
+    let flags = flags | libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
     let result = match (kind, slices) {
         (Kind::Socket, [bytes]) => {
-            let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
             // SAFETY: the slice is valid for the call.
             unsafe { libc::send(fd, bytes.as_ptr().cast(), bytes.len(), flags) }
         }
@@ -262,7 +337,7 @@ fn send_slices(fd: RawFd, kind: Kind, slices: &[&[u8]]) -> io::Result<usize> {
             message.msg_iov = parts.as_mut_ptr();
             message.msg_iovlen = slices.len() as _;
             // SAFETY: the parts point at slices that are valid for the call.
-            unsafe { libc::sendmsg(fd, &raw const message, libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL) }
+            unsafe { libc::sendmsg(fd, &raw const message, flags) }
         }
         (Kind::Pipe, _) => {
             let parts = to_iovecs(slices);

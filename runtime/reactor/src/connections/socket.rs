@@ -4,7 +4,7 @@ use machine::DisconnectReason;
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, RawFd};
 
 /// The kernel accepts no more writes to a socket while the socket's send buffer holds this many unsent bytes (see
 /// `tcp_notsent_lowat` in Linux's Documentation/networking/ip-sysctl). Without this limit, the send buffer grows to
@@ -12,7 +12,18 @@ use std::os::fd::{AsRawFd, RawFd};
 /// stalled, and its connection would occupy megabytes of kernel memory.
 pub(crate) const UNSENT_MAX: u32 = 128 << 10;
 
-/// Creates a socket for dialling. It is blocking, because io_uring would return EAGAIN for a non-blocking socket.
+/// The limit for a socket that sends files. Their pages are shared with the page cache, so a long queue takes little memory.
+const UNSENT_FILE_MAX: u32 = 4 << 20;
+
+/// Makes a connected socket non-blocking, because sendfile(2) has no flag like `MSG_DONTWAIT`. Receiving through io_uring is not affected.
+pub(super) fn prepare_for_files(socket: &impl AsFd) -> io::Result<()> {
+    let socket = socket2::SockRef::from(socket);
+    // A Unix socket lacks this option.
+    let _ = socket.set_tcp_notsent_lowat(UNSENT_FILE_MAX);
+    socket.set_nonblocking(true)
+}
+
+/// Creates a socket for dialling. It is blocking, because io_uring would return EAGAIN when it connects a non-blocking socket.
 pub(super) fn new_client_socket(to: &SockAddr, from: Option<SocketAddr>) -> io::Result<Socket> {
     let is_ip = to.domain() != Domain::UNIX;
     let socket = Socket::new(to.domain(), Type::STREAM, is_ip.then_some(Protocol::TCP))?;

@@ -2,6 +2,7 @@
 //! affinity and resource limits that the server had at startup. It inherits no descriptors except its standard streams.
 //! Only async-signal-safe calls are allowed between fork and exec, so all allocation happens beforehand.
 
+use super::accounts::Account;
 use super::exec::Exec;
 use super::isolation::{
     Isolation, create_folder, is_file, remove_folder, world_accessible_path, write_files,
@@ -9,12 +10,13 @@ use super::isolation::{
 use super::memory::MemoryLimit;
 use super::process_tree;
 use crate::syscall::{check, limit_of};
-use machine::child_options::{self, DIRECTORY, DISCARD, PREPARED};
+use machine::child_options::{self, DIRECTORY, DISCARD, OUTPUT, PREPARED, USER};
 use machine::{ChildId, Command, Limit, PipeKind};
 use std::ffi::{CString, OsString};
 use std::io::{self, PipeReader};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::FileTypeExt as _;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -65,6 +67,10 @@ pub(super) fn spawn(id: ChildId, command: &Command, defaults: &mut ChildDefaults
         remove_folder(Path::new(dir));
         return Err(format!("{dir} has been discarded"));
     }
+    let unwrapped = child_options::get(command, USER)
+        .and(command.args.split_first())
+        .map(|(program, args)| Command { program: program.clone(), args: args.to_vec(), ..command.clone() });
+    let command = unwrapped.as_ref().unwrap_or(command);
     // Check the directory first. Otherwise a missing directory would produce the same error as a missing program.
     if let Some(dir) = command.dir.as_deref()
         && !Path::new(dir).is_dir()
@@ -86,7 +92,17 @@ pub(super) fn spawn(id: ChildId, command: &Command, defaults: &mut ChildDefaults
             own.as_deref().map(remove_folder);
             let is_closed = has_own_user && error.kind() == io::ErrorKind::PermissionDenied;
             let why = if is_closed { "; it runs as a separate user, which lacks permission" } else { "" };
-            Err(format!("cannot start {}: {error}{why}", command.program))
+            let user = child_options::get(command, USER).map(|name| format!(" as the user {name}"));
+            let advice = match error.raw_os_error().filter(|_| user.is_some()) {
+                Some(libc::EPERM) => {
+                    "; changing users needs root, or the capabilities CAP_SETUID, CAP_SETGID and CAP_KILL"
+                }
+                Some(libc::EACCES) => {
+                    "; that user cannot enter the working directory, or finds no such program that it may run"
+                }
+                _ => why,
+            };
+            Err(format!("cannot start {}{}: {error}{advice}", command.program, user.unwrap_or_default()))
         }
     }
 }
@@ -136,7 +152,8 @@ fn prepare(
     let mut prepared = std::process::Command::new(&*command.program);
     prepared.args(command.args.iter().map(|arg| argument(arg, command, &place))).env_clear();
     prepared.envs(defaults.env.iter().map(|(name, value)| (name, value)));
-    if let Some(dir) = &place.dir {
+    let user = child_options::get(command, USER);
+    if let Some(dir) = place.dir.as_ref().filter(|_| user.is_none()) {
         prepared.current_dir(dir);
         if place.isolation.is_some() {
             prepared.env("TMPDIR", dir);
@@ -144,6 +161,10 @@ fn prepare(
         if place.user.is_some() {
             prepared.env("HOME", dir).env("PATH", &defaults.open_path);
         }
+    }
+    let account = user.map(Account::find).transpose()?;
+    if let Some((name, account)) = user.zip(account.as_ref()) {
+        prepared.env("HOME", &account.home).env("USER", name).env("LOGNAME", name);
     }
     let variables = command.env.iter().filter(|(name, _)| !is_file(name));
     prepared.envs(variables.map(|(name, value)| (&**name, &**value)));
@@ -159,7 +180,17 @@ fn prepare(
             prepared.stderr(Stdio::inherit());
         }
     }
-    let directory = child_options::get(command, DIRECTORY).map(|path| expand(path, &prepared)).transpose()?;
+    if let Some(path) = child_options::get(command, OUTPUT).filter(|_| account.is_some()) {
+        // The FIFO is also opened for reading, so that the child never gets SIGPIPE.
+        let fifo = std::fs::File::options().read(true).write(true).open(path)?;
+        if !fifo.metadata()?.file_type().is_fifo() {
+            return Err(io::Error::other(format!("{path} is not a FIFO")));
+        }
+        prepared.stdout(fifo.try_clone()?).stderr(fifo);
+    }
+    // Only the other user may be able to enter its directory.
+    let directory = child_options::get(command, DIRECTORY).or(user.and(command.dir.as_deref()));
+    let directory = directory.map(|path| expand(path, &prepared)).transpose()?;
     let has_tree = place.isolation.is_some();
     let group = memory.map_or(Ok(None), MemoryLimit::open_group)?;
     let limits = limits_for(command, defaults)?;
@@ -171,6 +202,7 @@ fn prepare(
         }
         // Enter the sandbox before `become_child` sets PR_SET_PDEATHSIG, because changing the user clears that setting.
         place.isolation.as_ref().map_or(Ok(()), |isolation| isolation.enter(place.user))?;
+        account.as_ref().map_or(Ok(()), Account::enter)?;
         // Change the directory inside the sandbox, so that the child cannot start in a hidden directory.
         if let Some(directory) = &directory {
             // SAFETY: the kernel reads a string that outlives the call.
