@@ -43,7 +43,11 @@
 mod asset;
 pub mod client;
 pub mod config;
+#[doc(hidden)]
+pub mod encoding;
 mod failed_logins;
+#[doc(hidden)]
+pub mod files;
 mod headers;
 mod host;
 mod limits;

@@ -27,6 +27,12 @@ impl Network {
     }
 }
 
+impl std::fmt::Display for Network {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}/{}", self.ip, self.prefix)
+    }
+}
+
 impl From<IpAddr> for Network {
     fn from(ip: IpAddr) -> Self {
         let ip = ip.to_canonical();
