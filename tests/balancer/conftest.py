@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 pytest.register_assert_rewrite(
-    *(f"balancer.{name}" for name in ["acme", "engine", "manual_replica", "releases", "server", "visitor"])
+    *(f"balancer.{name}" for name in ["acme", "engine", "manual_replica", "releases", "routed", "server", "visitor"])
 )
 
 from support.installs import node_modules

@@ -3,6 +3,7 @@
 The certificates come from Pebble, a test ACME server. Everything runs in an isolated network namespace.
 """
 
+import base64
 import contextlib
 import email.utils
 import http.server
@@ -133,6 +134,43 @@ def test_renewal_survives_an_outage_and_a_forgotten_account():
             until(is_renewed, site.certificates)
             assert site.serial("shop.example") and site.certificates()["shop.example"]["error"] is None
             assert "no longer knows our account" in balancer.process.logged()
+
+
+class Adviser(http.server.BaseHTTPRequestHandler):
+    """Adds renewal information (ARI) to the directory of a Pebble that lacks it. The window is the server's `window`."""
+
+    def do_GET(self):
+        if self.path == "/dir":
+            directory = json.loads(get(self.server.site.secure("localhost", 14000), "/dir").text)
+            body = {**directory, "renewalInfo": "https://localhost:14001/advice"}
+        else:
+            self.server.asked.append(self.path)
+            body = {"suggestedWindow": dict(zip(["start", "end"], self.server.window, strict=True))}
+        text = json.dumps(body)
+        self.wfile.write(f"HTTP/1.1 200 OK\r\nContent-Length: {len(text)}\r\n\r\n{text}".encode())
+
+
+def test_a_certificate_is_renewed_when_the_authority_asks_for_it():
+    site = Site(ACME + SHOP)
+    site.file.write_text(site.file.read_text().replace("14000", "14001"))
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*site.pair)
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 14001), Adviser) as adviser, site.pebble():
+        adviser.socket = context.wrap_socket(adviser.socket, server_side=True)
+        adviser.site, adviser.asked, adviser.window = site, [], ["2099-01-01T00:00:00Z", "2099-01-02T00:00:00Z"]
+        threading.Thread(target=adviser.serve_forever, daemon=True).start()
+        with site.balancer():
+            site.wait_for("valid", "shop.example")
+            first = site.serial("shop.example")
+            site.reload()
+            until(lambda: adviser.asked, "the first question")
+            serial = base64.urlsafe_b64decode(adviser.asked[0].rpartition(".")[2] + "==")
+            assert (int.from_bytes(serial), site.orders()) == (int(first, 16), 1)
+            adviser.window = ["2020-01-01T00:00:00Z", "2020-01-02T00:00:00Z"]
+            site.reload()
+            until(lambda: site.serial("shop.example") != first, site.certificates)
+            assert site.certificates()["shop.example"]["next_attempt_at"] > time.time() + 3600
+        adviser.shutdown()
 
 
 def test_a_reload_retries_a_failing_host_but_a_deploy_does_not():

@@ -8,9 +8,11 @@ sending requests. With `--full`, the balancer starts without certificates and ge
 one minute, and the test waits for their renewal.
 """
 
+import base64
 import collections
 import signal
 import subprocess
+import sys
 import tempfile
 import threading
 import time
@@ -88,6 +90,41 @@ var load = Promise.all(["/replica", "/replica", "/api/url"].map(async (path) => 
 new Promise((resolve) => socket.onopen = () => resolve(true));
 """
 ECHO = "new Promise((resolve) => { socket.onmessage = (event) => resolve(event.data); socket.send('still open'); })"
+
+DJANGO_CONFIG = """
+listen = "0.0.0.0"
+acme-email = "admin@shop.example"
+state-directory = "state"
+
+[app.shop]
+host = "shop.example"
+replica-command = "gunicorn --bind unix:{socket} shop.wsgi"
+replica-directory = "/srv/shop/current"
+replicas = 1
+release-command = "python manage.py migrate"
+compress = true
+body-max = "50mb"
+
+[[app.shop.route]]
+path = ["/static", "/favicon.ico"]
+files = "/srv/shop/current/public"
+
+[[app.shop.route]]
+path = "/admin"
+allow = ["127.0.0.0/8"]
+basic-auth-file = "/srv/shop/htpasswd"
+
+[app.docs]
+host = "blog.example"
+files = "/srv/docs"
+fallback = "/index.html"
+"""
+DJANGO_SETTINGS = """
+DEBUG = False
+ALLOWED_HOSTS = ["shop.example"]
+STATIC_ROOT = BASE_DIR / "public/static"
+SECURE_SSL_REDIRECT = True
+"""
 
 PATHS = {"shop.example": "/api/url", "www.shop.example": "/", "blog.example": "/"}
 DAY_SECONDS = 86400
@@ -202,3 +239,45 @@ def test_three_sites_in_chromium_through_a_renewal(config, monkeypatch, full):
                 visit(browser, "www.shop.example", "Flask sees https://www.shop.example/")
                 visit(browser, "shop.example", "Express sees https://shop.example")
                 browser.picture("sites.png")
+
+
+def test_django_with_its_files_and_a_protected_admin_in_chromium(applications, monkeypatch):
+    monkeypatch.chdir(applications)
+    project = Path("shop/current")
+    project.mkdir(parents=True)
+    subprocess.run([sys.executable, "-m", "django", "startproject", "shop", "."], cwd=project, check=True)
+    with (project / "shop/settings.py").open("a") as settings:
+        settings.write(DJANGO_SETTINGS)
+    manage = [sys.executable, project / "manage.py"]
+    subprocess.run([*manage, "collectstatic", "--noinput"], check=True)
+    Path("shop/htpasswd").write_bytes(b"anna:" + openssl("passwd", "-apr1", "secret"))
+    Path("docs").mkdir()
+    Path("docs/index.html").write_text("<h1>The manual</h1>")
+    site = Site(DJANGO_CONFIG.replace("/srv", str(applications)))
+    with site.pebble(), site.balancer():
+        trust_in_chromium(monkeypatch, site, site.root)
+        site.wait_for("valid", "shop.example", "blog.example")
+        assert get(site.secure("shop.example"), "/admin/").status == 401
+        credentials = {"Authorization": "Basic " + base64.b64encode(b"anna:secret").decode()}
+        assert get(site.secure("shop.example"), "/admin/", credentials).status == 302
+        # This needs the tables that the release command has created.
+        monkeypatch.setenv("DJANGO_SUPERUSER_PASSWORD", "apples")
+        subprocess.run(
+            [*manage, "createsuperuser", "--noinput", "--username=anna", "--email=anna@shop.example"], check=True
+        )
+        with Browser("--no-proxy-server") as browser:
+            browser.ask("Page.navigate", url="https://anna:secret@shop.example/admin/")
+            browser.until(
+                "document.readyState == 'complete' && !!document.querySelector('#login-form')", "the login page"
+            )
+            browser.value("id_username.value = 'anna'; id_password.value = 'apples'; document.forms[0].submit()")
+            browser.until(
+                "document.readyState == 'complete' && document.body.innerText.includes('Site administration')",
+                "the admin",
+            )
+            assert browser.value("getComputedStyle(header).backgroundColor") == "rgb(65, 118, 144)"
+            page = browser.value("performance.getEntriesByType('navigation')[0].toJSON()")
+            assert page["nextHopProtocol"] == "h2" and page["encodedBodySize"] < page["decodedBodySize"] / 2
+            browser.picture("django.png")
+            browser.ask("Page.navigate", url="https://blog.example/chapters/7")
+            browser.until("document.body?.innerText == 'The manual'", "the fallback")

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use x509_parser::extensions::ParsedExtension;
 
 /// A set of certificates by host name. Clones share the set. A change applies to the next handshake on every core, and
 /// affects neither open connections nor session tickets.
@@ -39,6 +40,18 @@ impl HostCertificate {
     #[must_use]
     pub fn validity(&self) -> Range<i64> {
         self.validity.clone()
+    }
+
+    /// Returns the authority's key identifier and the serial number, by which an ACME authority identifies the certificate (RFC 9773).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn issuer_and_serial(&self) -> Option<(Vec<u8>, Vec<u8>)> {
+        let parsed = certificate::parse(&self.key.cert[0]).ok()?;
+        let issuer = parsed.extensions().iter().find_map(|extension| match extension.parsed_extension() {
+            ParsedExtension::AuthorityKeyIdentifier(authority) => authority.key_identifier.as_ref(),
+            _ => None,
+        })?;
+        Some((issuer.0.to_vec(), parsed.raw_serial().to_vec()))
     }
 }
 

@@ -15,6 +15,7 @@ from pathlib import Path
 from random import uniform
 
 from support.process_tree import command_of
+from support.programs import ROOT
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
@@ -37,6 +38,13 @@ PROXIES = ["balancer", "HAProxy", "nginx", "Caddy"]
 REPLICA_ID = r"Hello from Server: (\d+)"
 # The files of the origin, by their size.
 FILES = {"medium": 200_000, "large": 5_000_000}
+STATIC_FILES = {"1kB": 1_000, "100kB": 100_000, "10MB": 10_000_000}
+NGINX_FILES = """server {{
+    listen 127.0.0.1:{port} backlog=4096 reuseport;
+    root .; sendfile on; tcp_nopush on; gzip on; gzip_comp_level 4; gzip_vary on;
+    types {{ text/html html; }}
+  }}
+"""
 UPLOAD_SCRIPT = 'wrk.method = "POST"\nwrk.body = string.rep("x", 500000)\n'
 ORIGIN = """server {{
     listen 127.0.0.1:{port} backlog=4096 reuseport;
@@ -128,6 +136,16 @@ def proxy(bed: Testbed, name: str, nginx_settings: str = "") -> Server:
         process = nginx(bed, nginx_settings + NGINX_PROXY.format(**values), tls_port, bed.cpus)
     until(lambda: Http(("127.0.0.1", port)).request("GET", "/") == (200, PAGE), f"a page from {name}")
     return Server([process], port, "http", tls_port=tls_port)
+
+
+def file_server(bed: Testbed, name: str) -> Server:
+    port = bed.port()
+    text = "".join(page.read_text() for page in sorted((ROOT / "docs").glob("balancer*.md")))
+    files = {name: "x" * size for name, size in STATIC_FILES.items()} | {"page.html": text[:100_000]}
+    if name == "balancer":
+        options = f"serve --port {port} --admin-port 0 --files . --compress"
+        return Server([bed.serve([bed.tools[name], *options.split()], port, files)], port, "http")
+    return Server([nginx(bed, NGINX_FILES.format(port=port), port, bed.cpus, files)], port, "http")
 
 
 def h2load(bed: Testbed, server: Server, warm_up_ms: int = 150) -> Sample:
@@ -274,6 +292,12 @@ SETUPS = [
     ]),
     Setup("all cores", PROXIES[:3], partial(proxy, nginx_settings=NGINX_STREAMING), tools="nginx openssl", rows=[
         Special(f"balancer-everyday-{name}", title, partial(load, length=3), "wrk") for name, title, load in EVERYDAY
+    ]),
+    Setup("all cores", ["balancer", "nginx"], file_server, tools="nginx", rows=[
+        *(Special(f"balancer-files-{name}", f"a static file of {name}",
+                  partial(wrk, path=f"/{name}", connections=8), "wrk") for name in STATIC_FILES),
+        Special("balancer-files-gzip", "a page of 100 kB, compressed with gzip at level 4",
+                partial(wrk, path="/page.html", options="-H 'Accept-Encoding: gzip'", connections=8), "wrk"),
     ]),
     Setup("all cores", PROXIES[:3], proxy, tools="nginx openssl", rows=[
         Experiment("balancer-idle", "CPU time per second without clients", idle, ""),

@@ -4,9 +4,12 @@
 //! The sink never blocks, so no request waits for a disk. Text from clients is escaped, so a client cannot forge a
 //! line.
 
+mod fields;
 mod line;
 mod sample;
 
+#[doc(hidden)]
+pub use fields::{LogField, LogSelection};
 use line::{DateText, RequestText};
 use machine::{Instant, Now, Rng};
 pub use sample::Sample;
@@ -73,6 +76,9 @@ pub(crate) struct Entry {
     pub(crate) is_cut: bool,
     /// Why the balancer refused the request or could not complete it.
     pub(crate) error: Option<Box<str>>,
+    /// The name from basic authentication.
+    pub(crate) user: Option<Box<str>>,
+    pub(crate) request_id: Option<Box<str>>,
     received_at: Instant,
     pub(crate) request: RequestText,
 }
@@ -81,6 +87,7 @@ pub(crate) struct Entry {
 #[derive(Debug)]
 pub(crate) struct AccessLog {
     config: Option<AccessLogConfig>,
+    selection: LogSelection,
     rng: Rng,
     lines: Vec<u8>,
     date: DateText,
@@ -88,12 +95,27 @@ pub(crate) struct AccessLog {
 
 impl AccessLog {
     pub(crate) fn new(config: Option<&AccessLogConfig>, rng: Rng) -> Self {
-        Self { config: config.cloned(), rng, lines: Vec::new(), date: DateText::default() }
+        Self {
+            config: config.cloned(),
+            selection: LogSelection::default(),
+            rng,
+            lines: Vec::new(),
+            date: DateText::default(),
+        }
     }
 
     pub(crate) fn reload(&mut self, config: Option<&AccessLogConfig>) {
         self.flush();
         self.config = config.cloned();
+    }
+
+    pub(crate) fn with_selection(mut self, selection: &LogSelection) -> Self {
+        self.select(selection);
+        self
+    }
+
+    pub(crate) fn select(&mut self, selection: &LogSelection) {
+        self.selection = selection.clone();
     }
 
     /// Starts an entry for a request. Returns `None` if the request is not logged.
@@ -103,7 +125,8 @@ impl AccessLog {
         client: &str,
         received_at: Instant,
     ) -> Option<Box<Entry>> {
-        self.should_log().then(|| Entry::new(RequestText::new(Some(head), client), received_at))
+        let request = self.should_log().then(|| RequestText::new(Some(head), client))?;
+        Some(Entry::new(request.with_headers(head, self.selection.fields.as_deref()), received_at))
     }
 
     /// Starts an entry for a request that could not be parsed (status 400, 408, 431 and so on).
@@ -119,8 +142,15 @@ impl AccessLog {
     /// Writes the line of a request that has ended.
     pub(crate) fn write(&mut self, entry: Box<Entry>, now: Now) {
         // The log may have been turned off since the request began.
-        if let Some(config) = &self.config {
-            line::write(&entry, config.format, now, &mut self.date, &mut self.lines);
+        let has_status =
+            |(first, last): &(u16, u16)| entry.status == 0 || (*first..=*last).contains(&entry.status);
+        if let Some(config) = &self.config
+            && self.selection.statuses.as_ref().is_none_or(|ranges| ranges.iter().any(has_status))
+        {
+            match &self.selection.fields {
+                Some(fields) => line::write_fields(&entry, fields, config.format, now, &mut self.lines),
+                None => line::write(&entry, config.format, now, &mut self.date, &mut self.lines),
+            }
             if self.lines.len() >= FLUSH_BYTES {
                 self.flush();
             }
@@ -159,6 +189,8 @@ impl Entry {
             responded_at: None,
             is_cut: false,
             error: None,
+            user: None,
+            request_id: None,
             received_at,
             request,
         })

@@ -12,6 +12,7 @@ mod reports;
 use crate::balancing::CoreView;
 use crate::config::OutputQuery;
 use crate::control::{JSON, Requester, error_body};
+use crate::controller::App;
 use crate::controller::{Controller, Order, Refusal};
 use crate::message::Context;
 use crate::metrics::Totals;
@@ -267,14 +268,18 @@ fn health_problem(
     app: Option<&str>,
     caller: &Caller,
 ) -> Result<Option<String>, Refusal> {
-    let only_redirects = match app {
+    let lacks_replicas = match app {
         _ if controller.settings.applications.is_none() => {
-            controller.settings.rules.redirect_all_of(&routing::Route::default())
+            controller.settings.lacks_replicas(&routing::Route::default())
         }
-        Some(name) => controller.app(name)?.configured.only_redirects(),
-        None => controller.apps.values().all(|app| app.configured.only_redirects()),
+        Some(name) => controller.app(name)?.configured.lacks_replicas(),
+        None => {
+            let has_files = |app: &App| app.configured.settings.handling.files.is_some();
+            controller.apps.values().all(|app| app.configured.lacks_replicas())
+                || controller.apps.values().any(|app| app.configured.lacks_replicas() && has_files(app))
+        }
     };
-    if only_redirects {
+    if lacks_replicas {
         return Ok(None);
     }
     if app.is_some() || controller.settings.applications.is_none() {

@@ -1,20 +1,28 @@
 //! The balancer's configuration, including all limits and timeouts.
 
+mod handling;
 mod host;
+mod lifecycle;
 mod versions;
 
 pub use crate::routing::Route;
+#[doc(hidden)]
+pub use handling::{FastCgi, Files, FixedResponse, Handling, InnerRoute, Rewrite};
 pub use host::{Host, Output, OutputLine, OutputQuery, Run};
+pub(crate) use lifecycle::Role;
+#[doc(hidden)]
+pub use lifecycle::{Lifecycle, Words};
 pub use versions::{Application, History};
 pub(crate) use versions::{Canary, Scale, Version, WHOLE_SHARE};
 
-use crate::access_log::{AccessLogConfig, LogSink};
+use crate::access_log::{AccessLogConfig, LogSelection, LogSink};
 use crate::balancing::key_owners::Algorithm;
 use crate::https::Https;
 use crate::rules::Rules;
 use machine::{Address, Signal};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 pub use web::Network;
 use web::Tokens;
@@ -370,9 +378,31 @@ pub struct Settings {
     /// [`Config::replica_max`]. With the default of 0, that limit is strict.
     #[doc(hidden)]
     pub stalled_max: u32,
+    /// Routes, files, compression, access rules and buffering.
+    #[doc(hidden)]
+    pub handling: Handling,
+    /// The user, the release command and the workers.
+    #[doc(hidden)]
+    pub lifecycle: Lifecycle,
+    /// The fields and the requests in the access log. This field is ignored in the settings of an individual application.
+    #[doc(hidden)]
+    pub log_selection: LogSelection,
+    /// The bytes that buffered requests may take on disk, over all cores. This field is ignored in the settings of an individual application.
+    #[doc(hidden)]
+    pub buffer_disk: u64,
+    /// The bytes that they take now. All cores keep the counter of the settings with which they have started.
+    pub(crate) buffer_disk_used: Arc<AtomicU64>,
+    pub(crate) role: Role,
+    /// The replicas are stopped on purpose and will be back, so requests wait for them.
+    pub(crate) is_held: bool,
 }
 
 impl Settings {
+    /// Whether the application with this route can serve without replicas.
+    pub(crate) fn lacks_replicas(&self, route: &Route) -> bool {
+        self.handling.lacks_replicas || self.rules.redirect_all_of(route)
+    }
+
     pub(crate) fn effective_tokens(&self) -> Tokens {
         self.tokens.clone().unwrap_or_else(|| Tokens::new(self.config.tokens.clone()))
     }
@@ -404,6 +434,13 @@ impl From<Config> for Settings {
             rules: Rules::default(),
             buffer_memory: 192 << 20,
             stalled_max: 0,
+            handling: Handling::default(),
+            lifecycle: Lifecycle::default(),
+            log_selection: LogSelection::default(),
+            buffer_disk: 0,
+            buffer_disk_used: Arc::default(),
+            role: Role::default(),
+            is_held: false,
             config,
         }
     }

@@ -6,9 +6,11 @@
 //! applications.
 
 mod applications;
+mod candidates;
 mod deploys;
 mod host_calls;
 mod hot_upgrade;
+mod jobs;
 mod operation;
 mod pool;
 mod processes;
@@ -223,6 +225,11 @@ impl Controller {
                 match self.active_pool(app.as_deref()) {
                     Ok((_, pool)) => pool.registry.on_control_request(request, cx.clocks()),
                     Err((status, message)) => requester.respond(status, error_body(&message), cx),
+                }
+            }
+            ArchivedMessage::RequestFailed { app, message } => {
+                if let Some(app) = self.apps.get_mut(app.as_str()) {
+                    app.last_request_failure = Some((cx.now(), message.to_string()));
                 }
             }
             ArchivedMessage::ClientsGone => {

@@ -11,7 +11,7 @@
 //! - a replica gets its stop signal before SIGKILL, unless the operator uses `/kill`;
 //! - at most `replica_max` requests are in flight to a replica, over all cores; the rest are queued in order. The program
 //!   exempts a bounded number of stalled transfers from its default limit (`proxy::stalls`);
-//! - a request is retried only if none of its body was sent;
+//! - a request is retried only if none of its body was sent, or if all that was sent is buffered;
 //! - a non-idempotent request is retried only if the connection attempt failed;
 //! - memory per connection is bounded: reading from one side pauses while the other side cannot accept more;
 //! - with [`Http2`], the buffers of all connections together stay within [`Settings::buffer_memory`];
@@ -21,7 +21,9 @@
 //! |---|---|
 //! | algorithms, and the replicas as each core knows them | [`balancing`] |
 //! | the choice of an application by host and path | `routing` |
-//! | applications, their versions, deploys | `controller` |
+//! | routes within an application, access rules | `routes`, `selection`, `proxy::steps` |
+//! | static files, compression, buffered requests, FastCGI | `proxy::downloads`, `compression`, `proxy::uploads`, `proxy::fastcgi` |
+//! | applications, their versions, deploys, workers | `controller` |
 //! | requests, responses, retries, timeouts, errors | `proxy` |
 //! | start, replacement, removal and hot upgrade of replicas | [`replicas`] |
 //! | health checks and ejection | [`health`] |
@@ -40,12 +42,14 @@
 pub mod access_log;
 mod admin;
 pub mod balancing;
+mod compression;
 pub mod config;
 mod connection_table;
 pub mod control;
 mod controller;
 pub mod demo_replica;
 pub mod docker;
+mod explanation;
 pub mod health;
 mod http2;
 pub mod https;
@@ -54,11 +58,16 @@ pub mod metrics;
 mod proxy;
 pub mod replica_id;
 pub mod replicas;
+#[doc(hidden)]
+pub mod routes;
 mod routing;
 pub mod rules;
+mod selection;
 pub mod service;
 
 pub use config::{Config, Settings};
+#[doc(hidden)]
+pub use explanation::explain;
 pub use http2::Http2;
 pub use replica_id::{ReplicaIndex, ReplicaInstance};
 pub use service::Balancer;

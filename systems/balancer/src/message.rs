@@ -32,6 +32,8 @@ pub enum Message {
     TokenRequest { ticket: u64, bucket: u64, interval_ns: u64, burst: u32 },
     /// The response to a token request. `wait_ns` is 0 if a token was taken, and otherwise the time until a token is available.
     TokenResponse { ticket: u64, wait_ns: u64 },
+    /// To core 0: why a request to an application has failed.
+    RequestFailed { app: String, message: String },
 }
 
 /// The runtime's context, specialized to the balancer's messages.

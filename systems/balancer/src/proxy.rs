@@ -8,6 +8,8 @@
 //! response is complete, [`Proxy::fail_upstream`] when the replica's side fails, and [`Proxy::close_client`] when the
 //! client's side fails.
 //!
+//! A request that needs more than forwarding, such as a file or a password check, has a plan (`plan`, `steps`).
+//!
 //! Memory is bounded by backpressure: reading from one side pauses until the other side can accept more.
 
 mod access;
@@ -16,24 +18,33 @@ mod busy_replicas;
 mod caller;
 mod change_log;
 mod client;
+mod compressing;
 mod control_requests;
+mod downloads;
 mod error_responses;
 mod failure_log;
+mod fastcgi;
+mod forward_auth;
 mod forwarded;
 mod hang_up;
 mod headers;
 mod https;
 mod log_entries;
+mod logins;
+mod plan;
 mod queue;
 mod requests;
 mod responses;
 mod retries;
 mod site_rules;
 mod stalls;
+mod steps;
 mod timeouts;
+mod uploads;
 mod upstream;
 
 use crate::access_log::AccessLog;
+use crate::compression::LongResponses;
 use crate::config::{Config, Settings};
 use crate::connection_table::ConnectionTable;
 use crate::https::Https;
@@ -46,7 +57,13 @@ pub(crate) use busy_replicas::BUSY_CHECK;
 pub(crate) use caller::Caller;
 pub(crate) use client::{AdminRequest, ClientPort, OwnRequest};
 use client::{Client, Phase};
+pub(crate) use compressing::COMPRESSION;
+use error_responses::DateCache;
+use forward_auth::Approvals;
+use logins::PasswordChecks;
 use machine::{ConnId, Metrics, Rng, Seed, ShardInfo};
+pub(crate) use plan::PROXY_WORK;
+use plan::{Jobs, RequestKey, SpoolDisk};
 pub(crate) use stalls::STALL_CHECK;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -104,6 +121,14 @@ pub(crate) struct Proxy {
     buckets: Buckets,
     /// The requests that wait for a rate limit token from another core, by ticket. A client has one such request at a time.
     awaiting_tokens: BTreeMap<u64, ConnId>,
+    jobs: Jobs,
+    pub(crate) approvals: Approvals,
+    password_checks: PasswordChecks,
+    spool_disk: SpoolDisk,
+    /// The responses that wait for a compression step.
+    compressing: VecDeque<RequestKey>,
+    long_responses: LongResponses,
+    date: DateCache,
     /// A buffer for a request target from which the application's path prefix has been removed.
     stripped_target: String,
     rng: Rng,
@@ -126,7 +151,8 @@ impl Proxy {
             pools: Pools::new(settings, shard),
             changes: 0,
             metrics: RequestMetrics::new(),
-            access_log: AccessLog::new(config.access_log.as_ref(), seed.stream("access log")),
+            access_log: AccessLog::new(config.access_log.as_ref(), seed.stream("access log"))
+                .with_selection(&settings.log_selection),
             https: settings.https.clone(),
             tokens: settings.effective_tokens(),
             logins: Logins::default(),
@@ -139,6 +165,13 @@ impl Proxy {
             is_busy_check_due: false,
             buckets: Buckets::default(),
             awaiting_tokens: BTreeMap::new(),
+            jobs: plan::new_jobs(),
+            approvals: forward_auth::new_client(),
+            password_checks: PasswordChecks::default(),
+            spool_disk: SpoolDisk::new(settings),
+            compressing: VecDeque::new(),
+            long_responses: LongResponses::default(),
+            date: DateCache::default(),
             stripped_target: String::new(),
             rng: seed.stream("keys"),
             scratch: Vec::new(),
@@ -156,6 +189,8 @@ impl Proxy {
         self.config = config.clone();
         self.apps.reload(settings);
         self.access_log.reload(config.access_log.as_ref());
+        self.access_log.select(&settings.log_selection);
+        self.spool_disk.bytes_max = settings.buffer_disk;
         self.clients.values_mut().for_each(|client| client.address.set_trust(&config.trusted_proxies));
         for (id, pool) in self.pools.iter_mut() {
             pool.view.reload(&self.apps[pool.app].settings, shard.core.0, shard.cores);
@@ -227,7 +262,9 @@ impl Proxy {
             self.clients.iter().map(|(conn, client)| (conn, client.phase)).collect();
         for (conn, phase) in clients {
             match phase {
-                Phase::Queued | Phase::Sent => self.reject(conn, 503, "The balancer is shutting down", cx),
+                Phase::Preparing | Phase::Buffering | Phase::Queued | Phase::Sent => {
+                    self.reject(conn, 503, "The balancer is shutting down", cx)
+                }
                 _ => self.abort_client(conn, cx),
             }
         }

@@ -25,7 +25,7 @@ pub use replica::Replica;
 pub(crate) use replica::ReplicaState;
 
 use crate::balancing::{Algorithm, hash_ring};
-use crate::config::{Config, Driver, Settings};
+use crate::config::{Config, Driver, Role, Settings};
 use crate::control::{self, ControlError, ControlRequest, Requester, replica_names};
 use crate::docker::StopMode;
 use crate::message::{ControlAction, ReplicaChange};
@@ -72,6 +72,10 @@ pub(crate) enum Action {
 #[derive(Debug)]
 pub struct ReplicaRegistry {
     config: Config,
+    role: Role,
+    /// This is false for workers, and for an application that only redirects or serves files.
+    serves_requests: bool,
+    is_held: bool,
     health_timeout: Duration,
     restart_after: Option<Duration>,
     has_tls: bool,
@@ -118,6 +122,11 @@ impl ReplicaRegistry {
         };
         Self {
             config: config.clone(),
+            role: settings.role,
+            serves_requests: settings.role == Role::Replicas
+                && !settings.handling.lacks_replicas
+                && (config.replicas > 0 || settings.rules.redirects.is_empty()),
+            is_held: settings.is_held,
             health_timeout: settings.health_timeout,
             restart_after: settings.restart_after,
             has_tls: settings.replica_tls,
@@ -182,7 +191,12 @@ impl ReplicaRegistry {
             self.add_new_addresses(&[], &addresses, now);
         } else {
             for number in 1..=self.config.replicas {
-                self.insert(&replica_names::initial(number), None, now);
+                let name = match self.role {
+                    Role::Replicas => replica_names::initial(number),
+                    Role::Worker(index) => format!("worker-{}", index + 1),
+                    Role::Release => "release".to_owned(),
+                };
+                self.insert(&name, None, now);
             }
         }
         let is_ordered = matches!(self.config.algorithm, Algorithm::Slots512(_));
@@ -197,6 +211,7 @@ impl ReplicaRegistry {
         let config = &settings.config;
         self.health_timeout = settings.health_timeout;
         self.restart_after = settings.restart_after;
+        self.is_held = settings.is_held;
         // If the reload shortened an interval, apply the new interval now, without waiting for the old one to elapse.
         for replica in &mut self.replicas {
             replica.checks.schedule_by(now + config.health.interval);

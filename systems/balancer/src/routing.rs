@@ -10,6 +10,7 @@
 use state::hash::hash64;
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
+use wire::http::path::has_dots;
 
 /// Selects the requests that an application receives, by host and path prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,6 +23,9 @@ pub struct Route {
     pub path: Box<str>,
     /// Whether the prefix is removed before the request is forwarded.
     pub strips_path: bool,
+    /// Whether the application gets requests only from the routes of other applications.
+    #[doc(hidden)]
+    pub is_internal: bool,
 }
 
 /// Why a request could not be routed to an application.
@@ -75,7 +79,7 @@ pub(crate) struct Router<T> {
 
 impl<T: Copy + Default + PartialEq> Router<T> {
     pub(crate) fn insert(&mut self, route: &Route, value: T) {
-        if route.hosts.is_empty() {
+        if route.hosts.is_empty() && !route.is_internal {
             self.any_host.insert(&route.path, value);
         }
         for host in &route.hosts {
@@ -125,10 +129,8 @@ impl<T: Copy + PartialEq> Site<T> {
         let found = self.longest_match(path);
         let is_unusual = |pair: &[u8]| matches!(pair, [b'/', b'/' | b'.'] | [_, b'%' | b'\\' | b';' | b'#']);
         if path.windows(2).any(is_unusual) {
-            normalize(path, normalized);
-            let has_dots =
-                normalized.split(|byte| *byte == b'/').any(|segment| matches!(segment, b"." | b".."));
-            if has_dots || self.longest_match(normalized) != found {
+            lenient_form(path, normalized);
+            if has_dots(normalized) || self.longest_match(normalized) != found {
                 return Err(RouteError::AmbiguousPath);
             }
         }
@@ -152,7 +154,7 @@ pub(crate) fn host_name(host: &str) -> &str {
 
 /// Writes the path to `into` as the most lenient application would interpret it. Percent escapes are decoded, backslashes
 /// become slashes, and repeated slashes are merged. Within each segment, everything from a `;` or `#` onwards is dropped.
-fn normalize(mut path: &[u8], into: &mut Vec<u8>) {
+pub(crate) fn lenient_form(mut path: &[u8], into: &mut Vec<u8>) {
     let digit = |byte: Option<&u8>| char::from(*byte?).to_digit(16);
     let mut is_parameter = false;
     into.clear();

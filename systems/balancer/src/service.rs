@@ -9,7 +9,9 @@ use crate::config::{Config, Settings};
 use crate::control::JSON;
 use crate::controller::Controller;
 use crate::message::{ArchivedMessage, ArchivedReplicaChange, Context, Message, parse_join_address};
-use crate::proxy::{BUSY_CHECK, ClientPort, OwnRequest, Proxy, ReceivedRequest, STALL_CHECK};
+use crate::proxy::{
+    BUSY_CHECK, COMPRESSION, ClientPort, OwnRequest, PROXY_WORK, Proxy, ReceivedRequest, STALL_CHECK,
+};
 use crate::replica_id::{PoolId, ReplicaInstance};
 use crate::replicas::ReplicaRegistry;
 use crate::rules::Bucket;
@@ -24,7 +26,7 @@ use std::time::Duration;
 
 const CONTROL_CORE: CoreId = CoreId(0);
 
-// The service's timers, apart from the proxy's `STALL_CHECK` and `BUSY_CHECK`. Connection timers have ids of at least 2^32.
+// The service's timers, apart from the proxy's `STALL_CHECK`, `BUSY_CHECK` and `COMPRESSION`. Connection timers have ids of at least 2^32.
 const CONTROLLER: TimerId = TimerId(1);
 const CLEANUP: TimerId = TimerId(2);
 const SLOW_START: TimerId = TimerId(3);
@@ -120,6 +122,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
                 self.proxy.on_client_open(conn, port, &from, cx);
             }
             Opened::Dialled if self.proxy.is_upstream(conn) => self.proxy.on_upstream_open(conn, cx),
+            Opened::Dialled if self.proxy.approvals.owns(conn) => self.proxy.approvals.on_open(conn, cx),
             Opened::Dialled => {
                 if let Some(controller) = self.controller_mut() {
                     controller.on_open(conn, cx);
@@ -135,6 +138,8 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
             self.proxy.on_client_bytes(conn, input, cx);
         } else if self.proxy.is_upstream(conn) {
             self.proxy.on_upstream_bytes(conn, input, cx);
+        } else if self.proxy.approvals.owns(conn) {
+            self.proxy.approvals.on_bytes(conn, input, cx);
         } else if let Some(controller) = self.controller_mut() {
             controller.on_bytes(conn, input, cx);
         }
@@ -143,6 +148,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
 
     fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context) {
         self.proxy.on_writable(conn, cx);
+        self.after_event(cx);
     }
 
     fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context) {
@@ -150,6 +156,8 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
             self.proxy.on_client_read_closed(conn, cx);
         } else if self.proxy.is_upstream(conn) {
             self.proxy.on_upstream_read_closed(conn, cx);
+        } else if self.proxy.approvals.owns(conn) {
+            self.proxy.approvals.on_read_closed(conn, cx);
         } else if let Some(controller) = self.controller_mut() {
             controller.on_close(conn, DisconnectReason::Closed, cx);
         }
@@ -161,6 +169,8 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
             self.proxy.on_client_close(conn, cx);
         } else if self.proxy.is_upstream(conn) {
             self.proxy.on_upstream_close(conn, reason, cx);
+        } else if self.proxy.approvals.owns(conn) {
+            self.proxy.approvals.on_close(conn, reason, cx);
         } else if let Some(controller) = self.controller_mut() {
             controller.on_close(conn, reason, cx);
         }
@@ -198,6 +208,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
             ArchivedMessage::ReplicaIdle { .. }
             | ArchivedMessage::ReplicaFailing { .. }
             | ArchivedMessage::ControlRequest { .. }
+            | ArchivedMessage::RequestFailed { .. }
             | ArchivedMessage::ClientsGone => {
                 let Some(controller) = self.controller_mut() else { unreachable!("core 0 gets these") };
                 controller.on_message(core, message, cx);
@@ -223,6 +234,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
             SLOW_START => self.continue_slow_starts(cx),
             BUSY_CHECK => self.proxy.check_busy_replicas(cx),
             STALL_CHECK => self.proxy.check_stalls(cx),
+            COMPRESSION => self.proxy.run_compression_steps(cx),
             UNPLACED => {
                 self.is_placing = false;
                 self.proxy.place_unplaced(cx);
@@ -239,6 +251,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
                     controller.stop_all(cx.now());
                 }
             }
+            _ if self.proxy.approvals.on_timer(timer, cx) => {}
             connection_timer => self.proxy.on_timer(connection_timer, cx),
         }
         self.after_event(cx);
@@ -258,8 +271,10 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
         self.after_event(cx);
     }
 
-    fn on_work_done(&mut self, _: Ticket, result: Parcel, cx: &mut impl Context) {
-        if let Some(controller) = self.controller_mut() {
+    fn on_work_done(&mut self, ticket: Ticket, result: Parcel, cx: &mut impl Context) {
+        if ticket == PROXY_WORK {
+            self.proxy.on_work_done(result, cx);
+        } else if let Some(controller) = self.controller_mut() {
             controller.on_work_done(result, cx);
         }
         self.after_event(cx);
@@ -352,6 +367,7 @@ impl<C> Balancer<C> {
 
     /// Performs the work that the components queued while handling an event.
     fn after_event(&mut self, cx: &mut impl Context) {
+        self.proxy.handle_approvals(cx);
         self.proxy.send_queued(cx);
         if self.proxy.has_unplaced() && !self.is_placing {
             self.is_placing = true;
@@ -394,6 +410,7 @@ impl<C> Balancer<C> {
             && self.controller.as_ref().is_none_or(Controller::has_stopped)
         {
             self.is_complete = true;
+            self.proxy.approvals.close_idle(cx);
             self.proxy.access_log.flush();
             cx.shutdown_complete();
         }

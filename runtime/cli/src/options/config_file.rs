@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// Options that take a single comma-separated list instead of being repeated.
-const COMMA_LISTS: &[&str] = &["client-output-buffer-limit", "cores", "health-status"];
+const COMMA_LISTS: &[&str] = &["access-log-status", "client-output-buffer-limit", "cores", "health-status"];
 
 /// The name of the TOML table that holds the `[app.NAME]` sections, each of which configures one application. Only `PROGRAM_WITH_SECTIONS`
 /// accepts them.

@@ -1,5 +1,6 @@
 //! The `[app.NAME]` sections of the balancer's configuration file. Each section is parsed like a command line, but without defaults. The
-//! result has only the options that the section sets, so the caller can use them to override the top-level values.
+//! result has only the options that the section sets, so the caller can use them to override the top-level values. A section's
+//! `[[app.NAME.route]]` tables are parsed in the same way.
 
 use super::config_file::{
     SECTIONS, arrays, has_name, located, one_line, read_text, settings, suggestion, values_of,
@@ -9,12 +10,17 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use reactor::ExitError;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use toml::de::DeTable;
+use toml::de::{DeTable, DeValue};
 
-/// The name of a section and its position in the file.
+/// The key of a section's routes.
+const ROUTES: &str = "route";
+
+/// The name of a section, and the position of the section or of one of its routes in the file.
 #[derive(Clone, Debug)]
 pub struct Place {
     pub name: String,
+    /// The number of the route, counted from 1.
+    route: Option<usize>,
     file: PathBuf,
     line: usize,
     key_lines: BTreeMap<String, usize>,
@@ -24,7 +30,17 @@ impl Place {
     /// Returns an error at the line of `key`, or at the section's header if the section does not set the key.
     pub fn error_at(&self, key: &str, message: &str) -> ExitError {
         let line = self.key_lines.get(key).unwrap_or(&self.line);
-        ExitError::misuse(located(&self.file, Some(*line), &format!("[{SECTIONS}.{}]: {message}", self.name)))
+        let route = self.route.map_or_else(String::new, |number| format!(", route {number}"));
+        ExitError::misuse(located(
+            &self.file,
+            Some(*line),
+            &format!("[{SECTIONS}.{}]{route}: {message}", self.name),
+        ))
+    }
+
+    /// Whether the section or route itself sets `key`.
+    pub fn sets(&self, key: &str) -> bool {
+        self.key_lines.contains_key(key)
     }
 
     /// Adds the file name and a line number to an error. The message is searched for the first `--option` that this section sets, and
@@ -37,43 +53,81 @@ impl Place {
     }
 }
 
-/// Parses the sections of a file, in the order of the file. `options` defines all options of the subcommand, and `is_allowed` returns
-/// whether a section may set a given option.
-pub fn read(
-    file: &Path,
-    options: Command,
-    is_allowed: impl Fn(&Arg) -> bool,
-) -> Result<Vec<(Place, ArgMatches)>, ExitError> {
+/// The options of a section or a route.
+pub struct Grammar<'a> {
+    /// All options, including those that only an enclosing level may set.
+    pub options: Command,
+    /// Returns whether this level may set an option.
+    pub is_allowed: &'a dyn Fn(&Arg) -> bool,
+}
+
+/// A parsed section.
+pub struct Section {
+    pub place: Place,
+    pub matches: ArgMatches,
+    pub routes: Vec<(Place, ArgMatches)>,
+}
+
+/// Parses the sections of a file, in the order of the file.
+pub fn read(file: &Path, of_section: Grammar<'_>, of_route: Grammar<'_>) -> Result<Vec<Section>, ExitError> {
     let invalid = |why: &str| ExitError::misuse(located(file, None, why));
     let text = read_text(file).map_err(|why| invalid(&why))?;
     let table: toml::Table = text.parse().map_err(|error: toml::de::Error| invalid(error.message()))?;
-    let mut command = options.no_binary_name(true).disable_help_flag(true).mut_args(without_defaults);
-    let parse = |place: Place| {
-        let Some(section) = table[SECTIONS][&place.name].as_table() else {
+    let [mut of_section, mut of_route] = [of_section, of_route].map(|grammar| Grammar {
+        options: grammar.options.no_binary_name(true).disable_help_flag(true).mut_args(without_defaults),
+        ..grammar
+    });
+    let parse = |(place, route_places): (Place, Vec<Place>)| {
+        let Some(mut section) = table[SECTIONS][&place.name].as_table().cloned() else {
             return Err(place.error_at("", "expected a section that begins with [app.NAME]"));
         };
-        let mut lists = arrays(section);
+        let tables: Vec<toml::Table> = section
+            .remove(ROUTES)
+            .map_or(Ok(Vec::new()), toml::Value::try_into)
+            .map_err(|_| {
+            place.error_at(
+                ROUTES,
+                &format!("each route begins with [[{SECTIONS}.{}.{ROUTES}]], in double brackets", place.name),
+            )
+        })?;
+        let matches = of_section.parse(&section, &place)?;
+        let routes = tables
+            .iter()
+            .zip(route_places)
+            .map(|(route, place)| of_route.parse(route, &place).map(|matches| (place, matches)));
+        Ok(Section { routes: routes.collect::<Result<_, _>>()?, place, matches })
+    };
+    places(file, &text).into_iter().map(parse).collect()
+}
+
+impl Grammar<'_> {
+    fn parse(&mut self, table: &toml::Table, place: &Place) -> Result<ArgMatches, ExitError> {
+        let command = &self.options;
+        let mut lists = arrays(table);
         let mut words = Vec::new();
-        for (key, value) in settings(section).map_err(|(key, _)| place.error_at(&key, &not_plain(&key)))? {
+        for (key, value) in settings(table).map_err(|(key, _)| place.error_at(&key, &not_plain(&key)))? {
             let refuse = |why: String| place.error_at(&key, &why);
             let arg = command.get_arguments().find(|arg| has_name(arg, &key)).ok_or_else(|| {
-                refuse(format!("there is no option {key:?}{}", suggestion(&command, &[&format!("--{key}")])))
+                let within = if place.route.is_some() { " in a route" } else { "" };
+                refuse(format!(
+                    "there is no option {key:?}{within}{}",
+                    suggestion(command, &[&format!("--{key}")])
+                ))
             })?;
-            if !is_allowed(arg) {
-                return Err(refuse(format!(
-                    "{key} applies to the whole server: move it above the first section"
-                )));
+            if !(self.is_allowed)(arg) {
+                return Err(refuse(match place.route {
+                    Some(_) => format!("{key} cannot be set for one route: move it above the first route"),
+                    None => format!("{key} applies to the whole server: move it above the first section"),
+                }));
             }
-            let values = values_of(arg, &key, value, lists.remove(&key), Some(section)).map_err(refuse)?;
+            let values = values_of(arg, &key, value, lists.remove(&key), Some(table)).map_err(refuse)?;
             words.extend(values.is_empty().then(|| format!("--{key}")));
             words.extend(values.iter().map(|value| format!("--{key}={value}")));
         }
-        let matches = command
+        self.options
             .try_get_matches_from_mut(words)
-            .map_err(|error| place.locate(ExitError::misuse(one_line(&error))))?;
-        Ok((place, matches))
-    };
-    places(file, &text).into_iter().map(parse).collect()
+            .map_err(|error| place.locate(ExitError::misuse(one_line(&error))))
+    }
 }
 
 fn not_plain(key: &str) -> String {
@@ -90,21 +144,30 @@ fn without_defaults(arg: Arg) -> Arg {
     }
 }
 
-fn places(file: &Path, text: &str) -> Vec<Place> {
+/// Returns the place of each section, and those of its routes.
+fn places(file: &Path, text: &str) -> Vec<(Place, Vec<Place>)> {
     let Ok(table) = DeTable::parse(text) else { return Vec::new() };
     let line_ends: Vec<usize> = text.match_indices('\n').map(|(offset, _)| offset).collect();
     let line_at = |offset: usize| 1 + line_ends.partition_point(|end| *end < offset);
     let sections = table.get_ref().get(SECTIONS).and_then(|value| value.get_ref().as_table());
     let places = sections.into_iter().flatten().map(|(name, section)| {
-        let keys = section.get_ref().as_table().into_iter().flat_map(|table| table.keys());
-        Place {
-            name: name.get_ref().to_string(),
-            file: file.to_owned(),
-            line: line_at(name.span().start),
-            key_lines: keys.map(|key| (plain_name(key.get_ref()), line_at(key.span().start))).collect(),
-        }
+        let place = |route: Option<usize>, start: usize, value: &DeValue<'_>| {
+            let keys = value.as_table().into_iter().flat_map(|table| table.keys());
+            Place {
+                name: name.get_ref().to_string(),
+                route,
+                file: file.to_owned(),
+                line: line_at(start),
+                key_lines: keys.map(|key| (plain_name(key.get_ref()), line_at(key.span().start))).collect(),
+            }
+        };
+        let routes = section.get_ref().get(ROUTES).and_then(|value| value.get_ref().as_array());
+        let routes = (1..)
+            .zip(routes.into_iter().flatten())
+            .map(|(number, route)| place(Some(number), route.span().start, route.get_ref()));
+        (place(None, name.span().start, section.get_ref()), routes.collect())
     });
-    let mut places: Vec<Place> = places.collect();
-    places.sort_by_key(|place| place.line);
+    let mut places: Vec<(Place, Vec<Place>)> = places.collect();
+    places.sort_by_key(|(place, _)| place.line);
     places
 }

@@ -7,6 +7,7 @@
 //!
 //! The cores only look up certificates and the responses to challenges.
 
+mod advice;
 mod authority;
 mod host;
 mod manager;

@@ -2,11 +2,12 @@
 //! the application's next version. A version is a set of replicas that one deploy has started.
 
 use super::env_file;
+use super::handling_options::Replicas;
 use super::options::{Section, Serve};
 use super::state::State;
 use balancer::Settings;
 use balancer::config::{Application, Driver, History};
-use reactor::ExitError;
+use reactor::{Account, ExitError};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -16,8 +17,8 @@ impl Serve {
     /// Returns the top-level settings, which contain the settings of each application. `running` holds the names of the
     /// applications that already have a running version.
     ///
-    /// One broken application must not keep the balancer from restarting or from deploying the others. So a missing directory or env
-    /// file is an error only if a reload adds the application, or if no application at all can run.
+    /// One broken application must not keep the balancer from restarting or from deploying the others. So a missing directory, env
+    /// file or user is an error only if a reload adds the application, or if no application at all can run.
     pub(super) fn all_settings(
         &self,
         (traffic, admin): (SocketAddr, SocketAddr),
@@ -31,33 +32,32 @@ impl Serve {
             self.read_replica_files(&mut settings, state)?;
             return Ok(settings);
         };
-        let application = |Section { place, route, args }: &Section| {
-            let mut own = args.settings(traffic, admin, cores).map_err(|error| place.locate(error))?;
-            // Replicas inherit the environment from the top-level settings, so a copy would only waste memory.
-            own.config.replica_env = Vec::new();
-            if own.rules.redirect_all_of(route) {
-                own.config.replicas = 0;
-            } else if !args.names_replicas()? {
-                return Err(place.error_at(
-                    "",
-                    "there are no replicas: set replica-command, docker-image or replica-address",
-                ));
-            }
+        let application = |section: &Section| {
+            let Section { place, route, args, .. } = section;
+            let mut own = section
+                .settings(args.settings(traffic, admin, cores).map_err(|error| place.locate(error))?)?;
             let is_running = running.contains(&*place.name);
-            let saved = if is_running { None } else { state.load(&place.name)? };
-            let problem =
-                match args.read_replica_files(&mut own, state).and_then(|()| pin_directory(&mut own)) {
-                    Ok(()) => None,
-                    Err(error) if running.is_empty() || is_running || has_deploys(saved.as_ref()) => {
-                        Some(place.locate(error).sentence.into())
-                    }
-                    Err(error) => return Err(place.locate(error)),
-                };
+            let (saved, unreadable) = match state.load(&place.name) {
+                Ok(saved) => (saved, None),
+                Err(error) if sections.len() == 1 && !is_running => return Err(error),
+                Err(error) => (None, Some(error.sentence.into())),
+            };
+            let prepared = args
+                .read_replica_files(&mut own, state)
+                .and_then(|()| pin_directory(&mut own))
+                .and_then(|()| find_user(&own));
+            let problem = match prepared {
+                Ok(()) => None,
+                Err(error) if running.is_empty() || is_running || has_deploys(saved.as_ref()) => {
+                    Some(place.locate(error).sentence.into())
+                }
+                Err(error) => return Err(place.locate(error)),
+            };
             let mut app = Application::new(&place.name, route.clone(), own);
             if let Driver::Docker(docker) = &app.settings.config.driver {
                 app.image_id = args.replica.engine.sweep().image_id(&docker.image);
             }
-            app.problem = problem;
+            app.problem = unreadable.or(problem);
             app.saved = saved;
             Ok(app)
         };
@@ -80,7 +80,12 @@ impl Serve {
         // Set the socket directory even if the configured command does not need it, because an earlier version of the application
         // may use Unix sockets.
         let sockets = state.socket_directory();
-        settings.socket_directory = if driver.has_sockets() { Some(sockets?) } else { sockets.ok() };
+        settings.lifecycle.user_sockets = state.user_sockets().and_then(|path| Some(path.to_str()?.into()));
+        settings.socket_directory = if driver.has_sockets() && settings.lifecycle.user.is_none() {
+            Some(sockets?)
+        } else {
+            sockets.ok()
+        };
         if let (Some(path), Driver::Process { .. }) = (&self.replica.replica_directory, driver) {
             let absolute = std::path::absolute(path).ok().filter(|path| path.is_dir());
             settings.replica_directory =
@@ -96,12 +101,44 @@ impl Serve {
     }
 }
 
+impl Section {
+    /// Adds what only a section can have to the settings of its options.
+    fn settings(&self, mut own: Settings) -> Result<Settings, ExitError> {
+        let Self { place, route, routes, lifecycle, args } = self;
+        // Replicas inherit the environment from the top-level settings, so a copy would only waste memory.
+        own.config.replica_env = Vec::new();
+        own.lifecycle = lifecycle.clone();
+        let replicas = args.replica_kind(true)?;
+        if own.rules.redirect_all_of(route) {
+            own.config.replicas = 0;
+        } else if replicas == Replicas::None {
+            if own.handling.files.is_none() && routes.is_empty() && lifecycle.workers.is_empty() {
+                return Err(place.error_at("", "there are no replicas: set replica-command, docker-image or replica-address, or serve `files`"));
+            }
+            own.config.replicas = 0;
+            own.config.driver = Driver::Process { command: Vec::new(), ports: args.replica.replica_ports };
+            own.config.shows_output = true;
+            own.handling.lacks_replicas = true;
+        }
+        let loaded = (1..).zip(routes).map(|(number, route)| {
+            route.load(&own, replicas, number).map_err(|error| route.place.locate(error))
+        });
+        own.handling.routes = loaded.collect::<Result<_, _>>()?;
+        Ok(own)
+    }
+}
+
+fn find_user(settings: &Settings) -> Result<(), ExitError> {
+    let account = settings.lifecycle.user.as_deref().map(Account::find).transpose();
+    account.map(drop).map_err(|error| ExitError::misuse(format!("--replica-user: {error}")))
+}
+
 fn has_deploys(saved: Option<&History>) -> bool {
     saved.is_some_and(History::has_deploys)
 }
 
 /// Resolves the symbolic links in the path of the replicas' directory, so that a version keeps its directory if a link changes
-/// later. If a word of the replica command begins with the unresolved path, that prefix is replaced by the resolved path too.
+/// later. If a word of a command begins with the unresolved path, that prefix is replaced by the resolved path too.
 fn pin_directory(settings: &mut Settings) -> Result<(), ExitError> {
     let (Some(directory), Driver::Process { command, .. }) =
         (&mut settings.replica_directory, &mut settings.config.driver)
@@ -110,7 +147,9 @@ fn pin_directory(settings: &mut Settings) -> Result<(), ExitError> {
     };
     let written = Path::new(&**directory);
     let resolved = written.canonicalize().map_err(|_| no_directory(written))?;
-    for word in command.iter_mut().filter(|_| resolved != written) {
+    let lifecycle = &mut settings.lifecycle;
+    let commands = lifecycle.workers.iter_mut().chain(&mut lifecycle.release_command).chain([command]);
+    for word in commands.flatten().filter(|_| resolved != written) {
         let rest = word.strip_prefix(directory.trim_end_matches('/'));
         if let Some(rest) = rest.filter(|rest| rest.is_empty() || rest.starts_with('/')) {
             *word = format!("{}{rest}", resolved.display()).into();

@@ -1,9 +1,11 @@
 //! `balancer check FILE` reports whether `balancer serve --config FILE` would start, and what it would run. It opens no
 //! port or log and starts no process, so it is safe to use while a balancer is running.
 
+use super::command_options::CheckOptions;
 use super::options::{Action, Cli, Serve};
 use super::state::State;
-use balancer::config::Driver;
+use balancer::config::{Driver, Handling};
+use balancer::routes::passwords;
 use balancer::{Config, Settings};
 use cli::network::ports::no_port;
 use cli::options;
@@ -13,10 +15,13 @@ use cli::security::tls_options;
 use machine::Address;
 use reactor::ExitError;
 use std::collections::BTreeSet;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::net::SocketAddr;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use wire::Outcome;
+use wire::http::RequestReader;
 
 /// Prints a summary of the configuration. Problems that may be temporary, such as a host name that does not resolve, cause only
 /// a warning.
@@ -24,14 +29,46 @@ use std::path::{Path, PathBuf};
 /// # Errors
 /// Fails with exit status 2 and the error that `serve` would report. The message includes the offending line number, if it is
 /// known.
-pub(super) fn run(file: &Path) -> Result<(), ExitError> {
-    let summary = read(Some(file)).and_then(Serve::with_sections).and_then(|args| {
+pub(super) fn run(options: &CheckOptions) -> Result<(), ExitError> {
+    let file = options.file.as_ref().or(options.named_file.as_ref()).expect("clap requires a file");
+    let checked = read(Some(file)).and_then(Serve::with_sections).and_then(|args| {
         logs::want(args.common.log_level, args.common.log_format);
         let plan = args.certificate_plan(&*tls_options::load(args.tls_config()?)?)?;
         let certificates = plan.summary().map_or_else(String::new, |line| format!("\n{line}"));
-        Ok(summary(&args, &check(&args)?) + &certificates)
+        let settings = check(&args)?;
+        Ok((summary(&args, &settings) + &certificates, settings))
     });
-    summary.map(|summary| logs::print(&format!("{summary}\n"))).map_err(|why| options::placed(file, why))
+    let (summary, settings) = checked.map_err(|why| options::placed(file, why))?;
+    let text = options.url.as_deref().map_or(Ok(summary), |url| explain(url, options, &settings))?;
+    logs::print(&format!("{text}\n"));
+    Ok(())
+}
+
+/// Describes what would happen to a request for `url`. Its path is used as it is written.
+fn explain(url: &str, options: &CheckOptions, settings: &Settings) -> Result<String, ExitError> {
+    let (scheme, rest) = url.split_once("://").unwrap_or(("https", url));
+    let rest = rest.split('#').next().unwrap_or_default();
+    let (host, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+    if host.is_empty() {
+        return Err(ExitError::misuse(format!("--url needs a host, as in https://shop.example{target}")));
+    }
+    let slash = if target.starts_with('/') { "" } else { "/" };
+    let headers = options.header.iter().map(|line| [line, "\r\n"].concat()).collect::<String>();
+    let request = format!(
+        "{} {slash}{target} HTTP/1.1\r\nHost: {host}\r\n{headers}\r\n",
+        options.method.to_ascii_uppercase()
+    );
+    match RequestReader::new(settings.config.limits).next(request.as_bytes()) {
+        Outcome::Done { value: head, .. } => {
+            Ok(balancer::explain(settings, &head, scheme == "https").join("\n"))
+        }
+        Outcome::Fault(fault) => {
+            Err(ExitError::misuse(format!("--url, --method and --header are not a valid request: {fault}")))
+        }
+        Outcome::Partial { .. } => {
+            Err(ExitError::misuse("--url, --method and --header are not a complete request"))
+        }
+    }
 }
 
 /// Returns the top-level options of `serve` with this configuration file.
@@ -40,7 +77,7 @@ pub(super) fn read(file: Option<&Path>) -> Result<Serve, ExitError> {
     words.extend(file.map(|file| OsString::from_iter(["--config=".as_ref(), file.as_os_str()])));
     match options::parse_words::<Cli>(&words)?.what {
         Action::Serve(args) => Ok(*args),
-        Action::App(_) | Action::Replica(_) | Action::Sweep(_) | Action::Check { .. } | Action::Doctor(_) => {
+        Action::App(_) | Action::Replica(_) | Action::Sweep(_) | Action::Check(_) | Action::Doctor(_) => {
             unreachable!("the subcommand is `serve`")
         }
     }
@@ -78,9 +115,48 @@ fn check(args: &Serve) -> Result<Settings, ExitError> {
     Ok(settings)
 }
 
+/// Returns the problems with files that the balancer opens only for requests, and which therefore do not make a reload fail.
+pub(super) fn request_problems(settings: &Settings) -> BTreeSet<String> {
+    let apps = settings.applications.iter().flat_map(|apps| apps.iter().map(|app| &*app.settings));
+    let all = apps.chain(settings.applications.is_none().then_some(settings)).flat_map(handlings);
+    all.flat_map(|handling| [passwords_problem(handling), files_problem(handling)]).flatten().collect()
+}
+
+fn handlings(settings: &Settings) -> impl Iterator<Item = &Handling> {
+    settings.handling.routes.iter().map(|route| &route.settings.handling).chain([&settings.handling])
+}
+
+fn passwords_problem(handling: &Handling) -> Option<String> {
+    passwords::validate(handling.access.passwords.value()?)
+        .err()
+        .map(|why| format!("--basic-auth-file: {why}"))
+}
+
+fn files_problem(handling: &Handling) -> Option<String> {
+    let directory = &handling.files.as_ref()?.directory;
+    let root = directory.root();
+    if !root.is_dir() {
+        return Some(format!("--files {} is not a directory", root.display()));
+    }
+    let fallback = root.join(OsStr::from_bytes(&directory.fallback.as_ref()?[1..]));
+    (!fallback.is_file()).then(|| format!("--fallback: there is no file {}", fallback.display()))
+}
+
 fn check_replicas(args: &Serve, settings: &Settings) -> Result<(), ExitError> {
+    for handling in handlings(settings) {
+        passwords_problem(handling).map_or(Ok(()), |problem| Err(ExitError::misuse(problem)))?;
+    }
+    // These are only warnings, because the release command may create the files.
+    let missing: BTreeSet<String> = handlings(settings).filter_map(files_problem).collect();
+    missing.iter().for_each(|problem| logs::say(Level::Warn, problem));
+    let lifecycle = &settings.lifecycle;
+    lifecycle
+        .release_command
+        .iter()
+        .try_for_each(|command| find_program("--release-command", command, settings))?;
+    lifecycle.workers.iter().try_for_each(|command| find_program("--worker-command", command, settings))?;
     match &settings.config.driver {
-        Driver::Process { command, .. } => find_program(&command[0], settings)?,
+        Driver::Process { command, .. } => find_program("--replica-command", command, settings)?,
         Driver::Static(addresses) => addresses.iter().for_each(look_up),
         Driver::Docker(_) => {
             if let Err(why) = args.replica.engine.sweep().find_engine() {
@@ -91,8 +167,9 @@ fn check_replicas(args: &Serve, settings: &Settings) -> Result<(), ExitError> {
     Ok(())
 }
 
-/// Checks that the program of `--replica-command` exists and is executable. A name without a slash is looked up in `PATH`.
-fn find_program(program: &str, settings: &Settings) -> Result<(), ExitError> {
+/// Checks that the program of a command exists and is executable. A name without a slash is looked up in `PATH`.
+fn find_program(option: &str, command: &[Box<str>], settings: &Settings) -> Result<(), ExitError> {
+    let Some(program) = command.first().map(|word| &**word) else { return Ok(()) };
     let directory = Path::new(settings.replica_directory.as_deref().unwrap_or("."));
     let is_executable = |path: PathBuf| {
         directory
@@ -109,7 +186,7 @@ fn find_program(program: &str, settings: &Settings) -> Result<(), ExitError> {
         true => (is_executable(program.into()), ""),
         false => (std::env::split_paths(&path).any(|folder| is_executable(folder.join(program))), " in PATH"),
     };
-    let sentence = || format!("--replica-command names {program}, and there is no such program{place}");
+    let sentence = || format!("{option} names {program}, and there is no such program{place}");
     exists.then_some(()).ok_or_else(|| ExitError::misuse(sentence()))
 }
 
@@ -149,21 +226,34 @@ fn summary(args: &Serve, settings: &Settings) -> String {
                 let hosts =
                     route.hosts.iter().map(|host| &**host).chain(route.hosts.is_empty().then_some("*"));
                 let routes: Vec<String> = hosts.map(|host| format!("{host}{}", route.path)).collect();
-                format!(
-                    "{} ({}): {}\n",
-                    app.name,
-                    routes.join(", "),
-                    describe_replicas(&section.args, &app.settings.config)
-                )
+                let routes = if route.is_internal { vec!["internal".to_owned()] } else { routes };
+                format!("{} ({}): {}\n", app.name, routes.join(", "), describe(&section.args, &app.settings))
             })
             .collect(),
-        None => describe_replicas(args, config) + ", ",
+        None => describe(args, settings) + ", ",
     };
     let (scheme, second) = match args.second_port() {
         Some(port) => ("", format!(" and https://{}", SocketAddr::new(args.common.listen, port))),
         None => (if args.tls.has_tls() { "https://" } else { "" }, String::new()),
     };
     format!("{replicas}clients at {scheme}{}{second}, admin page at {scheme}{}", config.traffic, config.admin)
+}
+
+fn describe(args: &Serve, settings: &Settings) -> String {
+    let counted = |count: usize, noun| {
+        (count > 0).then(|| format!("{count} {noun}{}", if count == 1 { "" } else { "s" }))
+    };
+    let parts = [
+        Some(describe_replicas(args, &settings.config)),
+        counted(settings.lifecycle.workers.len(), "worker"),
+        settings
+            .handling
+            .files
+            .as_ref()
+            .map(|files| format!("files in {}", files.directory.root().display())),
+        counted(settings.handling.routes.len(), "route"),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
 fn describe_replicas(args: &Serve, config: &Config) -> String {

@@ -14,6 +14,8 @@ pub(super) enum AppCommand {
         #[arg(long, value_name = "PERCENT")]
         canary: Option<String>,
     },
+    /// Replace the replicas and workers of an application's active version, without interrupting requests
+    Restart(Target),
     /// Make an application's canary the active version
     Promote(Target),
     /// Stop an application's canary, or a version that is still starting
@@ -57,6 +59,25 @@ pub(super) enum AppCommand {
         #[arg(long, short = 'n', default_value_t = 100, value_name = "COUNT")]
         lines: usize,
     },
+}
+
+#[derive(Args)]
+pub(super) struct CheckOptions {
+    /// The configuration file
+    #[arg(value_name = "FILE.toml", required_unless_present = "named_file")]
+    pub(super) file: Option<PathBuf>,
+    /// The configuration file, as the other commands take it
+    #[arg(long = "config", env = "RINGWISE_CONFIG", value_name = "FILE.toml")]
+    pub(super) named_file: Option<PathBuf>,
+    /// Explain which application, route and access rules a request for this URL gets
+    #[arg(long)]
+    pub(super) url: Option<String>,
+    /// Method of that request
+    #[arg(long, default_value = "GET", requires = "url")]
+    pub(super) method: String,
+    /// Header of that request, such as `Accept: text/html`. Repeatable
+    #[arg(long, requires = "url")]
+    pub(super) header: Vec<String>,
 }
 
 #[derive(Args)]

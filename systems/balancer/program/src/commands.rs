@@ -41,6 +41,7 @@ pub(super) fn run(command: AppCommand) -> Result<(), ExitError> {
         AppCommand::Deploy { target, canary: Some(share) } => {
             (target, format!("deploy?canary={}", percent_encode(&share)))
         }
+        AppCommand::Restart(target) => (target, "restart".to_owned()),
         AppCommand::Promote(target) => (target, "promote".to_owned()),
         AppCommand::Abort(target) => (target, "abort".to_owned()),
         AppCommand::Rollback { target, to: None } => (target, "rollback".to_owned()),

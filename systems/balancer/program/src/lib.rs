@@ -13,9 +13,12 @@ mod command_options;
 mod commands;
 pub mod container_cleanup;
 mod env_file;
+mod handling_options;
 mod option_values;
 mod options;
 mod reload;
+mod route_options;
+mod routes;
 mod rule_options;
 mod sections;
 mod settings;
@@ -61,13 +64,13 @@ const OWN_PATHS: &str = "the balancer handles /rep, /add and /rm itself; to forw
 /// Runs the program and exits.
 pub fn main() -> ! {
     cli::options::run("balancer", |cli: Cli| match cli.what {
-        Action::Serve(args) => serve(&args.with_sections()?),
+        Action::Serve(args) => serve(args.with_sections()?),
         Action::App(command) => commands::run(*command),
         Action::Replica(args) => be_replica(&args),
         Action::Sweep(engine) => engine.sweep().run().map(|(containers, networks)| {
             logs::print(&format!("{containers} containers and {networks} networks removed\n"));
         }),
-        Action::Check { file } => check::run(&file),
+        Action::Check(options) => check::run(&options),
         Action::Doctor(certificates) => doctor::show_with(
             Start { children: REPLICAS, ..Start::on_all_cores(CLIENTS) },
             certificates.findings::<Cli>()?,
@@ -75,16 +78,25 @@ pub fn main() -> ! {
     })
 }
 
-fn serve(args: &Serve) -> Result<(), ExitError> {
-    let common = &args.common;
-    logs::want(common.log_level, common.log_format);
+fn serve(mut args: Serve) -> Result<(), ExitError> {
+    logs::want(args.common.log_level, args.common.log_format);
+    let pages = args.rules_of_sections().flat_map(|rules| rules.pages()).collect();
+    // One application's missing page must not keep the others from starting.
+    if args.sections.as_ref().is_some_and(|sections| sections.len() > 1) {
+        args.rules_of_sections().for_each(|rules| rules.drop_unreadable_pages(|_| true));
+    }
+    let (args, common) = (&args, &args.common);
     // Check the options before starting the supervisor or contacting Docker.
     let guard = args.check_guard()?;
     args.driver_name()?;
     let count = reactor::core_count(&common.cores());
     // The supervisor must be forked before any file is opened or any thread is started.
     let last_act = if args.has_containers() {
-        args.replica.engine.sweep().find_engine()?;
+        match args.replica.engine.sweep().find_engine() {
+            Err(error) if args.has_only_containers() => return Err(error),
+            Err(error) => logs::say(Level::Warn, &error.sentence),
+            Ok(_) => {}
+        }
         Some(args.replica.engine.last_act()?)
     } else {
         None
@@ -92,7 +104,9 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let mut handover = UpgradeHandover::take(count)?;
     let supervisor = match handover.as_mut().and_then(UpgradeHandover::supervisor) {
         Some(supervisor) => supervisor,
-        None => ProcessSupervisor::fork_with_cleanup(count, last_act)?,
+        None => {
+            reactor::with_privilege_in_supervisor(|| ProcessSupervisor::fork_with_cleanup(count, last_act))?
+        }
     };
     doctor::before_start(count, CLIENTS)?;
     let addresses = handover.as_mut().map(UpgradeHandover::listen_addresses).unwrap_or_default();
@@ -111,21 +125,30 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     let secure = ports.bind_tls(traffic, guard).map_err(advise)?;
     let tls = tls_field(secure);
     let state = State::new(args);
+    if args.sections.is_some() {
+        state.lock(handover.is_some())?;
+    }
     let mut settings = args.all_settings((traffic, admin), count, &state, &BTreeSet::new())?;
     commands::publish_admin_url(args, admin, &state);
     settings.admin_requires_tls = ports.requires_tls();
     settings.config.access_log = args.access_log()?;
     settings.container_output = args.container_output(&state)?;
-    let uses_connect_check = args.sections.is_none() && settings.config.health.check == HealthCheck::Connect;
+    let uses_connect_check = args.sections.is_none()
+        && settings.handling.fastcgi.is_none()
+        && settings.config.health.check == HealthCheck::Connect;
     let has_own_paths = settings.config.control_on_traffic_port;
     let credentials = ports.credentials().expect("`secure` has loaded the credentials");
     let certificate_plan = args.certificate_plan(&credentials)?;
     certificate_plan.create_store()?;
     let certificates = CertificateManager::new(managed, credentials, secure.unwrap_or(traffic).port())?;
     settings.https = certificates.apply(certificate_plan);
-    let mut reloader = Reloader::new(args, &settings, certificates.clone(), &state, traffic, admin, count);
+    let mut reloader =
+        Reloader::new(args, &settings, certificates.clone(), &state, traffic, admin, count).with_pages(pages);
     let mut plan = common.runtime("balancer", settings, ports.into_addresses());
     plan.shutdown_timeout = args.shutdown_timeout();
+    // The proxy sends a body on straight from the receive buffer, so each buffer costs one system call. With 16 KiB, large bodies need 1.5
+    // times as much CPU time.
+    (plan.limits.buffers, plan.limits.buffer_bytes) = (128, 128 << 10);
     plan.handover = handover;
     plan.upgrade_timeout = args.of_each_application().map(Serve::websocket_drain).max();
     plan.hot_upgrade = true;

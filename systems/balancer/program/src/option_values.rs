@@ -63,6 +63,17 @@ fn is_header_name(name: &str) -> bool {
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte))
 }
 
+pub(super) fn header_name(text: &str) -> Result<Box<str>, String> {
+    is_header_name(text).then(|| text.into()).ok_or_else(|| "write the name of a header".into())
+}
+
+/// Reads the name of a user, which also becomes the name of a directory.
+pub(super) fn user_name(text: &str) -> Result<Box<str>, String> {
+    let is_name =
+        (1..=32).contains(&text.len()) && !text.starts_with('.') && !text.contains(['/', ':', '\0']);
+    is_name.then(|| text.into()).ok_or_else(|| "write the name of a user".into())
+}
+
 /// The value of `--key`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum KeyOption {
@@ -176,6 +187,17 @@ pub(super) fn statuses(text: &str) -> Result<Statuses, String> {
     ranges
         .map(Statuses)
         .ok_or_else(|| format!("{text:?} is not a status, a range such as 200-399, or a list of these"))
+}
+
+/// Like [`words`], but refuses the operators of a shell, which would silently become arguments.
+pub(super) fn shell_free_words(text: &str) -> Result<Vec<Box<str>>, String> {
+    let words = words(text)?;
+    match words.iter().find(|word| matches!(&***word, "&&" | "||" | "|" | ">" | ">>" | "&")) {
+        Some(operator) => {
+            Err(format!("no shell runs the command, so {operator} has no effect: write sh -c '…'"))
+        }
+        None => Ok(words),
+    }
 }
 
 /// Splits a command line at whitespace outside quotes.

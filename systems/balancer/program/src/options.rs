@@ -1,17 +1,19 @@
 //! The subcommands and options of `balancer`. `settings.rs` turns the options of `serve` into a configuration.
 
 use super::acme::AcmeOptions;
-use super::command_options::AppCommand;
+use super::command_options::{AppCommand, CheckOptions};
 use super::container_cleanup::Sweep;
+use super::handling_options::HandlingOptions;
 use super::option_values::{
     KeyOption, Statuses, buffer_memory, delay, factor, head_size, header_count, health_host, interval, key,
     network, path, ports, signal, statuses, timeout,
 };
+use super::route_options::RouteKeys;
 use super::rule_options::RuleOptions;
-use balancer::access_log::{AccessLogFormat, Sample};
+use balancer::access_log::{AccessLogFormat, LogField, Sample};
 use balancer::balancing::Algorithm;
 use balancer::balancing::hash_ring::HashPair;
-use balancer::config::{Network, Route};
+use balancer::config::{Lifecycle, Network, Route};
 use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
 use cli::network::ports::MainPort;
 use cli::options::sections::Place;
@@ -46,11 +48,7 @@ pub(super) enum Action {
     /// Remove Docker containers and networks that a killed balancer left behind
     Sweep(Engine),
     /// Check whether `serve --config FILE` would start, and print what it would run
-    Check {
-        /// The configuration file
-        #[arg(value_name = "FILE.toml")]
-        file: PathBuf,
-    },
+    Check(CheckOptions),
     /// Check that this machine meets the requirements, and print the command that fixes each problem
     Doctor(cli::doctor::Certificates),
 }
@@ -112,6 +110,9 @@ pub(super) struct Serve {
     /// is in use, and clients are disconnected if it is exceeded
     #[arg(long, env = "RINGWISE_BUFFER_MEMORY", default_value = "192mb", value_name = "BYTES", value_parser = buffer_memory)]
     pub(super) buffer_memory: usize,
+    /// Disk space for the bodies of buffered requests, in the state directory. Further bodies are streamed
+    #[arg(long, env = "RINGWISE_BUFFER_DISK", default_value = "1gb", value_name = "BYTES", value_parser = values::size)]
+    pub(super) buffer_disk: usize,
     /// Address or host name that the admin port listens on
     #[arg(long, env = "RINGWISE_ADMIN_LISTEN", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST), value_name = "HOST",
           value_parser = values::host)]
@@ -134,7 +135,7 @@ pub(super) struct Serve {
     /// Connect to all replicas with TLS, and verify their certificates. An `https://` in --replica-address implies this
     #[arg(long, env = "RINGWISE_REPLICA_TLS")]
     pub(super) replica_tls: bool,
-    /// Protocol of requests and HTTP health checks to replicas. gRPC needs http2
+    /// Protocol of requests and HTTP health checks to replicas. gRPC needs http2, and php-fpm needs fastcgi
     #[arg(long, env = "RINGWISE_REPLICA_PROTOCOL", default_value = "http1", value_name = "PROTOCOL", value_parser = one_of(PROTOCOLS))]
     pub(super) replica_protocol: Protocol,
     #[command(flatten)]
@@ -186,6 +187,8 @@ pub(super) struct Serve {
     #[command(flatten)]
     pub(super) rules: RuleOptions,
     #[command(flatten)]
+    pub(super) handling: HandlingOptions,
+    #[command(flatten)]
     pub(super) log: AccessLogOptions,
     /// Directory for the versions and output of applications, and for certificates [default: --data, or else one subdirectory per
     /// configuration file under the first that applies: $STATE_DIRECTORY, `$XDG_STATE_HOME/ringwise/balancer`, /var/lib/ringwise/balancer
@@ -203,7 +206,18 @@ pub(super) struct Serve {
 pub(super) struct Section {
     pub(super) place: Place,
     pub(super) route: Route,
+    pub(super) routes: Vec<RouteSection>,
+    pub(super) lifecycle: Lifecycle,
     /// The application's options: a copy of the top-level options, overridden by the keys that the section sets.
+    pub(super) args: Serve,
+}
+
+/// A `[[app.NAME.route]]` table.
+#[derive(Clone)]
+pub(super) struct RouteSection {
+    pub(super) place: Place,
+    pub(super) keys: RouteKeys,
+    /// A copy of the application's options, overridden by the keys that the route sets.
     pub(super) args: Serve,
 }
 
@@ -363,6 +377,12 @@ pub(super) struct AccessLogOptions {
     /// Fraction of requests to log: 1 for all, 1% or 0.01 for every hundredth
     #[arg(long, env = "RINGWISE_ACCESS_LOG_SAMPLE", default_value = "1", value_name = "PART")]
     pub(super) access_log_sample: Sample,
+    /// Fields of each line instead of the usual ones, such as time,status,path,total_ms,header:Referer
+    #[arg(long, env = "RINGWISE_ACCESS_LOG_FIELDS", value_name = "FIELD", value_delimiter = ',')]
+    pub(super) access_log_fields: Vec<LogField>,
+    /// Log only requests with these statuses, such as 400-599, and those that got no response
+    #[arg(long, env = "RINGWISE_ACCESS_LOG_STATUS", value_name = "STATUS", value_parser = statuses)]
+    pub(super) access_log_status: Option<Statuses>,
 }
 
 const LOG_FORMATS: &[(&str, &str, AccessLogFormat)] = &[
@@ -376,10 +396,11 @@ const SWITCH: &[(&str, &str, bool)] = &[("on", "", true), ("off", "", false)];
 pub(super) enum Protocol {
     Http1,
     Http2,
+    FastCgi,
 }
 
 const PROTOCOLS: &[(&str, &str, Protocol)] =
-    &[("http1", "", Protocol::Http1), ("http2", "", Protocol::Http2)];
+    &[("http1", "", Protocol::Http1), ("http2", "", Protocol::Http2), ("fastcgi", "", Protocol::FastCgi)];
 
 /// The values of `--ring`. The hash functions of `slots512` are selected separately, with `--slots512-pair`.
 const RINGS: &[(&str, &str, Algorithm)] = &[

@@ -5,6 +5,7 @@
 //! keep their old values. If the file changes such a setting, a warning reports that the change needs a restart.
 
 use super::acme::CertificateManager;
+use super::check;
 use super::commands::publish_admin_url;
 use super::options::{Action, Cli, DriverName, ReplicaOptions, Serve};
 use super::state::State;
@@ -16,6 +17,7 @@ use cli::security::tls_options;
 use reactor::ExitError;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
+use std::mem::replace;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -26,6 +28,8 @@ pub(super) struct Reloader {
     state: Arc<State>,
     /// The names of the applications that have a deployed version running, or `None` if the file has never had an `[app.NAME]` section.
     running: Option<BTreeSet<Box<str>>>,
+    /// The pages in the current configuration. If one of them has disappeared, other applications can still be deployed.
+    pages: BTreeSet<String>,
     certificates: Arc<CertificateManager>,
     traffic: SocketAddr,
     admin: SocketAddr,
@@ -47,11 +51,16 @@ impl Reloader {
             state: state.clone(),
             running: names(settings),
             driver: settings.config.driver.clone(),
+            pages: BTreeSet::new(),
             certificates,
             traffic,
             admin,
             cores,
         }
+    }
+
+    pub(super) fn with_pages(self, pages: BTreeSet<String>) -> Self {
+        Self { pages, ..self }
     }
 
     /// Reads the configuration and returns the settings that can take effect.
@@ -60,6 +69,11 @@ impl Reloader {
             return Err(ExitError::misuse("only `balancer serve` can reload its configuration"));
         };
         let mut args = args.with_sections()?;
+        let pages = args.rules_of_sections().flat_map(|rules| rules.pages()).collect();
+        if args.sections.as_ref().is_some_and(|sections| sections.len() > 1) {
+            args.rules_of_sections()
+                .for_each(|rules| rules.drop_unreadable_pages(|page| self.pages.contains(page)));
+        }
         if self.running.is_some() {
             // If the last section has been removed, continue with an empty list of applications. With `None`, the balancer would
             // start demo replicas, and would serve `/rep`, `/add` and `/rm` on the traffic port, which may be public.
@@ -86,6 +100,12 @@ impl Reloader {
             stop_signal: signal.stop_signal,
             ..first.replica.clone()
         };
+        if args.sections.is_none()
+            && replace(&mut args.replica_protocol, first.replica_protocol) != first.replica_protocol
+        {
+            held_back
+                .push("the changed replica-protocol takes effect only after a restart or SIGUSR2".into());
+        }
         args.check_tls_is_kept(&first)?;
         let mut settings = args.all_settings(
             (self.traffic, self.admin),
@@ -94,6 +114,7 @@ impl Reloader {
             &self.running.clone().unwrap_or_default(),
         )?;
         settings.container_output = args.container_output(&self.state)?;
+        held_back.extend(check::request_problems(&settings).into_iter().map(Into::into));
         let config = &mut settings.config;
         if drivers[0] != DriverName::Static && args.sections.is_none() {
             // The Docker options were restored above, so a difference here means that the contents of the seccomp file have
@@ -105,14 +126,13 @@ impl Reloader {
             }
             config.driver = self.driver.clone();
         }
-        if args.sections.is_none() && args.replica_protocol != first.replica_protocol {
-            held_back
-                .push("the changed replica-protocol takes effect only after a restart or SIGUSR2".into());
-        }
         config.needs_restart = held_back;
         let tls_config = args.tls_config()?;
         let plan = args.certificate_plan(&*tls_options::load(tls_config.clone())?)?;
         // These steps come after all checks, so that a failed reload neither creates a log file nor changes certificates.
+        if args.sections.is_some() {
+            self.state.lock(false)?;
+        }
         config.access_log = args.access_log()?;
         plan.create_store()?;
         self.certificates.replace_files(tls_config)?;
@@ -128,21 +148,17 @@ impl Reloader {
             logs::say(logs::Level::Warn, sentence);
         }
         logs::say(logs::Level::Info, "the configuration was reloaded");
-        self.running = names(&settings);
+        (self.running, self.pages) = (names(&settings), pages);
         Ok(settings)
     }
 }
 
 /// Returns the names of the applications that run a version. The next reload uses these names when it cannot read a file that an
 /// application's replicas need. If the application is listed, the reload still succeeds, and the current version keeps running.
-/// Applications that only redirect have no running version, so they are omitted.
+/// Applications that only redirect or serve files have no running version, so they are omitted.
 fn names(settings: &Settings) -> Option<BTreeSet<Box<str>>> {
     let apps = settings.applications.as_ref()?.iter();
-    Some(
-        apps.filter(|app| !app.settings.rules.redirect_all_of(&app.route))
-            .map(|app| app.name.clone())
-            .collect(),
-    )
+    Some(apps.filter(|app| !app.runs_nothing()).map(|app| app.name.clone()).collect())
 }
 
 /// Shows a port without `Some(..)` around it.

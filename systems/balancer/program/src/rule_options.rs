@@ -8,7 +8,9 @@ use balancer::rules::{
 };
 use clap::Args;
 use cli::options::config_text;
+use cli::options::sections::Place;
 use cli::options::values::one_of;
+use cli::process::logs::{self, Level};
 use reactor::ExitError;
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -21,7 +23,7 @@ const SAME_SITE: &[(&str, &str, SameSite)] =
 
 /// A value that may be empty. The alias hides the `Option` from clap. If clap saw it, clap would use `None` to mean that the
 /// option was omitted, and the parser could not return `None` for an empty string.
-type OrEmpty<T> = Option<T>;
+pub(super) type OrEmpty<T> = Option<T>;
 
 #[derive(Args, Clone)]
 pub(super) struct RuleOptions {
@@ -77,6 +79,35 @@ impl RuleOptions {
         self.redirect.iter().flatten()
     }
 
+    /// Puts an application's header rules before those that its route sets.
+    pub(super) fn add_inherited_headers(&mut self, app: &Self, route: &Place) {
+        if route.sets("request-header") {
+            self.request_header.splice(..0, app.request_header.clone());
+        }
+        if route.sets("response-header") {
+            self.response_header.splice(..0, app.response_header.clone());
+        }
+    }
+
+    /// Returns the values of the options for pages.
+    pub(super) fn pages(&self) -> impl Iterator<Item = String> + use<> {
+        self.error_page.clone().into_iter().chain(self.maintenance_page.clone())
+    }
+
+    /// Replaces each unreadable page that `may_drop` selects by the built-in page, with a warning.
+    pub(super) fn drop_unreadable_pages(&mut self, may_drop: impl Fn(&str) -> bool) {
+        let is_kept = |text: &str, error: Option<ExitError>| {
+            let error = error.filter(|_| !text.is_empty() && may_drop(text));
+            error
+                .inspect(|error| {
+                    logs::say(Level::Warn, &format!("{}; using the built-in page", error.sentence))
+                })
+                .is_none()
+        };
+        self.error_page.retain(|text| is_kept(text, error_page(text).err()));
+        self.maintenance_page.take_if(|file| !is_kept(file, read_page("--maintenance-page", file).err()));
+    }
+
     /// Returns the rules. Pages are read even if they are not in use, so that `balancer check` finds their errors.
     pub(super) fn load(&self, has_cookie: bool) -> Result<Rules, ExitError> {
         let cookie = AffinityCookie::new(&self.cookie_prefix, self.cookie_same_site).ok_or_else(|| {
@@ -106,11 +137,13 @@ impl RuleOptions {
     }
 }
 
-fn or_empty<T>(parse: fn(&str) -> Result<T, String>) -> impl Fn(&str) -> Result<OrEmpty<T>, String> + Clone {
+pub(super) fn or_empty<T>(
+    parse: fn(&str) -> Result<T, String>,
+) -> impl Fn(&str) -> Result<OrEmpty<T>, String> + Clone {
     move |text| (!text.is_empty()).then(|| parse(text.trim())).transpose()
 }
 
-fn given<T: Clone>(values: &[OrEmpty<T>]) -> Vec<T> {
+pub(super) fn given<T: Clone>(values: &[OrEmpty<T>]) -> Vec<T> {
     values.iter().flatten().cloned().collect()
 }
 

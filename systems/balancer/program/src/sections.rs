@@ -1,38 +1,89 @@
 //! Reads the `[app.NAME]` sections of the configuration file, and checks that their routes are unambiguous.
 
-use super::option_values::{route_host, route_path};
+use super::handling_options::HandlingOptions;
+use super::option_values::{route_host, route_path, shell_free_words, user_name};
 use super::options::{
-    DriverName, HeaderOptions, HealthOptions, ReplicaOptions, Section, Serve, TimeoutOptions,
+    DriverName, HeaderOptions, HealthOptions, Protocol, ReplicaOptions, RouteSection, Section, Serve,
+    TimeoutOptions,
 };
+use super::routes;
 use super::rule_options::RuleOptions;
-use balancer::config::Route;
+use balancer::config::{Lifecycle, Route};
 use balancer::control::replica_names::is_hostname;
 use clap::builder::BoolishValueParser;
-use clap::{ArgMatches, Args, Command, FromArgMatches as _};
-use cli::options::sections::{self, Place};
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches as _};
+use cli::options::sections::{self, Grammar, Place};
 use reactor::ExitError;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The keys that exist only in sections.
 #[derive(Args)]
-struct RouteOptions {
+struct SectionKeys {
     #[arg(long, value_delimiter = ',', value_parser = route_host)]
     host: Vec<Box<str>>,
     #[arg(long, value_parser = route_path)]
     path: Option<Box<str>>,
     #[arg(long, value_parser = BoolishValueParser::new())]
     strip_path: Option<bool>,
+    #[arg(long, value_parser = BoolishValueParser::new(), conflicts_with_all = ["host", "path"])]
+    internal: Option<bool>,
+    #[arg(long, value_parser = user_name)]
+    replica_user: Option<Box<str>>,
+    #[arg(long)]
+    release_command: Option<String>,
+    #[arg(long)]
+    worker_command: Vec<String>,
+    #[arg(long, value_parser = BoolishValueParser::new())]
+    stop_first: Option<bool>,
+}
+
+impl SectionKeys {
+    fn lifecycle(&self, args: &Serve, place: &Place) -> Result<Lifecycle, ExitError> {
+        let driver = args.driver_name().map_err(|error| place.locate(error))?;
+        let for_processes =
+            ["replica-user", "release-command", "worker-command"].into_iter().find(|key| place.sets(key));
+        if let Some(key) = for_processes.filter(|_| driver != DriverName::Process) {
+            return Err(
+                place.error_at(key, &format!("{key} cannot be used with replica-address or docker-image"))
+            );
+        }
+        let stops_first = self.stop_first == Some(true);
+        if stops_first && driver == DriverName::Static {
+            return Err(
+                place.error_at("stop-first", "the balancer cannot stop the replicas of replica-address")
+            );
+        }
+        let split = |key, text: &String| {
+            shell_free_words(text).map_err(|why| place.error_at(key, &format!("{key}: {why}")))
+        };
+        Ok(Lifecycle {
+            user: self.replica_user.clone(),
+            user_sockets: None,
+            release_command: self
+                .release_command
+                .as_ref()
+                .map(|text| split("release-command", text))
+                .transpose()?,
+            workers: self
+                .worker_command
+                .iter()
+                .map(|text| split("worker-command", text))
+                .collect::<Result<_, _>>()?,
+            stops_first,
+        })
+    }
 }
 
 /// Returns the keys that a section may set.
 fn section_keys() -> BTreeSet<String> {
     let groups = [
-        RouteOptions::augment_args,
+        SectionKeys::augment_args,
         ReplicaOptions::augment_args,
         HealthOptions::augment_args,
         TimeoutOptions::augment_args,
         HeaderOptions::augment_args,
         RuleOptions::augment_args,
+        HandlingOptions::augment_args,
     ];
     let others = [
         "drain-timeout",
@@ -61,30 +112,54 @@ impl Serve {
     pub(super) fn with_sections(mut self) -> Result<Self, ExitError> {
         let Some(file) = self.common.config.as_ref().filter(|file| file.is_file()) else { return Ok(self) };
         let keys = section_keys();
-        let options = RouteOptions::augment_args(Self::augment_args_for_update(Command::new("app")));
-        let parsed =
-            sections::read(file, options, |arg| arg.get_long().is_some_and(|key| keys.contains(key)))?;
-        let sections = parsed.into_iter().map(|(place, matches)| self.section(place, &matches));
-        let sections: Vec<Section> = sections.collect::<Result<_, _>>()?;
+        let options = SectionKeys::augment_args(Self::augment_args_for_update(Command::new("app")));
+        let is_allowed = |arg: &Arg| arg.get_long().is_some_and(|key| keys.contains(key));
+        let (route_options, is_route_key) = routes::grammar();
+        let of_route = Grammar { options: route_options, is_allowed: &is_route_key };
+        let parsed = sections::read(file, Grammar { options, is_allowed: &is_allowed }, of_route)?;
+        let sections: Vec<Section> =
+            parsed.into_iter().map(|each| self.section(each)).collect::<Result<_, _>>()?;
+        sections
+            .iter()
+            .flat_map(|section| &section.routes)
+            .try_for_each(|route| route.check_target(&sections))?;
         check_routes(&sections)?;
         check_redirect_loops(&sections)?;
         self.sections = (!sections.is_empty()).then_some(sections);
         Ok(self)
     }
 
-    fn section(&self, place: Place, matches: &ArgMatches) -> Result<Section, ExitError> {
+    fn section(&self, parsed: sections::Section) -> Result<Section, ExitError> {
+        let sections::Section { place, ref matches, routes } = parsed;
         if !is_hostname(&place.name) || place.name.contains('.') {
             return Err(place.error_at(
                 "",
                 "a name has up to 63 letters, digits, - and _, and begins with a letter or digit",
             ));
         }
+        // TOML creates the section of a route implicitly, so a misspelled name would silently move the route and its access rules.
+        if !matches.args_present() && !routes.is_empty() {
+            return Err(place.error_at(
+                "",
+                "only routes have this name: check its spelling, or give the section a key such as host",
+            ));
+        }
         let invalid = |error: clap::Error| place.error_at("", &error.to_string());
         let mut args = self.clone();
         args.replica.forget_other_drivers(matches);
         args.update_from_arg_matches(matches).map_err(invalid)?;
-        let RouteOptions { host, path, strip_path } =
-            RouteOptions::from_arg_matches(matches).map_err(invalid)?;
+        args.check_allow_list(&place).map_err(|why| place.error_at("allow", &why))?;
+        let for_fastcgi = ["fastcgi-root", "fastcgi-param"].into_iter().find(|key| place.sets(key));
+        if let Some(key) = for_fastcgi.filter(|_| args.replica_protocol != Protocol::FastCgi) {
+            return Err(place.error_at(key, &format!("{key} needs replica-protocol = \"fastcgi\"")));
+        }
+        let keys = SectionKeys::from_arg_matches(matches).map_err(invalid)?;
+        let lifecycle = keys.lifecycle(&args, &place)?;
+        // An application that must stop first locks its data, so a second replica could not start.
+        if lifecycle.stops_first && !place.sets("replicas") {
+            args.replicas = 1;
+        }
+        let SectionKeys { host, path, strip_path, internal, .. } = keys;
         if host.is_empty() && matches.contains_id("host") {
             return Err(place.error_at("host", "the list of hosts is empty; omit it to match every host"));
         }
@@ -92,6 +167,9 @@ impl Serve {
         route.hosts = if host.iter().any(|host| &**host == "*") { Vec::new() } else { host };
         route.path = path.unwrap_or_default();
         route.strips_path = strip_path.unwrap_or(false);
+        let has_only_workers =
+            !lifecycle.workers.is_empty() && !args.names_replicas()? && args.handling.directory().is_none();
+        route.is_internal = internal.unwrap_or(has_only_workers && routes.is_empty() && !place.sets("host"));
         // Only the section's own redirects are checked, because an inherited top-level rule may be meant for
         // another application.
         if matches.contains_id("redirect") && !args.rules.redirects().all(|rule| rule.applies_to(&route)) {
@@ -100,7 +178,24 @@ impl Serve {
                 "a redirect is for a host that this application does not serve: add it to `host`",
             ));
         }
-        Ok(Section { place, route, args })
+        let routes =
+            routes.into_iter().map(|(place, matches)| RouteSection::new(&args, &route.path, place, &matches));
+        Ok(Section { routes: routes.collect::<Result<_, _>>()?, place, route, lifecycle, args })
+    }
+
+    /// An empty list could mean everybody or nobody.
+    pub(super) fn check_allow_list(&self, place: &Place) -> Result<(), String> {
+        match place.sets("allow") && self.handling.has_empty_allow_list() {
+            true => Err(r#"the list is empty; write allow = "all" or deny = "all""#.into()),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the rules of each application and route.
+    pub(super) fn rules_of_sections(&mut self) -> impl Iterator<Item = &mut RuleOptions> {
+        self.sections.iter_mut().flatten().flat_map(|Section { args, routes, .. }| {
+            routes.iter_mut().map(|route| &mut route.args).chain([args]).map(|args| &mut args.rules)
+        })
     }
 
     /// Returns the options of each application, or the top-level options if there are no sections.
@@ -110,6 +205,10 @@ impl Serve {
             .flatten()
             .map(|section| &section.args)
             .chain(self.sections.is_none().then_some(self))
+    }
+
+    pub(super) fn has_only_containers(&self) -> bool {
+        self.of_each_application().all(|args| matches!(args.driver_name(), Ok(DriverName::Docker)))
     }
 
     pub(super) fn has_containers(&self) -> bool {
@@ -132,7 +231,7 @@ impl ReplicaOptions {
 }
 
 fn check_redirect_loops(sections: &[Section]) -> Result<(), ExitError> {
-    for Section { place, route, args } in sections {
+    for Section { place, route, args, .. } in sections {
         if args.rules.redirects().any(|rule| rule.loops_in(route, sections.iter().map(|each| &each.route))) {
             return Err(place.error_at(
                 "redirect",
@@ -145,7 +244,7 @@ fn check_redirect_loops(sections: &[Section]) -> Result<(), ExitError> {
 
 fn check_routes(sections: &[Section]) -> Result<(), ExitError> {
     let mut owners = BTreeMap::new();
-    for Section { place, route, .. } in sections {
+    for Section { place, route, .. } in sections.iter().filter(|section| !section.route.is_internal) {
         for host in route.hosts.iter().map(|host| &**host).chain(route.hosts.is_empty().then_some("*")) {
             if let Some(other) =
                 owners.insert((host, &route.path), &place.name).filter(|other| **other != place.name)

@@ -2,6 +2,7 @@
 
 use super::access_log;
 use super::container_cleanup::LABEL;
+use super::handling_options::Replicas;
 use super::option_values::{KeyOption, NEVER, words};
 use super::options::{DriverName, Protocol, Serve};
 use super::state::State;
@@ -102,6 +103,18 @@ impl Serve {
             DriverName::Process => self.replica.replica_command.is_some(),
             DriverName::Docker => self.replica.docker_image.is_some(),
             DriverName::Static => self.addresses().next().is_some(),
+        })
+    }
+
+    /// Returns the kind of the replicas. Without a command, an image or addresses, the demo replicas run, unless these are the options of
+    /// a section or there are files to serve.
+    pub(super) fn replica_kind(&self, is_section: bool) -> Result<Replicas, ExitError> {
+        Ok(match self.replica_protocol {
+            _ if !self.names_replicas()? && (is_section || self.handling.directory().is_some()) => {
+                Replicas::None
+            }
+            Protocol::Http1 | Protocol::Http2 => Replicas::Http,
+            Protocol::FastCgi => Replicas::FastCgi,
         })
     }
 
@@ -210,7 +223,7 @@ impl Serve {
         }
     }
 
-    fn timeouts(&self, driver: &Driver) -> Timeouts {
+    pub(super) fn timeouts(&self, driver: &Driver) -> Timeouts {
         let timeouts = &self.timeouts;
         // With static replicas, the start timeout only limits how long a request to `/add` waits for the added replicas.
         let is_application = !matches!(driver, Driver::Static(_)) && !self.has_own_replicas(driver);
@@ -280,17 +293,24 @@ impl Serve {
         settings.tokens = Some(self.logins.tokens(&settings.config.tokens)?);
         settings.replica_http2 = self.replica_protocol == Protocol::Http2;
         settings.rules = self.rules.load(self.key == KeyOption::Cookie)?;
+        settings.handling = self.handling.load(self.replica_kind(false)?, false)?;
         settings.redirects_to_https = self.redirects_to_https()?;
         settings.replica_tls = self.has_replica_tls()?;
+        if self.replica_protocol == Protocol::FastCgi && self.health.health_path.is_some() {
+            return Err(misuse(
+                "--health-path",
+                "a FastCGI replica is healthy if it accepts connections, so it has no path",
+            ));
+        }
         if self.has_own_replicas(&settings.config.driver) {
-            if settings.replica_http2 {
+            if self.replica_protocol != Protocol::Http1 {
                 return Err(misuse("--replica-protocol", "the built-in demo replicas speak only HTTP/1"));
             }
             if settings.replica_tls {
                 return Err(misuse("--replica-tls", "the built-in demo replicas have no TLS"));
             }
             settings.restart_after = Some(DEMO_RESTART_AFTER);
-            if settings.rules.redirect_all_of(&Route::default()) {
+            if settings.handling.lacks_replicas || settings.rules.redirect_all_of(&Route::default()) {
                 settings.config.replicas = 0;
             }
         } else {
@@ -298,6 +318,10 @@ impl Serve {
         }
         settings.http2 = self.http2;
         settings.buffer_memory = self.buffer_memory;
+        settings.buffer_disk = self.buffer_disk as u64;
+        let fields = &self.log.access_log_fields;
+        settings.log_selection.fields = (!fields.is_empty()).then(|| fields[..].into());
+        settings.log_selection.statuses = self.log.access_log_status.clone().map(|statuses| statuses.0);
         settings.stalled_max = if self.replica_max.is_some() { 0 } else { STALLED_MAX };
         settings.websocket_drain = self.timeouts.websocket_drain_timeout;
         settings.shutdown_drain = Some(self.common.drain_timeout);

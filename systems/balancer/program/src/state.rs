@@ -5,10 +5,12 @@
 //! | `apps/NAME.json` | the deployed versions and the replica count of an application |
 //! | `logs/NAME.log`, `logs/NAME.old` | the recent output of its replicas |
 //! | `run/ID.out`, `run/ID.sock` | the FIFO and the Unix socket of a process |
+//! | `lock` | nothing; the running balancer holds a lock on it |
 //! | `admin-url` | the admin port, if the configuration file does not determine it |
 
 mod capture;
 mod output_log;
+mod user_sockets;
 
 use super::options::Serve;
 use balancer::access_log::LogSink;
@@ -19,10 +21,11 @@ use cli::options;
 use cli::process::logs::{self, Level};
 use reactor::{ExitError, create_private_folder};
 use serde::{Deserialize, Serialize};
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Once, OnceLock};
 use tempfile::NamedTempFile;
 
 /// The version of the format of `apps/NAME.json`.
@@ -84,17 +87,43 @@ pub(super) struct State {
     directory: Result<PathBuf, String>,
     capture: Option<Arc<Capture>>,
     capture_warning: Once,
+    lock: OnceLock<File>,
 }
 
 impl State {
     pub(super) fn new(args: &Serve) -> Arc<Self> {
         let directory = args.state_directory().map_err(|error| error.sentence);
         let capture = directory.as_ref().ok().map(|directory| Capture::new(directory.join("logs")));
-        Arc::new(Self { directory, capture, capture_warning: Once::new() })
+        Arc::new(Self { directory, capture, capture_warning: Once::new(), lock: OnceLock::new() })
     }
 
     fn path(&self, name: &str) -> Result<PathBuf, String> {
         self.directory.clone().map(|directory| directory.join(name))
+    }
+
+    /// Fails if another balancer uses the directory. The lock is shared once it is taken, so that the new process of a hot upgrade can
+    /// hold it too. A directory that cannot be written needs no lock.
+    pub(super) fn lock(&self, is_successor: bool) -> Result<(), ExitError> {
+        let Ok(directory) = &self.directory else { return Ok(()) };
+        let open = |()| File::options().append(true).create(true).mode(0o600).open(directory.join("lock"));
+        let Some(file) =
+            create_private_folder(directory).and_then(open).ok().filter(|_| self.lock.get().is_none())
+        else {
+            return Ok(());
+        };
+        if !is_successor && matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
+            return Err(ExitError::misuse(format!(
+                "another balancer uses the state directory {}: stop it, or give this one its own --state-directory",
+                directory.display()
+            )));
+        }
+        // Only a file system without locks makes this fail.
+        let _ = self.lock.get_or_init(|| file).lock_shared();
+        Ok(())
+    }
+
+    pub(super) fn user_sockets(&self) -> Option<PathBuf> {
+        self.directory.as_deref().ok().map(user_sockets::parent)
     }
 
     pub(super) fn socket_directory(&self) -> Result<Box<str>, ExitError> {
@@ -184,6 +213,9 @@ impl State {
             // A balancer that was killed may have left files with the same id.
             self.remove_files(run.id);
         }
+        if let Some((parent, user)) = self.user_sockets().zip(run.socket_user.as_deref()) {
+            user_sockets::create(&parent, user)?;
+        }
         let Some(capture) = self.capture.as_ref().filter(|_| !run.app.is_empty()) else { return Ok(None) };
         if !Path::new("/bin/sh").exists() {
             return Err(io::Error::new(ErrorKind::NotFound, "there is no /bin/sh"));
@@ -198,6 +230,7 @@ impl State {
             // Most processes have no socket, and some remove their socket themselves, so the file may not exist.
             let _ = fs::remove_file(path);
         }
+        self.user_sockets().iter().for_each(|parent| user_sockets::remove(parent, id));
     }
 }
 
@@ -221,6 +254,14 @@ impl Host for State {
         if let Some(capture) = &self.capture {
             capture.finish_process(id);
         }
+    }
+
+    /// The state directory comes first, because `/tmp` is often in memory.
+    fn temporary_file(&self) -> io::Result<File> {
+        self.path("")
+            .map_err(io::Error::other)
+            .and_then(tempfile::tempfile_in)
+            .or_else(|_| tempfile::tempfile())
     }
 
     fn output(&self, app: &str, query: &OutputQuery) -> Output {

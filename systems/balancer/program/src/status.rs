@@ -29,10 +29,18 @@ fn overview(apps: &[Value]) -> String {
         [
             text(&app["name"]),
             text(&app["version"]),
-            format!("{}/{}", app["healthy"], app["scale"]),
+            if app["has_replicas"] == false && app["redirects_only"] == false {
+                "-".to_owned()
+            } else {
+                format!("{}/{}", app["healthy"], app["scale"])
+            },
             text(&app["restarts"]),
             text(&app["requests"]),
-            if routes.is_empty() { format!("*{path}") } else { routes.join(", ") },
+            match (app["internal"] == true, routes.is_empty()) {
+                (true, _) => "-".to_owned(),
+                (false, true) => format!("*{path}"),
+                (false, false) => routes.join(", "),
+            },
         ]
     });
     let mut all = table(["APP", "VERSION", "HEALTHY", "RESTARTS", "REQUESTS", "ROUTES"], rows);
@@ -47,7 +55,13 @@ fn overview(apps: &[Value]) -> String {
             (app["maintenance"] == true).then(|| "maintenance mode is on".to_owned()),
             (app["changed"] == true).then(|| "the configuration differs from the active version".to_owned()),
         ];
-        all.extend(notes.into_iter().flatten().map(|note| format!("{}: {note}\n", text(&app["name"]))));
+        all.extend(
+            notes
+                .into_iter()
+                .flatten()
+                .chain(items(&app["problems"]).map(text))
+                .map(|note| format!("{}: {note}\n", text(&app["name"]))),
+        );
     }
     all
 }

@@ -101,7 +101,7 @@ impl Serve {
         }
         // If the file has `[app.NAME]` sections, outgoing TLS is always set up. An earlier version of an application may use TLS
         // even if the current configuration does not.
-        if self.sections.is_some() || self.has_replica_tls()? {
+        if self.sections.is_some() || self.has_replica_tls()? || self.handling.has_tls_service() {
             config.dial = Some(self.dial.config()?);
         } else if self.dial.is_given() {
             logs::say(

@@ -1,5 +1,6 @@
 //! Formats one log line: the fields of the request head, followed by the outcome of the request.
 
+use super::fields::{LogField, Source};
 use super::{AccessLogFormat, Entry};
 use machine::{Instant, Now};
 use std::ops::Range;
@@ -30,6 +31,8 @@ pub(crate) struct RequestText {
     /// The ranges in `text` of the client, method, target, referer, user agent and host.
     values: [Option<Range<usize>>; 6],
     pub(crate) protocol: Option<&'static str>,
+    /// The names and the ranges of the headers that the operator has chosen.
+    headers: Vec<(Box<str>, Range<usize>)>,
 }
 
 impl RequestText {
@@ -50,7 +53,24 @@ impl RequestText {
             text.extend_from_slice(value?);
             Some(from..text.len())
         });
-        Self { text, values, protocol: head.map(|head| head.version.as_str()) }
+        Self { text, values, protocol: head.map(|head| head.version.as_str()), headers: Vec::new() }
+    }
+
+    pub(super) fn with_headers(mut self, head: &RequestHead<'_>, fields: Option<&[LogField]>) -> Self {
+        for field in fields.unwrap_or_default() {
+            if let Source::Header(name) = &field.source
+                && let Some(value) = head.fields.get(name)
+            {
+                let from = self.text.len();
+                self.text.extend_from_slice(&value[..value.len().min(VALUE_MAX)]);
+                self.headers.push((name.clone(), from..self.text.len()));
+            }
+        }
+        self
+    }
+
+    fn header(&self, name: &str) -> Option<&[u8]> {
+        self.headers.iter().find(|(found, _)| **found == *name).map(|(_, range)| &self.text[range.clone()])
     }
 
     fn values(&self) -> [Option<&[u8]>; 6] {
@@ -72,7 +92,14 @@ pub(super) fn write(
     match format {
         AccessLogFormat::Text => {
             line.escaped(client.unwrap_or_default());
-            line.raw(" - - [");
+            match &entry.user {
+                Some(user) => {
+                    line.raw(" - ");
+                    line.escape(user.as_bytes(), "\\x", |byte| !byte.is_ascii_graphic());
+                    line.raw(" [");
+                }
+                None => line.raw(" - - ["),
+            }
             date.write(now.wall.millis(), &mut line);
             line.raw("] \"");
             match (method, target, protocol) {
@@ -111,12 +138,13 @@ pub(super) fn write(
             line.text(name!("user_agent"), user_agent);
             line.text(name!("host"), host);
             line.text(name!("error"), entry.error.as_deref().map(str::as_bytes));
+            entry.user.iter().for_each(|user| line.text(name!("user"), Some(user.as_bytes())));
         }
     }
+    entry.request_id.iter().for_each(|id| line.text(name!("request_id"), Some(id.as_bytes())));
     line.text(name!("replica"), entry.replica.as_deref().map(str::as_bytes));
     line.name(name!("retries"));
     line.number(entry.retries.into());
-    let since = |at: Option<Instant>, earlier: Option<Instant>| Some(at?.nanos_since(earlier?));
     line.millis(name!("wait_ms"), since(entry.sent_at, Some(entry.received_at)));
     line.millis(name!("response_ms"), since(entry.responded_at, entry.sent_at));
     line.millis(name!("total_ms"), since(Some(now.at), Some(entry.received_at)));
@@ -126,6 +154,54 @@ pub(super) fn write(
         (AccessLogFormat::Json, false) => ",\"cut\":false}\n",
         (AccessLogFormat::Json, true) => ",\"cut\":true}\n",
     });
+}
+
+fn since(at: Option<Instant>, earlier: Option<Instant>) -> Option<u64> {
+    Some(at?.nanos_since(earlier?))
+}
+
+/// Appends a line with the operator's fields. In the text format, each is written as `name=value`, and text is quoted.
+pub(super) fn write_fields(
+    entry: &Entry,
+    fields: &[LogField],
+    format: AccessLogFormat,
+    now: Now,
+    into: &mut Vec<u8>,
+) {
+    const NO_NAME: Name = Name { text: "", json: "" };
+    let [client, method, target, _, _, host] = entry.request.values();
+    let [start, separator, assignment, end] = match format {
+        AccessLogFormat::Text => ["", " ", "=", "\n"],
+        AccessLogFormat::Json => ["{\"", ",\"", "\":", "}\n"],
+    };
+    let mut line = Line { into, format };
+    for (index, LogField { name, source }) in fields.iter().enumerate() {
+        [if index == 0 { start } else { separator }, name, assignment]
+            .into_iter()
+            .for_each(|part| line.raw(part));
+        match source {
+            Source::Time => line.quoted(Some(timestamp(now.wall.millis()).as_bytes())),
+            Source::Client => line.quoted(client),
+            Source::User => line.quoted(entry.user.as_deref().map(str::as_bytes)),
+            Source::Method => line.quoted(method),
+            Source::Host => line.quoted(host),
+            Source::Target => line.quoted(target),
+            Source::Path => line.quoted(target.and_then(|target| target.split(|byte| *byte == b'?').next())),
+            Source::Protocol => line.quoted(entry.request.protocol.map(str::as_bytes)),
+            Source::Status => line.status(entry.status),
+            Source::Bytes => line.number(entry.bytes),
+            Source::RequestId => line.quoted(entry.request_id.as_deref().map(str::as_bytes)),
+            Source::Error => line.quoted(entry.error.as_deref().map(str::as_bytes)),
+            Source::Replica => line.quoted(entry.replica.as_deref().map(str::as_bytes)),
+            Source::Retries => line.number(entry.retries.into()),
+            Source::Wait => line.millis(NO_NAME, since(entry.sent_at, Some(entry.received_at))),
+            Source::Response => line.millis(NO_NAME, since(entry.responded_at, entry.sent_at)),
+            Source::Total => line.millis(NO_NAME, since(Some(now.at), Some(entry.received_at))),
+            Source::Cut => line.raw(if entry.is_cut { "true" } else { "false" }),
+            Source::Header(name) => line.quoted(entry.request.header(name)),
+        }
+    }
+    line.raw(end);
 }
 
 /// Caches the formatted timestamp of the current second.
@@ -198,14 +274,17 @@ impl Line<'_> {
     fn text(&mut self, name: Name, value: Option<&[u8]>) {
         self.name(name);
         match (value, self.format) {
-            (None, _) => self.none(),
             (Some(value), AccessLogFormat::Text) => self.escaped(value),
-            (Some(value), AccessLogFormat::Json) => {
-                self.into.push(b'"');
-                self.escaped(value);
-                self.into.push(b'"');
-            }
+            _ => self.quoted(value),
         }
+    }
+
+    #[inline]
+    fn quoted(&mut self, value: Option<&[u8]>) {
+        let Some(value) = value else { return self.none() };
+        self.into.push(b'"');
+        self.escaped(value);
+        self.into.push(b'"');
     }
 
     /// Writes a duration in milliseconds with one decimal place.

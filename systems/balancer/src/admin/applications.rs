@@ -5,7 +5,7 @@
 
 use super::reports::line;
 use super::{Report, Route, parameter};
-use crate::config::{OutputQuery, Version, WHOLE_SHARE};
+use crate::config::{OutputQuery, Role, Version, WHOLE_SHARE};
 use crate::control::REPLICAS_MAX;
 use crate::controller::{App, Controller, Order};
 use crate::metrics::{self, Totals};
@@ -46,19 +46,20 @@ pub(super) fn route(method: &str, rest: &str, query: &str) -> Route {
             Some(number) => Order::RollbackTo(number),
             None => return Route::Error(400, "The parameter `to` must be the number of a version"),
         },
+        ("restart", "POST") => Order::Restart,
         ("promote", "POST") => Order::Promote,
         ("abort", "POST") => Order::Abort,
         ("scale", "POST") => match parameter(query, "replicas").and_then(|text| text.parse().ok()) {
             Some(count @ 0..=REPLICAS_MAX) => Order::Scale(count),
             _ => return Route::Error(400, "The number of replicas must be from 0 to 1024"),
         },
-        ("" | "logs" | "deploy" | "rollback" | "promote" | "abort" | "scale", _) => {
+        ("" | "logs" | "deploy" | "rollback" | "restart" | "promote" | "abort" | "scale", _) => {
             return Route::Error(405, "Method not allowed");
         }
         _ => {
             return Route::Error(
                 404,
-                "Not found. An application has /logs, /deploy, /rollback, /promote, /abort and /scale",
+                "Not found. An application has /logs, /deploy, /rollback, /restart, /promote, /abort and /scale",
             );
         }
     };
@@ -103,7 +104,7 @@ pub(super) fn report(
                 "hostname": replica.name,
                 "version": pool.number(),
                 "state": replica.status(),
-                "at": replica.reached_at().map(|address| address.to_string()),
+                "at": replica.reached_at().filter(|_| pool.settings.role == Role::Replicas).map(|address| address.to_string()),
                 "since_s": now.since(replica.since).as_secs(),
                 "trouble": replica.problem().as_deref().map(|why| caller.visible_part(why)),
                 "requests": totals.count(&metrics::responses_of(&labels, &replica.name)),
@@ -117,7 +118,11 @@ pub(super) fn report(
         "strip_path": route.strips_path,
         "static": history.active.code.is_static(),
         "maintenance": app.configured.settings.rules.maintenance.is_some(),
-        "redirects_only": app.configured.only_redirects(),
+        "redirects_only": app.configured.settings.rules.redirect_all_of(route),
+        "has_replicas": !app.configured.lacks_replicas(),
+        "runs_nothing": app.configured.runs_nothing(),
+        "internal": route.is_internal,
+        "problems": problems(controller, app, caller, now),
         "version": history.active.number,
         "previous": history.previous.last().map(|version| version.number),
         "canary": history.canary.as_ref().map(|canary| json!({ "version": canary.version.number, "percent": canary.percent() })),
@@ -137,10 +142,18 @@ pub(super) fn report(
     })
 }
 
+/// Describes the processes that are down, and the latest request that has failed.
+fn problems(controller: &Controller, app: &App, caller: &Caller, now: Instant) -> Vec<String> {
+    let down = app.pools.iter().filter_map(|id| controller.pools[id].registry.failure());
+    let request =
+        app.last_request_failure.iter().map(|(at, why)| format!("{} s ago, {why}", now.since(*at).as_secs()));
+    down.chain(request).map(|why| caller.visible_part(&why).to_owned()).collect()
+}
+
 /// Lists the versions that are running or that a rollback can restore, newest first.
 fn versions(controller: &Controller, app: &App, caller: &Caller) -> Vec<Value> {
     let running = app.pools.iter().filter_map(|id| {
-        let pool = &controller.pools[id];
+        let pool = Some(&controller.pools[id]).filter(|pool| pool.settings.role == Role::Replicas)?;
         let state = match *id {
             id if id == app.active => "active",
             id if Some(id) == app.canary => "canary",
@@ -153,7 +166,11 @@ fn versions(controller: &Controller, app: &App, caller: &Caller) -> Vec<Value> {
         let entry = json!({
             "version": version.number,
             "state": state,
-            "runs": if *caller == Caller::Viewer { "***".to_owned() } else { version.code.description() },
+            "runs": match caller {
+                _ if version.code.lacks_replicas() => "-".to_owned(),
+                Caller::Viewer => "***".to_owned(),
+                Caller::Operator(_) => version.code.description(),
+            },
             "directory": version.code.directory,
             "created_at": version.created_at,
         });

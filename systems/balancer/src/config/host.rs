@@ -3,6 +3,8 @@
 use super::History;
 use serde::{Deserialize, Serialize};
 use std::fmt::Debug;
+use std::fs::File;
+use std::io;
 
 /// The file operations that applications need. The methods may block, because they run on the thread pool.
 pub trait Host: Debug + Send + Sync {
@@ -21,6 +23,12 @@ pub trait Host: Debug + Send + Sync {
 
     /// Returns the most recent lines of an application's output that match the query.
     fn output(&self, app: &str, query: &OutputQuery) -> Output;
+
+    /// Creates a file without a name, for the body of a request.
+    #[doc(hidden)]
+    fn temporary_file(&self) -> io::Result<File> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 }
 
 /// One run of a replica's process or container.
@@ -37,6 +45,9 @@ pub struct Run {
     pub replica: Box<str>,
     /// Whether the process was taken over in a hot upgrade. If so, its files exist already.
     pub is_adopted: bool,
+    /// The user of a process that listens on a Unix socket, if it is not the balancer's.
+    #[doc(hidden)]
+    pub socket_user: Option<Box<str>>,
 }
 
 impl Run {
@@ -56,6 +67,7 @@ impl Run {
             id: parts.next()?.parse().ok()?,
             replica: parts.next()?.into(),
             is_adopted: false,
+            socket_user: None,
         })
     }
 }

@@ -6,7 +6,7 @@
 //!
 //! These types are stored on disk and passed on in hot upgrades, so their field names must not change.
 
-use super::{Docker, Driver, HealthCheck, Settings};
+use super::{Docker, Driver, HealthCheck, Settings, Words};
 use crate::message::parse_address;
 use crate::routing::Route;
 use machine::WallTime;
@@ -53,8 +53,17 @@ impl Application {
         }
     }
 
-    pub(crate) fn only_redirects(&self) -> bool {
+    pub(crate) fn lacks_replicas(&self) -> bool {
+        self.settings.lacks_replicas(&self.route)
+    }
+
+    /// Whether the application has neither replicas nor other processes, as one that only redirects or serves files.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn runs_nothing(&self) -> bool {
+        let lifecycle = &self.settings.lifecycle;
         self.settings.rules.redirect_all_of(&self.route)
+            || (self.lacks_replicas() && lifecycle.workers.is_empty() && lifecycle.release_command.is_none())
     }
 }
 
@@ -100,7 +109,7 @@ pub(crate) struct Version {
     /// Each version has its own health check, because a new version may be checked at a path that the old one does not
     /// serve.
     pub(crate) health_check: HealthCheck,
-    /// Set if the version was created while the application had a [problem](Application::problem). Such a version runs no replicas.
+    /// Set if the version was created while the application had a [problem](Application::problem), or if its release command failed. Such a version runs no replicas.
     #[serde(default)]
     pub(crate) is_incomplete: bool,
 }
@@ -113,6 +122,10 @@ pub(crate) struct Code {
     has_tls: bool,
     #[serde(default)]
     has_http2: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) user: Option<Box<str>>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) workers: Vec<Words>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -201,6 +214,11 @@ impl Version {
         settings.replica_variables = self.code.variables.clone();
         settings.replica_tls = self.code.has_tls;
         settings.replica_http2 = self.code.has_http2;
+        settings.lifecycle.user.clone_from(&self.code.user);
+        if let Some((directory, user)) = current.lifecycle.user_sockets.as_ref().zip(self.code.user.as_ref())
+        {
+            settings.socket_directory = Some(format!("{directory}/{user}").into());
+        }
         settings
     }
 }
@@ -221,6 +239,8 @@ impl Code {
             variables: settings.replica_variables.clone(),
             has_tls: settings.replica_tls,
             has_http2: settings.replica_http2,
+            user: settings.lifecycle.user.clone(),
+            workers: settings.lifecycle.workers.clone(),
         }
     }
 
@@ -245,6 +265,10 @@ impl Code {
                 Driver::Static(addresses.iter().map(|text| parse_address(text)).collect())
             }
         }
+    }
+
+    pub(crate) fn lacks_replicas(&self) -> bool {
+        matches!(&self.source, Source::Process { command, .. } if command.is_empty())
     }
 
     pub(crate) fn is_static(&self) -> bool {

@@ -4,15 +4,26 @@
 use super::host_calls::Save;
 use super::operation::Operation;
 use super::{Controller, Pool, log};
-use crate::config::{Application, History, Settings, Version};
+use crate::config::{Application, History, Role, Settings, Version};
 use crate::message::{Context, Message, PoolChange};
 use crate::metrics;
 use crate::replica_id::PoolId;
-use machine::Metrics;
+use machine::{Instant, Metrics};
 use std::collections::BTreeSet;
 
 /// The status and the message of an error response.
 pub(crate) type Refusal = (u16, String);
+
+/// Why an application's active version has no processes for now. Its requests wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Hold {
+    /// The release command runs in this pool, before the version's first start.
+    FirstRelease(PoolId),
+    /// An operation must stop the version before it starts another.
+    Operation,
+    /// Such an operation has failed, and its processes have not all stopped yet.
+    Cleanup,
+}
 
 /// Core 0's state of an application.
 #[derive(Debug)]
@@ -26,6 +37,11 @@ pub(crate) struct App {
     pub(crate) operation: Option<Operation>,
     /// Why the latest operation, such as a deploy or a rollback, failed, if it did.
     pub(crate) last_failure: Option<String>,
+    /// The latest warning about a request, and its time.
+    pub(crate) last_request_failure: Option<(Instant, String)>,
+    pub(super) hold: Option<Hold>,
+    /// Whether the release command has failed for the first version. Only a deploy runs it again.
+    pub(super) has_failed_release: bool,
     pub(crate) restarts: u64,
 }
 
@@ -40,8 +56,15 @@ impl App {
             canary: None,
             operation: None,
             last_failure: None,
+            last_request_failure: None,
+            hold: None,
+            has_failed_release: false,
             restarts: 0,
         }
+    }
+
+    pub(super) fn operation_mut(&mut self) -> &mut Operation {
+        self.operation.as_mut().expect("an operation is in progress")
     }
 
     pub(super) fn settings_of(&self, version: &Version) -> Settings {
@@ -49,7 +72,7 @@ impl App {
         if let Some(scale) = self.history.scale.filter(|scale| scale.configured == settings.config.replicas) {
             settings.config.replicas = scale.replicas;
         }
-        if version.is_incomplete {
+        if version.is_incomplete || version.code.lacks_replicas() {
             settings.config.replicas = 0;
         }
         settings
@@ -57,7 +80,8 @@ impl App {
 
     /// Whether the configuration differs from both the active version and the canary.
     pub(crate) fn is_changed(&self) -> bool {
-        self.history.serving().all(|version| version.differs_from(&self.configured))
+        !self.configured.runs_nothing()
+            && self.history.serving().all(|version| version.differs_from(&self.configured))
     }
 
     fn held_back(&self) -> Option<String> {
@@ -80,7 +104,7 @@ impl Controller {
         for configured in applications.iter() {
             let name = &configured.name;
             removed.remove(name);
-            self.discard_unused_version(configured, cx);
+            let is_fresh = self.discard_unused_version(configured, cx) || !self.apps.contains_key(name);
             let new = || App::new(configured, History::at_start(configured, cx.clocks().wall));
             let app = self.apps.entry(name.clone()).or_insert_with(new);
             app.configured = configured.clone();
@@ -102,11 +126,14 @@ impl Controller {
             }
             let replicas = configured.settings.config.replicas;
             if app.operation.is_none()
-                && !configured.only_redirects()
+                && !configured.runs_nothing()
                 && app.history.scale.take_if(|scale| scale.configured != replicas).is_some()
             {
                 let history = app.history.clone();
                 self.save(Save { app: name.clone(), history, requester: None }, cx);
+            }
+            if is_fresh {
+                self.begin_first_release(name, cx);
             }
             self.apply_history(name, cx);
         }
@@ -119,21 +146,24 @@ impl Controller {
         }
     }
 
-    /// Handles an application that only redirected requests or could not start before this reload, and that needs replicas after it. If
+    /// Handles an application that ran nothing or could not start before this reload, and that needs replicas after it. If
     /// the application has had no deploy, its first version has never run. That version is then replaced with a version made from the
-    /// current configuration.
-    fn discard_unused_version(&mut self, configured: &Application, cx: &mut impl Context) {
+    /// current configuration, and this method returns true.
+    fn discard_unused_version(&mut self, configured: &Application, cx: &mut impl Context) -> bool {
         if let Some(app) = self.apps.get_mut(&configured.name)
-            && (app.configured.only_redirects() || app.history.active.is_incomplete)
-            && !configured.only_redirects()
+            && (app.configured.runs_nothing() || app.history.active.is_incomplete)
+            && !configured.runs_nothing()
             && !app.history.has_deploys()
+            && !app.has_failed_release
             && configured.problem.is_none()
         {
             app.history = History::at_start(configured, cx.clocks().wall);
             app.last_failure = None;
             let unused = app.active;
             self.retire(unused, cx.now());
+            return true;
         }
+        false
     }
 
     /// Sends the traffic to the active version and the canary, and retires (drains and stops) all pools that are not needed any more.
@@ -146,9 +176,11 @@ impl Controller {
         // Every core receives this message before the messages that drain the old version.
         let change = PoolChange::Activate { canary: app.canary.map(|pool| pool.0), share };
         cx.send_to_all_cores(Message::PoolChanged { pool: app.active.0, change });
-        let needed =
-            [Some(app.active), app.canary, app.operation.as_ref().and_then(|operation| operation.candidate)];
-        for id in app.pools.iter().filter(|id| !needed.contains(&Some(**id))) {
+        let mut needed = self.provide_workers(&mut app, cx);
+        let release = if let Some(Hold::FirstRelease(id)) = app.hold { Some(id) } else { None };
+        let candidate = app.operation.as_ref().and_then(|operation| operation.candidate);
+        needed.extend([Some(app.active), app.canary, candidate, release].into_iter().flatten());
+        for id in app.pools.iter().filter(|id| !needed.contains(id)) {
             self.retire(*id, cx.now());
         }
         self.apps.insert(name, app);
@@ -157,8 +189,16 @@ impl Controller {
     /// Returns the pool of a version. If the version already has a pool that is not being retired, that pool's settings are
     /// updated. Otherwise a new pool is opened.
     fn provide_pool(&mut self, app: &mut App, version: Version, cx: &mut impl Context) -> PoolId {
-        let settings = app.settings_of(&version);
-        let is_usable = |pool: &Pool| pool.number() == version.number && !pool.registry.is_retiring();
+        let mut settings = app.settings_of(&version);
+        settings.is_held = app.hold.is_some();
+        if settings.is_held {
+            settings.config.replicas = 0;
+        }
+        let is_usable = |pool: &Pool| {
+            pool.number() == version.number
+                && pool.settings.role == Role::Replicas
+                && !pool.registry.is_retiring()
+        };
         if let Some(&id) = app.pools.iter().find(|id| is_usable(&self.pools[id]))
             && let Some(pool) = self.pool_mut(id)
         {
@@ -172,6 +212,10 @@ impl Controller {
         let id = self.open_pool(&app.configured.name, Some(version), settings, &[], cx);
         app.pools.push(id);
         id
+    }
+
+    pub(super) fn app_mut(&mut self, name: &str) -> &mut App {
+        self.apps.get_mut(name).expect("an operation ends before its application is removed")
     }
 
     pub(crate) fn app(&self, name: &str) -> Result<&App, Refusal> {
@@ -203,7 +247,11 @@ impl Controller {
 
     /// Returns the number of replicas that are serving and the number that `/rep` lists, each summed over all pools.
     pub(crate) fn replica_counts(&self) -> (usize, usize) {
-        let counts = self.pools.values().map(|pool| pool.registry.counts());
+        let counts = self
+            .pools
+            .values()
+            .filter(|pool| pool.settings.role == Role::Replicas)
+            .map(|pool| pool.registry.counts());
         counts.fold((0, 0), |sum, counts| (sum.0 + counts.0, sum.1 + counts.1))
     }
 

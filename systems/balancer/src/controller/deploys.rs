@@ -6,17 +6,17 @@
 //! the balancer is killed at any point, it therefore restarts with either the old version or a new version that was healthy. An
 //! application has at most one operation at a time.
 
-use super::applications::Refusal;
+use super::applications::{Hold, Refusal};
+use super::candidates::UNAVAILABLE;
 use super::host_calls::Save;
 use super::operation::{Operation, Order, Stage};
 use super::reloads::WaitingDeploy;
 use super::{App, Controller, Phase, log};
 use crate::balancing::{Algorithm, hash_ring};
-use crate::config::{Canary, Config, Driver, HealthCheck, History, OutputQuery, Scale, Version};
+use crate::config::{Canary, Config, Driver, History, OutputQuery, Scale, Version};
 use crate::control::{Requester, error_body};
 use crate::message::Context;
 use crate::replica_id::PoolId;
-use crate::routing::Route;
 use machine::Instant;
 use serde_json::json;
 use std::time::Duration;
@@ -27,8 +27,6 @@ const PROBATION: Duration = Duration::from_millis(500);
 
 /// The response to a failed operation includes up to this many lines of the replicas' output.
 const FAILURE_LINES: usize = 100;
-
-const UNAVAILABLE: &str = "The balancer is being upgraded or stopped: repeat the command";
 
 impl Controller {
     /// Begins an operation. Returns an error if the operation is refused at once. Otherwise `requester` gets the response when
@@ -58,19 +56,45 @@ impl Controller {
             return Err((503, UNAVAILABLE.to_owned()));
         }
         let app = self.app(name)?;
+        // A deploy waits for a first version that is being released.
+        let mut is_new = is_new;
+        if let Some(Hold::FirstRelease(id)) = app.hold {
+            match order {
+                Order::Deploy(_) if !app.is_changed() => is_new = true,
+                Order::Abort => {
+                    requester.respond(
+                        200,
+                        success_body(&format!("the release command of {name} was stopped"), app),
+                        cx,
+                    );
+                    self.retire(id, cx.now());
+                    return Ok(());
+                }
+                _ => return Err((409, format!("The release command of {name} is running"))),
+            }
+        }
         if let Some(operation) = &app.operation {
             let running = operation.name();
-            if order != Order::Abort || !matches!(operation.stage, Stage::Starting { .. }) {
+            let can_abort = matches!(
+                operation.stage,
+                Stage::Stopping { .. } | Stage::Releasing { .. } | Stage::Starting { .. }
+            );
+            if order != Order::Abort || !can_abort {
                 return Err((409, format!("Another {running} of {name} is in progress")));
             }
             requester.respond(200, success_body(&format!("the {running} of {name} was aborted"), app), cx);
             self.end_operation(name, Err((409, format!("The {running} of {name} was aborted"))), cx);
             return Ok(());
         }
-        if matches!(order, Order::Deploy(_)) && app.configured.only_redirects() {
+        if matches!(order, Order::Deploy(_)) && app.configured.runs_nothing() {
+            let what = if app.configured.settings.handling.lacks_replicas {
+                "has no replicas"
+            } else {
+                "only redirects"
+            };
             requester.respond(
                 200,
-                success_body(&format!("{name} only redirects, so it needs no new version"), app),
+                success_body(&format!("{name} {what}, so it needs no new version"), app),
                 cx,
             );
             return Ok(());
@@ -83,6 +107,7 @@ impl Controller {
         };
         let mut operation = Operation { order, requester, stage: Stage::Committing, candidate: None, output };
         let save = |history| Save { app: name.into(), history, requester: Some(requester) };
+        let mut replacement = None;
         match order {
             Order::Deploy(_) if is_new && !app.history.has_deploys() => {
                 operation.stage = Stage::Growing;
@@ -92,13 +117,12 @@ impl Controller {
                 self.save(save(History { last_number: next.last_number, ..app.history.clone() }), cx);
                 operation.stage = Stage::Reserving { next };
             }
-            Order::Rollback if app.history.canary.is_none() => {
-                self.start_candidate(name, &mut operation, next, cx)
-            }
-            Order::RollbackTo(_) => self.start_candidate(name, &mut operation, next, cx),
+            Order::Rollback if app.history.canary.is_none() => replacement = Some(next),
+            Order::RollbackTo(_) | Order::Restart => replacement = Some(next),
             Order::Rollback | Order::Promote | Order::Abort | Order::Scale(_) => self.save(save(next), cx),
         }
         self.app_mut(name).operation = Some(operation);
+        replacement.into_iter().for_each(|next| self.begin_replacing(name, next, cx));
         Ok(())
     }
 
@@ -107,6 +131,22 @@ impl Controller {
         let lacks = |what: &str| (409, format!("{name} has no {what}"));
         let mut next = app.history.clone();
         match order {
+            Order::Deploy(Some(_)) if app.configured.settings.lifecycle.stops_first => {
+                return Err((
+                    400,
+                    format!("{name} stops a version before the next one starts, so it cannot have a canary"),
+                ));
+            }
+            Order::Restart | Order::Scale(_) if next.active.is_incomplete => {
+                return Err((409, format!("{name} has not started: see `balancer status`, and deploy it")));
+            }
+            Order::Restart if next.active.code.is_static() || app.configured.runs_nothing() => {
+                return Err(lacks("processes that the balancer starts"));
+            }
+            Order::Restart => {}
+            Order::Scale(_) if app.configured.settings.handling.lacks_replicas => {
+                return Err(lacks("replicas"));
+            }
             Order::Deploy(share) => {
                 if let Some(problem) = &app.configured.problem {
                     return Err((400, problem.to_string()));
@@ -149,43 +189,16 @@ impl Controller {
                 next.scale = Some(Scale { replicas, configured: app.configured.settings.config.replicas })
             }
         }
+        // A rollback must not hand the application the balancer's own user again.
+        next.active.code.user = next.active.code.user.take().or_else(|| {
+            app.history
+                .active
+                .code
+                .user
+                .clone()
+                .filter(|_| matches!(order, Order::Rollback | Order::RollbackTo(_)))
+        });
         Ok(next)
-    }
-
-    fn app_mut(&mut self, name: &str) -> &mut App {
-        self.apps.get_mut(name).expect("an operation ends before its application is removed")
-    }
-
-    fn start_candidate(
-        &mut self,
-        name: &str,
-        operation: &mut Operation,
-        next: History,
-        cx: &mut impl Context,
-    ) {
-        let app = &self.apps[name];
-        let version = next.canary.as_ref().map_or(&next.active, |canary| &canary.version).clone();
-        let mut settings = app.settings_of(&version);
-        settings.config.replicas = settings.config.replicas.max(1);
-        // Some gRPC servers reset every request that is not a gRPC call. If no health check path is configured, an HTTP/2
-        // candidate therefore only has to send its connection preface, whereas an HTTP/1.1 candidate must answer a request.
-        settings.checks_http2_preface = settings.replica_http2;
-        if version.health_check == HealthCheck::Connect && !settings.replica_http2 {
-            settings.config.health.check = first_request(&app.configured.route);
-        }
-        // Frameworks redirect a plain request to HTTPS before they run any code of the application, so a broken release would pass.
-        let serves_https =
-            !self.settings.https.hosts.is_empty() || !self.settings.config.trusted_proxies.is_empty();
-        let expects_page = matches!(&settings.config.health.check,
-            HealthCheck::Http { statuses, .. } if statuses.iter().any(|(first, _)| *first <= 200));
-        settings.checks_as_https =
-            serves_https && expects_page && settings.config.forwarded_headers.x_forwarded;
-        let patience = if version.code.is_static() { settings.config.timeouts.start } else { Duration::ZERO };
-        operation.output.version = Some(version.number);
-        let id = self.open_pool(name, Some(version), settings, &[], cx);
-        self.app_mut(name).pools.push(id);
-        operation.candidate = Some(id);
-        operation.stage = Stage::Starting { next, patient_until: cx.now() + patience, healthy_since: None };
     }
 
     pub(super) fn on_saved(
@@ -206,10 +219,19 @@ impl Controller {
                 Some(Err((503, UNAVAILABLE.to_owned())))
             }
             (Ok(()), Stage::Reserving { next }) => {
-                self.start_candidate(name, &mut operation, next, cx);
-                None
+                app.operation = Some(operation);
+                return self.begin_replacing(name, next, cx);
             }
             (Ok(()), _) => match operation.order {
+                Order::Restart => {
+                    let old = app
+                        .pools
+                        .iter()
+                        .copied()
+                        .filter(|id| ![operation.candidate, app.canary].contains(&Some(*id)));
+                    old.collect::<Vec<_>>().into_iter().for_each(|id| self.retire(id, cx.now()));
+                    Some(Ok(()))
+                }
                 Order::Scale(count) if !self.is_stopping => {
                     // Apply the count even if the saved count is unchanged, because `/add` and `/rm` may have changed
                     // the actual number of replicas.
@@ -236,14 +258,27 @@ impl Controller {
         id: PoolId,
         cx: &mut impl Context,
     ) -> Option<Instant> {
+        let has_stopped = self.apps.get(name)?.operation.is_some() && self.has_stopped_enough(name);
         let app = self.apps.get_mut(name)?;
-        let operation =
-            app.operation.as_mut().filter(|operation| operation.candidate.unwrap_or(app.active) == id)?;
+        let operation = app.operation.as_mut().filter(|operation| {
+            matches!(operation.stage, Stage::Stopping { .. })
+                || operation.candidate.unwrap_or(app.active) == id
+        })?;
         let now = cx.now();
         match (&mut operation.stage, self.pools.get(&id)) {
-            (Stage::Starting { .. } | Stage::Growing, _) if self.phase != Phase::Running => {
+            // A hot upgrade waits for a release command, which may be in the middle of a migration.
+            (Stage::Releasing { .. }, _) if self.phase == Phase::Upgrading => {}
+            (
+                Stage::Stopping { .. } | Stage::Releasing { .. } | Stage::Starting { .. } | Stage::Growing,
+                _,
+            ) if self.phase != Phase::Running => {
                 self.end_operation(name, Err((503, UNAVAILABLE.to_owned())), cx);
             }
+            (Stage::Stopping { next }, _) if has_stopped => {
+                let next = next.clone();
+                self.release(name, next, cx);
+            }
+            (Stage::Growing, _) if app.hold.is_some() => {}
             (Stage::Starting { next, healthy_since, .. }, Some(pool)) if pool.registry.is_healthy() => {
                 let due = *healthy_since.get_or_insert(now) + PROBATION;
                 if now < due {
@@ -295,6 +330,10 @@ impl Controller {
         let Some(Operation { order, requester, output, .. }) = self.app_mut(name).operation.take() else {
             return;
         };
+        let app = self.app_mut(name);
+        if app.hold == Some(Hold::Operation) {
+            app.hold = outcome.is_err().then_some(Hold::Cleanup);
+        }
         if !self.is_stopping {
             self.apply_history(name, cx);
         }
@@ -310,6 +349,7 @@ impl Controller {
         let message = match (order, &app.history.canary) {
             (Order::Scale(1), _) => format!("{name} has 1 replica"),
             (Order::Scale(count), _) => format!("{name} has {count} replicas"),
+            (Order::Restart, _) => format!("version {} of {name} was restarted", app.history.active.number),
             (Order::Abort, _) => format!(
                 "the canary was stopped, and version {} of {name} is active",
                 app.history.active.number
@@ -346,12 +386,4 @@ fn success_body(message: &str, app: &App) -> String {
         "{}\n",
         json!({ "message": message, "status": "successful", "version": app.history.active.number })
     )
-}
-
-/// Returns the health check for a candidate that has no configured health check path. The check sends a real request. It is not
-/// enough that the candidate accepts connections, because servers such as gunicorn listen before they load the application.
-fn first_request(route: &Route) -> HealthCheck {
-    let prefix = if route.strips_path { "" } else { &route.path };
-    let host = route.hosts.first().map(|host| host.replace('*', "www").into());
-    HealthCheck::Http { path: format!("{prefix}/").into(), host, statuses: vec![(200, 499)] }
 }

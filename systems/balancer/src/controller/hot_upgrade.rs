@@ -4,8 +4,8 @@
 //! applications has only the default pool, and exports just that registry, in the same format as earlier releases. Pools that are draining
 //! stay with the old process. If the new version of a deploy is still starting, that deploy fails.
 
-use super::{App, Controller, Phase};
-use crate::config::History;
+use super::{App, Controller, Phase, Pool};
+use crate::config::{History, Role};
 use crate::message::Context;
 use crate::replica_id::PoolId;
 use crate::replicas::ReplicaRegistry;
@@ -27,6 +27,9 @@ struct ExportedApp {
     history: History,
     /// The states of the registries, in the order of [`History::serving`].
     registries: Vec<String>,
+    /// The states of the active version's workers, in the order of their commands.
+    #[serde(default)]
+    workers: Vec<String>,
 }
 
 impl Controller {
@@ -45,12 +48,22 @@ impl Controller {
         }
     }
 
-    /// Returns the state for the new process, once per upgrade. Returns `None` while a version history is being saved or a replica is
-    /// being launched, so the caller must try again later.
+    /// Returns the state for the new process, once per upgrade. Returns `None` while a version history is being saved, a replica is
+    /// being launched or a release command runs, so the caller must try again later.
     pub(crate) fn export_state(&mut self) -> Option<String> {
+        // The new process could not know that it must wait for a release command or for a worker that is stopping.
+        let is_settled = |pool: &Pool| {
+            pool.registry.can_export()
+                && match pool.settings.role {
+                    Role::Replicas => true,
+                    Role::Worker(_) => !pool.registry.is_retiring(),
+                    Role::Release => false,
+                }
+        };
         if self.phase != Phase::Upgrading
             || self.host_calls.is_saving()
-            || !self.pools.values().all(|pool| pool.registry.can_export())
+            || !self.pools.values().all(|pool| is_settled(pool))
+            || self.apps.values().any(|app| app.hold.is_some())
         {
             return None;
         }
@@ -65,7 +78,13 @@ impl Controller {
             let serving = [app.active].into_iter().chain(app.canary);
             let registries =
                 serving.filter_map(|id| self.pools.get_mut(&id)?.registry.export_state()).collect();
-            (name.clone(), ExportedApp { history: app.history.clone(), registries })
+            let export_worker = |id| {
+                let pool = self.pools.get_mut(id)?;
+                (matches!(pool.settings.role, Role::Worker(_)) && !pool.registry.is_retiring())
+                    .then(|| pool.registry.export_state())?
+            };
+            let workers = app.pools.iter().filter_map(export_worker).collect();
+            (name.clone(), ExportedApp { history: app.history.clone(), registries, workers })
         });
         serde_json::to_string(&Exported { apps: apps.collect(), containers, last_id: self.run_ids.last() })
             .ok()
@@ -90,7 +109,9 @@ impl Controller {
         };
         for configured in applications.iter() {
             let name = &configured.name;
-            let Some(ExportedApp { history, registries }) = exported.apps.remove(name) else { continue };
+            let Some(ExportedApp { history, registries, workers }) = exported.apps.remove(name) else {
+                continue;
+            };
             let mut app = App::new(configured, history.clone());
             for (version, registry) in history.serving().zip(registries) {
                 let settings = app.settings_of(version);
@@ -101,6 +122,16 @@ impl Controller {
                     registry.as_bytes(),
                     cx,
                 ));
+            }
+            for (index, (command, state)) in history.active.code.workers.iter().zip(workers).enumerate() {
+                self.open_job(
+                    &mut app,
+                    &history.active,
+                    Role::Worker(index),
+                    command.clone(),
+                    state.as_bytes(),
+                    cx,
+                );
             }
             self.apps.insert(name.clone(), app);
         }

@@ -13,6 +13,8 @@ pub(crate) enum Order {
     Rollback,
     /// Returns to the earlier version with this number, and ends the canary.
     RollbackTo(u32),
+    /// Replaces the processes of the active version.
+    Restart,
     Promote,
     Abort,
     Scale(usize),
@@ -23,6 +25,7 @@ pub(crate) struct Operation {
     pub(super) order: Order,
     pub(super) requester: Requester,
     pub(super) stage: Stage,
+    /// The pool of the release command, and later that of the new version.
     pub(super) candidate: Option<PoolId>,
     /// Selects the lines of the replicas' output that are included in the response if the operation fails.
     pub(super) output: OutputQuery,
@@ -34,6 +37,10 @@ pub(super) enum Stage {
     /// first matters if the application's first deploy fails: without a saved history, a restarted balancer would run the broken version,
     /// which is still in the configuration.
     Reserving { next: History },
+    /// The old processes are stopping, because the new ones must not run beside them.
+    Stopping { next: History },
+    /// The release command is running.
+    Releasing { next: History },
     /// The candidate, which is the new version, is starting without traffic. Until `patient_until`, failed health checks do not
     /// fail the operation. This grace period applies only to static replicas, which are external servers that the balancer does not start.
     Starting { next: History, patient_until: Instant, healthy_since: Option<Instant> },
@@ -50,6 +57,7 @@ impl Operation {
         match self.order {
             Order::Deploy(_) => "deploy",
             Order::Rollback | Order::RollbackTo(_) => "rollback",
+            Order::Restart => "restart",
             Order::Promote => "promote",
             Order::Abort => "abort",
             Order::Scale(_) => "scale",

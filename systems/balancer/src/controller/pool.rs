@@ -3,7 +3,7 @@
 //! pool*.
 
 use super::{Controller, Phase, log};
-use crate::config::{Driver, HealthCheck, Run, Settings, Version};
+use crate::config::{Driver, HealthCheck, Role, Run, Settings, Version};
 use crate::docker::{Engine, Template};
 use crate::health::CheckStyle;
 use crate::health::{ProbeResult, Probes};
@@ -33,6 +33,8 @@ pub(crate) struct Pool {
     /// they end.
     pub(super) host_calls: usize,
     pub(super) has_stopped: bool,
+    /// In the pool of a release command, how the command has ended.
+    pub(super) release_outcome: Result<(), String>,
 }
 
 impl Pool {
@@ -46,7 +48,21 @@ impl Pool {
     }
 
     pub(super) fn run(&self, id: u32, replica: &str) -> Run {
-        Run { id, app: self.app.clone(), version: self.number(), replica: replica.into(), is_adopted: false }
+        let socket_user =
+            self.settings.lifecycle.user.clone().filter(|_| self.settings.config.driver.has_sockets());
+        Run {
+            id,
+            app: self.app.clone(),
+            version: self.number(),
+            replica: replica.into(),
+            is_adopted: false,
+            socket_user,
+        }
+    }
+
+    /// Whether the pool has no processes, and their output is stored.
+    pub(super) fn has_ended(&self) -> bool {
+        self.registry.replicas().is_empty() && self.host_calls == 0
     }
 
     fn log(&self, logger: Option<fn(&str)>, message: &str) {
@@ -99,6 +115,7 @@ impl Controller {
             changes: 0,
             host_calls: 0,
             has_stopped: false,
+            release_outcome: Err("was stopped".to_owned()),
         };
         self.pools.insert(id, Box::new(pool));
         self.changed.insert(id);
@@ -158,11 +175,15 @@ impl Controller {
         if let Some(app) = self.apps.get_mut(&name) {
             app.restarts += core::mem::take(&mut pool.registry.restarts);
         }
-        if pool.registry.is_retiring() && pool.registry.replicas().is_empty() && pool.host_calls == 0 {
+        if pool.registry.is_retiring() && pool.has_ended() {
             self.close_pool(id, &name, cx);
+            if pool.settings.role != Role::Replicas {
+                self.on_job_closed(id, *pool, cx);
+            }
         } else {
             self.pools.insert(id, pool);
         }
+        self.continue_cleanup(&name, cx);
         let operation = self.continue_operation(&name, id, cx);
         if let Some(pool) = self.pools.get_mut(&id) {
             pool.indexed_deadline =
@@ -201,6 +222,10 @@ impl Controller {
                     engine.set_stop_timeout(pool.settings.config.timeouts.stop);
                     engine.remove(replica, &container, mode, cx);
                 }
+            }
+            Action::CheckHealth(replica, ..) if pool.settings.role != Role::Replicas => {
+                pool.check_job(replica, cx.now());
+                self.changed.insert(id);
             }
             Action::CheckHealth(replica, at, by) => {
                 let check = pool.registry.health_check_of(replica);

@@ -2,16 +2,20 @@
 
 use super::host_calls::Outcome;
 use super::{Controller, Pool, Process};
-use crate::config::{Driver, Run};
+use crate::config::{Driver, Role, Run};
 use crate::message::Context;
 use crate::replica_id::{PoolId, ReplicaInstance};
 use crate::replicas::ReplicaState;
+use machine::child_options::{NEEDS_RESTART, OUTPUT, USER};
 use machine::{Address, ChildEvent, ChildId, Command, Limit};
 
 /// The shell's arguments for a command whose output is captured. They are followed by the path of the output FIFO and then by
 /// the command. The shell redirects its output to the FIFO and replaces itself with the command. The FIFO is opened for
 /// reading as well as writing, so that it always has a reader and the replica never gets SIGPIPE.
 const REDIRECTION: [&str; 3] = ["-c", r#"exec 1<>"$1" 2>&1; shift; exec "$@""#, "sh"];
+
+/// The variables that describe the balancer's user. A process of another user does not inherit them.
+const USER_VARIABLES: [&str; 5] = ["HOME", "USER", "LOGNAME", "STATE_DIRECTORY", "XDG_RUNTIME_DIR"];
 
 impl Controller {
     pub(super) fn start_process(
@@ -74,12 +78,22 @@ impl Controller {
         pool.host_calls -= 1;
         let replica = pool.registry.replica_of_run(process.replica.id);
         let is_wanted = replica.is_some_and(|replica| matches!(replica.state, ReplicaState::Starting { .. }));
+        // Without its own directory, the socket could be one that another user has created.
+        let lacks_directory = fifo.is_none() && pool.run(0, "").socket_user.is_some();
+        if is_wanted && lacks_directory {
+            pool.registry.on_unprepared(
+                process.replica,
+                "has no directory for its socket; see the balancer's log",
+                cx.now(),
+            );
+        }
+        let is_wanted = is_wanted && !lacks_directory;
         if is_wanted {
             self.spawn(&mut pool, process, fifo, cx);
         }
         self.pools.insert(process.pool, pool);
         if !is_wanted {
-            self.release(process, cx);
+            self.clean_up(process, cx);
         }
     }
 
@@ -88,12 +102,13 @@ impl Controller {
             && let Some(process) = self.children.remove(&child)
             && let Some(pool) = self.pool_mut(process.pool)
         {
+            pool.end_release(event, cx.now());
             pool.registry.on_child(child, event, cx.now());
-            self.release(process, cx);
+            self.clean_up(process, cx);
         }
     }
 
-    fn release(&mut self, process: Process, cx: &mut impl Context) {
+    fn clean_up(&mut self, process: Process, cx: &mut impl Context) {
         self.ports.remove(&process.port);
         if let Some(pool) = self.pool_mut(process.pool).filter(|_| process.has_files) {
             pool.host_calls += 1;
@@ -141,18 +156,28 @@ impl Controller {
         let address = [("PORT".into(), port.to_string().into()), ("HOST".into(), "127.0.0.1".into())];
         let directory = settings.replica_directory.clone().map(|path| ("PWD".into(), path));
         let mut env = self.settings.config.replica_env.clone();
+        let user = settings.lifecycle.user.as_ref();
+        env.retain(|(name, _)| user.is_none() || !USER_VARIABLES.contains(&&**name));
         for variable in settings
             .replica_variables
             .iter()
             .chain(&directory)
-            .chain(address.iter().filter(|_| socket.is_none()))
+            .chain(address.iter().filter(|_| socket.is_none() && settings.role == Role::Replicas))
         {
             env.retain(|(name, _)| *name != variable.0);
             env.push(variable.clone());
         }
         let shell = self.shell_for(&env);
-        let redirection = fifo.into_iter().flat_map(|fifo| [shell, &REDIRECTION, &[fifo]].concat());
-        let mut words = redirection.map(Box::from).chain(command.iter().map(|word| fill(word)));
+        let prefix = match (user, fifo) {
+            (Some(user), _) => {
+                env.push((USER.into(), user.clone()));
+                env.extend(fifo.map(|fifo| (OUTPUT.into(), fifo.into())));
+                vec![NEEDS_RESTART]
+            }
+            (None, Some(fifo)) => [shell, &REDIRECTION, &[fifo]].concat(),
+            (None, None) => Vec::new(),
+        };
+        let mut words = prefix.into_iter().map(Box::from).chain(command.iter().map(|word| fill(word)));
         Command {
             program: words.next().unwrap_or_default(),
             args: words.collect(),

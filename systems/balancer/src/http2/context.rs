@@ -12,7 +12,10 @@ use machine::{
     LogPosition, Now, Parcel, Peer, Progress, Seed, ShardInfo, Signal, Ticket, TimerId, TlsSession, User,
     Work,
 };
+use std::fs::File;
 use std::net::SocketAddr;
+use std::ops::Range;
+use std::sync::Arc;
 use std::task::Waker;
 
 pub(super) struct LayerContext<'a, C> {
@@ -68,6 +71,15 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
 
     fn write_blob(&mut self, conn: ConnId, blob: Blob) {
         if is_stream(conn) { self.write(conn, &blob) } else { self.runtime.write_blob(conn, blob) }
+    }
+
+    #[inline]
+    fn write_through(&mut self, conn: ConnId, bytes: &[u8]) {
+        if is_stream(conn) { self.write(conn, bytes) } else { self.runtime.write_through(conn, bytes) }
+    }
+
+    fn can_write_files(&self, conn: ConnId) -> bool {
+        !is_stream(conn) && self.runtime.can_write_files(conn)
     }
 
     #[inline]
@@ -168,6 +180,7 @@ impl<C: Context<Message = Message>> Context for LayerContext<'_, C> {
     }
 
     delegate! {
+        fn write_file(&mut self, conn: ConnId, file: Arc<File>, range: Range<u64>);
         fn dial(&mut self, dial: Dial) -> ConnId;
         fn resolve(&mut self, ticket: Ticket, host: &str);
         fn listen(&mut self, at: impl Into<Address>) -> ListenerId;

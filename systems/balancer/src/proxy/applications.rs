@@ -7,6 +7,7 @@
 
 use super::client::Phase;
 use super::failure_log::FailureLog;
+use super::plan::Plan;
 use super::retries::RetryBudget;
 use super::{AppIndex, Proxy};
 use crate::balancing::{CoreView, Key};
@@ -15,17 +16,22 @@ use crate::message::{ArchivedPoolChange, Context};
 use crate::metrics::{AppMetrics, ResponseCounts};
 use crate::replica_id::PoolId;
 use crate::routing::{RouteError, Router};
+use crate::selection::Routes;
 use machine::{ConnId, Rng, ShardInfo};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 use wire::http::RequestHead;
 
+pub(super) const BAD_PATH: &str = "The path has dot segments or an ambiguous encoding";
+
 /// One core's state of an application.
 #[derive(Debug)]
 pub(crate) struct App {
     pub(crate) name: Box<str>,
     pub(crate) settings: Arc<Settings>,
+    /// This is `None` if requests are only forwarded.
+    pub(super) routes: Option<Routes>,
     /// The prefix that is removed from paths. It may be empty.
     pub(super) stripped: Box<str>,
     pub(super) metrics: AppMetrics,
@@ -43,6 +49,7 @@ impl App {
         Self {
             name: name.into(),
             settings,
+            routes: None,
             stripped: Box::default(),
             metrics: AppMetrics::default(),
             retry_budget: RetryBudget::new(),
@@ -52,6 +59,17 @@ impl App {
             canary: None,
             open_pools: 0,
         }
+    }
+
+    /// Returns the settings for a request to this application.
+    #[inline]
+    pub(super) fn settings_for<'a>(&'a self, plan: Option<&'a Plan>) -> &'a Settings {
+        plan.map_or(&self.settings, |plan| &plan.settings)
+    }
+
+    fn configure(&mut self, settings: Arc<Settings>) {
+        self.routes = (!settings.handling.is_plain()).then(|| Routes::new(&settings));
+        self.settings = settings;
     }
 
     /// Returns the canary's pool if a request with this balancing key belongs to the canary's share. The choice depends on the
@@ -82,7 +100,7 @@ impl Apps {
     }
 
     pub(super) fn reload(&mut self, settings: &Settings) {
-        self[AppIndex::DEFAULT].settings = settings.clone().into();
+        self[AppIndex::DEFAULT].configure(settings.clone().into());
         let Some(applications) = &settings.applications else { return };
         let mut removed: BTreeSet<AppIndex> = self.by_name.values().copied().collect();
         let mut router = Router::default();
@@ -92,7 +110,7 @@ impl Apps {
             removed.remove(&index);
             router.insert(route, index);
             let app = &mut self[index];
-            app.settings = configured.settings.clone();
+            app.configure(configured.settings.clone());
             app.stripped = if route.strips_path { route.path.clone() } else { Box::default() };
             app.is_configured = true;
         }
@@ -120,6 +138,10 @@ impl Apps {
             self.by_name.remove(&app.name);
             self.free.push(index);
         }
+    }
+
+    pub(super) fn find(&self, name: &str) -> Option<AppIndex> {
+        self.by_name.get(name).copied()
     }
 
     pub(super) fn has_routes(&self) -> bool {
@@ -178,15 +200,18 @@ impl Proxy {
                 return true;
             }
             Err(RouteError::NotFound) => (404, "No application serves this host and path"),
-            Err(RouteError::AmbiguousPath) => (400, "The path has dot segments or an ambiguous encoding"),
+            Err(RouteError::AmbiguousPath) => (400, BAD_PATH),
         };
         self.reject(conn, status, message, cx);
         false
     }
 
-    /// Returns the settings of the application to which a client's current request belongs.
+    /// Returns the settings of the application or the route to which a client's current request belongs.
     pub(super) fn settings_of(&self, conn: ConnId) -> &Settings {
-        &self.apps[self.clients.get(conn).map_or(AppIndex::DEFAULT, |client| client.app)].settings
+        match self.clients.get(conn) {
+            Some(client) => self.apps[client.app].settings_for(client.plan.as_deref()),
+            None => &self.apps[AppIndex::DEFAULT].settings,
+        }
     }
 
     pub(crate) fn change_pool(&mut self, id: PoolId, change: &ArchivedPoolChange, cx: &mut impl Context) {

@@ -3,6 +3,7 @@
 use super::AppIndex;
 use super::caller::Caller;
 use super::forwarded::ClientAddress;
+use super::plan::Plan;
 use crate::access_log::Entry;
 use crate::balancing::Key;
 use crate::http2::is_stream;
@@ -32,6 +33,10 @@ pub(crate) enum ClientPort {
 pub(super) enum Phase {
     /// There is no request, or its head is incomplete.
     Idle,
+    /// A step of the request's plan is waiting for the thread pool or for an authentication service.
+    Preparing,
+    /// The request's body is being received before the request goes to a replica.
+    Buffering,
     /// The request is waiting for a replica, or for a token of the rate limit.
     Queued,
     /// The request's head was sent to a replica, but part of the body may still have to be sent. No response has arrived yet.
@@ -84,6 +89,7 @@ pub(super) struct Client {
     /// The path of the last control request. It is needed if the response is a redirect to the same URL.
     pub(super) control_path: &'static str,
     pub(super) app: AppIndex,
+    pub(super) plan: Option<Box<Plan>>,
     /// The pool (the replicas of one version of the application) to which `tried` and `queued_for` refer.
     pub(super) pool: PoolId,
     pub(super) key: Key,
@@ -155,6 +161,7 @@ impl Client {
             allowed_methods: "",
             control_path: "",
             app: AppIndex::DEFAULT,
+            plan: None,
             pool: PoolId::DEFAULT,
             key: Key::of_id(0),
             affinity: None,

@@ -6,11 +6,11 @@ use super::client::Phase;
 use crate::control::{self, JSON};
 use crate::message::Context;
 use crate::rules::HeadEditor;
-use machine::ConnId;
+use machine::{ConnId, WallTime};
 use std::borrow::Cow;
 use std::time::Duration;
 use web::{BASIC, Login, page_headers};
-use wire::http::{Asked, Framing, HeadWriter, Version, date};
+use wire::http::{Asked, DATE_BYTES, Framing, HeadWriter, Version, date, reason};
 
 const HTML: &str = "text/html; charset=utf-8";
 
@@ -18,19 +18,32 @@ const HTML: &str = "text/html; charset=utf-8";
 #[derive(Debug)]
 pub(super) struct OwnResponse<'a> {
     status: u16,
-    content_type: &'static str,
+    content_type: &'a str,
     body: Cow<'a, [u8]>,
-    /// An additional header. It replaces the status's default header, such as `Retry-After: 1` for status 503.
-    header: Option<(&'static str, &'a str)>,
+    /// Additional headers. They replace the status's default header, such as `Retry-After: 1` for status 503.
+    headers: Vec<(&'a str, &'a str)>,
 }
 
 impl<'a> OwnResponse<'a> {
-    pub(super) fn new(status: u16, content_type: &'static str, body: impl Into<Cow<'a, [u8]>>) -> Self {
-        Self { status, content_type, body: body.into(), header: None }
+    pub(super) fn new(status: u16, content_type: &'a str, body: impl Into<Cow<'a, [u8]>>) -> Self {
+        Self { status, content_type, body: body.into(), headers: Vec::new() }
     }
 
-    fn with_header(self, name: &'static str, value: &'a str) -> Self {
-        Self { header: Some((name, value)), ..self }
+    pub(super) fn with_header(mut self, name: &'a str, value: &'a str) -> Self {
+        self.headers.push((name, value));
+        self
+    }
+}
+
+/// The value of `Date` for the current second.
+#[derive(Debug, Default)]
+pub(super) struct DateCache(Option<(u64, [u8; DATE_BYTES])>);
+
+impl DateCache {
+    pub(super) fn at(&mut self, now: WallTime) -> [u8; DATE_BYTES] {
+        let second = now.millis() / 1000;
+        self.0.take_if(|(cached, _)| *cached != second);
+        self.0.get_or_insert_with(|| (second, date(second))).1
     }
 }
 
@@ -45,6 +58,26 @@ impl Proxy {
     ) {
         self.metrics.count_error(status);
         self.log_failure(conn, format_args!("a request got status {status}"), message, cx);
+        self.send_own(conn, self.error_response(conn, status, message), cx);
+    }
+
+    /// Sends an error whose cause only the operator may see, because it names files or services.
+    pub(super) fn send_private_error(
+        &mut self,
+        conn: ConnId,
+        status: u16,
+        cause: &str,
+        cx: &mut impl Context,
+    ) {
+        self.log_failure(conn, format_args!("a request got status {status}"), cause, cx);
+        self.send_refusal(conn, status, reason(status), cx);
+    }
+
+    /// Sends an error that is the normal answer to a request, such as 404 for a missing file.
+    pub(super) fn send_refusal(&mut self, conn: ConnId, status: u16, message: &str, cx: &mut impl Context) {
+        if let Some(entry) = self.clients.get_mut(conn).and_then(|client| client.log.as_mut()) {
+            entry.error.get_or_insert_with(|| message.into());
+        }
         self.send_own(conn, self.error_response(conn, status, message), cx);
     }
 
@@ -98,7 +131,7 @@ impl Proxy {
         }
     }
 
-    fn error_response(&self, conn: ConnId, status: u16, message: &str) -> OwnResponse<'static> {
+    pub(super) fn error_response(&self, conn: ConnId, status: u16, message: &str) -> OwnResponse<'static> {
         if self.clients.get(conn).is_some_and(|client| client.prefers_html) {
             OwnResponse::new(
                 status,
@@ -138,33 +171,37 @@ impl Proxy {
         cx: &mut impl Context,
     ) {
         let Some(client) = self.clients.get_mut(conn) else { return };
-        let OwnResponse { status, content_type, body, header } = response;
+        let OwnResponse { status, content_type, body, headers } = response;
         self.scratch.clear();
         let mut writer = HeadWriter::response(&mut self.scratch, Version::Http11, status, "");
         writer.known("Content-Type", content_type);
-        writer.field("Date", date(cx.clocks().wall.millis() / 1000)).expect("a date is a valid value");
+        writer.known("Date", self.date.at(cx.wall_time()));
         // Error pages for proxied requests get no security headers, because the content security policy in those headers
         // would block the pages' inline styles.
         if !client.is_traffic {
             page_headers(content_type).iter().for_each(|&(name, value)| writer.known(name, value));
         }
-        match (header, status) {
-            (Some((name, value)), _) => writer.known(name, value),
-            (None, 307) => writer.known("Location", client.control_path),
-            (None, 401) => writer.known("WWW-Authenticate", BASIC.1),
-            (None, 405) => writer.known("Allow", client.allowed_methods),
-            (None, 429) => writer.known("Retry-After", Login::RETRY_AFTER),
-            (None, 503) => writer.known("Retry-After", "1"),
-            (None, _) => {}
+        for (name, value) in &headers {
+            writer.field(name, value).expect("the header was validated or parsed");
         }
-        writer.framing(Framing::Length(body.len() as u64));
+        match (headers.is_empty(), status, client.is_traffic) {
+            (true, 307, false) => writer.known("Location", client.control_path),
+            (true, 401, false) => writer.known("WWW-Authenticate", BASIC.1),
+            (true, 405, _) => writer.known("Allow", client.allowed_methods),
+            (true, 429, false) => writer.known("Retry-After", Login::RETRY_AFTER),
+            (true, 503, _) => writer.known("Retry-After", "1"),
+            _ => {}
+        }
+        let has_body = !matches!(status, 204 | 304);
+        writer.framing(if has_body { Framing::Length(body.len() as u64) } else { Framing::None });
         writer.persistence(client.version, keep_alive);
         writer.end();
         if client.is_traffic {
             let app = &mut self.apps[client.app];
             app.metrics.count_status(status);
-            let rules = &app.settings.rules.response_headers;
+            let rules = &app.settings_for(client.plan.as_deref()).rules.response_headers;
             let mut head = HeadEditor::new(&mut self.scratch);
+            client.plan.iter().for_each(|plan| plan.edit_response(&mut head));
             head.apply(rules, None);
             // Keep the error out of caches. A cache could otherwise serve the HTML page to clients that expect JSON, or store
             // the error because a header rule has set `Cache-Control`.
@@ -172,7 +209,7 @@ impl Proxy {
                 head.set("Cache-Control", "no-store");
             }
         }
-        let sent: &[u8] = if client.asked == Asked::Head { &[] } else { &body };
+        let sent: &[u8] = if client.asked == Asked::Head || !has_body { &[] } else { &body };
         self.scratch.extend_from_slice(sent);
         cx.write(conn, &self.scratch);
         if let Some(mut entry) = client.log.take() {

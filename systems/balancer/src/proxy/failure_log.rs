@@ -1,11 +1,12 @@
 //! Logs the cause of the failures that visitors see.
 //!
 //! An outage fails every request, so each core logs one warning for an application in each [`INTERVAL`], and counts the other failures.
+//! Core 0 keeps the latest warning for `balancer status`.
 
 use super::Proxy;
 use super::client::ATTEMPTS_MAX;
-use crate::message::Context;
-use machine::{ConnId, Instant};
+use crate::message::{Context, Message};
+use machine::{ConnId, CoreId, Instant};
 use std::fmt::Arguments;
 use std::time::Duration;
 
@@ -54,7 +55,9 @@ impl Proxy {
             0 => String::new(),
             count => format!(" (failures since the last such warning: {count})"),
         };
-        warn(&format!("{subject}{effect}{place}: {cause}{others}"));
+        let message = format!("{effect}{place}: {cause}{others}");
+        warn(&format!("{subject}{message}"));
+        cx.send_to_core(CoreId(0), Message::RequestFailed { app: app.name.to_string(), message });
     }
 }
 

@@ -35,7 +35,9 @@ impl Proxy {
         let is_old_proxy = client.version == Version::Http10 && client.address.is_trusted;
         match client.phase {
             Phase::Queued | Phase::Sent | Phase::Responding if is_old_proxy => self.abort_client(conn, cx),
-            Phase::Queued | Phase::Sent if client.version == Version::Http11 => {
+            Phase::Preparing | Phase::Buffering | Phase::Queued | Phase::Sent
+                if client.version == Version::Http11 =>
+            {
                 cx.write(conn, b"HTTP/1.1 100 Continue\r\n\r\n");
             }
             // Write a `0`, which becomes a leading zero of the next chunk's size. Leading zeros are allowed even in the
@@ -47,6 +49,8 @@ impl Proxy {
                 cx.write(conn, b"0");
             }
             Phase::Idle
+            | Phase::Preparing
+            | Phase::Buffering
             | Phase::Queued
             | Phase::Sent
             | Phase::Responding

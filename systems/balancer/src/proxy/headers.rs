@@ -20,6 +20,10 @@ pub(super) struct ForwardedTarget<'a> {
 }
 
 impl<'a> ForwardedTarget<'a> {
+    pub(super) fn rewritten(text: &'a str, prefix: &'a str) -> Self {
+        Self { text, prefix }
+    }
+
     /// Converts the target to origin form (only the path and the query) and removes `prefix`. If this changes the target, the new target is
     /// stored in `buffer`.
     pub(super) fn new(head: &RequestHead<'a>, prefix: &'a str, buffer: &'a mut String) -> Self {

@@ -68,7 +68,7 @@ impl Proxy {
         let until = if is_moving {
             client.deadline
         } else {
-            cx.now() + self.apps[client.app].settings.config.timeouts.queue
+            cx.now() + self.apps[client.app].settings_for(client.plan.as_deref()).config.timeouts.queue
         };
         self.set_deadline(conn, until.max(cx.now()), cx);
         ticket

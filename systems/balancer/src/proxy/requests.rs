@@ -5,7 +5,7 @@ use super::control_requests::is_control_path;
 use super::error_responses::OwnResponse;
 use super::forwarded::ClientAddress;
 use super::timeouts::{TUNNEL_IDLE, timer_of};
-use super::upstream::{Upstream, write_body_piece};
+use super::upstream::Upstream;
 use super::{AppIndex, LINGER, Proxy};
 use super::{headers, https};
 use crate::balancing::Key;
@@ -39,11 +39,13 @@ impl Proxy {
     }
 
     pub(crate) fn on_client_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
+        // The client's FIN may have been reported while these bytes were still unread. It takes effect only after they have been processed,
+        // because they may hold several requests that are answered at once.
+        let is_read_closed =
+            self.clients.get_mut(conn).is_some_and(|client| core::mem::take(&mut client.is_read_closed));
         self.read_client(conn, input, cx);
-        // The client's FIN may have been reported earlier, while these bytes were still unread. They have been processed
-        // now, so handle the end of the input again.
-        if self.clients.get(conn).is_some_and(|client| client.is_read_closed) {
-            self.end_input(conn, cx);
+        if is_read_closed {
+            self.on_client_read_closed(conn, cx);
         }
     }
 
@@ -58,6 +60,11 @@ impl Proxy {
                         return;
                     }
                 }
+                Phase::Buffering => {
+                    if !self.buffer_request_body(conn, input, cx) {
+                        return;
+                    }
+                }
                 Phase::Sent | Phase::Responding if !client.body.is_done() => {
                     if !self.pass_request_body(conn, input, cx) {
                         return;
@@ -65,7 +72,7 @@ impl Proxy {
                 }
                 Phase::ReceivingOwn => self.receive_own_body(conn, input, cx),
                 Phase::Tunnel => self.pass_tunnel(conn, input, cx),
-                Phase::Queued | Phase::Sent | Phase::Responding | Phase::AwaitingOwn => {
+                Phase::Preparing | Phase::Queued | Phase::Sent | Phase::Responding | Phase::AwaitingOwn => {
                     return self.leave_unread(conn, input, cx);
                 }
             }
@@ -75,7 +82,7 @@ impl Proxy {
     /// Leaves the input buffered. The connection keeps receiving until the buffered input reaches the maximum size of a
     /// head, and is only paused then. The runtime reports a FIN only after it has received all earlier data, so a paused
     /// connection would not notice that the client has disconnected.
-    fn leave_unread(&mut self, conn: ConnId, input: &Input<'_>, cx: &mut impl Context) {
+    pub(super) fn leave_unread(&mut self, conn: ConnId, input: &Input<'_>, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         client.is_paused = true;
         if input.bytes().len() >= self.config.limits.head_max.min(HEAD_CEILING) {
@@ -154,12 +161,36 @@ impl Proxy {
             return;
         }
         let Some(client) = self.clients.get_mut(conn) else { return };
-        let app = &mut self.apps[client.app];
+        let app = &self.apps[client.app];
         if app.settings.redirects_to_https
             && let Some(url) = https::secure_url(&self.https, head, &client.address)
         {
             return self.send_redirect(conn, 308, &url, cx);
         }
+        if app.routes.is_none() || self.begin_plan(conn, head, cx) {
+            self.prepare_forwarding(conn, head, cx);
+        }
+    }
+
+    /// Writes the head for the replica and chooses the request's key. The request's rules apply next.
+    fn prepare_forwarding(&mut self, conn: ConnId, head: &RequestHead<'_>, cx: &mut impl Context) {
+        let Some(client) = self.clients.get_mut(conn) else { return };
+        let app = &self.apps[client.app];
+        let (trusted, added) = (&self.config.trusted_proxies, app.settings.config.forwarded_headers);
+        let target = match client.plan.as_ref().and_then(|plan| plan.rewritten.as_ref()) {
+            Some((target, prefix)) => headers::ForwardedTarget::rewritten(target, prefix),
+            None => headers::ForwardedTarget::new(head, &app.stripped, &mut self.stripped_target),
+        };
+        if headers::write_request(&mut client.buffer, head, target, &client.address, trusted, added).is_err()
+        {
+            return self.reject(conn, 400, "the request cannot be forwarded", cx);
+        }
+        if let Some(plan) = &client.plan {
+            plan.edit_request(app, &mut client.buffer);
+            let other = plan.settings.handling.other_app.as_deref().and_then(|name| self.apps.find(name));
+            client.app = other.unwrap_or(client.app);
+        }
+        let app = &mut self.apps[client.app];
         client.affinity = app.settings.rules.cookie.as_ref().map(|cookie| {
             cookie.read(&app.name, &head.fields).unwrap_or_else(|| Affinity::random(&mut self.rng))
         });
@@ -176,12 +207,6 @@ impl Proxy {
                 Key::of_text(origin.as_bytes())
             }
         };
-        let (trusted, added) = (&self.config.trusted_proxies, app.settings.config.forwarded_headers);
-        let target = headers::ForwardedTarget::new(head, &app.stripped, &mut self.stripped_target);
-        if headers::write_request(&mut client.buffer, head, target, &client.address, trusted, added).is_err()
-        {
-            return self.reject(conn, 400, "the request cannot be forwarded", cx);
-        }
         app.retry_budget.earn();
         self.apply_request_rules(conn, head, cx);
     }
@@ -222,25 +247,37 @@ impl Proxy {
         }
         client.attempts += 1;
         cx.write(to, &client.buffer);
+        if client.is_fastcgi()
+            && let Some(upstream) = self.upstreams.get_mut(to)
+        {
+            upstream.fastcgi = Some(Box::default());
+        }
+        let has_plan = client.plan.is_some();
         let is_complete = client.body.is_done();
         if client.log.is_some() {
             self.note_attempt(conn, index, cx);
         }
         self.await_body_or_response(conn, is_complete, cx);
+        if has_plan {
+            self.begin_upload(conn, cx);
+        }
         self.resume_client(conn, cx);
         if self.pools[pool].view.avoids_busy() {
             self.schedule_busy_check(cx);
         }
     }
 
-    fn await_body_or_response(&mut self, conn: ConnId, is_complete: bool, cx: &mut impl Context) {
+    pub(super) fn await_body_or_response(&mut self, conn: ConnId, is_complete: bool, cx: &mut impl Context) {
         let timeouts = &self.settings_of(conn).config.timeouts;
         let span = if is_complete { timeouts.response } else { timeouts.body };
         self.set_deadline(conn, cx.now() + span, cx);
     }
 
-    /// Resumes a paused client if its input can be processed now.
+    /// Continues to send a buffered body, or resumes a paused client if its input can be processed now.
     pub(super) fn resume_client(&mut self, conn: ConnId, cx: &mut impl Context) {
+        if self.clients.get(conn).is_some_and(Client::is_sending_spool) {
+            self.continue_upload(conn, cx);
+        }
         let Some(client) = self.clients.get_mut(conn) else { return };
         let Some(to) = client.upstream else {
             if client.phase == Phase::Idle {
@@ -250,7 +287,7 @@ impl Proxy {
         };
         let has_more = client.phase == Phase::Tunnel || !client.body.is_done();
         let is_connected = self.upstreams.get(to).is_some_and(|upstream| upstream.is_connected);
-        if has_more && is_connected && cx.writable_bytes(to) > 0 {
+        if has_more && is_connected && !client.is_sending_spool() && cx.writable_bytes(to) > 0 {
             client.resume(conn, cx);
         }
     }
@@ -258,12 +295,14 @@ impl Proxy {
     /// Forwards the received part of a request body. Returns false if the body must wait or is malformed.
     fn pass_request_body(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) -> bool {
         let Some(client) = self.clients.get_mut(conn) else { return false };
-        let Some(to) = client.upstream else { return false };
-        let is_connected = self.upstreams.get(to).is_some_and(|upstream| upstream.is_connected);
-        if !is_connected || cx.writable_bytes(to) == 0 {
+        let is_ready = |to: &ConnId| {
+            self.upstreams.get(*to).is_some_and(|upstream| upstream.is_connected)
+                && cx.writable_bytes(*to) > 0
+        };
+        let Some(to) = client.upstream.filter(is_ready).filter(|_| !client.is_sending_spool()) else {
             self.leave_unread(conn, input, cx);
             return false;
-        }
+        };
         client.resume(conn, cx);
         let bytes = input.bytes();
         let piece = match client.body.next(bytes) {
@@ -279,7 +318,7 @@ impl Proxy {
         client.trailers.extend_from_slice(&bytes[piece.trailers]);
         let is_complete = client.body.is_done();
         let trailers = is_complete.then_some(&client.trailers[..]);
-        write_body_piece(to, &bytes[piece.payload], client.is_chunked, trailers, cx);
+        client.write_body(to, &bytes[piece.payload], trailers, cx);
         input.consume(piece.used);
         self.await_body_or_response(conn, is_complete, cx);
         true
@@ -288,7 +327,7 @@ impl Proxy {
     fn pass_tunnel(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         let Some(to) = client.upstream else { return };
-        cx.write(to, input.bytes());
+        cx.write_through(to, input.bytes());
         input.consume(input.bytes().len());
         if cx.writable_bytes(to) == 0 {
             client.is_paused = true;
@@ -314,12 +353,19 @@ impl Proxy {
                     cx.close_write(to);
                 }
             }
-            Phase::Queued | Phase::Sent | Phase::Responding | Phase::ReceivingOwn
+            Phase::Preparing
+            | Phase::Buffering
+            | Phase::Queued
+            | Phase::Sent
+            | Phase::Responding
+            | Phase::ReceivingOwn
                 if !client.body.is_done() && !client.is_paused =>
             {
                 self.reject(conn, 400, "The connection was closed in the middle of a request", cx);
             }
-            Phase::Queued | Phase::Sent | Phase::Responding => self.expect_hang_up(conn, cx),
+            Phase::Preparing | Phase::Buffering | Phase::Queued | Phase::Sent | Phase::Responding => {
+                self.expect_hang_up(conn, cx)
+            }
             Phase::ReceivingOwn | Phase::AwaitingOwn => {}
         }
     }
@@ -352,6 +398,7 @@ impl Proxy {
     fn end_client<C: Context>(&mut self, conn: ConnId, end: impl FnOnce(&mut C), cx: &mut C) {
         let Some(mut client) = self.clients.remove(conn) else { return };
         self.end_entry(&mut client, cx);
+        client.end_plan(&mut self.jobs, cx);
         cx.cancel_timer(timer_of(conn));
         end(cx);
         if let Some(index) = client.queued_for {

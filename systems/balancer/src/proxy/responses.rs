@@ -1,13 +1,15 @@
 //! Reads responses from replicas and forwards them to clients.
 
-use super::client::{Phase, redeliver_input};
+use super::client::{Client, Phase, redeliver_input};
 use super::site_rules;
 use super::timeouts::{TUNNEL_IDLE, timer_of};
 use super::upstream::write_body_piece;
-use super::{AppIndex, Proxy, forwarded, headers};
+use super::{AppIndex, Proxy, compressing, forwarded, headers};
+use crate::compression::Compressor;
 use crate::config::response_limits;
 use crate::http2::is_stream;
 use crate::message::Context;
+use crate::rules::HeadEditor;
 use machine::{ConnId, Input};
 use std::time::Duration;
 use wire::Outcome;
@@ -17,6 +19,36 @@ use wire::http::{Asked, Body, Framing, ParseError, Version};
 /// client receives anything. Many servers send the head and the first chunk separately.
 const FIRST_CHUNK: Duration = Duration::from_millis(10);
 
+impl Client {
+    /// Sends a part of a response's body, or passes it to the compressor. `trailers` is `Some` only for the last part.
+    #[inline]
+    pub(super) fn write_response_body(
+        &mut self,
+        conn: ConnId,
+        payload: &[u8],
+        is_chunked: bool,
+        trailers: Option<&[u8]>,
+        cx: &mut impl Context,
+    ) {
+        if let Some(compressor) = self.plan.as_mut().and_then(|plan| plan.compressor.as_mut()) {
+            return compressor.push(payload, trailers.is_some());
+        }
+        if let Some(entry) = &mut self.log {
+            entry.bytes += payload.len() as u64;
+        }
+        write_body_piece(conn, payload, is_chunked, trailers, cx);
+    }
+
+    fn compressor(&self) -> Option<&Compressor> {
+        self.plan.as_ref()?.compressor.as_deref()
+    }
+
+    /// Whether more of the response may be read from the replica.
+    fn accepts_output(&self, conn: ConnId, cx: &impl Context) -> bool {
+        cx.writable_bytes(conn) > 0 && self.compressor().is_none_or(Compressor::wants_input)
+    }
+}
+
 impl Proxy {
     pub(crate) fn on_upstream_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
         let Some(upstream) = self.upstreams.get(conn) else { return };
@@ -25,6 +57,21 @@ impl Proxy {
             input.consume(input.bytes().len());
             return self.end_upstream(conn, cx);
         };
+        if upstream.fastcgi.is_some() {
+            self.on_fastcgi_bytes(conn, client, input, cx);
+        } else {
+            self.forward_response(conn, client, input, cx);
+        }
+    }
+
+    /// Forwards the HTTP bytes of a response.
+    pub(super) fn forward_response(
+        &mut self,
+        conn: ConnId,
+        client: ConnId,
+        input: &mut Input<'_>,
+        cx: &mut impl Context,
+    ) {
         while !input.bytes().is_empty() {
             let Some(upstream) = self.upstreams.get(conn) else { return };
             let should_continue = match upstream.body {
@@ -35,11 +82,17 @@ impl Proxy {
                 break;
             }
         }
-        let Some(upstream) = self.upstreams.get_mut(conn) else { return };
-        if upstream.client == Some(client) && cx.writable_bytes(client) == 0 && !upstream.is_paused {
+        let Some(upstream) = self.upstreams.get_mut(conn).filter(|upstream| upstream.client == Some(client))
+        else {
+            return;
+        };
+        if !upstream.is_paused
+            && self.clients.get(client).is_none_or(|state| !state.accepts_output(client, cx))
+        {
             upstream.is_paused = true;
             cx.pause(conn);
         }
+        self.request_step(client, cx);
     }
 
     /// Reads a response head. Returns false if it is incomplete or the response has ended.
@@ -111,6 +164,22 @@ impl Proxy {
             &self.pools[pool].view,
             index,
         );
+        if let Some(plan) = client.plan.as_deref_mut().filter(|plan| plan.settings.handling.compresses) {
+            let mut edited = HeadEditor::new(&mut self.scratch);
+            if head.status == 304
+                || edited.values("content-type").any(|media| plan.settings.handling.compresses_type(media))
+            {
+                let length = if let Framing::Length(length) = framing { Some(length) } else { None };
+                let body = compressing::Body {
+                    status: head.status,
+                    length,
+                    asked: client.asked,
+                    version: client.version,
+                };
+                plan.begin_compression(&mut edited, body, &self.long_responses);
+                upstream.is_chunked |= plan.compressor.is_some();
+            }
+        }
         cx.write(to, &self.scratch);
         input.consume(used);
         if is_complete {
@@ -177,12 +246,9 @@ impl Proxy {
             return false;
         };
         let is_complete = body.is_done();
-        if let Some(entry) = &mut client.log {
-            entry.bytes += piece.payload.len() as u64;
-        }
         upstream.trailers.extend_from_slice(&bytes[piece.trailers]);
         let trailers = is_complete.then_some(&upstream.trailers[..]);
-        write_body_piece(to, &bytes[piece.payload], upstream.is_chunked, trailers, cx);
+        client.write_response_body(to, &bytes[piece.payload], upstream.is_chunked, trailers, cx);
         input.consume(piece.used);
         if is_complete {
             upstream.keep_alive &= input.bytes().is_empty();
@@ -200,11 +266,9 @@ impl Proxy {
     pub(super) fn finish_response(&mut self, conn: ConnId, to: ConnId, cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(to) else { return };
         client.upstream = None;
-        if let Some(entry) = client.log.take() {
-            self.access_log.write(entry, cx.clocks());
-        }
         let took = cx.now().since(client.received_at);
-        let (keep_alive, is_request_complete) = (client.keep_alive, client.body.is_done());
+        let is_request_complete = client.body.is_done() && !client.is_sending_spool();
+        let is_compressed = client.compressor().is_some();
         if let Some(upstream) = self.upstreams.get(conn) {
             self.pools[upstream.pool].responses.count_response(upstream.replica.index);
             self.metrics.latencies.record(took);
@@ -213,11 +277,16 @@ impl Proxy {
             }
         }
         self.release_upstream(conn, is_request_complete, cx);
-        if keep_alive {
-            self.await_request(to, cx);
-        } else {
-            self.close_client(to, cx);
+        if is_compressed { self.request_step(to, cx) } else { self.end_response(to, cx) }
+    }
+
+    /// Ends a request after the last byte of its response has been written.
+    pub(super) fn end_response(&mut self, conn: ConnId, cx: &mut impl Context) {
+        let Some(client) = self.clients.get_mut(conn) else { return };
+        if let Some(entry) = client.log.take() {
+            self.access_log.write(entry, cx.clocks());
         }
+        if client.keep_alive { self.await_request(conn, cx) } else { self.close_client(conn, cx) }
     }
 
     /// Handles a connection that has become writable again. If `conn` leads to a replica, the proxy resumes reading from
@@ -229,9 +298,19 @@ impl Proxy {
             }
             return;
         }
-        let Some(from) = self.clients.get(conn).and_then(|client| client.upstream) else {
-            return self.resume_client(conn, cx);
-        };
+        match self.clients.get(conn).map(|client| client.phase) {
+            Some(Phase::Idle) => self.resume_client(conn, cx),
+            Some(_) => self.continue_response(conn, cx),
+            None => self.approvals.on_writable(conn, cx),
+        }
+    }
+
+    /// Lets the compressor, the file or the replica of a response continue, if its output is accepted.
+    pub(super) fn continue_response(&mut self, conn: ConnId, cx: &mut impl Context) {
+        self.request_step(conn, cx);
+        self.continue_download(conn, cx);
+        let client = self.clients.get(conn).filter(|client| client.accepts_output(conn, cx));
+        let Some(from) = client.and_then(|client| client.upstream) else { return };
         if let Some(upstream) = self.upstreams.get_mut(from).filter(|upstream| upstream.is_paused) {
             upstream.is_paused = false;
             cx.resume(from);
@@ -247,6 +326,7 @@ impl Proxy {
         let Some(client) = self.clients.get_mut(conn) else { return };
         client.phase = Phase::Idle;
         client.trim_buffer();
+        client.end_plan(&mut self.jobs, cx);
         if client.has_ended() {
             return self.close_client(conn, cx);
         }

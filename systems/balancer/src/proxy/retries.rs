@@ -75,7 +75,12 @@ impl Proxy {
                 self.log_failure(to, format_args!("a response was cut short"), why, cx);
                 self.cut_response(to, cx);
             }
-            Phase::Idle | Phase::Queued | Phase::ReceivingOwn | Phase::AwaitingOwn => {}
+            Phase::Idle
+            | Phase::Preparing
+            | Phase::Buffering
+            | Phase::Queued
+            | Phase::ReceivingOwn
+            | Phase::AwaitingOwn => {}
         }
     }
 }

@@ -30,9 +30,10 @@ impl Proxy {
     ) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         let app = &self.apps[client.app];
-        let rules: &Rules = &app.settings.rules;
+        let settings = app.settings_for(client.plan.as_deref());
+        let rules: &Rules = &settings.rules;
         let trusted = &self.config.trusted_proxies;
-        if rules.cookie.is_some() || !rules.redirects.is_empty() {
+        if client.affinity.is_some() || !rules.redirects.is_empty() {
             client.is_https = client.address.is_https(&head.fields);
         }
         let redirect = rules
@@ -46,13 +47,8 @@ impl Proxy {
         if let Some(mode) = &rules.maintenance
             && !origin_ip().is_some_and(|ip| is_one_of(&mode.allowed, ip))
         {
-            return self.send_retry_later(
-                conn,
-                503,
-                "The site is down for maintenance",
-                mode.retry_after,
-                cx,
-            );
+            let wait = mode.retry_after;
+            return self.send_retry_later(conn, 503, "The site is down for maintenance", wait, cx);
         }
         if !rules.request_headers.is_empty() {
             let origin = client.address.origin(&head.fields, trusted);
@@ -62,9 +58,10 @@ impl Proxy {
             && let Some(ip) = origin_ip()
             && !is_one_of(&rules.rate_limit_exempt, ip)
         {
-            return self.request_token(conn, limit.bucket(&app.name, ip), cx);
+            let bucket = limit.bucket(settings.handling.rate_limit_scope.as_ref().unwrap_or(&app.name), ip);
+            return self.request_token(conn, bucket, cx);
         }
-        self.place(conn, cx);
+        self.proceed(conn, cx);
     }
 
     fn request_token(&mut self, conn: ConnId, bucket: Bucket, cx: &mut impl Context) {
@@ -114,7 +111,7 @@ impl Proxy {
 
     fn admit_or_refuse(&mut self, conn: ConnId, wait_ns: u64, cx: &mut impl Context) {
         if wait_ns == 0 {
-            self.place(conn, cx);
+            self.proceed(conn, cx);
         } else {
             self.send_retry_later(conn, 429, "Rate limit exceeded", Duration::from_nanos(wait_ns), cx);
         }
@@ -131,7 +128,8 @@ pub(super) fn edit_response(
     index: ReplicaIndex,
 ) {
     let mut head = HeadEditor::new(head);
-    head.apply(&app.settings.rules.response_headers, None);
+    client.plan.iter().for_each(|plan| plan.edit_response(&mut head));
+    head.apply(&app.settings_for(client.plan.as_deref()).rules.response_headers, None);
     if let Some(affinity) = client.affinity
         && let Some(cookie) = &app.settings.rules.cookie
         && let Some(replica) = view.replica(index)

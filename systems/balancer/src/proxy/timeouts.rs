@@ -87,13 +87,18 @@ impl Proxy {
     /// Returns the peer that delays the request by reading slowly, if any.
     fn slow_reader(&mut self, conn: ConnId, cx: &impl Context) -> Option<SlowReader> {
         let client = self.clients.get_mut(conn)?;
-        let response = self.apps[client.app].settings.config.timeouts.response;
+        let response = self.apps[client.app].settings_for(client.plan.as_deref()).config.timeouts.response;
         let (reader, is_replica, span) = match client.phase {
             Phase::Sent => (client.upstream?, true, response),
             Phase::Responding => (conn, false, response),
             Phase::Idle if client.is_paused => (conn, false, response),
             Phase::Tunnel => (conn, false, TUNNEL_IDLE),
-            Phase::Idle | Phase::Queued | Phase::ReceivingOwn | Phase::AwaitingOwn => return None,
+            Phase::Idle
+            | Phase::Preparing
+            | Phase::Buffering
+            | Phase::Queued
+            | Phase::ReceivingOwn
+            | Phase::AwaitingOwn => return None,
         };
         let progress = cx.progress(reader);
         let until = client.reading.look(cx.now(), progress.taken) + span;
@@ -109,7 +114,15 @@ impl Proxy {
                 self.reject_unparsed(conn, 408, "Timed out waiting for the request head", cx);
             }
             Phase::Idle => self.close_client(conn, cx),
-            Phase::ReceivingOwn => self.reject(conn, 408, "Timed out waiting for the request body", cx),
+            Phase::Preparing => self.send_error_response(
+                conn,
+                504,
+                "The disk or the authentication service did not answer in time",
+                cx,
+            ),
+            Phase::Buffering | Phase::ReceivingOwn => {
+                self.reject(conn, 408, "Timed out waiting for the request body", cx)
+            }
             Phase::Sent if !client.body.is_done() => {
                 self.reject(conn, 408, "Timed out waiting for the request body", cx);
             }

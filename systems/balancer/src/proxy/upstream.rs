@@ -11,11 +11,14 @@ use crate::message::Context;
 use crate::replica_id::{PoolId, ReplicaIndex, ReplicaInstance};
 use machine::{ConnId, DisconnectReason, Instant};
 use std::time::Duration;
+use wire::fastcgi::ResponseDecoder;
 use wire::http::{Body, ResponseReader, chunk, trailers};
 
 /// A replica is assumed to keep an idle connection open for at least this long. gunicorn closes idle connections after
 /// two seconds, and Node after five.
 const FRESH: Duration = Duration::from_secs(1);
+
+const UNANSWERED: &str = "The replica closed the connection without a response";
 
 #[derive(Debug)]
 pub(super) struct Upstream {
@@ -24,6 +27,8 @@ pub(super) struct Upstream {
     /// The client whose request is on this connection, or `None` if the connection is idle.
     pub(super) client: Option<ConnId>,
     pub(super) reader: ResponseReader,
+    /// Set if the replica speaks FastCGI.
+    pub(super) fastcgi: Option<Box<ResponseDecoder>>,
     /// The response's body, once its head has arrived.
     pub(super) body: Option<Body>,
     /// Whether the response body is forwarded to the client in chunked encoding.
@@ -50,6 +55,7 @@ impl Upstream {
             replica,
             client: Some(client),
             reader: ResponseReader::new(response_limits()),
+            fastcgi: None,
             body: None,
             is_chunked: false,
             trailers: Vec::new(),
@@ -86,16 +92,26 @@ impl Proxy {
         if self.clients.get(client).is_some_and(|client| client.phase == Phase::Tunnel) {
             return cx.close_write(client);
         }
+        // FastCGI has a record for the end of a response.
+        if upstream.fastcgi.is_some() {
+            return self.fail_upstream(conn, UNANSWERED, cx);
+        }
+        self.end_response_body(conn, cx);
+    }
+
+    /// Handles the end of a replica's output, which completes a response that has no framing.
+    pub(super) fn end_response_body(&mut self, conn: ConnId, cx: &mut impl Context) {
+        let Some(upstream) = self.upstreams.get_mut(conn) else { return };
+        let Some((to, client)) = upstream.client.and_then(|to| Some((to, self.clients.get_mut(to)?))) else {
+            return;
+        };
         match upstream.body.as_mut().map(Body::end) {
             Some(Ok(())) => {
                 upstream.keep_alive = false;
-                write_body_piece(client, &[], upstream.is_chunked, Some(&[]), cx);
-                self.finish_response(conn, client, cx);
+                client.write_response_body(to, &[], upstream.is_chunked, Some(&[]), cx);
+                self.finish_response(conn, to, cx);
             }
-            Some(Err(_)) | None => {
-                let message = "The replica closed the connection without a response";
-                self.fail_upstream(conn, message, cx);
-            }
+            Some(Err(_)) | None => self.fail_upstream(conn, UNANSWERED, cx),
         }
     }
 
@@ -111,7 +127,7 @@ impl Proxy {
         }
         let message = match reason {
             DisconnectReason::Untrusted => "The TLS connection to the replica failed",
-            _ if upstream.is_connected => "The replica closed the connection without a response",
+            _ if upstream.is_connected => UNANSWERED,
             _ => "The replica cannot be reached",
         };
         if upstream.is_connected {
@@ -268,7 +284,7 @@ pub(super) fn write_body_piece(
         if is_chunked {
             cx.write(to, chunk::head(payload.len()).as_bytes());
         }
-        cx.write(to, payload);
+        cx.write_through(to, payload);
         if is_chunked {
             cx.write(to, chunk::TAIL);
         }

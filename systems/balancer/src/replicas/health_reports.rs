@@ -31,12 +31,18 @@ impl Reported {
 impl ReplicaRegistry {
     /// Reports changes in the overall health of the replicas.
     pub(super) fn report_health(&mut self) {
-        let is_expected = self.replicas.iter().chain(&self.exported).any(|replica| replica.is_expected());
+        let is_expected =
+            self.is_held || self.replicas.iter().chain(&self.exported).any(|replica| replica.is_expected());
         if is_expected != self.reported.is_expected {
             self.reported.is_expected = is_expected;
             self.actions.push(Action::SendExpected(is_expected));
         }
-        if self.is_stopping || self.is_retiring || self.has_exported() {
+        if self.is_stopping
+            || self.is_retiring
+            || self.has_exported()
+            || self.is_held
+            || !self.serves_requests
+        {
             return;
         }
         let healthy = self.listed().filter(|replica| replica.state.is_available()).count();

@@ -2,6 +2,7 @@
 
 use super::replica::{Replica, ReplicaState};
 use super::{Action, ReplicaRegistry};
+use crate::config::Role;
 use crate::docker::StopMode;
 use crate::message::ReplicaChange;
 use crate::replica_id::ReplicaInstance;
@@ -63,7 +64,7 @@ impl ReplicaRegistry {
         replica.child = None;
         replica.container = None;
         match replica.state {
-            ReplicaState::Starting { .. } if why.starts_with(UNSTARTED) => {
+            ReplicaState::Starting { .. } if why.starts_with(UNSTARTED) || self.role != Role::Replicas => {
                 self.on_start_failed(index, why, now)
             }
             ReplicaState::Starting { .. } => {

@@ -1,8 +1,9 @@
 //! Operations on all replicas of one version of an application: scaling, waiting until they are healthy, and retiring them.
 
-use super::ReplicaRegistry;
 use super::replica::{Replica, ReplicaState};
+use super::{Action, ReplicaRegistry};
 use crate::control::replica_names;
+use crate::message::ReplicaChange;
 use machine::Instant;
 use std::time::Duration;
 
@@ -59,6 +60,13 @@ impl ReplicaRegistry {
             }
         }
         self.tick(now);
+    }
+
+    /// Removes all replicas, whose processes have already ended.
+    pub(crate) fn forget_all(&mut self) {
+        for replica in self.replicas.drain(..).filter(|replica| replica.state.has_joined()) {
+            self.actions.push(Action::SendChange(replica.instance, ReplicaChange::Leave));
+        }
     }
 
     pub(crate) fn is_retiring(&self) -> bool {

@@ -6,7 +6,7 @@
 
 use super::replica::ReplicaState;
 use super::{Action, ReplicaRegistry};
-use crate::config::Driver;
+use crate::config::{Driver, Role};
 use crate::docker::StopMode;
 use crate::health::{CheckFailure, start_interval};
 use crate::replica_id::ReplicaInstance;
@@ -34,6 +34,10 @@ impl ReplicaRegistry {
         replica.check_failure = None;
         replica.started_with = Some(self.rollout.fingerprint);
         match &self.config.driver {
+            // Nothing connects to a worker, so its address is empty.
+            Driver::Process { .. } if self.role != Role::Replicas => {
+                self.spawn(index, Address::Unix("".into()), 0, now)
+            }
             Driver::Process { .. } => match socket {
                 Some(path) => self.spawn(index, Address::Unix(path), 0, now),
                 None => self.check_next_port(index, 0, now),
@@ -111,6 +115,12 @@ impl ReplicaRegistry {
                 format!("{why}; its command has no {{port}}, so it must listen on the port in $PORT")
             }
             _ => why,
+        }
+    }
+
+    pub(crate) fn on_unprepared(&mut self, instance: ReplicaInstance, why: &str, now: Instant) {
+        if let Some(index) = self.find(instance) {
+            self.on_start_failed(index, why, now);
         }
     }
 

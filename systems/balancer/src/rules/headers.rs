@@ -4,7 +4,7 @@
 //! and the code that writes heads does no work for an application without rules.
 
 use std::str::FromStr;
-use wire::http::{check_field, is_host};
+use wire::http::{Unsayable, check_field, is_host};
 
 /// Headers that frame a message or describe one connection. Rules may not change them, because they must match how the
 /// proxy actually sends the message and uses the connection.
@@ -94,7 +94,7 @@ fn placeholders(value: &str) -> impl Iterator<Item = &str> {
 
 /// Compares header names. It treats `_` as `-` like CGI and WSGI do, so that a client cannot evade a rule for `X-User` by
 /// sending `X_User`.
-fn is_same_name(found: &[u8], name: &str) -> bool {
+pub(crate) fn is_same_name(found: &[u8], name: &str) -> bool {
     let normal = |byte: u8| if byte == b'_' { b'-' } else { byte.to_ascii_lowercase() };
     found.iter().copied().map(normal).eq(name.bytes().map(normal))
 }
@@ -140,7 +140,7 @@ impl<'a> HeadEditor<'a> {
         }
     }
 
-    pub(super) fn values(&self, name: &'static str) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn values(&self, name: &'static str) -> impl Iterator<Item = &[u8]> {
         values_in(self.0, name)
     }
 
@@ -149,15 +149,18 @@ impl<'a> HeadEditor<'a> {
         self.add(name, value);
     }
 
-    pub(super) fn add(&mut self, name: &str, value: impl AsRef<[u8]>) {
-        debug_assert_eq!(check_field(name.as_bytes(), value.as_ref()), Ok(()));
+    pub(crate) fn add(&mut self, name: &str, value: impl AsRef<[u8]>) {
+        debug_assert!(matches!(
+            check_field(name.as_bytes(), value.as_ref()),
+            Ok(()) | Err(Unsayable::Framing)
+        ));
         self.0.truncate(self.0.len() - LINE_END.len());
         for part in [name.as_bytes(), b": ", value.as_ref(), LINE_END, LINE_END] {
             self.0.extend_from_slice(part);
         }
     }
 
-    pub(super) fn remove(&mut self, name: &str) {
+    pub(crate) fn remove(&mut self, name: &str) {
         let mut start = 0;
         let mut kept = 0;
         while let Some(offset) = self.0[start..].iter().position(|byte| *byte == b'\n') {

@@ -6,8 +6,8 @@ use super::store::{self, Store};
 use super::transport::Transport;
 use cli::process::logs::{self, Level};
 use instant_acme::{
-    Account, AccountCredentials, AuthorizationHandle, ChallengeStatus, ChallengeType, Error, Identifier,
-    NewAccount, NewOrder, Order, OrderStatus, Problem,
+    Account, AccountCredentials, AuthorizationHandle, CertificateIdentifier, ChallengeStatus, ChallengeType,
+    Error, Identifier, NewAccount, NewOrder, Order, OrderStatus, Problem,
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use serde::{Deserialize, Serialize};
@@ -36,11 +36,15 @@ impl Authority {
     pub(super) async fn step(
         &self,
         host: &str,
+        replaced: Option<CertificateIdentifier<'_>>,
         pending: &mut Option<PendingOrder>,
     ) -> Result<Option<String>, Failure> {
-        let account = self.account().await?;
+        let account = match self.stored_account().await? {
+            Some(account) => account,
+            None => self.create_account().await?,
+        };
         let Some(pending) = pending else {
-            let mut order = self.create_order(&account, host).await?;
+            let mut order = self.create_order(&account, host, replaced).await?;
             let pending = pending.insert(PendingOrder {
                 url: order.url().into(),
                 created_at: schedule::now(),
@@ -75,8 +79,20 @@ impl Authority {
         Ok(order.certificate().await?.map(|chain| format!("{}{chain}", pending.key)))
     }
 
-    async fn create_order(&self, account: &Account, host: &str) -> Result<Order, Failure> {
+    async fn create_order(
+        &self,
+        account: &Account,
+        host: &str,
+        replaced: Option<CertificateIdentifier<'_>>,
+    ) -> Result<Order, Failure> {
         let identifiers = [Identifier::Dns(host.into())];
+        // An order that follows the authority's advice is exempt from its rate limits if it names the old certificate. The authority
+        // refuses that name if an earlier order has used it.
+        if let Some(id) = replaced
+            && let Ok(order) = account.new_order(&NewOrder::new(&identifiers).replaces(id)).await
+        {
+            return Ok(order);
+        }
         let request = NewOrder::new(&identifiers);
         match account.new_order(&request).await {
             Err(Error::Api(problem)) if is_account_gone(&problem) => {
@@ -90,8 +106,8 @@ impl Authority {
         }
     }
 
-    /// Returns the stored account if it has the configured email address. Otherwise creates a new account.
-    async fn account(&self) -> Result<Account, Failure> {
+    /// Returns the stored account if it has the configured email address.
+    pub(super) async fn stored_account(&self) -> Result<Option<Account>, Error> {
         let file = self.store.account_file();
         if let Some(StoredAccount { email, credentials }) = store::read_json(&file)
             && email == self.email
@@ -107,10 +123,10 @@ impl Authority {
                         &format!("the key in {} is unusable, and will be replaced", file.display()),
                     );
                 }
-                outcome => return Ok(outcome?),
+                outcome => return outcome.map(Some),
             }
         }
-        self.create_account().await
+        Ok(None)
     }
 
     async fn create_account(&self) -> Result<Account, Failure> {

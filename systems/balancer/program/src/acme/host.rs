@@ -1,6 +1,7 @@
 //! One host's certificate, and the steps that obtain or renew it. The `acme` module describes how an order is split
 //! into steps.
 
+use super::advice::{self, Advice};
 use super::authority::Authority;
 use super::schedule::{self, Failure, Millis, Progress, SECOND};
 use super::store::Store;
@@ -16,6 +17,7 @@ pub(super) struct Host {
     pub(super) name: String,
     pub(super) certificate: Option<HostCertificate>,
     pub(super) progress: Progress,
+    advice: Advice,
     /// Whether the configuration was reloaded since the last step. If so, the next step skips the back-off, because the operator
     /// may have fixed the cause of the failure.
     is_retry_requested: bool,
@@ -27,8 +29,13 @@ impl Host {
             logs::say(Level::Warn, &format!("the certificate of {name} will be replaced: {why}"));
             None
         });
-        let mut host =
-            Self { name: name.into(), certificate, progress: Progress::default(), is_retry_requested: false };
+        let mut host = Self {
+            name: name.into(),
+            certificate,
+            progress: Progress::default(),
+            advice: Advice::default(),
+            is_retry_requested: false,
+        };
         if host.needs_certificate() {
             host.progress = store.progress(name);
             // Another process may be in the middle of a step. It has then stored a provisional back-off, which it removes if the
@@ -41,11 +48,23 @@ impl Host {
 
     pub(super) fn request_retry(&mut self) {
         self.is_retry_requested = true;
+        self.advice.ask_at = 0;
         self.progress.skip_back_off();
     }
 
-    pub(super) fn due_at(&self, now: Millis) -> Millis {
-        self.progress.due_at(self.validity().as_ref(), now)
+    /// Returns the time of the next step towards a new certificate.
+    fn due_at(&self, now: Millis) -> Millis {
+        let usual = self.progress.due_at(self.validity().as_ref(), now);
+        self.advice.renew_at.map_or(usual, |advised| usual.min(advised.max(self.progress.due_at(None, now))))
+    }
+
+    /// Returns when [`step`](Self::step) must be called, to take that step or to ask for the authority's advice.
+    pub(super) fn wakes_at(&self, now: Millis) -> Millis {
+        if self.needs_certificate() {
+            self.due_at(now)
+        } else {
+            self.due_at(now).min(self.advice.ask_at.max(now))
+        }
     }
 
     pub(super) fn challenge_response(&self, token: &str) -> Option<String> {
@@ -66,6 +85,9 @@ impl Host {
 
     /// Takes the next step, unless another process has already taken it.
     pub(super) fn step(&mut self, authority: &Authority) {
+        if let Some(certificate) = self.certificate.as_ref().filter(|_| !self.needs_certificate()) {
+            return self.advice.update(authority, certificate);
+        }
         let failures = self.progress.failures;
         if let Err(why) = self.step_under_lock(authority) {
             // The store cannot be written, so the failure count on disk never grows. The step may have loaded that stale count.
@@ -80,7 +102,7 @@ impl Host {
         let store = &authority.store;
         let _lock = store.lock()?;
         if let Ok(Some(certificate)) = store.certificate(&self.name) {
-            self.certificate = Some(certificate);
+            self.set_certificate(certificate);
         }
         self.progress = store.progress(&self.name);
         if std::mem::take(&mut self.is_retry_requested) {
@@ -97,7 +119,9 @@ impl Host {
         interrupted.fail(failure, self.validity().as_ref(), 0, now);
         store.save_progress(&self.name, &interrupted)?;
 
-        let outcome = complete(authority.step(&self.name, &mut self.progress.order));
+        let replaced =
+            self.certificate.as_ref().filter(|_| self.advice.renew_at.is_some()).and_then(advice::identifier);
+        let outcome = complete(authority.step(&self.name, replaced, &mut self.progress.order));
         let retry_after = authority.transport.take_retry_after();
         match outcome {
             Ok(Some(pem)) => self.accept(&pem, store).unwrap_or_else(|failure| self.fail(failure, 0)),
@@ -112,7 +136,8 @@ impl Host {
 
     fn accept(&mut self, pem: &str, store: &Store) -> Result<(), Failure> {
         let certificate = store.save_certificate(&self.name, pem).map_err(Failure::Temporary)?;
-        let validity = self.certificate.insert(certificate).validity();
+        let validity = certificate.validity();
+        self.set_certificate(certificate);
         // Without this check, a clock that is far ahead would cause an endless series of orders.
         if self.needs_certificate() {
             return Err(Failure::Refused(
@@ -123,6 +148,15 @@ impl Host {
         let end = wire::http::timestamp((validity.end * SECOND).unsigned_abs());
         logs::say(Level::Info, &format!("obtained a certificate for {}, valid until {end}", self.name));
         Ok(())
+    }
+
+    fn set_certificate(&mut self, certificate: HostCertificate) {
+        if self.certificate.as_ref().and_then(HostCertificate::issuer_and_serial)
+            != certificate.issuer_and_serial()
+        {
+            self.advice = Advice::for_new_certificate();
+        }
+        self.certificate = Some(certificate);
     }
 
     fn fail(&mut self, failure: Failure, retry_after: Millis) {
@@ -139,7 +173,9 @@ impl Host {
     }
 
     fn needs_certificate(&self) -> bool {
-        self.validity().is_none_or(|validity| schedule::renewal_time(&validity) <= schedule::now())
+        let now = schedule::now();
+        self.validity().is_none_or(|validity| schedule::renewal_time(&validity) <= now)
+            || self.advice.renew_at.is_some_and(|at| at <= now)
     }
 
     fn validity(&self) -> Option<Range<i64>> {

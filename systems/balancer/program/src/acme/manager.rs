@@ -124,10 +124,10 @@ impl CertificateManager {
         }
         let now = schedule::now();
         let priority =
-            |host: &&Host| (host.due_at(now), host.progress.failures, host.progress.order.is_none());
+            |host: &&Host| (host.wakes_at(now), host.progress.failures, host.progress.order.is_none());
         let host = state.hosts.values().min_by_key(priority)?;
-        if host.due_at(now) > now {
-            self.set_alarm(host.due_at(now));
+        if host.wakes_at(now) > now {
+            self.set_alarm(host.wakes_at(now));
             return None;
         }
         Some((state.authority.clone()?, host.clone()))

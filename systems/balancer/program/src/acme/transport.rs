@@ -74,6 +74,8 @@ impl Transport {
                 head = head.header(name, value);
             }
         }
+        // `instant-acme` refuses renewal information that lacks this header. Its value is in `retry_after`.
+        head = head.header("retry-after", "0");
         let mut body = Vec::new();
         if response.by_ref().take(BODY_BYTES_MAX + 1).read_to_end(&mut body)? as u64 > BODY_BYTES_MAX {
             return Err(io::Error::other("the response is too large"));

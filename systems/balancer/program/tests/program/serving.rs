@@ -126,16 +126,18 @@ fn examples_are_valid_and_match_the_manual() {
         ("flask", "3 replicas running `gunicorn --bind {host}:{port} app:app`, clients at 127.0.0.1:5000"),
         ("nginx", "2 replicas at 127.0.0.1:8081, 127.0.0.1:8082, clients at 127.0.0.1:5000"),
         ("own-replicas", "5 replicas running the built-in demo, clients at 127.0.0.1:5000"),
-        (
-            "static-site",
-            "3 replicas running `python3 -m http.server {port} --bind {host} --directory site`, clients at 127.0.0.1:5000",
-        ),
+        ("static-site", "no replicas, files in FOLDER/site, clients at 127.0.0.1:5000"),
     ];
-    assert_eq!(std::fs::read_dir(&examples).expect("the path exists").count(), expected.len());
+    let files = std::fs::read_dir(&examples)
+        .expect("the path exists")
+        .flatten()
+        .filter(|entry| entry.path().is_file());
+    assert_eq!(files.count(), expected.len());
     for (name, summary) in expected {
         let file = examples.join(name).with_extension("toml");
         let output = check_file(&file, programs.path());
-        let found = String::from_utf8_lossy(&output.stdout);
+        let folder = std::env::current_dir().expect("the directory exists");
+        let found = String::from_utf8_lossy(&output.stdout).replace(&*folder.to_string_lossy(), "FOLDER");
         assert_eq!(found, format!("{summary}, admin page at 127.0.0.1:5001\n"), "{name}: {output:?}");
         assert_eq!(output.status.code(), Some(0), "{name}");
         let text = std::fs::read_to_string(&file).expect("the text is UTF-8");

@@ -28,6 +28,8 @@ function state_of(/** @type {Application} */ app) {
   if (app.redirects_only) return { text: "redirects", kind: "good" };
   if (app.operation) return { text: `${app.operation} in progress`, kind: "warn" };
   if (app.maintenance) return { text: "maintenance", kind: "warn" };
+  if (!app.has_replicas && app.replicas.some((worker) => worker.state !== "healthy")) return { text: "degraded", kind: "warn" };
+  if (!app.has_replicas && !app.last_failure) return { text: app.runs_nothing ? "files" : "healthy", kind: "good" };
   if (app.scale === 0) return { text: "no replicas", kind: "warn" };
   if (app.healthy === 0) return { text: "down", kind: "bad" };
   if (app.healthy < app.scale) return { text: "degraded", kind: "warn" };
@@ -89,7 +91,7 @@ export function show_versions(/** @type {Application} */ app) {
     ];
   });
   fill_table("versions", rows);
-  const is_idle = !app.operation && !app.redirects_only;
+  const is_idle = !app.operation && !app.runs_nothing;
   const possible = {
     deploy: is_idle && !app.canary,
     rollback: is_idle && !app.canary && app.previous,

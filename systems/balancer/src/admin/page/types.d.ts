@@ -16,6 +16,8 @@ interface Application extends Traffic {
   static: boolean;
   maintenance: boolean;
   redirects_only: boolean;
+  has_replicas: boolean;
+  runs_nothing: boolean;
   version: number;
   previous: number | null;
   canary: { version: number; percent: number } | null;

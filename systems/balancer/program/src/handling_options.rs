@@ -1,0 +1,242 @@
+//! The options for static files, compression, request bodies, access rules and FastCGI. They can be set for the server, for an application
+//! and for a route, and an empty string turns an inherited option off.
+
+use super::option_values::{header_name, network};
+use super::rule_options::{OrEmpty, given, or_empty};
+use balancer::config::{FastCgi, Files, Handling, Network};
+use balancer::routes::{Access, AccessRule, ForwardAuth};
+use balancer::rules::HeaderRule;
+use clap::Args;
+use clap::builder::BoolishValueParser;
+use cli::options::values;
+use reactor::ExitError;
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::path::PathBuf;
+use std::sync::Arc;
+use web::client::ClientRequest;
+use web::files::Directory;
+use wire::http::path::normalize;
+
+const FRONT_CONTROLLER: &str = "/index.php";
+
+#[derive(Args, Clone)]
+pub(super) struct HandlingOptions {
+    /// Directory of static files. If there are replicas too, they get the requests for which there is no file
+    #[arg(long, env = "RINGWISE_FILES", value_name = "DIR")]
+    pub(super) files: Option<String>,
+    /// Names of the files that stand for their directory [default: index.html; with FastCGI, index.php before it]
+    #[arg(long, env = "RINGWISE_INDEX", value_name = "NAME", value_delimiter = ',', value_parser = or_empty(index_name))]
+    index: Vec<OrEmpty<Box<str>>>,
+    /// What answers if a file does not exist: the file at a path such as /index.html, `replicas`, or `none` for status 404
+    /// [default: replicas if there are any; with FastCGI, /index.php]
+    #[arg(long, env = "RINGWISE_FALLBACK", value_name = "PATH", value_parser = fallback)]
+    pub(super) fallback: Option<Fallback>,
+    /// Also serve files and directories whose names begin with a dot
+    #[arg(long, env = "RINGWISE_DOTFILES", value_parser = BoolishValueParser::new())]
+    dotfiles: bool,
+    /// Like --response-header, but only for responses with a static file. Repeatable
+    #[arg(long, env = "RINGWISE_FILE_HEADER", value_name = "RULE", allow_hyphen_values = true, value_parser = or_empty(str::parse::<HeaderRule>))]
+    pub(super) file_header: Vec<OrEmpty<HeaderRule>>,
+    /// Compress text responses with zstd, Brotli or gzip
+    #[arg(long, env = "RINGWISE_COMPRESS", value_parser = BoolishValueParser::new())]
+    compress: bool,
+    /// Media types that --compress leaves alone, such as application/json
+    #[arg(long, env = "RINGWISE_COMPRESS_EXCEPT", value_name = "TYPE", value_delimiter = ',')]
+    compress_except: Vec<String>,
+    /// Maximum size of a request body, such as 50mb; 0 for no limit. A larger body gets status 413 [default: no limit]
+    #[arg(long, env = "RINGWISE_BODY_MAX", value_name = "BYTES", value_parser = values::size)]
+    body_max: Option<usize>,
+    /// Receive a request's body before the request occupies a replica [default: on with --body-max or FastCGI, otherwise off]
+    #[arg(long, env = "RINGWISE_REQUEST_BUFFERING", value_name = "on|off", hide_possible_values = true, value_parser = BoolishValueParser::new())]
+    request_buffering: Option<bool>,
+    /// Give each request an ID, in the header X-Request-Id of the request and the response, and in the access log
+    #[arg(long, env = "RINGWISE_REQUEST_ID", value_parser = BoolishValueParser::new())]
+    request_id: bool,
+    /// Addresses or networks of the only clients that are admitted, or `all`. Other clients get status 403
+    #[arg(long, env = "RINGWISE_ALLOW", value_name = "CIDR", value_delimiter = ',', value_parser = clients)]
+    pub(super) allow: Vec<Clients>,
+    /// Addresses or networks of clients that get status 403, or `all`
+    #[arg(long, env = "RINGWISE_DENY", value_name = "CIDR", value_delimiter = ',', value_parser = clients)]
+    deny: Vec<Clients>,
+    /// File with the names and passwords that clients need, as `htpasswd` writes it
+    #[arg(long, env = "RINGWISE_BASIC_AUTH_FILE", value_name = "FILE")]
+    basic_auth_file: Option<String>,
+    /// URL of a service that must approve each request, such as Authelia or oauth2-proxy
+    #[arg(long, env = "RINGWISE_FORWARD_AUTH", value_name = "URL", value_parser = or_empty(service_url))]
+    forward_auth: Option<OrEmpty<Box<str>>>,
+    /// Headers that are copied from that service's approval to the request, such as Remote-User. Clients cannot set them
+    #[arg(long, env = "RINGWISE_FORWARD_AUTH_HEADERS", value_name = "NAME", value_delimiter = ',', value_parser = or_empty(identity_header))]
+    forward_auth_headers: Vec<OrEmpty<Box<str>>>,
+    /// Directory of the scripts as FastCGI replicas see it [default: --files]
+    #[arg(long, env = "RINGWISE_FASTCGI_ROOT", value_name = "DIR")]
+    fastcgi_root: Option<String>,
+    /// Additional FastCGI parameter. Repeatable
+    #[arg(long, env = "RINGWISE_FASTCGI_PARAM", value_name = "NAME=VALUE", value_parser = or_empty(parameter))]
+    pub(super) fastcgi_param: Vec<OrEmpty<(Box<str>, Box<str>)>>,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum Fallback {
+    None,
+    Replicas,
+    File(Box<[u8]>),
+}
+
+/// The networks for one entry of an address list.
+#[derive(Clone)]
+pub(super) struct Clients(Vec<Network>);
+
+/// The replicas to which requests can go.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Replicas {
+    None,
+    Http,
+    FastCgi,
+}
+
+impl HandlingOptions {
+    pub(super) fn directory(&self) -> Option<&str> {
+        self.files.as_deref().filter(|path| !path.is_empty())
+    }
+
+    pub(super) fn has_tls_service(&self) -> bool {
+        self.forward_auth.iter().flatten().any(|url| url.starts_with("https:"))
+    }
+
+    pub(super) fn has_empty_allow_list(&self) -> bool {
+        self.allow.iter().all(|clients| clients.0.is_empty())
+    }
+
+    /// Returns the handling. `has_own_files` is true for a route that names its own directory, whose files do not fall back to the replicas
+    /// by default, and never run as scripts.
+    pub(super) fn load(&self, replicas: Replicas, has_own_files: bool) -> Result<Handling, ExitError> {
+        let is_fastcgi = replicas == Replicas::FastCgi;
+        let fallback = self.fallback.clone().unwrap_or_else(|| match replicas {
+            Replicas::Http if !has_own_files => Fallback::Replicas,
+            Replicas::FastCgi if !has_own_files => Fallback::File(FRONT_CONTROLLER.as_bytes().into()),
+            _ => Fallback::None,
+        });
+        if fallback == Fallback::Replicas && replicas != Replicas::Http {
+            return Err(ExitError::misuse(
+                "--fallback replicas needs HTTP replicas; with FastCGI, name a script such as /index.php",
+            ));
+        }
+        let runs_scripts = is_fastcgi && !has_own_files;
+        Ok(Handling {
+            access: self.access()?,
+            files: self.directory().map(|path| self.files(path, &fallback, runs_scripts)).transpose()?,
+            fastcgi: is_fastcgi.then(|| self.fastcgi(fallback)).transpose()?,
+            lacks_replicas: replicas == Replicas::None,
+            compresses: self.compress,
+            uncompressed_types: self.compress_except.iter().map(|media| media.trim().into()).collect(),
+            body_max: self.body_max.filter(|bytes| *bytes > 0).map(|bytes| bytes as u64),
+            buffers_requests: self.request_buffering.unwrap_or(self.body_max.is_some() || is_fastcgi),
+            adds_request_id: self.request_id,
+            ..Handling::default()
+        })
+    }
+
+    fn files(&self, path: &str, fallback: &Fallback, runs_scripts: bool) -> Result<Files, ExitError> {
+        let mut directory = Directory::new(absolute("--files", path)?);
+        if !self.index.is_empty() {
+            directory.index = given(&self.index);
+        } else if runs_scripts {
+            directory.index.insert(0, FRONT_CONTROLLER[1..].into());
+        }
+        directory.fallback = if let Fallback::File(path) = fallback { Some(path.clone()) } else { None };
+        directory.shows_hidden = self.dotfiles;
+        Ok(Files {
+            directory: directory.into(),
+            falls_back_to_replicas: *fallback == Fallback::Replicas,
+            runs_scripts,
+            headers: given(&self.file_header),
+        })
+    }
+
+    fn fastcgi(&self, fallback: Fallback) -> Result<Arc<FastCgi>, ExitError> {
+        let root = self.fastcgi_root.as_deref().filter(|root| !root.is_empty());
+        if root.or(self.directory()).is_none() {
+            return Err(ExitError::misuse(
+                "--replica-protocol fastcgi needs the directory of the scripts: set --files or --fastcgi-root",
+            ));
+        }
+        Ok(Arc::new(FastCgi {
+            root: root.map(|root| root.trim_end_matches('/').into()),
+            front_controller: if let Fallback::File(path) = fallback { Some(path) } else { None },
+            parameters: given(&self.fastcgi_param),
+        }))
+    }
+
+    fn access(&self) -> Result<Access, ExitError> {
+        fn rule<T>(value: Option<T>) -> AccessRule<T> {
+            value.map_or(AccessRule::Off, AccessRule::On)
+        }
+        let list = |entries: &[Clients]| {
+            let networks: Vec<Network> = entries.iter().flat_map(|clients| clients.0.clone()).collect();
+            rule((!networks.is_empty()).then_some(networks))
+        };
+        let passwords = self.basic_auth_file.as_deref().filter(|file| !file.is_empty());
+        let service = |url| Arc::new(ForwardAuth { url, headers: given(&self.forward_auth_headers) });
+        Ok(Access {
+            allow: list(&self.allow),
+            deny: list(&self.deny),
+            passwords: rule(
+                passwords.map(|file| absolute("--basic-auth-file", file)).transpose()?.map(Into::into),
+            ),
+            forward_auth: rule(self.forward_auth.clone().flatten().map(service)),
+        })
+    }
+}
+
+/// Symbolic links are kept, so that switching one takes effect at once.
+fn absolute(option: &str, path: &str) -> Result<PathBuf, ExitError> {
+    std::path::absolute(path).map_err(|error| ExitError::misuse(format!("{option} {path}: {error}")))
+}
+
+fn index_name(text: &str) -> Result<Box<str>, String> {
+    let is_name = !text.contains(['/', '\0']) && !matches!(text, "" | "." | "..");
+    is_name.then(|| text.into()).ok_or_else(|| "write the name of a file, such as index.html".into())
+}
+
+fn fallback(text: &str) -> Result<Fallback, String> {
+    match (text, normalize(text)) {
+        ("" | "none", _) => Ok(Fallback::None),
+        ("replicas", _) => Ok(Fallback::Replicas),
+        (_, Ok(path)) if !text.contains('?') && !path.ends_with(b"/") => Ok(Fallback::File(path.into())),
+        _ => {
+            Err("write `replicas`, `none`, or the path of a file in the directory, such as /index.html"
+                .into())
+        }
+    }
+}
+
+fn clients(text: &str) -> Result<Clients, String> {
+    Ok(Clients(match text.trim() {
+        "" => Vec::new(),
+        "all" => [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()]
+            .into_iter()
+            .filter_map(|ip| Network::new(ip, 0))
+            .collect(),
+        other => vec![network(other)?],
+    }))
+}
+
+fn service_url(text: &str) -> Result<Box<str>, String> {
+    let request = ClientRequest::get(text);
+    let is_valid = request.to_bytes().is_ok() && request.address().is_some();
+    is_valid
+        .then(|| text.into())
+        .ok_or_else(|| "write a URL such as http://127.0.0.1:9091/api/authz/forward-auth".into())
+}
+
+/// Accepts the headers that a header rule may remove, which excludes `Host` and those for the framing.
+fn identity_header(text: &str) -> Result<Box<str>, String> {
+    format!("-{text}").parse::<HeaderRule>()?;
+    header_name(text)
+}
+
+fn parameter(text: &str) -> Result<(Box<str>, Box<str>), String> {
+    let pair = text.split_once('=').filter(|(name, _)| !name.trim().is_empty());
+    pair.map(|(name, value)| (name.trim().into(), value.trim().into()))
+        .ok_or_else(|| "write NAME=VALUE".into())
+}

@@ -1,0 +1,185 @@
+//! Reads the `[[app.NAME.route]]` tables of the configuration file. A route begins with a copy of its application's options.
+
+use super::handling_options::{HandlingOptions, Replicas};
+use super::options::{Protocol, RouteSection, Section, Serve};
+use super::route_options::RouteKeys;
+use balancer::Settings;
+use balancer::config::{FixedResponse, InnerRoute, Rewrite};
+use balancer::routes::{AccessRule, Matcher, Template};
+use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches as _};
+use cli::options::sections::Place;
+use reactor::ExitError;
+
+/// The keys of an application that a route may set too, besides those of [`HandlingOptions`].
+const SHARED_KEYS: [&str; 14] = [
+    "body-timeout",
+    "error-page",
+    "maintenance",
+    "maintenance-allow",
+    "maintenance-page",
+    "maintenance-retry-after",
+    "queue-timeout",
+    "rate-limit",
+    "rate-limit-burst",
+    "rate-limit-exempt",
+    "redirect",
+    "request-header",
+    "response-header",
+    "response-timeout",
+];
+
+const DEFAULT_REDIRECT: u16 = 308;
+
+/// Returns all options that the parser of routes knows, and a function that tells whether a route may set one.
+pub(super) fn grammar() -> (Command, impl Fn(&Arg) -> bool) {
+    let own = RouteKeys::augment_args(HandlingOptions::augment_args(Command::new("route")));
+    let is_allowed = move |arg: &Arg| {
+        arg.get_long().is_some_and(|key| SHARED_KEYS.contains(&key))
+            || own.get_arguments().any(|known| known.get_id() == arg.get_id())
+    };
+    (RouteKeys::augment_args(Serve::augment_args_for_update(Command::new("route"))), is_allowed)
+}
+
+impl RouteSection {
+    /// `app_path` is the prefix by which requests reach the application.
+    pub(super) fn new(
+        app: &Serve,
+        app_path: &str,
+        place: Place,
+        matches: &ArgMatches,
+    ) -> Result<Self, ExitError> {
+        let invalid = |error: clap::Error| place.error_at("", &error.to_string());
+        let keys = RouteKeys::from_arg_matches(matches).map_err(invalid)?;
+        let mut args = app.clone();
+        if place.sets("files") || keys.app.is_some() {
+            (args.handling.files, args.handling.fallback) = (None, None);
+        }
+        args.update_from_arg_matches(matches).map_err(invalid)?;
+        if place.sets("fastcgi-param") {
+            args.handling.fastcgi_param.splice(..0, app.handling.fastcgi_param.clone());
+        }
+        if place.sets("file-header") {
+            args.handling.file_header.splice(..0, app.handling.file_header.clone());
+        }
+        args.rules.add_inherited_headers(&app.rules, &place);
+        let route = Self { place, keys, args };
+        route.check(app_path).map_err(|(key, why)| route.place.error_at(key, &why))?;
+        Ok(route)
+    }
+
+    /// Refuses a route that would silently do something other than it says.
+    fn check(&self, app_path: &str) -> Result<(), (&'static str, String)> {
+        let RouteKeys { path, method, header, rewrite, location, respond, .. } = &self.keys;
+        let lists = [("path", path.is_empty()), ("method", method.is_empty()), ("header", header.is_empty())];
+        if let Some((key, _)) = lists.into_iter().find(|(key, is_empty)| *is_empty && self.place.sets(key)) {
+            return Err((key, format!("the list is empty; omit {key} to match every request")));
+        }
+        self.args.check_allow_list(&self.place).map_err(|why| ("allow", why))?;
+        let is_within = |outer: &[u8], inner: &[u8]| {
+            inner.strip_prefix(outer).is_some_and(|rest| matches!(rest, [] | [b'/', ..]))
+        };
+        if !path.iter().all(|path| {
+            is_within(app_path.as_bytes(), path.prefix()) || is_within(path.prefix(), app_path.as_bytes())
+        }) {
+            return Err((
+                "path",
+                format!("a route matches the whole path, so it must begin with {app_path}"),
+            ));
+        }
+        for (key, template) in [("rewrite", rewrite), ("location", location)] {
+            if template.as_ref().and_then(Template::last_group) > self.matcher().last_group() {
+                return Err((key, format!("{key} uses a group that `pattern` does not have")));
+            }
+        }
+        if self.keys.query.is_some() && sets_access(&self.place) {
+            return Err(("query", "a query has too many spellings to select an access rule".into()));
+        }
+        if rewrite.as_ref().is_some_and(Template::is_url) {
+            return Err(("rewrite", "rewrite takes a path; to redirect the client, use `location`".into()));
+        }
+        if matches!(respond, Some(301..=303 | 307 | 308)) && location.is_none() {
+            return Err(("respond", "a redirect needs a `location`".into()));
+        }
+        if self.fixed().is_some() && self.place.sets("files") {
+            return Err(("files", "a route either serves files or has a fixed response".into()));
+        }
+        if self.place.sets("forward-auth-headers") && !self.place.sets("forward-auth") {
+            return Err(("forward-auth-headers", "set forward-auth in this route too".into()));
+        }
+        Ok(())
+    }
+
+    /// Checks that the application to which the route leads can take its requests.
+    pub(super) fn check_target(&self, sections: &[Section]) -> Result<(), ExitError> {
+        let Some(name) = &self.keys.app else { return Ok(()) };
+        let why = match sections.iter().find(|section| section.place.name == *name) {
+            None => format!("there is no section [app.{name}]"),
+            Some(Section { args, .. })
+                if !args.names_replicas()? || args.replica_protocol == Protocol::FastCgi =>
+            {
+                format!("{name} has no replicas that speak HTTP")
+            }
+            Some(Section { place, routes, .. })
+                if routes.iter().map(|route| &route.place).chain([place]).any(sets_access) =>
+            {
+                format!("this route would bypass the access rules of {name}: move them to this application")
+            }
+            Some(_) => return Ok(()),
+        };
+        Err(self.place.error_at("app", &why))
+    }
+
+    fn matcher(&self) -> Matcher {
+        let RouteKeys { path, pattern, query, method, header, .. } = self.keys.clone();
+        Matcher { paths: path, pattern, query, methods: method, headers: header }
+    }
+
+    fn fixed(&self) -> Option<FixedResponse> {
+        let RouteKeys { respond, body, content_type, location, .. } = self.keys.clone();
+        let status =
+            respond.or(location.as_ref().map(|_| DEFAULT_REDIRECT)).or(body.as_ref().map(|_| 200))?;
+        let content = body
+            .map(|body| (content_type.unwrap_or_else(|| "text/plain; charset=utf-8".into()), body.into()));
+        Some(FixedResponse { status, content, location })
+    }
+
+    /// Builds the route from its application's settings. `number` counts the application's routes.
+    pub(super) fn load(
+        &self,
+        app: &Settings,
+        replicas: Replicas,
+        number: usize,
+    ) -> Result<InnerRoute, ExitError> {
+        let Self { place, keys, args } = self;
+        let mut settings = app.clone();
+        settings.config.timeouts = args.timeouts(&app.config.driver);
+        settings.rules = args.rules.load(app.rules.cookie.is_some())?;
+        let replicas = if keys.app.is_some() { Replicas::Http } else { replicas };
+        let mut handling =
+            args.handling.load(replicas, place.sets("files") && args.handling.directory().is_some())?;
+        let access = &mut handling.access;
+        keep_if(place.sets("allow"), &mut access.allow);
+        keep_if(place.sets("deny"), &mut access.deny);
+        keep_if(place.sets("basic-auth-file"), &mut access.passwords);
+        keep_if(place.sets("forward-auth"), &mut access.forward_auth);
+        let strip = keys.strip_path.filter(|strips| *strips).map(|_| Rewrite::StripPrefix);
+        handling.rewrite = keys.rewrite.clone().map(Rewrite::Replace).or(strip);
+        handling.fixed = self.fixed();
+        handling.other_app = keys.app.as_deref().map(Into::into);
+        handling.is_unlogged = keys.log == Some(false);
+        handling.rate_limit_scope =
+            place.sets("rate-limit").then(|| format!("{}/{number}", place.name).into());
+        settings.handling = handling;
+        Ok(InnerRoute { matcher: self.matcher(), settings: settings.into() })
+    }
+}
+
+fn sets_access(place: &Place) -> bool {
+    ["allow", "deny", "basic-auth-file", "forward-auth"].iter().any(|key| place.sets(key))
+}
+
+fn keep_if<T>(is_set: bool, rule: &mut AccessRule<T>) {
+    if !is_set {
+        *rule = AccessRule::Unset;
+    }
+}

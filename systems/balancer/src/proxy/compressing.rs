@@ -1,0 +1,137 @@
+//! Decides which responses are compressed, and runs their [compressors](crate::compression).
+//!
+//! A replica or a file only fills its response's backlog. The steps run from a timer, in turns, with a budget for each turn of the event
+//! loop. The response ends with its last step, which may be after the replica has been released.
+
+use super::Proxy;
+use super::plan::Plan;
+use super::upstream::write_body_piece;
+use crate::compression::{Compressor, LongResponses};
+use crate::message::Context;
+use crate::rules::HeadEditor;
+use machine::{ConnId, TimerId};
+use std::time::Duration;
+use wire::http::{Asked, Version, has_token};
+
+/// The service's timer for [`Proxy::run_compression_steps`].
+pub(crate) const COMPRESSION: TimerId = TimerId(9);
+
+/// A shorter body fits into one packet anyway.
+const LENGTH_MIN: u64 = 256;
+/// A core compresses about this many bytes before it handles its other events.
+const TURN_BYTES: usize = 256 * 1024;
+/// Setting up an encoder costs about as much as compressing this many bytes.
+const STEP_COST_BYTES: usize = 4096;
+
+/// The properties of a response that are not in its headers.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Body {
+    pub(super) status: u16,
+    pub(super) length: Option<u64>,
+    pub(super) asked: Asked,
+    pub(super) version: Version,
+}
+
+impl Plan {
+    /// Starts compression if the response and the client allow it, and edits the head. The response must have a compressible type, or
+    /// status 304.
+    pub(super) fn begin_compression(&mut self, head: &mut HeadEditor<'_>, body: Body, long: &LongResponses) {
+        let has = |name, token| head.values(name).any(|value| has_token(value, token));
+        let is_fixed =
+            ["content-encoding", "trailer"].into_iter().any(|name| head.values(name).next().is_some())
+                || has("cache-control", "no-transform")
+                || body.length.is_some_and(|length| length < LENGTH_MIN);
+        if is_fixed || matches!(body.status, ..200 | 204 | 205 | 412 | 416) {
+            return;
+        }
+        if !has("vary", "accept-encoding") && !has("vary", "*") {
+            head.add("Vary", "Accept-Encoding");
+        }
+        // An HTTP/1.0 client knows no chunks, and could not detect a truncated body. A range refers to the uncompressed bytes.
+        let Some(encoding) =
+            self.encodings.iter().next().filter(|_| body.version == Version::Http11 && body.status != 206)
+        else {
+            return;
+        };
+        if body.status == 304 {
+            if self.has_weak_tag {
+                weaken_tag(head);
+            }
+            return;
+        }
+        if body.asked != Asked::Head {
+            let Some(compressor) = Compressor::new(encoding, body.length, long) else { return };
+            self.compressor = Some(compressor.into());
+        }
+        ["content-length", "accept-ranges", "content-digest", "content-md5", "digest", "repr-digest"]
+            .into_iter()
+            .for_each(|name| head.remove(name));
+        head.add("Content-Encoding", encoding.name());
+        head.set("Transfer-Encoding", "chunked");
+        weaken_tag(head);
+    }
+}
+
+/// A strong validator promises the same bytes. The weak form still matches in `If-None-Match`, also at the replica.
+fn weaken_tag(head: &mut HeadEditor<'_>) {
+    let weak =
+        head.values("etag").next().filter(|tag| !tag.starts_with(b"W/")).map(|tag| [b"W/", tag].concat());
+    if let Some(tag) = weak {
+        head.set("ETag", tag);
+    }
+}
+
+impl Proxy {
+    /// Queues a response for a step, if its compressor has work and its client can take the result.
+    pub(super) fn request_step(&mut self, conn: ConnId, cx: &mut impl Context) {
+        let Some(plan) = self.clients.get_mut(conn).and_then(|client| client.plan.as_deref_mut()) else {
+            return;
+        };
+        if plan.awaits_step
+            || !plan.compressor.as_ref().is_some_and(|compressor| compressor.has_work())
+            || cx.writable_bytes(conn) == 0
+        {
+            return;
+        }
+        plan.awaits_step = true;
+        self.compressing.push_back(plan.key);
+        if self.compressing.len() == 1 {
+            // The delay moves the steps to the next turn.
+            cx.set_timer(COMPRESSION, Duration::from_nanos(1));
+        }
+    }
+
+    pub(crate) fn run_compression_steps(&mut self, cx: &mut impl Context) {
+        let mut spent = 0;
+        while spent < TURN_BYTES
+            && let Some(key) = self.compressing.pop_front()
+        {
+            if self.client_of(key).is_some() {
+                spent += STEP_COST_BYTES + self.run_step(key.conn, cx);
+            }
+        }
+        cx.set_timer_at(
+            COMPRESSION,
+            (!self.compressing.is_empty()).then(|| cx.now() + Duration::from_nanos(1)),
+        );
+    }
+
+    /// Returns the number of bytes that were compressed.
+    fn run_step(&mut self, conn: ConnId, cx: &mut impl Context) -> usize {
+        let Some(client) = self.clients.get_mut(conn) else { return 0 };
+        let Some(plan) = client.plan.as_deref_mut() else { return 0 };
+        plan.awaits_step = false;
+        let Some(Ok(step)) = plan.compressor.as_mut().map(|compressor| compressor.step()) else {
+            self.cut_response(conn, cx);
+            return 0;
+        };
+        write_body_piece(conn, &step.output, true, step.is_last.then_some(&[]), cx);
+        client.log.iter_mut().for_each(|entry| entry.bytes += step.output.len() as u64);
+        if step.is_last {
+            self.end_response(conn, cx)
+        } else {
+            self.continue_response(conn, cx)
+        }
+        step.consumed
+    }
+}

@@ -1,0 +1,191 @@
+//! Answers requests with static files. [`web::files`] finds and reads them.
+
+use super::client::Phase;
+use super::plan::{FileRequest, FileTransfer, Job, Product, Progress, RequestKey};
+use super::{Proxy, compressing};
+use crate::message::Context;
+use crate::rules::HeadEditor;
+use machine::ConnId;
+use machine::blob::BLOB_MIN;
+use std::io::{self, ErrorKind};
+use web::files::{FileResponse, Found};
+use wire::http::{Asked, Framing, HeadWriter, Version};
+
+impl Proxy {
+    pub(super) fn look_up_file(&mut self, key: RequestKey, request: FileRequest, cx: &mut impl Context) {
+        let Some(encodings) = self.plan_mut(key.conn).map(|plan| plan.encodings) else { return };
+        if !request.is_read && request.files.falls_back_to_replicas {
+            return self.proceed(key.conn, cx);
+        }
+        match request.files.directory.find_cached(&request.path, encodings) {
+            // A script needs the directory's real path, which only a blocking lookup knows.
+            Some(Found::File(file)) if request.files.runs_scripts && FileRequest::is_script(&file) => {}
+            Some(found) => return self.on_found(key.conn, &request, found, cx),
+            None => {}
+        }
+        self.begin_preparing(key.conn, cx);
+        let (directory, path) = (request.files.directory.clone(), request.path.clone());
+        self.jobs.run(
+            Job::Lookup(key, request),
+            move || directory.find(&path, encodings).map(Product::Found),
+            cx,
+        );
+    }
+
+    pub(super) fn on_looked_up(
+        &mut self,
+        key: RequestKey,
+        request: FileRequest,
+        result: io::Result<Product>,
+        cx: &mut impl Context,
+    ) {
+        if self.client_of(key).is_none() {
+            return;
+        }
+        let error = match result {
+            Ok(Product::Found(found)) => return self.on_found(key.conn, &request, found, cx),
+            Ok(_) => unreachable!("a lookup produces its result"),
+            Err(error) => error,
+        };
+        let path = String::from_utf8_lossy(&request.path);
+        let cause = format!("cannot open {path:?} in {}: {error}", request.files.directory.root().display());
+        let status = match error.kind() {
+            _ if request.files.falls_back_to_replicas => {
+                self.log_failure(key.conn, format_args!("a request was passed to the replicas"), &cause, cx);
+                return self.proceed(key.conn, cx);
+            }
+            ErrorKind::NotFound | ErrorKind::NotADirectory => 404,
+            ErrorKind::PermissionDenied => 403,
+            _ => 500,
+        };
+        self.send_private_error(key.conn, status, &cause, cx);
+    }
+
+    fn on_found(&mut self, conn: ConnId, request: &FileRequest, found: Found, cx: &mut impl Context) {
+        if let Some((status, url)) = request.redirect(&found) {
+            return self.send_redirect(conn, status, &url, cx);
+        }
+        let Some(plan) = self.plan_mut(conn) else { return };
+        match found {
+            Found::File(file) if FileRequest::is_script(&file) => {
+                match plan.script.as_mut().filter(|_| request.files.runs_scripts) {
+                    Some(script) => script.locate(file.path, file.real_root.as_deref()),
+                    None if request.files.falls_back_to_replicas => {}
+                    None => return self.send_refusal(conn, 404, "Not found", cx),
+                }
+                self.proceed(conn, cx);
+            }
+            Found::File(_) if !request.is_read => {
+                let response = self.error_response(conn, 405, "Method not allowed");
+                self.send_own(conn, response.with_header("Allow", "GET, HEAD"), cx);
+            }
+            Found::File(file) => self.send_file(conn, request.conditions.respond(file), cx),
+            _ if request.files.falls_back_to_replicas => self.proceed(conn, cx),
+            Found::NoIndex => self.send_refusal(conn, 403, "The directory has no index file", cx),
+            Found::LacksSlash | Found::Missing => self.send_refusal(conn, 404, "Not found", cx),
+        }
+    }
+
+    fn send_file(&mut self, conn: ConnId, response: FileResponse, cx: &mut impl Context) {
+        let Some(client) = self.clients.get_mut(conn) else { return };
+        client.keep_alive &= client.body.is_done() && !client.has_ended() && !self.is_shutting_down;
+        let Some(plan) = client.plan.as_deref_mut() else { return };
+        let (status, length) = (response.status, response.body.len());
+        self.scratch.clear();
+        let mut writer = HeadWriter::response(&mut self.scratch, Version::Http11, status, "");
+        writer.known("Date", self.date.at(cx.wall_time()));
+        response.write_fields(&mut writer);
+        writer.framing(if status == 304 { Framing::None } else { Framing::Length(length) });
+        writer.persistence(client.version, client.keep_alive);
+        writer.end();
+        let mut head = HeadEditor::new(&mut self.scratch);
+        plan.edit_response(&mut head);
+        head.apply(&plan.settings.rules.response_headers, None);
+        if let Some(files) = plan.settings.handling.files.as_ref().filter(|_| status < 400) {
+            head.apply(&files.headers, None);
+        }
+        if plan.settings.handling.compresses_type(response.media.as_bytes()) {
+            let body = compressing::Body {
+                status,
+                length: Some(response.size),
+                asked: client.asked,
+                version: client.version,
+            };
+            plan.begin_compression(&mut head, body, &self.long_responses);
+        }
+        cx.write(conn, &self.scratch);
+        plan.download = (client.asked != Asked::Head).then(|| FileTransfer::new(response.body));
+        (client.phase, client.reading) = (Phase::Responding, machine::Reader::default());
+        client.fin_hides_truncation = false;
+        self.apps[client.app].metrics.count_status(status);
+        if let Some(entry) = &mut client.log {
+            entry.status = status;
+        }
+        if plan.download.is_some() { self.continue_download(conn, cx) } else { self.end_response(conn, cx) }
+    }
+
+    /// Sends as much of a file as the client or the compressor accepts.
+    pub(super) fn continue_download(&mut self, conn: ConnId, cx: &mut impl Context) {
+        let Some(client) = self.clients.get_mut(conn) else { return };
+        let Some(plan) = client.plan.as_deref_mut() else { return };
+        let Some(download) = &mut plan.download else { return };
+        while !download.is_done()
+            && plan
+                .compressor
+                .as_ref()
+                .map_or_else(|| cx.writable_bytes(conn) > 0, |compressor| compressor.wants_input())
+        {
+            let direct = plan.compressor.is_none().then_some(conn);
+            let sent = match (
+                download.advance(direct, Job::Download(plan.key), &mut self.jobs, cx),
+                &mut plan.compressor,
+            ) {
+                (Progress::Waiting, _) => break,
+                (Progress::Sent(length), _) => length,
+                (Progress::Bytes(bytes), Some(compressor)) => {
+                    compressor.push(&bytes, download.is_done());
+                    0
+                }
+                (Progress::Bytes(bytes), None) => {
+                    let length = bytes.len();
+                    if length < BLOB_MIN {
+                        cx.write(conn, &bytes)
+                    } else {
+                        cx.write_blob(conn, bytes.into())
+                    }
+                    length as u64
+                }
+            };
+            client.log.iter_mut().for_each(|entry| entry.bytes += sent);
+        }
+        if plan.compressor.is_none() && download.is_done() {
+            return self.end_response(conn, cx);
+        }
+        self.request_step(conn, cx);
+        self.set_deadline(conn, cx.now() + self.settings_of(conn).config.timeouts.response, cx);
+    }
+
+    pub(super) fn on_download_read(
+        &mut self,
+        key: RequestKey,
+        result: io::Result<Product>,
+        cx: &mut impl Context,
+    ) {
+        let Some(download) = self.client_of(key).and_then(|client| client.plan.as_mut()?.download.as_mut())
+        else {
+            return;
+        };
+        match download.on_read(result) {
+            Ok(()) => self.continue_download(key.conn, cx),
+            Err(error) => {
+                self.log_failure(
+                    key.conn,
+                    format_args!("a response was cut short"),
+                    &format!("cannot read the file: {error}"),
+                    cx,
+                );
+                self.cut_response(key.conn, cx);
+            }
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! The state of a request whose application has routes or any of their features. Other requests have no plan. The module `steps` creates
+//! and advances it.
+
+mod file_request;
+mod jobs;
+mod script;
+mod spool;
+mod transfer;
+
+pub(super) use file_request::FileRequest;
+pub(super) use jobs::{Job, Jobs, LoginCheck, Product, new_jobs};
+pub(crate) use jobs::{PROXY_WORK, RequestKey};
+pub(super) use script::Script;
+pub(super) use spool::{Spool, SpoolDisk};
+pub(super) use transfer::{FileTransfer, Progress};
+
+use crate::compression::Compressor;
+use crate::config::Settings;
+use crate::routes::ForwardAuth;
+use crate::routes::passwords::Credentials;
+use std::path::Path;
+use std::sync::Arc;
+use web::client::ClientRequest;
+use web::encoding::Encodings;
+
+/// The settings of a request, its remaining steps, and their state.
+#[derive(Debug)]
+pub(crate) struct Plan {
+    pub(crate) key: RequestKey,
+    pub(crate) settings: Arc<Settings>,
+    /// The target for the replica and the prefix that was removed from it.
+    pub(crate) rewritten: Option<(String, String)>,
+    pub(crate) login: Option<Login>,
+    pub(crate) approval: Option<(Arc<ForwardAuth>, ClientRequest)>,
+    pub(crate) location: Option<String>,
+    pub(crate) file: Option<FileRequest>,
+    pub(crate) script: Option<Script>,
+    /// Whether the body is still to be buffered.
+    pub(crate) must_buffer: bool,
+    /// Whether the client waits for status 100 before it sends the body.
+    pub(crate) expects_continue: bool,
+    pub(crate) encodings: Encodings,
+    /// Whether the client has a weak validator, and so probably a compressed copy.
+    pub(crate) has_weak_tag: bool,
+    pub(crate) request_id: Option<Box<str>>,
+    /// The cookies that the authentication service has set.
+    pub(crate) cookies: Vec<Box<str>>,
+    pub(crate) spool: Option<Spool>,
+    pub(crate) download: Option<FileTransfer>,
+    pub(crate) compressor: Option<Box<Compressor>>,
+    /// Whether the request is in the queue for compression steps.
+    pub(crate) awaits_step: bool,
+}
+
+/// A request's credentials, and the file that must have them.
+#[derive(Debug)]
+pub(crate) struct Login {
+    pub(crate) file: Arc<Path>,
+    pub(crate) credentials: Option<Credentials>,
+}

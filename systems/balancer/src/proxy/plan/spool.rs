@@ -1,0 +1,82 @@
+//! The buffered body of a request, and the limits on all such bodies.
+
+use super::transfer::FileTransfer;
+use crate::config::{Host, Settings};
+use machine::Blob;
+use std::fs::File;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// A body is moved to its file whenever this many bytes are in memory.
+const SPILL_BYTES: usize = 32 * 1024;
+/// While a core buffers more bodies than this, each moves to its file once it has [`CROWDED_SPILL_BYTES`].
+const CROWDED_COUNT: usize = 256;
+const CROWDED_SPILL_BYTES: usize = 2048;
+/// Further bodies are streamed, unless FastCGI needs their length.
+const COUNT_MAX: usize = 4096;
+
+/// The place and the budget of one core's temporary files.
+#[derive(Debug)]
+pub(crate) struct SpoolDisk {
+    pub(crate) host: Option<Arc<dyn Host>>,
+    pub(crate) bytes_max: u64,
+    /// Each of this core's spools holds a clone, so the reference count is their number plus one.
+    usage: Arc<Usage>,
+}
+
+/// The bytes in the files of all cores.
+#[derive(Debug)]
+struct Usage(Arc<AtomicU64>);
+
+impl SpoolDisk {
+    pub(crate) fn new(settings: &Settings) -> Self {
+        let usage = Arc::new(Usage(settings.buffer_disk_used.clone()));
+        Self { host: settings.host.clone(), bytes_max: settings.buffer_disk, usage }
+    }
+
+    pub(crate) fn has_room(&self) -> bool {
+        Arc::strong_count(&self.usage) <= COUNT_MAX
+    }
+
+    pub(crate) fn new_spool(&self) -> Spool {
+        let usage = self.usage.clone();
+        Spool { file: None, stored: 0, writing: None, tail: Vec::new(), sending: None, reserved: 0, usage }
+    }
+}
+
+/// The received part of a body: `stored` bytes in the file, then `writing`, and then `tail`.
+#[derive(Debug)]
+pub(crate) struct Spool {
+    pub(crate) file: Option<Arc<File>>,
+    pub(crate) stored: u64,
+    pub(crate) writing: Option<Blob>,
+    pub(crate) tail: Vec<u8>,
+    /// The state of the current attempt to send the body.
+    pub(crate) sending: Option<FileTransfer>,
+    /// The bytes that this body has added to `usage`.
+    reserved: u64,
+    usage: Arc<Usage>,
+}
+
+impl Spool {
+    /// Whether the tail must move to the file. This also applies to a complete body, which may have to wait in a queue.
+    pub(crate) fn must_spill(&self) -> bool {
+        self.tail.len()
+            >= if Arc::strong_count(&self.usage) > CROWDED_COUNT { CROWDED_SPILL_BYTES } else { SPILL_BYTES }
+    }
+
+    /// Reserves disk space for the tail. Returns false if all files together would then exceed `bytes_max`.
+    pub(crate) fn reserve(&mut self, bytes_max: u64) -> bool {
+        let length = self.tail.len() as u64;
+        let add = |used: u64| Some(used + length).filter(|total| *total <= bytes_max);
+        let has_room = self.usage.0.fetch_update(Relaxed, Relaxed, add).is_ok();
+        self.reserved += if has_room { length } else { 0 };
+        has_room
+    }
+}
+
+impl Drop for Spool {
+    fn drop(&mut self) {
+        self.usage.0.fetch_sub(self.reserved, Relaxed);
+    }
+}

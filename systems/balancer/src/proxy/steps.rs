@@ -1,0 +1,231 @@
+//! The steps of a request that has a [`Plan`].
+//!
+//! The address lists and the size limit apply first, and then the rules in `site_rules`. [`Proxy::proceed`] takes the remaining steps in
+//! order: basic authentication, forward authentication, a fixed response, files, buffering, and the replicas. A step that must wait calls
+//! `proceed` again when it is done. Meanwhile the request's body stays unread.
+
+use super::applications::{App, BAD_PATH};
+use super::client::{Client, Phase};
+use super::error_responses::OwnResponse;
+use super::plan::{FileRequest, Job, Login, Plan, RequestKey, Script};
+use super::{Proxy, forward_auth};
+use crate::config::Settings;
+use crate::message::Context;
+use crate::routes::passwords::Credentials;
+use crate::rules::HeadEditor;
+use crate::selection::Selection;
+use machine::{ConnId, Parcel, Rng};
+use std::io;
+use web::encoding::Encodings;
+use wire::http::path::normalize;
+use wire::http::{Body, Framing, Limits, RequestHead};
+
+const REQUEST_ID: &str = "X-Request-Id";
+/// A longer ID from a trusted proxy is replaced.
+const REQUEST_ID_MAX: usize = 128;
+
+impl Plan {
+    fn new(
+        key: RequestKey,
+        selection: Selection<'_>,
+        head: &RequestHead<'_>,
+        client: &Client,
+        app: &App,
+    ) -> Self {
+        let Selection { settings, guards, path, rewritten, location, guarded_indexes, number: _ } = selection;
+        let handling = &settings.handling;
+        let login = guards.passwords.map(|file| Login {
+            file: file.clone(),
+            credentials: head.fields.get("authorization").and_then(Credentials::parse),
+        });
+        let trusted = &app.settings.config.trusted_proxies;
+        let approval = guards.forward_auth.map(|service| {
+            (service.clone(), forward_auth::request(service, head, &path, &client.address, trusted))
+        });
+        let (prefix, inner_path) = match &rewritten {
+            Some((target, prefix)) => {
+                (&**prefix, normalize(target.split('?').next().unwrap_or_default()).ok())
+            }
+            None if app.stripped.is_empty() => ("", Some(path)),
+            None => (&*app.stripped, path.get(app.stripped.len()..).map(<[u8]>::to_vec)),
+        };
+        let inner_path = inner_path.filter(|path| !path.is_empty()).unwrap_or_else(|| b"/".into());
+        let script = handling
+            .fastcgi
+            .as_ref()
+            .map(|fastcgi| Script::new(fastcgi, &inner_path, prefix, head, &client.address, trusted));
+        // FastCGI needs the length of a body in advance. A gRPC call may be a stream in both directions.
+        let is_call = client.is_grpc && (settings.replica_http2 || handling.other_app.is_some());
+        let must_buffer = (script.is_some() && client.is_chunked) || (handling.buffers_requests && !is_call);
+        let negotiates = handling.compresses || handling.files.is_some();
+        Self {
+            key,
+            file: handling.files.as_ref().map(|files| {
+                FileRequest::new(files, handling.rewrite.as_ref(), inner_path, guarded_indexes, head)
+            }),
+            settings: settings.clone(),
+            rewritten,
+            login,
+            approval,
+            location,
+            script,
+            must_buffer,
+            expects_continue: head.expects_continue,
+            encodings: if negotiates { Encodings::of(&head.fields) } else { Encodings::default() },
+            has_weak_tag: handling.compresses
+                && head.fields.get("if-none-match").is_some_and(|tag| tag.starts_with(b"W/")),
+            request_id: None,
+            cookies: Vec::new(),
+            spool: None,
+            download: None,
+            compressor: None,
+            awaits_step: false,
+        }
+    }
+
+    /// Edits the head for the replica, before the header rules apply.
+    pub(super) fn edit_request(&self, app: &App, head: &mut Vec<u8>) {
+        let mut head = HeadEditor::new(head);
+        app.routes.iter().flat_map(|routes| &routes.identity_headers).for_each(|name| head.remove(name));
+        if let Some(id) = &self.request_id {
+            head.set(REQUEST_ID, id.as_bytes());
+        }
+    }
+
+    /// Edits the head of any response, before the header rules apply.
+    pub(super) fn edit_response(&self, head: &mut HeadEditor<'_>) {
+        if let Some(id) = &self.request_id {
+            head.set(REQUEST_ID, id.as_bytes());
+        }
+        self.cookies.iter().for_each(|cookie| head.add("Set-Cookie", cookie.as_bytes()));
+    }
+}
+
+fn request_id(head: &RequestHead<'_>, is_trusted: bool, rng: &mut Rng) -> Box<str> {
+    let is_usable = |id: &&[u8]| {
+        is_trusted && (1..=REQUEST_ID_MAX).contains(&id.len()) && id.iter().all(u8::is_ascii_graphic)
+    };
+    match head.fields.get("x-request-id").filter(is_usable) {
+        Some(id) => String::from_utf8_lossy(id).into(),
+        None => format!("{:016x}{:016x}", rng.next_u64(), rng.next_u64()).into(),
+    }
+}
+
+impl Proxy {
+    /// Gives a request its plan, if its application needs one. Returns false if the request has been refused.
+    pub(super) fn begin_plan(&mut self, conn: ConnId, head: &RequestHead<'_>, cx: &mut impl Context) -> bool {
+        let Some(client) = self.clients.get_mut(conn) else { return false };
+        let app = &self.apps[client.app];
+        let Some(routes) = &app.routes else { return true };
+        let Ok(selection) = routes.select(head) else {
+            self.reject(conn, 400, BAD_PATH, cx);
+            return false;
+        };
+        let handling = &selection.settings.handling;
+        let is_admitted =
+            selection.guards.admit(|| client.address.origin_ip(&head.fields, &self.config.trusted_proxies));
+        self.next_ticket += 1;
+        let mut plan =
+            Box::new(Plan::new(RequestKey { conn, ticket: self.next_ticket }, selection, head, client, app));
+        plan.request_id =
+            handling.adds_request_id.then(|| request_id(head, client.address.is_trusted, &mut self.rng));
+        client.log.take_if(|_| handling.is_unlogged);
+        if let Some(entry) = &mut client.log {
+            entry.request_id.clone_from(&plan.request_id);
+        }
+        client.plan = Some(plan);
+        let body_max = handling.body_max.unwrap_or(self.config.limits.body_max);
+        client.body = Body::new(head.framing, Limits { body_max, ..self.config.limits });
+        if !is_admitted && handling.fixed.as_ref().is_some_and(|fixed| fixed.status == 404) {
+            self.send_refusal(conn, 404, wire::http::reason(404), cx);
+        } else if !is_admitted {
+            self.send_refusal(conn, 403, "Access is denied", cx);
+        } else if matches!(head.framing, Framing::Length(length) if length > body_max) {
+            self.reject(conn, 413, &format!("The request body is larger than {body_max} bytes"), cx);
+        } else {
+            return true;
+        }
+        false
+    }
+
+    /// Returns the client of a request, unless the request has ended.
+    pub(super) fn client_of(&mut self, key: RequestKey) -> Option<&mut Client> {
+        self.clients
+            .get_mut(key.conn)
+            .filter(|client| client.plan.as_ref().is_some_and(|plan| plan.key == key))
+    }
+
+    pub(super) fn plan_mut(&mut self, conn: ConnId) -> Option<&mut Plan> {
+        self.clients.get_mut(conn)?.plan.as_deref_mut()
+    }
+
+    /// Takes the next step of a request that has passed its rules.
+    pub(super) fn proceed(&mut self, conn: ConnId, cx: &mut impl Context) {
+        let Some(client) = self.clients.get_mut(conn) else { return };
+        let Some(plan) = client.plan.as_deref_mut() else { return self.place(conn, cx) };
+        let handling = &plan.settings.handling;
+        let key = plan.key;
+        if let Some(login) = plan.login.take() {
+            self.check_login(key, login, cx);
+        } else if let Some((service, request)) = plan.approval.take() {
+            self.request_approval(key, service, request, cx);
+        } else if handling.fixed.is_some() {
+            let (settings, location) = (plan.settings.clone(), plan.location.take());
+            self.send_fixed(conn, &settings, location.as_deref(), cx);
+        } else if let Some(request) = plan.file.take() {
+            self.look_up_file(key, request, cx);
+        } else if handling.lacks_replicas {
+            self.send_refusal(conn, 404, "Not found", cx);
+        } else if core::mem::take(&mut plan.must_buffer)
+            && !client.body.is_done()
+            && (self.spool_disk.has_room() || (client.is_chunked && plan.script.is_some()))
+        {
+            self.begin_buffering(conn, cx);
+        } else if plan.script.is_some() && !self.translate_to_fastcgi(conn, cx) {
+            self.send_refusal(conn, 404, "Not found", cx);
+        } else {
+            self.append_short_body(conn);
+            self.place(conn, cx);
+        }
+    }
+
+    pub(crate) fn on_work_done(&mut self, result: Parcel, cx: &mut impl Context) {
+        let (job, result) = self.jobs.on_work_done(result);
+        let result = result.unwrap_or_else(|error| Err(io::Error::other(error)));
+        match job {
+            Job::Lookup(key, request) => self.on_looked_up(key, request, result, cx),
+            Job::Download(key) => self.on_download_read(key, result, cx),
+            Job::Upload(key, attempt) => self.on_upload_read(key, attempt, result, cx),
+            Job::Spill(key) => self.on_spilled(key, result, cx),
+            Job::Login(key, check) => self.on_login_checked(key, check, result, cx),
+            Job::Discard => {}
+        }
+    }
+
+    /// Makes a request wait for the thread pool or the authentication service.
+    pub(super) fn begin_preparing(&mut self, conn: ConnId, cx: &mut impl Context) {
+        let Some(client) = self.clients.get_mut(conn) else { return };
+        client.phase = Phase::Preparing;
+        self.set_deadline(conn, cx.now() + self.settings_of(conn).config.timeouts.response, cx);
+    }
+
+    fn send_fixed(
+        &mut self,
+        conn: ConnId,
+        settings: &Settings,
+        location: Option<&str>,
+        cx: &mut impl Context,
+    ) {
+        let Some(fixed) = &settings.handling.fixed else { return };
+        let response = match &fixed.content {
+            None if fixed.status >= 400 => {
+                self.error_response(conn, fixed.status, wire::http::reason(fixed.status))
+            }
+            None => OwnResponse::new(fixed.status, "text/plain", b""),
+            Some((media, body)) => OwnResponse::new(fixed.status, media, body.as_bytes()),
+        };
+        let response =
+            location.into_iter().fold(response, |response, to| response.with_header("Location", to));
+        self.send_own(conn, response, cx);
+    }
+}

@@ -1,0 +1,168 @@
+//! The conditions of a route.
+
+use regex::bytes::{Captures, Regex, RegexBuilder};
+use std::str::FromStr;
+use wire::http::path::normalize;
+use wire::http::{RequestHead, check_field};
+
+/// The conditions of a route. A request must meet every kind of condition that is given, and one of the paths and methods.
+#[derive(Clone, Debug, Default)]
+pub struct Matcher {
+    /// Prefixes and exact paths.
+    pub paths: Vec<PathCondition>,
+    /// A regular expression for the path.
+    pub pattern: Option<Pattern>,
+    /// A regular expression for the query, as the client has sent it.
+    pub query: Option<Pattern>,
+    /// Methods in upper case. `GET` includes `HEAD`.
+    pub methods: Vec<Box<str>>,
+    /// Headers, all of which must match.
+    pub headers: Vec<HeaderCondition>,
+}
+
+/// How a path is compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Comparison {
+    Exact,
+    /// Case and a final slash are ignored, as Express and ASP.NET do.
+    Loose,
+}
+
+impl Matcher {
+    pub(crate) fn matches(&self, head: &RequestHead<'_>, path: &[u8], comparison: Comparison) -> bool {
+        // Django and Symfony convert a method to upper case.
+        let is_sent = |method: &str| match comparison {
+            Comparison::Exact => method == head.method.as_str(),
+            Comparison::Loose => method.eq_ignore_ascii_case(head.method.as_str()),
+        };
+        let has_method = |method: &str| is_sent(method) || (method == "GET" && is_sent("HEAD"));
+        (self.paths.is_empty() || self.paths.iter().any(|condition| condition.matches(path, comparison)))
+            && (self.methods.is_empty() || self.methods.iter().any(|method| has_method(method)))
+            && self
+                .query
+                .as_ref()
+                .is_none_or(|query| query.exact.is_match(head.query().unwrap_or_default().as_bytes()))
+            && self.headers.iter().all(|condition| condition.matches(head))
+            && self.pattern.as_ref().is_none_or(|pattern| pattern.matches(path, comparison))
+    }
+
+    /// Returns the longest prefix that matches a normalized path, without its final slash.
+    pub(crate) fn prefix_of(&self, path: &[u8]) -> &[u8] {
+        let matching = self.paths.iter().filter(|condition| condition.matches(path, Comparison::Exact));
+        matching.map(PathCondition::prefix).max_by_key(|prefix| prefix.len()).unwrap_or_default()
+    }
+
+    pub(crate) fn captures<'a>(&self, path: &'a [u8]) -> Option<Captures<'a>> {
+        self.pattern.as_ref()?.exact.captures(path)
+    }
+
+    /// Returns the highest `$N` that a template may use.
+    #[must_use]
+    pub fn last_group(&self) -> Option<usize> {
+        self.pattern.as_ref().map(|pattern| pattern.exact.captures_len() - 1)
+    }
+}
+
+/// A prefix of whole segments, such as `/static`, or an exact path, such as `=/`.
+#[derive(Clone, Debug)]
+pub struct PathCondition {
+    path: Vec<u8>,
+    is_exact: bool,
+}
+
+impl PathCondition {
+    /// Returns the normalized path without its final slash.
+    #[must_use]
+    pub fn prefix(&self) -> &[u8] {
+        without_slash(&self.path)
+    }
+
+    fn matches(&self, path: &[u8], comparison: Comparison) -> bool {
+        let Some((start, rest)) = path.split_at_checked(self.prefix().len()) else { return false };
+        match (comparison, self.is_exact) {
+            (Comparison::Exact, true) => path == self.path,
+            (Comparison::Exact, false) => start == self.prefix() && matches!(rest, [] | [b'/', ..]),
+            (Comparison::Loose, true) => without_slash(path).eq_ignore_ascii_case(self.prefix()),
+            (Comparison::Loose, false) => {
+                start.eq_ignore_ascii_case(self.prefix()) && matches!(rest, [] | [b'/', ..])
+            }
+        }
+    }
+}
+
+impl FromStr for PathCondition {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (is_exact, path) = text.strip_prefix('=').map_or((false, text), |path| (true, path.trim_start()));
+        let path = path.strip_suffix('*').filter(|path| path.ends_with('/') && !is_exact).unwrap_or(path);
+        match normalize(path) {
+            Ok(normal) if !path.contains(['*', '?', '#', '^', '{']) => Ok(Self { path: normal, is_exact }),
+            _ => Err("write a prefix such as /static, or =/exact; a regular expression belongs in `pattern`"
+                .into()),
+        }
+    }
+}
+
+fn without_slash(path: &[u8]) -> &[u8] {
+    path.strip_suffix(b"/").unwrap_or(path)
+}
+
+/// A regular expression that is searched for in a path.
+#[derive(Clone, Debug)]
+pub struct Pattern {
+    exact: Regex,
+    caseless: Regex,
+}
+
+impl Pattern {
+    fn matches(&self, path: &[u8], comparison: Comparison) -> bool {
+        match comparison {
+            Comparison::Exact => self.exact.is_match(path),
+            Comparison::Loose => self.caseless.is_match(path) || self.caseless.is_match(without_slash(path)),
+        }
+    }
+}
+
+impl FromStr for Pattern {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        Ok(Self { exact: compile(text, false)?, caseless: compile(text, true)? })
+    }
+}
+
+/// A decoded path may hold any byte, so `.` must match any byte. Otherwise `%0A` or `%FF` would evade a pattern.
+fn compile(text: &str, ignores_case: bool) -> Result<Regex, String> {
+    let regex = RegexBuilder::new(text)
+        .unicode(false)
+        .dot_matches_new_line(true)
+        .case_insensitive(ignores_case)
+        .build();
+    regex.map_err(|error| {
+        error.to_string().lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
+    })
+}
+
+/// `Name` requires a header. `Name: EXPRESSION` also searches its value for a regular expression, ignoring case.
+#[derive(Clone, Debug)]
+pub struct HeaderCondition {
+    name: Box<str>,
+    value: Regex,
+}
+
+impl HeaderCondition {
+    fn matches(&self, head: &RequestHead<'_>) -> bool {
+        head.fields.all(&self.name).any(|value| self.value.is_match(value))
+    }
+}
+
+impl FromStr for HeaderCondition {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (name, value) = text.split_once(':').unwrap_or((text, ""));
+        check_field(name.trim().as_bytes(), b"").map_err(|_| "write `Name` or `Name: regular expression`")?;
+        Ok(Self { name: name.trim().to_ascii_lowercase().into(), value: compile(value.trim(), true)? })
+    }
+}

@@ -1,0 +1,149 @@
+//! Password files in the format of Apache's `htpasswd`. A file is read for each check, so a change needs no reload.
+
+use data_encoding::BASE64;
+use md5::{Digest as _, Md5};
+use sha1::Sha1;
+use std::io::Read as _;
+use std::path::Path;
+use wire::auth::is_same;
+
+/// The size limit of a password file, which is enough for 50,000 users.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+const UNSUPPORTED: &str = "is not hashed with bcrypt, apr1 or SHA-1; set it again with `htpasswd -B`";
+
+/// A name and a password from `Authorization: Basic`.
+pub(crate) struct Credentials {
+    pub(crate) user: Box<str>,
+    pub(crate) password: Vec<u8>,
+}
+
+impl Credentials {
+    /// Parses the value of `Authorization` (RFC 7617).
+    pub(crate) fn parse(header: &[u8]) -> Option<Self> {
+        let (scheme, encoded) = header.split_at_checked("Basic ".len())?;
+        let mut decoded =
+            BASE64.decode(encoded.trim_ascii()).ok().filter(|_| scheme.eq_ignore_ascii_case(b"basic "))?;
+        let password = decoded.split_off(decoded.iter().position(|byte| *byte == b':')? + 1);
+        decoded.pop();
+        let user = String::from_utf8(decoded)
+            .ok()
+            .filter(|user| !user.contains(char::is_control) && user.trim() == user)?;
+        Some(Self { user: user.into(), password })
+    }
+}
+
+/// Omits the password.
+impl std::fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Credentials").field("user", &self.user).finish_non_exhaustive()
+    }
+}
+
+enum Scheme<'a> {
+    Bcrypt,
+    Md5 { magic: &'static str, salt: &'a str },
+    Sha1,
+}
+
+impl<'a> Scheme<'a> {
+    fn of(hash: &'a str) -> Option<Self> {
+        let md5 = |magic| Some(Self::Md5 { magic, salt: hash.strip_prefix(magic)?.split_once('$')?.0 });
+        match hash {
+            _ if hash.parse::<bcrypt::HashParts>().is_ok() => Some(Self::Bcrypt),
+            _ if hash.starts_with("{SHA}") => Some(Self::Sha1),
+            _ => md5("$apr1$").or_else(|| md5("$1$")),
+        }
+    }
+}
+
+/// Checks that every line of a password file is usable.
+///
+/// # Errors
+/// Returns a message that names the line.
+pub fn validate(file: &Path) -> Result<(), String> {
+    match entries(&read(file)?).find(|(_, _, hash)| Scheme::of(hash).is_none()) {
+        Some((line, _, "")) => Err(format!("{} (line {line}): expected NAME:HASH", file.display())),
+        Some((line, user, _)) => {
+            Err(format!("{} (line {line}): the password of {user} {UNSUPPORTED}", file.display()))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Returns the user's hash if the password is right. If that hash is `known_hash`, which an earlier call has returned for the same
+/// credentials, it is not computed again.
+pub(crate) fn verify(
+    file: &Path,
+    login: &Credentials,
+    known_hash: Option<&str>,
+) -> Result<Option<Box<str>>, String> {
+    let text = read(file)?;
+    let Some((_, user, hash)) = entries(&text).find(|(_, user, _)| **user == *login.user) else {
+        // An unknown name takes as long as a wrong password, so that the delay does not reveal which names exist.
+        std::hint::black_box(entries(&text).next().map(|(_, _, hash)| is_hash_of(hash, &login.password)));
+        return Ok(None);
+    };
+    let is_right = known_hash == Some(hash)
+        || is_hash_of(hash, &login.password)
+            .ok_or_else(|| format!("{}: the password of {user} {UNSUPPORTED}", file.display()))?;
+    Ok(is_right.then(|| hash.into()))
+}
+
+fn read(file: &Path) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    let read =
+        std::fs::File::open(file).and_then(|open| open.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+    match read {
+        Err(error) => Err(format!("cannot read {}: {error}", file.display())),
+        Ok(length) if length as u64 > FILE_BYTES_MAX => {
+            Err(format!("{} is larger than 4 MiB", file.display()))
+        }
+        Ok(_) if bytes.contains(&0) => {
+            Err(format!("{} is binary or UTF-16; save it as UTF-8", file.display()))
+        }
+        Ok(_) => Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').replace("\r\n", "\n")),
+    }
+}
+
+/// Returns the line number, the name and the hash of each entry.
+fn entries(text: &str) -> impl Iterator<Item = (usize, &str, &str)> {
+    let lines = (1..).zip(text.split(['\n', '\r']).map(str::trim));
+    lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')).map(|(number, line)| {
+        let mut fields = line.split(':').map(str::trim);
+        (number, fields.next().unwrap_or_default(), fields.next().unwrap_or_default())
+    })
+}
+
+fn is_hash_of(hash: &str, password: &[u8]) -> Option<bool> {
+    let computed = match Scheme::of(hash)? {
+        Scheme::Bcrypt => return Some(bcrypt::verify(password, hash).unwrap_or(false)),
+        Scheme::Md5 { magic, salt } => md5_crypt(password, magic, salt),
+        Scheme::Sha1 => format!("{{SHA}}{}", BASE64.encode(&Sha1::digest(password))),
+    };
+    Some(is_same(computed.as_bytes(), hash.as_bytes()))
+}
+
+/// Computes the MD5-based crypt(3), which is the default of `htpasswd`.
+fn md5_crypt(password: &[u8], magic: &str, salt: &str) -> String {
+    const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+    const OUTPUT_ORDER: [&[usize]; 6] =
+        [&[0, 6, 12], &[1, 7, 13], &[2, 8, 14], &[3, 9, 15], &[4, 10, 5], &[11]];
+    let alternate = Md5::digest([password, salt.as_bytes(), password].concat());
+    let mut first = [password, magic.as_bytes(), salt.as_bytes()].concat();
+    first.extend(alternate.iter().cycle().take(password.len()));
+    let length_bits = (0..usize::BITS - password.len().leading_zeros()).map(|bit| password.len() >> bit & 1);
+    first.extend(length_bits.map(|bit| if bit == 1 { 0 } else { password[0] }));
+    let mut digest = Md5::digest(first);
+    for round in 0..1000 {
+        let (start, end) = if round % 2 == 1 { (password, &digest[..]) } else { (&digest[..], password) };
+        let salt = if round % 3 == 0 { "" } else { salt };
+        let middle = if round % 7 == 0 { &[] } else { password };
+        digest = Md5::digest([start, salt.as_bytes(), middle, end].concat());
+    }
+    let mut hash = format!("{magic}{salt}$");
+    for group in OUTPUT_ORDER {
+        let bits = group.iter().fold(0, |bits, index| bits << 8 | usize::from(digest[*index]));
+        hash.extend((0..=group.len()).map(|digit| char::from(ALPHABET[bits >> (6 * digit) & 63])));
+    }
+    hash
+}

@@ -1,0 +1,87 @@
+"""Tests the compression of responses from replicas and of files."""
+
+import gzip
+import http.client
+import zlib
+
+import pytest
+from support.timeouts import WAIT_SECONDS_MAX
+
+from balancer.routed import serving, text_of
+
+GZIP = {"Accept-Encoding": "gzip"}
+
+
+@pytest.fixture(scope="module")
+def site():
+    with serving(
+        '[app.shop]\nREPLICA\ncompress = true\ncompress-except = "application/json"\nfiles = "."\n'
+        '[[app.shop.route]]\npath = "/raw"\ncompress = false'
+    ) as running:
+        yield running
+
+
+@pytest.mark.parametrize("encoding", ["zstd", "br", "gzip"])
+@pytest.mark.parametrize("option", ["--http1.1", "--http2-prior-knowledge"])
+def test_bodies_of_every_size_arrive_whole(site, encoding, option):
+    for size in [256, 65_536, 65_537, 3_000_000]:
+        site.write("file.txt", text_of(size))
+        for path in [f"/?size={size}", "/file.txt"]:
+            output = site.curl(path, option, "--include", "--compressed", "-H", f"Accept-Encoding: {encoding}")
+            head, _, body = output.partition(b"\r\n\r\n")
+            assert f"content-encoding: {encoding}\r\n".encode() in head.lower() + b"\r\n"
+            assert body == text_of(size), (path, size)
+
+
+@pytest.mark.parametrize(
+    "path",
+    [
+        "/?size=255",
+        "/raw?size=999",
+        "/?size=999&Content-Type=image/png",
+        "/?size=999&Content-Type=application/JSON;+charset=utf-8",
+        "/?size=999&Content-Type=text/event-stream",
+        "/?size=999&Content-Encoding=custom",
+        "/?size=999&Cache-Control=private,no-transform",
+        "/?size=999&status=206&Content-Range=bytes+0-998/2000",
+    ],
+)
+def test_some_responses_stay_as_they_are(site, path):
+    response = site.get(path, GZIP)
+    assert response.body == text_of(int(response.headers["Content-Length"]))
+
+
+def test_caches_can_tell_the_encodings_apart(site):
+    site.write("page.html", text_of(999))
+    for path in ['/?size=999&ETag="v1"&Vary=Cookie', "/page.html"]:
+        plain, packed, head = site.get(path), site.get(path, GZIP), site.get(path, GZIP, method="HEAD")
+        assert gzip.decompress(packed.body) == plain.body
+        assert all("Accept-Encoding" in response.headers.get_all("Vary") for response in [plain, packed, head])
+        assert packed.headers["ETag"] == head.headers["ETag"] == "W/" + plain.headers["ETag"]
+        assert packed.headers["Accept-Ranges"] is None
+    unchanged = site.get("/page.html", {**GZIP, "If-None-Match": packed.headers["ETag"]})
+    assert (unchanged.status, unchanged.headers["ETag"], unchanged.headers["Vary"]) == (
+        304,
+        packed.headers["ETag"],
+        "Accept-Encoding",
+    )
+    assert site.get("/page.html", {**GZIP, "Range": "bytes=5-9"}).body == text_of(10)[5:]
+
+
+def test_a_stream_is_passed_on_as_it_arrives_and_the_connection_stays_usable(site):
+    connection = http.client.HTTPConnection(*site.balancer.http, timeout=WAIT_SECONDS_MAX / 2)
+    connection.request("GET", "/stream", headers=GZIP)
+    response, decoder, text = connection.getresponse(), zlib.decompressobj(31), b""
+    while text != b"first":
+        text += decoder.decompress(response.read1())
+    site.replica.may_finish.set()
+    assert decoder.decompress(response.read()) == b"last" and decoder.eof
+    for method, body in [("HEAD", b""), ("GET", text_of(999))]:
+        connection.request(method, "/?size=999", headers=GZIP)
+        assert gzip.decompress(connection.getresponse().read()) == body
+    connection.close()
+
+
+def test_a_truncated_response_does_not_look_complete(site):
+    with pytest.raises(http.client.IncompleteRead):
+        site.get("/?size=100000&Content-Length=200000", GZIP)
