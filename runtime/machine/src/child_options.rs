@@ -25,12 +25,15 @@ pub const DISCARD: &str = "==discard";
 /// exited or have been killed.
 pub const LEASE_GRACE: &str = "==lease";
 
+/// With [`LEASE_GRACE`], lets the child run for this many milliseconds after the lease has expired.
+pub const LEASE_EXTENSION: &str = "==extension";
+
 /// The reason that [`Unstarted`](crate::ChildEvent::Unstarted) reports if a child was stopped, or not started, because
 /// the lease had expired.
 pub const LEASE_EXPIRED: &str = "its lease expired";
 
-/// Runs a child that is not isolated as the user with this name, with that user's groups and `HOME`. The command's first argument is the
-/// program, and its `program` must be [`NEEDS_RESTART`].
+/// Runs a child as the user with this name, with that user's groups and `HOME`. If the command's `program` is [`NEEDS_RESTART`], its first
+/// argument is the program. Only an isolated child of a server that runs as root can be root.
 pub const USER: &str = "==user";
 
 /// A hot upgrade keeps the supervisor, which may be from a release that ignores [`USER`]. With this text as the program, such a supervisor
@@ -56,4 +59,10 @@ pub fn get<'a>(command: &'a Command, option: &str) -> Option<&'a str> {
 #[must_use]
 pub fn lease_grace(command: &Command) -> Option<Duration> {
     get(command, LEASE_GRACE)?.parse().ok().map(Duration::from_millis)
+}
+
+/// Returns the value of [`LEASE_EXTENSION`], or zero.
+#[must_use]
+pub fn lease_extension(command: &Command) -> Duration {
+    Duration::from_millis(get(command, LEASE_EXTENSION).and_then(|text| text.parse().ok()).unwrap_or(0))
 }

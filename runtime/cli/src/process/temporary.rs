@@ -24,19 +24,24 @@ const ATTEMPTS_MAX: usize = 10;
 #[derive(Debug)]
 pub struct TemporaryFolder {
     folder: TempDir,
-    /// Held as long as the folder is used.
-    _lock: File,
+    /// The locks on the file `LOCK`, and on the directory itself, which systemd-tmpfiles then leaves alone.
+    _locks: [File; 2],
 }
 
 impl TemporaryFolder {
     /// Creates a directory whose name starts with `prefix`, and removes abandoned directories with the same prefix.
-    /// `mode` is 0o711 if other users must traverse the directory, and 0o700 otherwise.
+    /// `mode` is 0o711 if other users must traverse the directory, and 0o700 otherwise. If the disk is full, the directory is created in
+    /// shared memory.
     ///
     /// # Errors
     /// Fails with exit status 3 if the directory cannot be created.
     pub fn new(prefix: &str, mode: u32) -> Result<Self, ExitError> {
         let parent = std::env::temp_dir();
-        Self::within(&parent, prefix, mode).map_err(|error| {
+        let elsewhere = |error: io::Error| match error.kind() {
+            io::ErrorKind::StorageFull => Self::within(Path::new("/dev/shm"), prefix, mode).or(Err(error)),
+            _ => Err(error),
+        };
+        Self::within(&parent, prefix, mode).or_else(elsewhere).map_err(|error| {
             ExitError::machine(format!(
                 "cannot create a directory in {}: {error}; set TMPDIR to use another location",
                 parent.display()
@@ -62,7 +67,10 @@ impl TemporaryFolder {
             if folder.path().exists() {
                 // Set the mode in a separate call, because the umask could clear bits of a mode that is given at creation.
                 std::fs::set_permissions(folder.path(), Permissions::from_mode(mode))?;
-                return Ok(Self { folder, _lock: lock });
+                let directory = File::open(folder.path())?;
+                // Some network file systems cannot lock a directory.
+                let _ = directory.try_lock_shared();
+                return Ok(Self { folder, _locks: [lock, directory] });
             }
         }
         Err(io::Error::other("another process keeps removing it"))

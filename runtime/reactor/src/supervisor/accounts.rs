@@ -34,6 +34,16 @@ impl Account {
     /// # Errors
     /// Fails if there is no such user, or if the user is root.
     pub fn find(name: &str) -> io::Result<Self> {
+        let account = Self::find_any(name)?;
+        if account.user == 0 {
+            Err(io::Error::other(format!("{name} is the superuser")))
+        } else {
+            Ok(account)
+        }
+    }
+
+    /// Like [`find`](Self::find), but also returns root.
+    pub(super) fn find_any(name: &str) -> io::Result<Self> {
         let text = CString::new(name)?;
         let mut strings = vec![0; ENTRY_BYTES];
         let mut groups = vec![0; GROUPS_MAX];
@@ -53,9 +63,6 @@ impl Account {
             if found.is_null() {
                 return Err(io::Error::other(format!("there is no user {name}")));
             }
-            if entry.pw_uid == 0 {
-                return Err(io::Error::other(format!("{name} is the superuser")));
-            }
             check(libc::getgrouplist(text.as_ptr(), entry.pw_gid, groups.as_mut_ptr(), &raw mut count))?;
             groups.truncate(count as usize);
             let home = OsStr::from_bytes(CStr::from_ptr(entry.pw_dir).to_bytes()).into();
@@ -65,11 +72,11 @@ impl Account {
 
     /// Makes the calling process run as this user, without capabilities. It may be called between fork and exec.
     pub(super) fn enter(&self) -> io::Result<()> {
+        if own_user() == self.user {
+            return Ok(());
+        }
         // SAFETY: these are plain system calls, and `groups` outlives them.
         unsafe {
-            if libc::geteuid() == self.user {
-                return Ok(());
-            }
             check(libc::setgroups(self.groups.len(), self.groups.as_ptr()))?;
             check(libc::setgid(self.group))?;
             check(libc::setuid(self.user))?;
@@ -77,6 +84,11 @@ impl Account {
         // The kernel keeps the capabilities if the previous user was not root.
         change_capabilities(|sets| *sets = [Sets::default(); 2])
     }
+}
+
+pub(super) fn own_user() -> u32 {
+    // SAFETY: `geteuid` has no preconditions.
+    unsafe { libc::geteuid() }
 }
 
 /// One word of each of a thread's capability sets.
@@ -110,8 +122,7 @@ pub fn with_privilege_in_supervisor<T>(fork: impl FnOnce() -> T) -> T {
     // capability from the inheritable set also removes it from the ambient set, so no program that is executed later has it.
     let _ = change_capabilities(|sets| sets[0].inheritable &= !mask());
     let forked = fork();
-    // SAFETY: `geteuid` has no preconditions.
-    if unsafe { libc::geteuid() } != 0 {
+    if own_user() != 0 {
         let _ = change_capabilities(|sets| {
             sets[0].effective &= !mask();
             sets[0].permitted &= !mask();

@@ -36,9 +36,8 @@ impl Inbox {
         self.backlog.pop_front().or_else(|| receive(socket, buffer))
     }
 
-    /// If the lease appears to have expired, reads further requests from the socket in search of a renewal. Returns
-    /// whether the lease is valid at `now`.
-    pub(super) fn refresh_lease(&mut self, now: Instant, socket: &OwnedFd, buffer: &mut [u8]) -> bool {
+    /// If the lease appears to have expired, reads further requests from the socket in search of a renewal.
+    pub(super) fn refresh_lease(&mut self, now: Instant, socket: &OwnedFd, buffer: &mut [u8]) {
         while self.lease.is_some_and(|until| until <= now)
             && self.backlog.len() < BACKLOG_MAX
             && !matches!(self.backlog.back(), Some((None, _)))
@@ -49,7 +48,6 @@ impl Inbox {
                 other => self.backlog.push_back(other),
             }
         }
-        self.lease.is_some_and(|until| now < until)
     }
 }
 

@@ -4,6 +4,7 @@
 //! The sandbox is entered between fork and exec, where only plain system calls are allowed and memory must not be
 //! allocated. The arguments of those calls are therefore prepared in advance.
 
+use super::accounts::own_user;
 use crate::syscall::check;
 use machine::child_options::is_option;
 use std::ffi::{CStr, CString, OsStr, OsString};
@@ -178,7 +179,7 @@ pub(super) fn world_accessible_path(path: &OsStr) -> OsString {
 
 /// Makes `user` the owner of each standard stream that is a pipe, so that the child can open the stream by a name such
 /// as `/dev/stderr`.
-fn chown_pipes(user: u32) -> io::Result<()> {
+pub(super) fn chown_pipes(user: u32) -> io::Result<()> {
     for stream in 0..3 {
         // SAFETY: plain system calls. An all-zero `stat` is valid, and `fstat` writes only to it.
         unsafe {
@@ -212,9 +213,34 @@ fn cover(path: &CStr) -> io::Result<()> {
     }
 }
 
+/// Creates a child's private directory with the files that `env` describes. The directory is normally in `above`. If a cleaner has removed
+/// `above`, or its disk is full, the temporary directory and then shared memory are tried, so that a job which frees the disk can start.
+pub(super) fn prepare_folder(
+    above: &Path,
+    name: u64,
+    env: &[(Box<str>, Box<str>)],
+    user: Option<u32>,
+) -> io::Result<PathBuf> {
+    let prepare_in = |above: &Path| {
+        // Once the directory is gone, another user can take its name, and could then replace the child's program.
+        if ![0, own_user()].contains(&fs::symlink_metadata(above)?.uid()) && above != std::env::temp_dir() {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        let folder = create_folder(above, name, user)?;
+        write_files(&folder, env, user).inspect_err(|_| remove_folder(&folder))?;
+        Ok(folder)
+    };
+    prepare_in(above).or_else(|error: io::Error| {
+        use io::ErrorKind::{NotFound, QuotaExceeded, StorageFull};
+        let others = [std::env::temp_dir(), "/dev/shm".into()];
+        let has_failed_here = matches!(error.kind(), NotFound | QuotaExceeded | StorageFull);
+        others.iter().filter(|_| has_failed_here).find_map(|other| prepare_in(other).ok()).ok_or(error)
+    })
+}
+
 /// Creates a private subdirectory of `above`. Its name starts with `name` in hexadecimal. Its owner is `user`, or the
 /// current user if `user` is `None`.
-pub(super) fn create_folder(above: &Path, name: u64, user: Option<u32>) -> io::Result<PathBuf> {
+fn create_folder(above: &Path, name: u64, user: Option<u32>) -> io::Result<PathBuf> {
     for attempt in 0..FOLDER_TRIES {
         let folder = above.join(format!("{name:x}-{attempt}"));
         match DirBuilder::new().mode(FOR_OWNER).create(&folder) {

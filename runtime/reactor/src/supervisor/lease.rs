@@ -8,7 +8,7 @@ use std::time::Duration;
 /// follows after the grace period. Once the first signal has been sent, a renewal does not save the child.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ChildLease {
-    Held { grace: Duration },
+    Held { grace: Duration, extension: Duration },
     Terminating { kill_at: Instant },
     Killed,
 }
@@ -17,7 +17,7 @@ impl ChildLease {
     /// Returns when the child's next signal is due, if any. `until` is the time at which the lease expires.
     pub(super) fn deadline(self, until: Instant) -> Option<Instant> {
         match self {
-            Self::Held { .. } => Some(until),
+            Self::Held { extension, .. } => Some(until + extension),
             Self::Terminating { kill_at } => Some(kill_at),
             Self::Killed => None,
         }
@@ -25,13 +25,11 @@ impl ChildLease {
 
     /// Returns the signal to send now, if one is due.
     pub(super) fn take_signal(&mut self, until: Instant, now: Instant) -> Option<i32> {
-        if now < self.deadline(until)? {
-            return None;
-        }
-        if let Self::Held { grace } = *self
-            && now < until + grace
+        let deadline = self.deadline(until).filter(|deadline| now >= *deadline)?;
+        if let Self::Held { grace, .. } = *self
+            && now < deadline + grace
         {
-            *self = Self::Terminating { kill_at: until + grace };
+            *self = Self::Terminating { kill_at: deadline + grace };
             return Some(libc::SIGTERM);
         }
         *self = Self::Killed;

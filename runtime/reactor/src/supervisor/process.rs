@@ -18,7 +18,7 @@ use super::spawn::{self, ChildDefaults};
 use super::{CHILDREN_MAX, CLEANUP_MAX, MESSAGE_MAX};
 use crate::syscall::check;
 use crate::timers::clock;
-use machine::child_options::{LEASE_EXPIRED, lease_grace};
+use machine::child_options::{LEASE_EXPIRED, lease_extension, lease_grace};
 use machine::{ChildEvent, ChildId, Command, PipeKind};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -282,9 +282,12 @@ impl Supervisor {
     }
 
     fn start(&mut self, index: usize, child: ChildId, command: &Command) {
-        let lease = lease_grace(command).map(|grace| ChildLease::Held { grace });
+        let extension = lease_extension(command);
+        let lease = lease_grace(command).map(|grace| ChildLease::Held { grace, extension });
         let has_expired = |client: &mut Client| {
-            !client.inbox.refresh_lease(clock::instant(), &client.socket, &mut self.buffer)
+            let now = clock::instant();
+            client.inbox.refresh_lease(now, &client.socket, &mut self.buffer);
+            client.inbox.lease.is_none_or(|until| until + extension <= now)
         };
         let started = if lease.is_some() && self.clients[index].as_mut().is_none_or(has_expired) {
             Err(LEASE_EXPIRED.into())

@@ -2,15 +2,15 @@
 //! affinity and resource limits that the server had at startup. It inherits no descriptors except its standard streams.
 //! Only async-signal-safe calls are allowed between fork and exec, so all allocation happens beforehand.
 
-use super::accounts::Account;
+use super::accounts::{Account, own_user};
 use super::exec::Exec;
 use super::isolation::{
-    Isolation, create_folder, is_file, remove_folder, world_accessible_path, write_files,
+    Isolation, chown_pipes, is_file, prepare_folder, remove_folder, world_accessible_path, write_files,
 };
 use super::memory::MemoryLimit;
 use super::process_tree;
 use crate::syscall::{check, limit_of};
-use machine::child_options::{self, DIRECTORY, DISCARD, OUTPUT, PREPARED, USER};
+use machine::child_options::{self, DIRECTORY, DISCARD, NEEDS_RESTART, OUTPUT, PREPARED, USER};
 use machine::{ChildId, Command, Limit, PipeKind};
 use std::ffi::{CString, OsString};
 use std::io::{self, PipeReader};
@@ -68,17 +68,19 @@ pub(super) fn spawn(id: ChildId, command: &Command, defaults: &mut ChildDefaults
         return Err(format!("{dir} has been discarded"));
     }
     let unwrapped = child_options::get(command, USER)
+        .filter(|_| *command.program == *NEEDS_RESTART)
         .and(command.args.split_first())
         .map(|(program, args)| Command { program: program.clone(), args: args.to_vec(), ..command.clone() });
     let command = unwrapped.as_ref().unwrap_or(command);
     // Check the directory first. Otherwise a missing directory would produce the same error as a missing program.
-    if let Some(dir) = command.dir.as_deref()
+    let is_temporary =
+        command.limits.contains(&Limit::Isolated) && child_options::get(command, PREPARED).is_none();
+    if let Some(dir) = command.dir.as_deref().filter(|_| !is_temporary)
         && !Path::new(dir).is_dir()
     {
         return Err(format!("cannot start {}: there is no directory {dir}", command.program));
     }
     let place = Place::new(id, command, defaults)?;
-    let is_temporary = place.isolation.is_some() && child_options::get(command, PREPARED).is_none();
     let own = place.dir.clone().filter(|_| is_temporary);
     let has_own_user = place.user.is_some();
     let memory = MemoryLimit::of(command, id);
@@ -110,35 +112,40 @@ pub(super) fn spawn(id: ChildId, command: &Command, defaults: &mut ChildDefaults
 /// A child's working directory, user and sandbox.
 struct Place {
     dir: Option<PathBuf>,
+    /// The user ID that the sandbox gives to the child.
     user: Option<u32>,
+    /// The user that the command names.
+    account: Option<Account>,
     isolation: Option<Isolation>,
 }
 
 impl Place {
     fn new(id: ChildId, command: &Command, defaults: &mut ChildDefaults) -> Result<Self, String> {
         let dir = command.dir.as_deref().map(PathBuf::from);
-        if !command.limits.contains(&Limit::Isolated) {
-            return Ok(Self { dir, user: None, isolation: None });
+        let is_isolated = command.limits.contains(&Limit::Isolated);
+        let find = if is_isolated && own_user() == 0 { Account::find_any } else { Account::find };
+        let account = child_options::get(command, USER).map(find).transpose();
+        let account = account.map_err(|error| format!("cannot start {}: {error}", command.program))?;
+        if !is_isolated {
+            return Ok(Self { dir, user: None, account, isolation: None });
         }
+        let isolation = Some(defaults.isolation.clone());
         if let (Some(owner), Some(own)) = (child_options::get(command, PREPARED), &dir) {
             let user = owner.parse().ok().filter(|user| defaults.isolation.prepared_users().contains(user));
-            if user.is_some() != defaults.isolation.has_users() || own.is_symlink() {
+            if user.is_some() != defaults.isolation.has_users() || own.is_symlink() || account.is_some() {
                 return Err(format!("{} has not been prepared for a child", own.display()));
             }
             write_files(own, &command.env, user)
                 .map_err(|error| format!("cannot write the program to {}: {error}", own.display()))?;
-            return Ok(Self { dir, user, isolation: Some(defaults.isolation.clone()) });
+            return Ok(Self { dir, user, account, isolation });
         }
-        let user = defaults.isolation.user(defaults.isolated);
+        let user = defaults.isolation.user(defaults.isolated).filter(|_| account.is_none());
         defaults.isolated = defaults.isolated.wrapping_add(1);
+        let owner = user.or(account.as_ref().map(|account| account.user).filter(|_| own_user() == 0));
         let above = dir.unwrap_or_else(std::env::temp_dir);
-        let own = create_folder(&above, id.0, user)
+        let own = prepare_folder(&above, id.0, &command.env, owner)
             .map_err(|error| format!("cannot create a working directory in {}: {error}", above.display()))?;
-        write_files(&own, &command.env, user).map_err(|error| {
-            remove_folder(&own);
-            format!("cannot write to the working directory in {}: {error}", above.display())
-        })?;
-        Ok(Self { dir: Some(own), user, isolation: Some(defaults.isolation.clone()) })
+        Ok(Self { dir: Some(own), user, account, isolation })
     }
 }
 
@@ -153,21 +160,24 @@ fn prepare(
     prepared.args(command.args.iter().map(|arg| argument(arg, command, &place))).env_clear();
     prepared.envs(defaults.env.iter().map(|(name, value)| (name, value)));
     let user = child_options::get(command, USER);
-    if let Some(dir) = place.dir.as_ref().filter(|_| user.is_none()) {
+    let has_tree = place.isolation.is_some();
+    if let Some(dir) = place.dir.as_ref().filter(|_| user.is_none() || has_tree) {
         prepared.current_dir(dir);
-        if place.isolation.is_some() {
+        if has_tree {
             prepared.env("TMPDIR", dir);
         }
         if place.user.is_some() {
             prepared.env("HOME", dir).env("PATH", &defaults.open_path);
         }
     }
-    let account = user.map(Account::find).transpose()?;
-    if let Some((name, account)) = user.zip(account.as_ref()) {
+    if let Some((name, account)) = user.zip(place.account.as_ref()) {
         prepared.env("HOME", &account.home).env("USER", name).env("LOGNAME", name);
     }
     let variables = command.env.iter().filter(|(name, _)| !is_file(name));
     prepared.envs(variables.map(|(name, value)| (&**name, &**value)));
+    if has_tree && child_options::get(command, "TMPDIR") == Some("") {
+        prepared.env_remove("TMPDIR");
+    }
     let stream = |kind| if command.pipes.contains(&kind) { Stdio::piped() } else { Stdio::null() };
     prepared.stdin(stream(PipeKind::Input)).stdout(stream(PipeKind::Output)).stderr(stream(PipeKind::Error));
     if command.limits.contains(&Limit::StandardError) {
@@ -180,7 +190,7 @@ fn prepare(
             prepared.stderr(Stdio::inherit());
         }
     }
-    if let Some(path) = child_options::get(command, OUTPUT).filter(|_| account.is_some()) {
+    if let Some(path) = child_options::get(command, OUTPUT).filter(|_| user.is_some()) {
         // The FIFO is also opened for reading, so that the child never gets SIGPIPE.
         let fifo = std::fs::File::options().read(true).write(true).open(path)?;
         if !fifo.metadata()?.file_type().is_fifo() {
@@ -189,9 +199,9 @@ fn prepare(
         prepared.stdout(fifo.try_clone()?).stderr(fifo);
     }
     // Only the other user may be able to enter its directory.
-    let directory = child_options::get(command, DIRECTORY).or(user.and(command.dir.as_deref()));
+    let directory =
+        child_options::get(command, DIRECTORY).or(user.filter(|_| !has_tree).and(command.dir.as_deref()));
     let directory = directory.map(|path| expand(path, &prepared)).transpose()?;
-    let has_tree = place.isolation.is_some();
     let group = memory.map_or(Ok(None), MemoryLimit::open_group)?;
     let limits = limits_for(command, defaults)?;
     let supervisor = std::process::id().cast_signed();
@@ -202,7 +212,12 @@ fn prepare(
         }
         // Enter the sandbox before `become_child` sets PR_SET_PDEATHSIG, because changing the user clears that setting.
         place.isolation.as_ref().map_or(Ok(()), |isolation| isolation.enter(place.user))?;
-        account.as_ref().map_or(Ok(()), Account::enter)?;
+        if let Some(account) = &place.account {
+            if has_tree && own_user() == 0 {
+                chown_pipes(account.user)?;
+            }
+            account.enter()?;
+        }
         // Change the directory inside the sandbox, so that the child cannot start in a hidden directory.
         if let Some(directory) = &directory {
             // SAFETY: the kernel reads a string that outlives the call.

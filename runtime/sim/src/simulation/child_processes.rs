@@ -7,7 +7,7 @@ use crate::children::{Child, ChildScript, Fate, Process, Stage};
 use crate::context::{CoreReport, Ends};
 use crate::net::{Owner, Wire};
 use core::time::Duration;
-use machine::child_options::{LEASE_EXPIRED, lease_grace};
+use machine::child_options::{LEASE_EXPIRED, lease_extension, lease_grace};
 use machine::id::Key;
 use machine::{
     ChildEvent, ChildId, Command, ConnId, CoreId, DisconnectReason, NodeId, Opened, PipeKind, Rng, Service,
@@ -95,7 +95,7 @@ impl<S: Service> Simulation<S> {
         if leased.has_lost_lease {
             return self.signal(node, child, Signal::Kill);
         }
-        let until = found.cores[leased.core.index()].context.child_lease;
+        let until = found.cores[leased.core.index()].context.child_lease + lease_extension(&leased.command);
         let mut next = found.clock.time_of(until);
         if next <= self.time {
             leased.has_lost_lease = true;
