@@ -80,6 +80,17 @@ def check_paging(browser, scheduler):
     has(browser, 10, "#jobs tr")
 
 
+def check_demonstration(browser, scheduler):
+    is_shown = "document.getElementById('demo').checkVisibility()"
+    assert not browser.value(is_shown)
+    click(browser, "nav [href='#demo']")
+    browser.until(is_shown, "the demonstration")
+    browser.value("window.confirm = (question) => { window.asked = question; return false; }")
+    click(browser, "#nodes button")
+    assert "running jobs will be killed" in browser.value("window.asked")
+    assert scheduler.ask("GET", "/metrics", at=scheduler.nodes[0])[0] == 200
+
+
 def test_the_page_shows_and_operates_schedules_runs_and_jobs():
     with Scheduler(*STABLE_LEASES, workers=1) as scheduler, Browser() as browser:
         fixed = scheduler.home / "fixed"
@@ -96,6 +107,8 @@ def test_the_page_shows_and_operates_schedules_runs_and_jobs():
         has(browser, 5, "#graph a.finished")
         check_form(browser)
         check_paging(browser, scheduler)
+
+        check_demonstration(browser, scheduler)
 
         node = "http://{}:{}/".format(*scheduler.nodes[0])
         browser.ask("Page.navigate", url=node)

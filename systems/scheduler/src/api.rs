@@ -1,17 +1,21 @@
 //! A node's REST API, web page, log and metrics.
 
+mod backup;
 mod definition_file;
 mod definitions;
 mod files;
 mod jobs;
 mod listing;
+mod lookup;
 mod nodes;
 mod output;
 mod parameters;
+mod permissions;
 mod routes;
 mod runs;
 mod schedules;
 mod secrets;
+mod status;
 pub(crate) mod submission;
 mod views;
 
@@ -21,7 +25,7 @@ use crate::config::Config;
 use crate::download::Downloads;
 use crate::job::JobId;
 use crate::node::Node;
-use crate::page::{self, LogPage};
+use crate::page::{self, Buttons, LogPage};
 use crate::state_machine::Reply;
 use core::time::Duration;
 use machine::{Address, BlockingWork, ConnId, Context, DisconnectReason, Input, Instant, Metrics, Ticket};
@@ -51,6 +55,9 @@ const TABLES: &[&[TopicRoute]] = &[
     definitions::ROUTES,
     schedules::ROUTES,
     secrets::ROUTES,
+    status::ROUTES,
+    lookup::ROUTES,
+    backup::ROUTES,
 ];
 
 const METRICS: Ticket = Ticket(1);
@@ -132,6 +139,8 @@ impl Api {
             Route::get("/api/v1/jobs/{id}/output", Endpoint::Output).read_only(),
             Route::post("/api/v1/jobs/{id}/cancel", Endpoint::Cancel),
             Route::post("/api/v1/jobs/{id}/retry", Endpoint::Retry),
+            Route::post("/jobs/{id}/cancel", Endpoint::Cancel),
+            Route::post("/jobs/{id}/retry", Endpoint::Retry),
             Route::get("/api/v1/nodes", Endpoint::Nodes).read_only(),
             Route::get("/news", Endpoint::Updates).read_only(),
             Route::get("/metrics", Endpoint::Metrics).read_only(),
@@ -206,7 +215,8 @@ impl Api {
         if core::mem::take(&mut node.is_changed) || self.updated_at.is_none() {
             self.updated_at = Some(cx.now());
             let overview = views::overview(node, cx.now());
-            let update = page::Update::new(&overview, &overview, &summary(&overview), false).to_json(None);
+            let buttons = if node.settings.serves_front_page { Buttons::Jobs } else { Buttons::None };
+            let update = page::Update::new(&overview, &overview, &summary(&overview), buttons).to_json(None);
             self.server.publish(UPDATES, "", &update, cx);
         }
     }
@@ -225,7 +235,10 @@ impl Api {
         match request.to {
             Endpoint::Page => {
                 let overview = views::overview(node, cx.now());
-                let html = page::node_page(&node.me.name, &overview, &summary(&overview));
+                let html = match node.settings.serves_front_page {
+                    true => page::front_page(None, &overview, &overview, &summary(&overview)),
+                    false => page::node_page(&node.me.name, &overview, &summary(&overview)),
+                };
                 self.server.respond(id, Response::new(200, page::HTML, html.as_bytes()), cx);
             }
             Endpoint::Log => {

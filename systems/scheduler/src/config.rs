@@ -1,13 +1,14 @@
 //! The configuration of a node. Apart from machine and process settings, it is the same on all nodes of a cluster.
 
 use crate::crash_point::CrashPoint;
+use crate::lease::WorkerTimeout;
 use crate::members::MemberList;
 pub(crate) use crate::members::member::port;
 pub use crate::members::member::{Member, NodeKind};
 use core::time::Duration;
 use machine::{Address, Command, NodeId};
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use wire::cluster_auth::Key;
 
 /// Functions that act on the node's own process. They are configurable because a node in a simulation has no process of its own.
@@ -124,6 +125,8 @@ pub struct Settings {
     /// How long this node's jobs keep running without contact to a leader. The default and minimum is one second.
     /// The nodes of a cluster may have different values.
     pub worker_timeout: Duration,
+    /// Like `worker_timeout`, for the jobs of runs. The default is five minutes.
+    pub scheduled_timeout: Duration,
     /// Identifies the set of processes that `has_exited` can see. If a worker and the leader have the same value, the leader can check the
     /// worker's process directly, and reassigns the worker's jobs as soon as that process has exited. With `None`, the jobs are reassigned
     /// only after the worker timeout.
@@ -133,6 +136,21 @@ pub struct Settings {
     /// Replaces [`Config::tokens`], to add read-only tokens or a limit on failed logins.
     #[doc(hidden)]
     pub tokens: Option<web::Tokens>,
+    /// Tokens that may use only the listed secrets.
+    #[doc(hidden)]
+    pub limited_tokens: Vec<(web::Tokens, BTreeSet<String>)>,
+    /// The users that a job's option `user` may name, or `None` for all. By default, there are none.
+    pub allowed_users: Option<Vec<String>>,
+    /// Whether the node still runs the jobs that require an earlier value of its label `host`.
+    pub keeps_host_names: bool,
+    /// The number of bytes that `keep_output` keeps of each stream. The default is 1 GiB.
+    pub kept_output_max: u64,
+    /// The program that sends mail.
+    pub sendmail: Box<str>,
+    /// Whether the node serves the front end's page, instead of a page about itself.
+    pub serves_front_page: bool,
+    /// The command-line options that a replacement of this node should have.
+    pub options: Vec<String>,
 }
 
 impl From<Config> for Settings {
@@ -152,6 +170,14 @@ impl From<Config> for Settings {
             pid_space: None,
             has_exited: |_| false,
             tokens: None,
+            scheduled_timeout: WorkerTimeout::SCHEDULED.get(),
+            limited_tokens: Vec::new(),
+            allowed_users: Some(Vec::new()),
+            keeps_host_names: false,
+            kept_output_max: 1 << 30,
+            sendmail: "/usr/sbin/sendmail".into(),
+            serves_front_page: false,
+            options: Vec::new(),
         }
     }
 }

@@ -305,7 +305,7 @@ impl Leader {
     }
 
     /// Returns the workers that may get jobs, with their current load. The leader itself is included only if it may be needed: no other
-    /// worker is as large, or a waiting job requires labels.
+    /// worker is as large, a worker has a full disk, or a waiting job requires labels.
     fn candidates(&self, now: Instant, store: &JobStore, takes_jobs: impl Fn(u16) -> bool) -> Vec<Candidate> {
         let is_candidate = |number: &u16, worker: &WorkerStatus| {
             let is_stopping = self.is_stopping(*number, worker.heartbeat.boot_id);
@@ -333,8 +333,9 @@ impl Leader {
                 candidate.assigned_memory_mb += memory_mb;
             }
         }
+        let has_full_disk = found.keys().any(|worker| store.topics.workers.is_disk_low(*worker));
         let mut found = found.into_values().collect();
-        if store.waiting_demands().all(|demand| demand.labels.is_empty()) {
+        if !has_full_disk && store.waiting_demands().all(|demand| demand.labels.is_empty()) {
             exclude_leader(&mut found, self.me);
         }
         found

@@ -6,6 +6,8 @@
 //! margin. Provided that the two clocks' rates differ by less than 5 %, the programs therefore stop before the leader reassigns their jobs,
 //! however long messages take.
 //!
+//! An attempt can have a longer timeout than its worker. The entry that assigns the attempt records it, so both sides use the same value.
+//!
 //! A deposed leader must not extend a lease, because the new leader measures a silent worker's timeout from the time of the election, and
 //! would not know of the extension. An acknowledgement therefore states how long ago a majority last confirmed the leader's term
 //! ([`Confirmations`]), and the worker shortens the lease accordingly.
@@ -32,11 +34,18 @@ const CONFIRMATION_LASTS: Duration = Duration::from_millis(250);
 const UNACKNOWLEDGED_MAX: usize = 64;
 
 /// How long a worker keeps running its programs without an acknowledgement.
-#[derive(Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct WorkerTimeout(Duration);
 
 impl WorkerTimeout {
     pub(crate) const MIN: Self = Self(STOP_AFTER);
+
+    /// The default for the jobs of runs, which are often long, and rarely urgent.
+    pub(crate) const SCHEDULED: Self = Self(Duration::from_secs(300));
+
+    pub(crate) fn get(self) -> Duration {
+        self.0
+    }
 
     pub(crate) fn new(timeout: Duration) -> Self {
         Self(timeout.max(STOP_AFTER))

@@ -11,8 +11,10 @@ mod discovery;
 mod files;
 mod leases;
 mod logs;
+mod mail;
 mod membership;
 mod peer_messages;
+mod problems;
 mod proposals;
 mod raft;
 mod reconfiguration;
@@ -22,6 +24,7 @@ mod schedules;
 mod shutdown;
 mod status;
 mod storage;
+mod upgrade;
 mod waiting;
 mod webhooks;
 
@@ -108,6 +111,8 @@ pub struct Node {
     pub(crate) outcomes: Vec<(RequestId, RequestOutcome)>,
     leader: Option<Leader>,
     schedule_timer: ScheduleTimer,
+    /// The earliest time of the next alarm about overdue runs.
+    alarm_at: Instant,
     worker: Option<Worker>,
     pub(crate) webhooks: webhooks::Webhooks,
     resources: Resources,
@@ -163,6 +168,7 @@ impl Node {
             outcomes: Vec::new(),
             leader: None,
             schedule_timer: ScheduleTimer::default(),
+            alarm_at: Instant::ZERO,
             worker: is_worker.then(|| Worker::new(number, boot_id, settings)),
             webhooks: webhooks::Webhooks::default(),
             resources: Resources::idle(config.resources.0, config.resources.1),
@@ -295,8 +301,11 @@ impl Node {
 
     /// Sends a heartbeat, and fails requests that have timed out.
     pub(crate) fn tick(&mut self, cx: &mut impl Cx) {
-        self.ticked_at = cx.now();
+        let previous = core::mem::replace(&mut self.ticked_at, cx.now());
         if !self.is_stopped {
+            if previous != Instant::ZERO {
+                self.watch_nodes(cx.now(), cx.now().since(previous));
+            }
             // Without heartbeats, the leader treats this node as lost, and gives its jobs to other nodes.
             if !self.storage.has_failed && !self.has_hung_disk() {
                 self.announce(cx);
@@ -311,9 +320,10 @@ impl Node {
         }
     }
 
-    /// Registers a pipe of a child process. The child is either a job's program or the load sensor, which reports the machine's load.
+    /// Registers a pipe of a child process. The child is a job's program, `sendmail`, or the load sensor, which reports the machine's load.
     pub(crate) fn on_pipe(&mut self, conn: ConnId, (child, kind): (ChildId, PipeKind), cx: &mut impl Cx) {
         if !self.load_sensor.on_open(conn, child)
+            && !self.webhooks.mailer.on_open(conn, child, cx)
             && let Some(worker) = &mut self.worker
         {
             worker.on_open(conn, (child, kind), &self.store, cx);
@@ -329,11 +339,13 @@ impl Node {
     /// Handles a closed connection. Returns whether it was a child's pipe.
     pub(crate) fn on_pipe_close(&mut self, conn: ConnId, reason: DisconnectReason) -> bool {
         self.load_sensor.on_close(conn)
+            || self.webhooks.mailer.on_close(conn)
             || self.worker.as_mut().is_some_and(|worker| worker.on_close(conn, reason))
     }
 
     pub(crate) fn on_child(&mut self, child: ChildId, event: &ChildEvent, cx: &impl Context) {
         if !self.load_sensor.on_child(child, event)
+            && !self.webhooks.mailer.on_child(child, event)
             && let Some(worker) = &mut self.worker
         {
             worker.on_child(child, event, cx);

@@ -23,8 +23,17 @@ pub(crate) const ASSETS: &[Asset] = &[
     Asset::js("/rows.js", include_str!("page/rows.js")),
     Asset::js("/runs.js", include_str!("page/runs.js")),
     Asset::js("/schedules.js", include_str!("page/schedules.js")),
+    Asset::js("/status.js", include_str!("page/status.js")),
     Asset::js("/view.js", include_str!("page/view.js")),
 ];
+
+/// The rows that have buttons.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Buttons {
+    None,
+    Jobs,
+    JobsAndNodes,
+}
 
 pub(crate) fn node_page(name: &str, overview: &Value, summary: &str) -> String {
     let places = [
@@ -52,11 +61,19 @@ pub(crate) fn client_page(
     let places = [
         ("payload", &*payload_html.unwrap_or_default()),
         ("send", if payload.is_some() { "" } else { "disabled" }),
+        ("crashes", &tables::crash_rows()),
+    ];
+    front_page(Some(&fill(include_str!("page/demo.html"), &places)), jobs, nodes, summary)
+}
+
+/// Renders the page for a cluster's users. Only the front end has the demonstration, and can stop nodes.
+pub(crate) fn front_page(demo: Option<&str>, jobs: &Value, nodes: &Value, summary: &str) -> String {
+    let places = [
+        ("demo", demo.unwrap_or_default()),
         ("jobs", &tables::job_rows(list(jobs, "jobs"), true)),
-        ("nodes", &tables::node_rows(list(nodes, "nodes"), true)),
+        ("nodes", &tables::node_rows(list(nodes, "nodes"), demo.is_some())),
         ("summary", &escape(summary)),
         ("limits", &escape(&tables::memory_limit(list(nodes, "nodes")))),
-        ("crashes", &tables::crash_rows()),
     ];
     fill(include_str!("page/client.html"), &places)
 }
@@ -78,11 +95,11 @@ pub(crate) struct Update {
 }
 
 impl Update {
-    pub(crate) fn new(jobs: &Value, nodes: &Value, summary: &str, has_buttons: bool) -> Self {
+    pub(crate) fn new(jobs: &Value, nodes: &Value, summary: &str, buttons: Buttons) -> Self {
         Self {
-            jobs: tables::job_rows(list(jobs, "jobs"), has_buttons),
+            jobs: tables::job_rows(list(jobs, "jobs"), buttons != Buttons::None),
             next: jobs["next"].clone(),
-            nodes: tables::node_rows(list(nodes, "nodes"), has_buttons),
+            nodes: tables::node_rows(list(nodes, "nodes"), buttons == Buttons::JobsAndNodes),
             summary: summary.to_owned(),
             limits: tables::memory_limit(list(nodes, "nodes")),
         }

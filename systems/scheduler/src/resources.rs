@@ -62,6 +62,8 @@ impl Resources {
 pub(crate) struct LoadSensor {
     pub(crate) process: Option<ChildId>,
     output: Option<ConnId>,
+    /// Whether the last line had the word `full`, which means that a disk of the node has almost no space.
+    pub(crate) is_disk_low: bool,
 }
 
 impl LoadSensor {
@@ -75,7 +77,12 @@ impl LoadSensor {
     }
 
     /// If `conn` is the sensor's output, updates `resources` from its input and returns `true`.
-    pub(crate) fn on_bytes(&self, conn: ConnId, input: &mut Input<'_>, resources: &mut Resources) -> bool {
+    pub(crate) fn on_bytes(
+        &mut self,
+        conn: ConnId,
+        input: &mut Input<'_>,
+        resources: &mut Resources,
+    ) -> bool {
         if self.output != Some(conn) {
             return false;
         }
@@ -83,6 +90,7 @@ impl LoadSensor {
         let end = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
         for line in String::from_utf8_lossy(&bytes[..end]).lines() {
             resources.update(line);
+            self.is_disk_low = line.contains(" full");
         }
         let is_too_long = bytes.len() - end > LINE_MAX;
         input.consume(if is_too_long { bytes.len() } else { end });

@@ -22,12 +22,14 @@ mod dependencies;
 mod entry;
 pub(crate) mod files;
 mod job_store;
+mod notifications;
 mod operation;
 mod origins;
 pub(crate) mod outbox;
 #[cfg(test)]
 mod pipeline_tests;
 mod queue;
+pub(crate) mod records;
 mod reply;
 mod retention;
 mod retries;
@@ -48,7 +50,7 @@ pub(crate) use retention::UNFINISHED_BYTES_MAX;
 pub use retries::{ATTEMPTS_MAX, NODE_STOPPED};
 pub(crate) use runs::{RUN_JOBS_MAX, Run, RunState};
 pub(crate) use snapshot::SnapshotParts;
-pub(crate) use topics::Operation;
+pub(crate) use topics::{LEVEL, Operation};
 pub(crate) use transitions::{AppliedEntry, CANCELLED};
 
 use crate::job::{Job, JobId};

@@ -50,6 +50,8 @@ pub(crate) struct Worker {
     boot_id: u64,
     work_dir: Box<str>,
     cluster_key: Option<Key>,
+    allowed_users: Option<Vec<String>>,
+    kept_output_max: u64,
     pub(crate) lease: OwnLease,
     /// The lease expiry that was last sent to the process supervisor.
     supervised_until: Instant,
@@ -77,6 +79,8 @@ impl Worker {
             boot_id,
             work_dir: settings.config.work_dir.clone(),
             cluster_key: settings.cluster_key.clone(),
+            allowed_users: settings.allowed_users.clone(),
+            kept_output_max: settings.kept_output_max,
             lease: OwnLease::new(WorkerTimeout::new(settings.worker_timeout)),
             supervised_until: Instant::ZERO,
             shutdown: None,

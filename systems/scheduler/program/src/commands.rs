@@ -2,28 +2,35 @@
 //! the response in a readable form.
 
 mod apply;
+mod backup;
 mod crontab;
 mod files;
 mod follow;
 mod job_options;
 mod late_options;
 mod lists;
+mod logs;
+mod lookup;
 pub(super) mod nodes;
 mod pipelines;
 mod report;
 mod runs;
 mod schedules;
 mod secrets;
+mod status;
 mod submit;
 
-pub(super) use apply::{Apply, Definitions, apply, definitions};
-pub(super) use crontab::{ImportCrontab, import_crontab};
+pub(super) use apply::{Apply, Definitions, apply, apply_file, definitions};
+pub(super) use backup::{Backup, backup, restore};
+pub(super) use crontab::{ImportCrontab, convert_own_crontab, import_crontab, is_crontab_entry};
 pub(super) use files::{Fetch, fetch};
 pub(super) use late_options::protect_job_arguments;
 pub(super) use lists::{List, list};
+pub(super) use logs::{Logs, logs};
 pub(super) use runs::{Run, Runs, run, runs};
-pub(super) use schedules::{Schedules, schedules};
+pub(super) use schedules::{Schedules, schedules, set_file_paused};
 pub(super) use secrets::{Secrets, Webhook, secrets, webhook};
+pub(super) use status::{Status, status};
 pub(super) use submit::{Submit, submit};
 
 use super::cluster::split_url;
@@ -32,6 +39,7 @@ use cli::network::connect::Stream;
 use cli::process::logs::print;
 use cli::security::tls_options::DialOptions;
 use data_encoding::BASE64;
+use lookup::{Wanted, with_id};
 use reactor::ExitError;
 use serde_json::{Value, json};
 use std::io::{ErrorKind, Read as _, Write as _};
@@ -40,11 +48,13 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tls::Credentials;
-use web::client::{BlockingResponse, ClientError, ClientRequest, percent_encode};
+use web::client::{BlockingResponse, ClientRequest, percent_encode};
 
 /// The timeout for connecting and reading. It must be longer than the time that a node waits for a majority of the nodes to commit a
 /// change.
 const TIMEOUT: Duration = Duration::from_secs(15);
+
+const SERVER: &str = "127.0.0.1:3001";
 
 /// The interval at which a job is polled while waiting for it.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -57,7 +67,7 @@ const SILENT_POLLS: u32 = 20;
 pub(super) struct Server {
     /// Address of any node, or of the web front end of `scheduler up` or `scheduler client`. For TLS, use https://HOST:PORT or any --tls
     /// option
-    #[arg(long, env = "RINGWISE_SERVER", default_value = "127.0.0.1:3001", value_name = "ADDR:PORT")]
+    #[arg(long, env = "RINGWISE_SERVER", default_value = SERVER, value_name = "ADDR:PORT")]
     server: String,
     /// File of tokens; the client authenticates with the first token
     #[arg(long, env = "RINGWISE_AUTH_FILE", value_name = "FILE")]
@@ -72,7 +82,7 @@ pub(super) struct Server {
 pub(super) struct Job {
     #[command(flatten)]
     server: Server,
-    /// ID of the job, or ID.INDEX for one job of an array
+    /// Name or ID of a job or a run, the beginning of an ID, or ID.INDEX for one job of an array
     id: String,
     /// Wait until the job has ended
     #[arg(long)]
@@ -88,23 +98,35 @@ pub(super) struct Output {
     follow: bool,
 }
 
-#[derive(Args)]
-pub(super) struct Logs {
-    #[command(flatten)]
-    server: Server,
-    /// ID of a job. If it is given, the command prints the job's output so far instead of the cluster's log
-    id: Option<String>,
-    /// Print the output of this attempt of the job [default: the last]
-    #[arg(long, value_name = "NUMBER", requires = "id", conflicts_with = "follow")]
-    attempt: Option<u32>,
-    /// Keep printing new output
-    #[arg(long)]
-    follow: bool,
-}
-
 impl Server {
     pub(super) fn new(server: String, auth_file: Option<PathBuf>, dial: DialOptions) -> Self {
         Self { server, auth_file, dial, credentials: OnceLock::new() }
+    }
+
+    pub(super) fn address(&self) -> &str {
+        &self.server
+    }
+
+    /// Returns the options, each after a space, that a printed command needs to reach the same cluster.
+    pub(super) fn options(&self) -> String {
+        let usual = std::env::var("RINGWISE_SERVER").unwrap_or_else(|_| SERVER.into());
+        let server = (self.server != usual).then(|| format!(" --server {}", shell_word(&self.server)));
+        server.unwrap_or_default() + &self.access_options()
+    }
+
+    /// Like [`options`](Self::options), but without `--server`.
+    fn access_options(&self) -> String {
+        let DialOptions { tls_ca, tls_client_cert, tls_client_key, .. } = &self.dial;
+        let files = [
+            ("auth-file", &self.auth_file),
+            ("tls-ca", tls_ca),
+            ("tls-client-cert", tls_client_cert),
+            ("tls-client-key", tls_client_key),
+        ];
+        let given =
+            files.into_iter().filter_map(|(name, file)| Some((name, file.as_ref()?.to_string_lossy())));
+        let name = self.dial.tls_server_name.iter().map(|name| ("tls-server-name", name.to_string().into()));
+        given.chain(name).map(|(name, value)| [" --", name, " ", &shell_word(&value)].concat()).collect()
     }
 
     /// Returns a copy of these options that connects to another node. `announced` is that node's address, as the cluster has reported
@@ -144,7 +166,7 @@ impl Server {
                 ));
             }
             ExitError::machine(format!(
-                "{at}: {error}; is a scheduler running at that address? Try: scheduler up, or --server ADDR:PORT"
+                "{at}: {error}; is a scheduler running at that address? Try: scheduler install, scheduler serve, or --server ADDR:PORT"
             ))
         };
         let stream = at
@@ -181,6 +203,12 @@ impl Server {
     fn get(&self, target: &str) -> Result<Value, ExitError> {
         self.json(ClientRequest::get(target))
     }
+}
+
+/// Quotes a word for a shell, if necessary.
+fn shell_word(text: &str) -> String {
+    let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/_.:=-".contains(&byte));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 fn host_of(address: &str) -> &str {
@@ -241,7 +269,7 @@ fn wait(server: &Server, id: &str) -> Result<Value, ExitError> {
             }
             Err(why) if why.sentence.starts_with("404") => return Err(why),
             // Status 2 means that an option or a certificate is wrong, so a retry cannot succeed.
-            Err(why) if failures > 100 || why.status == 2 => return Err(unreachable_error(id, why)),
+            Err(why) if failures > 100 || why.status == 2 => return Err(unreachable_error(server, id, why)),
             Err(_) => failures += 1,
         }
         std::thread::sleep(POLL_INTERVAL);
@@ -257,9 +285,12 @@ fn reason_to_report<'a>(job: &'a Value, polls_waiting: &mut u32) -> Option<&'a s
 }
 
 /// Extends a connection error with a hint: the job still exists, and `scheduler result --wait` resumes waiting for it.
-fn unreachable_error(id: &str, why: ExitError) -> ExitError {
-    let sentence =
-        format!("{}\nThe job is kept. When a node answers again: scheduler result --wait {id}", why.sentence);
+fn unreachable_error(server: &Server, id: &str, why: ExitError) -> ExitError {
+    let sentence = format!(
+        "{}\nThe job is kept. When a node answers again: scheduler result --wait {id}{}",
+        why.sentence,
+        server.options()
+    );
     ExitError { sentence, ..why }
 }
 
@@ -339,11 +370,15 @@ fn unexpected_end(job: &Value) -> ExitError {
 
 pub(super) fn result(args: &Output) -> Result<(), ExitError> {
     let Output { job: Job { server, id, wait: is_waiting }, follow: is_followed } = args;
-    if *is_followed {
-        return follow::follow(server, id);
-    }
+    with_id(server, id, Wanted::NewestJob, |found| match is_followed {
+        true => follow::follow(server, &found.id),
+        false => result_of(server, &found.id, *is_waiting),
+    })
+}
+
+fn result_of(server: &Server, id: &str, is_waiting: bool) -> Result<(), ExitError> {
     let job_path = job_path(id)?;
-    if *is_waiting {
+    if is_waiting {
         return wait(server, id).and_then(|job| print_result(server, &job));
     }
     let job = server.get(&job_path)?;
@@ -359,18 +394,30 @@ pub(super) fn result(args: &Output) -> Result<(), ExitError> {
 }
 
 pub(super) fn show(args: &Job) -> Result<(), ExitError> {
-    let job_path = job_path(&args.id)?;
-    let job = if args.wait { wait(&args.server, &args.id)? } else { args.server.get(&job_path)? };
-    print(&format!("{job:#}\n"));
-    report_truncation(&job["result"]);
-    Ok(())
+    with_id(&args.server, &args.id, Wanted::NewestJob, |found| {
+        let job = if args.wait {
+            wait(&args.server, &found.id)?
+        } else {
+            args.server.get(&job_path(&found.id)?)?
+        };
+        print(&format!("{job:#}\n"));
+        report_truncation(&job["result"]);
+        Ok(())
+    })
 }
 
+/// Cancels or retries a job, or a whole run.
 pub(super) fn change(args: &Job, action: &str) -> Result<(), ExitError> {
-    let job_path = job_path(&args.id)?;
-    let mut job = args.server.json(ClientRequest::post(format!("{job_path}/{action}")))?;
+    with_id(&args.server, &args.id, Wanted::NewestJob, |found| match &found.run {
+        Some(run) => runs::change(&args.server, run, action, &runs::Outcome { wait: args.wait, json: false }),
+        None => change_job(args, &found.id, action),
+    })
+}
+
+fn change_job(args: &Job, id: &str, action: &str) -> Result<(), ExitError> {
+    let mut job = args.server.json(ClientRequest::post(format!("{}/{action}", job_path(id)?)))?;
     if args.wait {
-        job = wait(&args.server, &args.id)?;
+        job = wait(&args.server, id)?;
         if action != "cancel" {
             return print_result(&args.server, &job);
         }
@@ -384,44 +431,6 @@ pub(super) fn change(args: &Job, action: &str) -> Result<(), ExitError> {
         job["state"].as_str().unwrap_or_default()
     ));
     Ok(())
-}
-
-pub(super) fn logs(args: &Logs) -> Result<(), ExitError> {
-    match &args.id {
-        Some(id) if args.follow => return follow::follow(&args.server, id),
-        Some(id) => {
-            let attempt = args.attempt.map(|number| format!("?attempt={number}")).unwrap_or_default();
-            let output = args.server.get(&format!("{}/output{attempt}", job_path(id)?))?;
-            let _ = print_output(&output);
-            report_missing(&output);
-            return Ok(());
-        }
-        None => {}
-    }
-    let all = args.server.get("/api/v1/nodes")?;
-    let mut nodes = all["nodes"].as_array().into_iter().flatten();
-    let log = nodes
-        .find(|node| node["id"].as_str().is_some_and(|id| id.starts_with("log")))
-        .and_then(|node| node["address"].as_str())
-        .ok_or_else(|| ExitError { status: 1, sentence: "this cluster has no event log".to_owned() })?;
-    let log = &args.server.node_address(log);
-    let mut answer = args.server.ask(log, ClientRequest::get("/logging?follow=1"))?;
-    let status = answer.status();
-    if status != 200 {
-        return read_json(log, status, answer).map(drop);
-    }
-    let wrong = |error: std::io::Error| ExitError::machine(format!("{log}: {error}"));
-    // The server sends the existing log immediately and then keeps the connection open. Without `--follow`, a short pause is
-    // therefore treated as the end of the log.
-    let timeout = (!args.follow).then_some(Duration::from_millis(500));
-    answer.stream().socket().set_read_timeout(timeout).map_err(wrong)?;
-    match std::io::copy(&mut answer, &mut std::io::stdout()) {
-        // The log stream has no regular end. When the node stops, the response therefore looks incomplete, which is not an error.
-        Err(error) if error.get_ref().is_some_and(|cause| cause.is::<ClientError>()) => Ok(()),
-        // A broken pipe only means that the reader has exited.
-        Err(error) if args.follow && error.kind() != ErrorKind::BrokenPipe => Err(wrong(error)),
-        Ok(_) | Err(_) => Ok(()),
-    }
 }
 
 #[cfg(test)]

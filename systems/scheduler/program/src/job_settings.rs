@@ -1,15 +1,18 @@
-//! The options of a node that concern its jobs: labels, the worker timeout, and the certificate authorities that are trusted for
-//! webhooks.
+//! The options of a node that concern its jobs: labels, timeouts, users, secrets and notifications.
 
 use clap::Args;
+use cli::options::values;
+use reactor::ExitError;
 use scheduler::Settings;
 use scheduler::job::{parse_duration, parse_label};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tls::DialConfig;
+use web::Tokens;
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct JobSettings {
@@ -17,12 +20,31 @@ pub(super) struct JobSettings {
     #[arg(long, env = "RINGWISE_LABEL", value_delimiter = ',', value_name = "NAME=VALUE", value_parser = label)]
     label: Vec<(String, String)>,
     /// How long a worker's jobs keep running without contact to a leader, from 1s to 1d. After this time, the worker stops its jobs and
-    /// is considered lost, and the cluster starts those jobs again
-    #[arg(long, env = "RINGWISE_WORKER_TIMEOUT", default_value = "1s", value_name = "TIME", value_parser = worker_timeout)]
-    worker_timeout: Duration,
+    /// is considered lost, and the cluster starts those jobs again. A job that could run nowhere else is never stopped [default: 5m for the
+    /// jobs of job files, and 1s for others]
+    #[arg(long, env = "RINGWISE_WORKER_TIMEOUT", value_name = "TIME", value_parser = worker_timeout)]
+    worker_timeout: Option<Duration>,
     /// PEM file or directory with the authorities to trust for https webhooks [default: those of the operating system]
     #[arg(long, env = "RINGWISE_WEBHOOK_CA", value_name = "FILE")]
     webhook_ca: Option<PathBuf>,
+    /// Program that sends mail [default: sendmail in PATH, or else /usr/sbin/sendmail]
+    #[arg(long, env = "RINGWISE_SENDMAIL", value_name = "FILE")]
+    sendmail: Option<PathBuf>,
+    /// With --auth-file, a user whom a job may name in its key `user`. Such a job is not isolated from that user's files. Repeatable
+    #[arg(long, env = "RINGWISE_JOB_USER", value_delimiter = ',', value_name = "NAME")]
+    job_user: Vec<String>,
+    /// Limit the token NAME:TOKEN of --auth-file to this secret. Repeat the option for further secrets, or omit SECRET for none
+    #[arg(
+        long,
+        env = "RINGWISE_TOKEN_SECRET",
+        value_delimiter = ',',
+        value_name = "NAME=SECRET",
+        requires = "auth_file"
+    )]
+    token_secret: Vec<String>,
+    /// Maximum size of each output stream that --keep-output stores
+    #[arg(long, env = "RINGWISE_KEPT_OUTPUT_MAX", default_value = "1gb", value_name = "BYTES", value_parser = values::bytes)]
+    kept_output_max: u64,
 }
 
 fn label(text: &str) -> Result<(String, String), String> {
@@ -39,11 +61,21 @@ fn worker_timeout(text: &str) -> Result<Duration, String> {
 }
 
 impl JobSettings {
-    pub(super) fn add_to(&self, settings: &mut Settings) {
+    /// `is_isolated` means that jobs come from people who must not have the node's permissions.
+    pub(super) fn add_to(&self, settings: &mut Settings, is_isolated: bool) {
         let host =
             fs::read_to_string("/proc/sys/kernel/hostname").map(|name| ("host".into(), name.trim().into()));
         settings.labels = host.into_iter().chain(self.label.iter().cloned()).collect();
-        settings.worker_timeout = self.worker_timeout;
+        settings.keeps_host_names = self.label.iter().all(|(name, _)| name != "host");
+        if let Some(timeout) = self.worker_timeout {
+            settings.worker_timeout = timeout;
+            settings.scheduled_timeout = timeout;
+        }
+        if let Some(sendmail) = self.sendmail.clone().or_else(find_sendmail) {
+            settings.sendmail = sendmail.to_string_lossy().into();
+        }
+        settings.allowed_users = is_isolated.then(|| self.job_user.clone());
+        settings.kept_output_max = self.kept_output_max;
         settings.pid_space = pid_space();
         settings.has_exited = has_exited;
     }
@@ -54,13 +86,57 @@ impl JobSettings {
         config
     }
 
+    /// Returns the tokens of `auth_file` that `--token-secret` names, each with its secrets.
+    pub(super) fn limited_tokens(
+        &self,
+        auth_file: Option<&Path>,
+    ) -> Result<Vec<(Tokens, BTreeSet<String>)>, ExitError> {
+        let mut limits = BTreeMap::<&str, BTreeSet<String>>::new();
+        for option in &self.token_secret {
+            let (name, secret) = option.split_once('=').unwrap_or((option, ""));
+            limits.entry(name).or_default().insert(secret.to_owned());
+        }
+        let Some(path) = auth_file.filter(|_| !limits.is_empty()) else { return Ok(Vec::new()) };
+        cli::security::auth::read_file(path, |text| {
+            let all = reactor::auth::read(text)?;
+            let limit = |(name, secrets)| {
+                let named = all.iter().filter(|token| token.name == Some(name));
+                let forms: Vec<_> =
+                    named.flat_map(|token| [token.whole.into(), token.secret.trim().into()]).collect();
+                match forms.is_empty() {
+                    true => Err(format!("it has no line {name}:TOKEN, which --token-secret needs")),
+                    false => Ok((Tokens::new(forms), secrets)),
+                }
+            };
+            limits.into_iter().map(limit).collect()
+        })
+    }
+
     /// Returns the arguments that give a child process the same options.
     pub(super) fn arguments(&self) -> Vec<String> {
-        let mut words = vec![format!("--worker-timeout={}ms", self.worker_timeout.as_millis())];
-        words.extend(self.label.iter().map(|(name, value)| format!("--label={name}={value}")));
+        let labels = self.label.iter().map(|(name, value)| format!("--label={name}={value}"));
+        labels.chain(self.arguments_without_labels()).collect()
+    }
+
+    pub(super) fn arguments_without_labels(&self) -> Vec<String> {
+        let mut words = Vec::new();
+        words
+            .extend(self.worker_timeout.map(|timeout| format!("--worker-timeout={}ms", timeout.as_millis())));
         words.extend(self.webhook_ca.iter().map(|path| format!("--webhook-ca={}", path.display())));
+        words.extend(self.sendmail.iter().map(|path| format!("--sendmail={}", path.display())));
+        words.extend(self.job_user.iter().map(|user| format!("--job-user={user}")));
+        words.extend(self.token_secret.iter().map(|limit| format!("--token-secret={limit}")));
+        words.extend(
+            (self.kept_output_max != 1 << 30).then(|| format!("--kept-output-max={}", self.kept_output_max)),
+        );
         words
     }
+}
+
+pub(super) fn find_sendmail() -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let directories = std::env::split_paths(&path).chain(["/usr/sbin".into(), "/usr/lib".into()]);
+    directories.map(|directory| directory.join("sendmail")).find(|file| file.is_file())
 }
 
 /// Returns an identifier that two nodes share only if they see the same process IDs. It consists of the kernel's boot ID, the PID namespace

@@ -1,6 +1,6 @@
 //! The `scheduler` program and its subcommands.
 //!
-//! `up` runs a whole cluster on one machine. This process then serves the client page, which is the cluster's web page, and each node
+//! `serve` runs a single node, and `install` makes that a service. `up` runs a whole cluster on one machine. This process then serves the client page, which is the cluster's web page, and each node
 //! runs in a child process. `node`, `log` and `client` run one role each, for clusters that span machines. The other subcommands are
 //! clients of a cluster.
 //!
@@ -11,9 +11,11 @@
 
 mod cluster;
 mod commands;
+mod install;
 mod job_settings;
 mod load_monitor;
 mod node;
+mod single;
 mod up;
 
 use clap::{Args, Parser, Subcommand};
@@ -41,7 +43,7 @@ const CLIENT_PORT: &str = "3001";
     name = "scheduler",
     version = env!("RINGWISE_VERSION"),
     about = "A job scheduler that loses no job when its leader or a worker fails",
-    after_help = "Try: scheduler up --workers 3, then open http://127.0.0.1:3001/"
+    after_help = "Try: scheduler serve, then open http://127.0.0.1:3001/"
 )]
 struct Cli {
     #[command(subcommand)]
@@ -50,6 +52,14 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Action {
+    /// Set up a single node as a systemd service, optionally with the jobs of your crontab
+    Install(install::Install),
+    /// Stop and remove the service that `install` has set up. Its data is kept
+    Uninstall(install::Consent),
+    /// Show each job's last result and next run, and anything that is wrong
+    Status(commands::Status),
+    /// Run a single node with its page until SIGTERM
+    Serve(Box<single::Serve>),
     /// Run a whole cluster on this machine until SIGTERM: the nodes, the event log and the web front end
     Up(Box<up::Up>),
     /// Run one node, which can be the leader or a worker
@@ -95,14 +105,21 @@ enum Action {
     Webhook(commands::Webhook),
     /// Print the logs of all nodes, or the output of one job
     Logs(commands::Logs),
+    /// Save the job files, secrets and history of a running cluster in a new directory
+    Backup(commands::Backup),
+    /// Load a backup into a running cluster, replacing the job files and secrets with the same names
+    Restore(commands::Backup),
     /// Check that this machine meets the requirements, and print the command that fixes each problem
     Doctor(doctor::Certificates),
     /// Print the load of this machine every two seconds
     #[command(hide = true)]
-    Sense,
+    Sense {
+        /// Directories whose free space is watched
+        directories: Vec<PathBuf>,
+    },
 }
 
-/// The node options that `node`, `log` and `up` share.
+/// The node options that `serve`, `node`, `log` and `up` share.
 #[derive(Args, Clone, Debug)]
 struct Work {
     /// CPUs that a node offers to jobs [default: twice the machine's CPUs, and at least 4]
@@ -158,6 +175,12 @@ impl Work {
 /// Runs the program and exits.
 pub fn main() -> ! {
     options::run_edited("scheduler", commands::protect_job_arguments, |cli: Cli| match cli.what {
+        Action::Install(args) => install::install(&args),
+        Action::Uninstall(consent) => install::uninstall(&consent),
+        Action::Status(args) => commands::status(&args),
+        Action::Serve(args) => single::serve(*args),
+        Action::Backup(args) => commands::backup(&args),
+        Action::Restore(args) => commands::restore(&args),
         Action::Up(args) => up::up(&args),
         Action::Node(args) => node::run(&args, scheduler::NodeKind::Server),
         Action::Log(args) => node::run(&args, scheduler::NodeKind::Log),
@@ -187,6 +210,6 @@ pub fn main() -> ! {
             let start = Start { cores: 1, children: 2 + usize::from(WORKERS), connections: CLIENTS };
             doctor::show_with(start, findings)
         }
-        Action::Sense => load_monitor::run(),
+        Action::Sense { directories } => load_monitor::run(&directories),
     })
 }

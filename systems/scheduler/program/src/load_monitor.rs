@@ -1,21 +1,27 @@
 //! The hidden subcommand `scheduler sense`, which a node runs as a child process. It prints the machine's load, one line per
 //! sample. A line has three numbers in thousandths: CPU use, memory use, and the share of time in which some task was stalled
-//! (`/proc/pressure`). The word `cgroup` follows if control groups can limit the memory of each job.
+//! (`/proc/pressure`). The word `full` follows if one of the node's disks has almost no space, and then `cgroup` if
+//! control groups can limit the memory of each job.
 
 use reactor::ExitError;
 use reactor::cgroup::ContainerLimits;
 use reactor::supervisor::MemoryGroups;
 use std::io::Write as _;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// The sampling interval. It can be long, because the leader adds a job's resources to a node's load as soon as it assigns the job,
 /// without waiting for the next sample. A long interval means that idle nodes rarely wake up.
 const INTERVAL: Duration = Duration::from_secs(2);
 
+/// A disk counts as full below the first number of free bytes, and until it has the second again.
+const FREE_BYTES_MIN: [u64; 2] = [8 << 20, 16 << 20];
+
 /// Prints samples until standard output is closed.
-pub(super) fn run() -> Result<(), ExitError> {
+pub(super) fn run(directories: &[PathBuf]) -> Result<(), ExitError> {
     let mut before = cpu_time();
     let limit = if MemoryGroups::of_this_process().is_some() { " cgroup" } else { "" };
+    let mut is_full = false;
     loop {
         std::thread::sleep(INTERVAL);
         let now = cpu_time();
@@ -23,7 +29,14 @@ pub(super) fn run() -> Result<(), ExitError> {
         before = now;
         let cpu = (busy * 1000).checked_div(all).unwrap_or_default();
         let pressure = ["cpu", "memory", "io"].into_iter().filter_map(pressure).max().unwrap_or_default();
-        let line = format!("{} {} {}{limit}\n", cpu.min(1000), memory().min(1000), pressure.min(1000));
+        let disks = directories.iter().filter_map(|directory| rustix::fs::statvfs(directory).ok());
+        let free = disks
+            .filter(|disk| disk.f_blocks > 0)
+            .map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+            .min();
+        is_full = free.is_some_and(|bytes| bytes < FREE_BYTES_MIN[usize::from(is_full)]);
+        let full = if is_full { " full" } else { "" };
+        let line = format!("{} {} {}{full}{limit}\n", cpu.min(1000), memory().min(1000), pressure.min(1000));
         let mut out = std::io::stdout();
         if out.write_all(line.as_bytes()).and_then(|()| out.flush()).is_err() {
             return Ok(());

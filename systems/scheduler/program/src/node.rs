@@ -26,11 +26,14 @@ use wire::cluster_auth::Key;
 
 /// The version of the protocol between nodes. Since version 2, a node reports how the memory of its jobs is limited.
 /// Since version 3, Raft messages carry the cluster's identity and member IDs. Version 4 adds workflows, files and
-/// membership changes.
+/// membership changes. Later releases keep this version, and raise the feature level in the log instead.
 const VERSION: u16 = 4;
 
-/// The version of the stored data. Version 2 adds log entries and snapshot parts that hold JSON.
-const DATA_VERSION: u32 = 2;
+/// The version of the stored data. Version 2 adds log entries and snapshot parts that hold JSON. Version 3 adds feature levels.
+const DATA_VERSION: u32 = 3;
+
+/// The size of a file of the log. An idle node has two.
+const SEGMENT_BYTES: u64 = 2 << 20;
 
 #[derive(Args)]
 pub(super) struct NodeOptions {
@@ -63,9 +66,34 @@ pub(super) struct NodeOptions {
     /// Unix socket through which the front end of `scheduler up` reaches this node
     #[arg(long, hide = true, value_name = "PATH")]
     page_socket: Option<String>,
+    #[arg(skip)]
+    is_single: bool,
 }
 
 impl NodeOptions {
+    /// Returns the options of the only founder of a cluster.
+    pub(super) fn single(
+        common: Common,
+        me: ClusterNode,
+        key_file: PathBuf,
+        links: LinkOptions,
+        work: Work,
+    ) -> Self {
+        Self {
+            common,
+            id: Some(me.id),
+            cluster: vec![me],
+            join: join::JoinOptions::default(),
+            key_file: Some(key_file),
+            links,
+            work,
+            crash_token: None,
+            hide: Vec::new(),
+            page_socket: None,
+            is_single: true,
+        }
+    }
+
     /// Returns the host name by which redirects and hyperlinks refer to `node`, or `None` if they use its IP address. With TLS, a name
     /// is preferred, because clients check it against the node's certificate. Under `scheduler up`, all nodes use the first
     /// `--host-name`.
@@ -82,7 +110,7 @@ impl NodeOptions {
             (Some(id), false, false) => id,
             _ => {
                 return Err(ExitError::misuse(
-                    "set either --id and --cluster for a new cluster, or --join for a running one",
+                    "set either --id and --cluster for a new cluster, --join for a running one, or use `scheduler serve`",
                 ));
             }
         };
@@ -143,7 +171,9 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     let common = &args.common;
     logs::want(common.log_level, common.log_format);
     let founder = args.own_entry(kind)?;
-    let (option, ip) = founder.map_or(("--listen", common.listen), |me| ("--cluster", me.http.ip()));
+    let (option, ip) = founder
+        .filter(|_| !args.is_single)
+        .map_or(("--listen", common.listen), |me| ("--cluster", me.http.ip()));
     let mut ports = Ports::new(common);
     let (guard, link_guard) = (args.work.guard(), Guard::Key(args.key_file.is_some()));
     ports.check(option, ip, guard)?;
@@ -195,12 +225,14 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     settings.data_dir = Some(data.clone());
     settings.job_users = job_users;
     settings.tokens = Some(all_tokens);
+    settings.limited_tokens = args.work.jobs.limited_tokens(args.work.auth_file.as_deref())?;
     let mut plan = common.runtime("scheduler", settings, addresses);
     plan.node = machine::NodeId(me.id);
     // The replicated log is sequential, so a node runs on one core.
     plan.use_one_core(&common.cores(), usize::from(me.id) - 1);
     plan.data = Some(data.clone());
     plan.log_version = DATA_VERSION;
+    plan.wal_options.segment_bytes = SEGMENT_BYTES;
     plan.supervisor = Some(supervisor);
     plan.cluster = Some(Neighbours {
         at: link,
@@ -223,7 +255,18 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
 
 fn settings(args: &NodeOptions, config: Config, key: Option<Key>) -> Settings {
     let mut settings = Settings::from(config);
-    args.work.jobs.add_to(&mut settings);
+    let work = &args.work;
+    work.jobs.add_to(&mut settings, work.auth_file.is_some() && !work.allow_unrestricted);
+    settings.serves_front_page = args.is_single;
+    settings.options = work.jobs.arguments_without_labels();
+    settings.options.extend(work.cpu.map(|cpus| format!("--cpu={cpus}")));
+    settings.options.extend(work.memory_mb.map(|mib| format!("--memory-mb={mib}")));
+    settings.options.push(format!("--result-ttl={}s", work.result_ttl.as_secs().max(1)));
+    settings.options.push(format!("--drain-timeout={}ms", args.common.drain_timeout.as_millis()));
+    settings.options.extend(work.allow_unrestricted.then(|| "--allow-unrestricted".into()));
+    settings.options.extend(
+        work.logins.read_token_file.iter().map(|file| format!("--read-token-file={}", file.display())),
+    );
     settings.cluster_key = key;
     let key_file = args.key_file.as_ref().and_then(|path| std::path::absolute(path).ok());
     settings.key_file = key_file.map(|path| path.to_string_lossy().into());
@@ -246,7 +289,11 @@ fn config(args: &NodeOptions, nodes: &[ClusterNode], folder: &Path) -> Result<Co
     config.hooks = ProcessHooks { print_line: line, crash: crash_once, fail: exit_unreadable };
     config.load_sensor = Some(machine::Command {
         program: options::own_program()?,
-        args: vec!["sense".into()],
+        args: [Path::new("sense"), Path::new("--"), folder]
+            .into_iter()
+            .chain(args.common.data.as_deref())
+            .map(|word| word.to_string_lossy().into())
+            .collect(),
         pipes: vec![machine::PipeKind::Output],
         ..machine::Command::default()
     });

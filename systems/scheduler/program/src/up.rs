@@ -8,7 +8,7 @@
 mod node_access;
 
 use super::cluster::ClusterNode;
-use super::{CLIENT_PORT, CLIENTS, WORKERS, Work, node};
+use super::{CLIENT_PORT, CLIENTS, WORKERS, Work, node, single};
 use clap::Args;
 use cli::doctor;
 use cli::network::free_ports::{self, LASTING};
@@ -173,14 +173,6 @@ impl DataDirectory {
         reactor::create_private_folder(&dir)
             .map_err(|error| ExitError::unreadable(format!("{}: {error}", dir.display())))?;
         Ok(Self { dir, _temporary: temporary })
-    }
-
-    /// Returns the path of the cluster's key file, and creates the file on first use. Only the file's owner can read it.
-    fn key(&self) -> Result<PathBuf, ExitError> {
-        let path = self.dir.join("cluster.key");
-        cli::security::key_file::create_if_missing(&path)
-            .map_err(|error| ExitError::unreadable(format!("{}: {error}", path.display())))?;
-        Ok(path)
     }
 
     fn is_removed(&self, id: u16, kind: NodeKind) -> bool {
@@ -352,7 +344,7 @@ pub(super) fn up(args: &Up) -> Result<(), ExitError> {
     let founders = nodes(args, &mut ports, &directory)?;
     directory.check_members(&founders)?;
     let all = directory.remaining(&founders)?;
-    let key = directory.key()?;
+    let key = single::own_key(&directory.dir)?;
     let mut config = ClientPageConfig::new(
         client.into(),
         all.iter().map(|node| (node.name().into(), access.address(node))).collect(),

@@ -65,10 +65,12 @@ pub(super) fn parse(json: &[u8], secrets: &Secrets, key: Option<&Key>) -> Result
     Ok(file)
 }
 
-/// Encrypts the webhook's URL in the JSON of a job or a schedule.
+/// Encrypts the URLs of webhooks in the JSON of a job or a schedule.
 fn sealed(mut source: Value, key: Option<&Key>) -> Result<Value, String> {
-    if let Some(Value::String(notify)) = source.get_mut("notify") {
-        seal_webhook(key, notify)?;
+    for field in ["notify", "ping"] {
+        if let Some(Value::String(webhook)) = source.get_mut(field) {
+            seal_webhook(key, webhook).map_err(|why| why.replace("notify", field))?;
+        }
     }
     Ok(source)
 }
@@ -90,6 +92,7 @@ fn parse_schedule(
     let spec: ScheduleSpec = serde_json::from_value(source).map_err(|error| error.to_string())?;
     spec.check()?;
     secrets.check_webhook(spec.notify.as_deref())?;
+    secrets.check_webhook(spec.ping.as_deref())?;
     if let Some(unknown) = spec.jobs.iter().flatten().find(|job| !file.jobs.contains_key(*job)) {
         return Err(format!("there is no job {unknown:?} in this file"));
     }

@@ -5,7 +5,6 @@ use super::routes::{Answer, Call, TopicRoute};
 use crate::node::Node;
 use crate::state_machine::{DefinitionChange, DefinitionFile, Operation, Reply};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use web::Method;
 
@@ -32,17 +31,20 @@ fn list(_: &Call, node: &mut Node) -> Result<Answer, Reply> {
 
 fn show(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let file = existing(call, node)?;
-    Ok(Answer::compute(move || {
-        let jobs: BTreeMap<_, _> = file.jobs.iter().map(|(name, job)| (name, &job.source)).collect();
-        Ok(Answer::ok(json!({"jobs": jobs, "schedules": file.schedules})))
-    }))
+    Ok(Answer::compute(move || Ok(Answer::ok(file.to_source()))))
 }
 
 fn put(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let body = call.body.clone();
     let secrets = node.store().topics.secrets.clone();
     let key = node.settings.cluster_key.clone();
-    replace(call, node, move || parse(&body, &secrets, key.as_ref()))
+    let permissions = call.permissions.clone();
+    replace(call, node, move || {
+        let file = parse(&body, &secrets, key.as_ref()).map_err(|why| Reply::error(400, why))?;
+        file.jobs.values().try_for_each(|job| permissions.check_job(&job.spec.options()))?;
+        file.schedules.values().try_for_each(|spec| permissions.check_schedule(spec))?;
+        Ok(file)
+    })
 }
 
 fn delete(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
@@ -65,7 +67,7 @@ fn existing(call: &Call, node: &Node) -> Result<Arc<DefinitionFile>, Reply> {
 fn replace(
     call: &Call,
     node: &mut Node,
-    read: impl FnOnce() -> Result<DefinitionFile, String> + Send + 'static,
+    read: impl FnOnce() -> Result<DefinitionFile, Reply> + Send + 'static,
 ) -> Result<Answer, Reply> {
     let name = call.parameter("file").to_owned();
     check_name(&name).map_err(|why| Reply::error(400, format!("file {name:?}: {why}")))?;
@@ -77,7 +79,7 @@ fn replace(
     let old = node.store().definitions().contents(&name);
     let key = node.new_key();
     Ok(Answer::compute(move || {
-        let new = read().map_err(|why| Reply::error(400, why))?;
+        let new = read()?;
         let changes = old.changes(&new);
         if is_dry_run || changes.is_empty() {
             return Ok(Answer::ok(changes.into_json(&name, is_dry_run)));

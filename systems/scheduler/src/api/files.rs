@@ -136,7 +136,7 @@ impl Api {
             }
             Transfer::WriteChunk => {
                 let chunk = parse_chunk(request).ok_or_else(malformed)?;
-                if let Some(why) = node.minority_reason(cx.now()) {
+                if let Some(why) = node.refusal_of_changes(cx.now()) {
                     return Err(Reply::error(503, why));
                 }
                 node.chunks.write(chunk, request.body.to_vec().into(), caller, cx);

@@ -1,6 +1,7 @@
 //! Handles requests about jobs, and responds once the node knows the outcome of a request.
 
 use super::parameters::idempotency_key;
+use super::permissions::Permissions;
 use super::{Api, Endpoint, submission, views};
 use crate::job::secrets::seal_webhook;
 use crate::job::{Job, JobId, JobState};
@@ -34,6 +35,9 @@ impl Api {
             Err(why) => return self.server.refuse(request.id, 400, &why, cx),
         };
         let mut options = spec.options();
+        if let Err(reply) = Permissions::of(&request.head, node).check_job(&options) {
+            return self.send_reply(request.id, &reply, cx);
+        }
         if let Some(notify) = &mut options.notify {
             if let Err(why) = seal_webhook(node.settings.cluster_key.as_ref(), notify) {
                 return self.server.refuse(request.id, 409, &why, cx);

@@ -11,9 +11,14 @@ use crate::state_machine::Reply;
 use serde_json::{Value, json};
 use std::borrow::Cow;
 
-pub(super) const ROUTES: &[TopicRoute] = &[TopicRoute::get("/api/v1/jobs", list)
-    .query(&["state", "limit", "whole", "results", "name", "worker", "since_ms", "run", "array", "cursor"])
-    .local()];
+pub(super) const ROUTES: &[TopicRoute] = &[
+    TopicRoute::get("/api/v1/jobs", list)
+        .query(&[
+            "state", "limit", "whole", "results", "name", "worker", "since_ms", "run", "array", "cursor",
+        ])
+        .local(),
+    TopicRoute::get("/jobs", rows).query(&["state", "name", "run", "array", "cursor"]).local(),
+];
 
 /// The default and maximum number of items on a page.
 const LIMIT: usize = 100;
@@ -115,6 +120,14 @@ pub(super) fn name_pattern(call: &Call) -> Result<Option<Cow<'_, str>>, Reply> {
             Err(Reply::error(400, format!("name has over {BYTES_MAX} bytes")))
         }
         name => Ok(name),
+    }
+}
+
+/// Returns the rows of the front page's table of jobs.
+fn rows(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
+    match list(&call.with_query(&format!("whole=1&limit={}", views::PAGE_JOBS)), node)? {
+        Answer::Reply(reply) => Ok(Answer::ok(crate::page::filtered_jobs(&reply.body))),
+        other => Ok(other),
     }
 }
 

@@ -9,9 +9,9 @@ use machine::{Instant, NodeId};
 use serde_json::{Value, json};
 
 pub(super) const ROUTES: &[TopicRoute] = &[
-    TopicRoute::post("/api/v1/nodes", add),
-    TopicRoute::post("/api/v1/nodes/{node}/remove", remove),
-    TopicRoute::post("/api/v1/nodes/{node}/replace", replace),
+    TopicRoute::post("/api/v1/nodes", add).unlimited(),
+    TopicRoute::post("/api/v1/nodes/{node}/remove", remove).unlimited(),
+    TopicRoute::post("/api/v1/nodes/{node}/replace", replace).unlimited(),
 ];
 
 fn add(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
@@ -64,8 +64,20 @@ fn replace(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let old = list.find(call.parameter("node")).map_err(refuse)?;
     let id = list.replace(old, &parse(&call.body)?).map_err(refuse)?;
     let mut reply = describe_new(id, &list, node, call.now.at);
+    reply["options"] = json!(options_of(old, node));
     reply["leaving"] = (id != old).then(|| node.config.node_name(old)).into();
     Ok(propose(list, reply))
+}
+
+/// Returns the options that give a new node the settings of this worker, including its host name.
+fn options_of(worker: u16, node: &Node) -> Vec<String> {
+    let Some(profile) = node.store().topics.workers.profile(worker) else { return Vec::new() };
+    let labels = profile.labels.iter().filter(|(name, _)| *name != "node");
+    let others = profile.details.as_ref().map_or_else(
+        || vec![format!("--worker-timeout={}ms", profile.timeout.get().as_millis())],
+        |details| details.options.clone(),
+    );
+    labels.map(|(name, value)| format!("--label={name}={value}")).chain(others).collect()
 }
 
 fn describe_new(id: u16, list: &MemberList, node: &Node, now: Instant) -> Value {

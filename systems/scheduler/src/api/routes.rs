@@ -4,6 +4,7 @@
 //! A handler runs once this node has applied everything that was committed before the request, so its reads are linearizable. The handler
 //! either replies directly or proposes operations to the Raft group. In the second case, the client gets the reply of the last operation.
 
+use super::permissions::Permissions;
 use super::{Api, Endpoint, TABLES, parameters};
 use crate::node::Node;
 use crate::state_machine::{Operation, Reply};
@@ -27,6 +28,7 @@ pub(crate) struct TopicRoute {
     body_max: usize,
     is_local: bool,
     is_for_readers: bool,
+    needs_unlimited_token: bool,
 }
 
 impl PartialEq for TopicRoute {
@@ -39,7 +41,16 @@ impl Eq for TopicRoute {}
 
 impl TopicRoute {
     pub(super) const fn new(method: Method<'static>, path: &'static str, handler: Handler) -> Self {
-        Self { method, path, handler, query: &[], body_max: BODY_MAX, is_local: false, is_for_readers: false }
+        Self {
+            method,
+            path,
+            handler,
+            query: &[],
+            body_max: BODY_MAX,
+            is_local: false,
+            is_for_readers: false,
+            needs_unlimited_token: false,
+        }
     }
 
     /// Creates a route for which a read-only token is enough.
@@ -60,6 +71,11 @@ impl TopicRoute {
         Self { body_max, ..self }
     }
 
+    /// Refuses tokens that are limited to some secrets.
+    pub(super) const fn unlimited(self) -> Self {
+        Self { needs_unlimited_token: true, ..self }
+    }
+
     /// Makes the handler run immediately, without waiting for this node to catch up. The state that the handler reads may be out of date.
     pub(super) const fn local(self) -> Self {
         Self { is_local: true, ..self }
@@ -78,6 +94,7 @@ pub(super) fn all() -> impl Iterator<Item = Route<Endpoint>> {
 }
 
 /// A request, as its handler receives it.
+#[derive(Clone)]
 pub(crate) struct Call {
     parameters: Vec<(&'static str, String)>,
     query: String,
@@ -86,12 +103,18 @@ pub(crate) struct Call {
     pub(crate) key: Option<String>,
     /// The time at which the handler runs.
     pub(crate) now: Now,
+    pub(super) permissions: Permissions,
 }
 
 impl Call {
     /// Returns a parameter of the path, or an empty string if the route has none with that name.
     pub(crate) fn parameter(&self, name: &str) -> &str {
         self.parameters.iter().find(|(known, _)| *known == name).map_or("", |(_, value)| value)
+    }
+
+    /// Returns a copy with further query parameters.
+    pub(super) fn with_query(&self, more: &str) -> Self {
+        Self { query: format!("{more}&{}", self.query), ..self.clone() }
     }
 
     pub(crate) fn query(&self) -> Query<'_> {
@@ -144,7 +167,12 @@ impl Api {
             Ok(key) => key,
             Err(why) => return self.server.refuse(request.id, 400, &why, cx),
         };
+        let permissions = Permissions::of(&request.head, node);
+        if let (true, Err(reply)) = (route.needs_unlimited_token, permissions.check_unlimited()) {
+            return self.send_reply(request.id, &reply, cx);
+        }
         let call = Call {
+            permissions,
             parameters: request.parameters.iter().map(|(name, value)| (name, value.into_owned())).collect(),
             query: request.head.query().unwrap_or_default().to_owned(),
             body: request.body.to_vec(),

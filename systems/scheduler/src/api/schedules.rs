@@ -3,7 +3,9 @@
 use super::routes::{Answer, Call, TopicRoute};
 use crate::node::Node;
 use crate::schedule::{Occurrence, Timetable};
-use crate::state_machine::{DefinitionChange, DefinitionFile, JobStore, Operation, Reply, Schedule};
+use crate::state_machine::{
+    DefinitionChange, DefinitionFile, JobStore, Operation, Reply, RunState, Schedule,
+};
 use serde_json::{Value, json};
 
 /// By default, a list has up to `LIST` schedules, and a schedule's details have `UPCOMING` future start times. A request can raise either
@@ -94,6 +96,7 @@ fn summary(schedule: &Schedule, store: &JobStore) -> Result<Value, Reply> {
         "overlap": spec.overlap,
         "missed": spec.missed,
         "missed_after_s": spec.missed_after_s,
+        "warn_after_s": spec.warn_after_s,
         "paused": schedule.is_paused,
         "next_ms": next_ms,
         "next": next_ms.map(|at_ms| timetable.format(at_ms)),
@@ -110,7 +113,11 @@ fn upcoming(schedule: &Schedule, timetable: &Timetable) -> impl Iterator<Item = 
 
 fn last_state<'a>(schedule: &'a Schedule, store: &JobStore) -> Option<&'a str> {
     let stored = store.run(schedule.history.last_run()?);
-    stored.map(|run| run.state.name()).or(schedule.last_outcome.as_deref())
+    match (stored.map(|run| run.state), schedule.last_outcome.as_deref()) {
+        (Some(RunState::Cancelled), Some("missed")) => Some("missed"),
+        (Some(RunState::Running), _) if stored.is_some_and(|run| store.is_overdue(run)) => Some("waiting"),
+        (state, outcome) => state.map(RunState::name).or(outcome),
+    }
 }
 
 fn timetable(schedule: &Schedule, store: &JobStore) -> Result<Timetable, Reply> {
@@ -174,7 +181,7 @@ fn find_schedule<'a>(name: &str, store: &'a JobStore) -> Result<Option<&'a Sched
 }
 
 /// Looks up `FILE:NAME`, and returns the file's name and the definition's name. A bare `NAME` is accepted if only one file defines it.
-fn resolve<'a>(
+pub(super) fn resolve<'a>(
     name: &'a str,
     store: &'a JobStore,
     defines: fn(&DefinitionFile, &str) -> bool,

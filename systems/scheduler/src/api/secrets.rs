@@ -2,7 +2,7 @@
 
 use super::routes::{Answer, Call, TopicRoute};
 use crate::cipher;
-use crate::job::secrets::{check_name, check_url};
+use crate::job::secrets::{Webhook, check_name, check_url};
 use crate::node::Node;
 use crate::state_machine::secrets::DEFAULT_WEBHOOK;
 use crate::state_machine::{Operation, Reply};
@@ -19,8 +19,8 @@ pub(super) const ROUTES: &[TopicRoute] = &[
     TopicRoute::new(Method::Put, "/api/v1/secrets/{name}", set).body_max(1 << 20),
     TopicRoute::new(Method::Delete, "/api/v1/secrets/{name}", remove),
     TopicRoute::get("/api/v1/webhook", show_webhook),
-    TopicRoute::new(Method::Put, "/api/v1/webhook", set_webhook),
-    TopicRoute::new(Method::Delete, "/api/v1/webhook", remove_webhook),
+    TopicRoute::new(Method::Put, "/api/v1/webhook", set_webhook).unlimited(),
+    TopicRoute::new(Method::Delete, "/api/v1/webhook", remove_webhook).unlimited(),
     TopicRoute::post("/api/v1/webhook/test", test_webhook),
 ];
 
@@ -30,7 +30,8 @@ fn invalid(why: String) -> Reply {
 
 fn name(call: &Call) -> Result<String, Reply> {
     let name = call.parameter("name").to_owned();
-    check_name(&name).map(|()| name).map_err(invalid)
+    check_name(&name).map_err(invalid)?;
+    call.permissions.check_secret(&name).map(|()| name)
 }
 
 /// Returns a text field of the body. The parser's own error is not used, because it may quote the body.
@@ -87,7 +88,12 @@ fn show_webhook(_: &Call, node: &mut Node) -> Result<Answer, Reply> {
 
 fn set_webhook(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let url = field(call, "url")?;
-    check_url(&url).map_err(invalid)?;
+    match Webhook::of(&url) {
+        mail @ Webhook::Mail(_) => {
+            mail.check().map_err(invalid).and(call.permissions.check_webhook(Some(&url)))?
+        }
+        _ => check_url(&url).map_err(invalid)?,
+    }
     store(node, DEFAULT_WEBHOOK.into(), &url)
 }
 

@@ -54,6 +54,7 @@ const FIELDS: &[(&str, Kind)] = &[
     ("grace_s", Kind::Seconds),
     ("soft_limits", Kind::Flag),
     ("notify", Kind::Text),
+    ("user", Kind::Text),
 ];
 
 impl Kind {

@@ -9,7 +9,7 @@ use machine::Instant;
 use serde_json::{Value, json};
 
 /// The number of jobs on a node's page.
-const PAGE_JOBS: usize = 50;
+pub(super) const PAGE_JOBS: usize = 50;
 
 pub(super) fn job_summary(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) -> Value {
     let array = node.store().array(job.id).map(|array| {
@@ -65,6 +65,7 @@ pub(super) fn job_details(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) 
         "grace_s": options.grace().as_secs_f64(),
         "labels": options.labels,
         "directory": options.directory,
+        "user": options.user,
         "soft_limits": options.soft_limits,
         "secrets": options.secrets,
         "notify": options.notify.as_deref().map(|notify| if notify.starts_with(SEALED) { "***" } else { notify }),
@@ -174,6 +175,8 @@ pub(super) fn overview(node: &Node, now: Instant) -> Value {
     let counts = store.counts();
     let mut all = nodes(node, now);
     all["jobs"] = jobs.collect::<Vec<Value>>().into();
+    all["next"] =
+        store.newest().nth(PAGE_JOBS).map(|job| format!("{}-{}", job.accepted_index, job.id)).into();
     all["counts"] = json!({
         "waiting": counts.waiting + store.blocked_count(),
         "held": counts.with_workers,

@@ -98,7 +98,12 @@ impl ClusterView {
     }
 
     pub(super) fn page_update(&self) -> page::Update {
-        page::Update::new(&self.shown_jobs(), &self.nodes, &self.summary(), true)
+        page::Update::new(
+            &self.shown_jobs(),
+            &self.nodes,
+            &self.summary(),
+            crate::page::Buttons::JobsAndNodes,
+        )
     }
 }
 

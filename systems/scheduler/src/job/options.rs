@@ -23,6 +23,9 @@ const SECRETS_MAX: usize = 64;
 /// The maximum length of a working directory in bytes, as in Linux.
 const DIRECTORY_BYTES_MAX: usize = 4095;
 
+/// The maximum length of a user's name in bytes, as in Linux.
+const USER_BYTES_MAX: usize = 255;
+
 /// The default and the maximum time from SIGTERM to SIGKILL, in seconds.
 const GRACE_S: f64 = 10.0;
 const GRACE_MAX_S: f64 = 3600.0;
@@ -58,6 +61,8 @@ pub(crate) struct JobOptions {
     pub(crate) soft_limits: bool,
     /// The webhook that is notified of a failure.
     pub(crate) notify: Option<String>,
+    /// The name of the user who runs the program.
+    pub(crate) user: Option<String>,
 }
 
 impl JobOptions {
@@ -79,6 +84,14 @@ impl JobOptions {
             let is_absolute = path == "~" || path.starts_with("~/") || path.starts_with('/');
             if !is_absolute || path.len() > DIRECTORY_BYTES_MAX || path.contains('\0') {
                 return Err("\"directory\" has to be a path on the worker that begins with / or ~/".into());
+            }
+        }
+        if let Some(user) = &self.user {
+            if !(1..=USER_BYTES_MAX).contains(&user.len()) || user.contains(char::is_control) {
+                return Err("\"user\" has to be the name of a user on the worker".into());
+            }
+            if self.inputs.is_some() || !self.outputs.is_empty() || self.keep_output {
+                return Err("a job with \"user\" cannot have input or output files".into());
             }
         }
         if self.secrets.len() > SECRETS_MAX {

@@ -13,6 +13,12 @@ const URL_BYTES_MAX: usize = 2048;
 /// The prefix that marks a `notify` value as an encrypted URL.
 pub(crate) const SEALED: &str = "sealed:";
 
+/// The prefix of a `notify` value with mail addresses.
+pub(crate) const MAILTO: &str = "mailto:";
+
+/// The maximum length of a list of mail addresses in bytes. The list must fit into one line of a header.
+const ADDRESSES_BYTES_MAX: usize = 900;
+
 /// The meaning of the field `notify`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Webhook<'a> {
@@ -23,12 +29,15 @@ pub(crate) enum Webhook<'a> {
     Sealed(&'a str),
     /// The name of the secret that contains the URL.
     Secret(&'a str),
+    /// Mail addresses, separated by commas.
+    Mail(&'a str),
 }
 
 impl<'a> Webhook<'a> {
     pub(crate) fn of(text: &'a str) -> Self {
         match text.strip_prefix(SEALED) {
             _ if text == "none" => Self::None,
+            _ if text.starts_with(MAILTO) => Self::Mail(&text[MAILTO.len()..]),
             _ if text.contains("://") => Self::Url(text),
             Some(sealed) => Self::Sealed(sealed),
             None => Self::Secret(text),
@@ -39,11 +48,12 @@ impl<'a> Webhook<'a> {
     pub(crate) fn check(self) -> Result<(), String> {
         match self {
             Self::Url(url) => check_url(url),
+            Self::Mail(addresses) => check_addresses(addresses),
             Self::None => Ok(()),
             Self::Sealed(sealed) if sealed.len() <= 2 * URL_BYTES_MAX => Ok(()),
             Self::Secret(name) if check_name(name).is_ok() => Ok(()),
             Self::Sealed(_) | Self::Secret(_) => {
-                Err("notify must be an http:// or https:// URL, the name of a secret, or \"none\"".into())
+                Err("notify must be an http:// or https:// URL, mailto:ADDRESS, the name of a secret, or \"none\"".into())
             }
         }
     }
@@ -56,6 +66,13 @@ pub(crate) fn seal_webhook(key: Option<&Key>, notify: &mut String) -> Result<(),
         *notify = [SEALED, &cipher::seal(key, SEALED, url)?].concat();
     }
     Ok(())
+}
+
+/// Refuses addresses that would add a header, or that `sendmail` would take for a file or a command.
+pub(crate) fn check_addresses(addresses: &str) -> Result<(), String> {
+    let is_valid = (1..=ADDRESSES_BYTES_MAX).contains(&addresses.len())
+        && !addresses.contains(|each: char| each.is_control() || matches!(each, '|' | '/' | ':'));
+    is_valid.then_some(()).ok_or_else(|| "mail addresses must be a list such as ann@example.org,root".into())
 }
 
 pub(crate) fn check_url(url: &str) -> Result<(), String> {

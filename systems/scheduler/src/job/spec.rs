@@ -112,6 +112,11 @@ impl JobSpec {
         found.map(|(_, value)| value.as_str())
     }
 
+    /// Returns the value of an environment variable that the job sets.
+    pub(crate) fn variable(&self, name: &str) -> Option<&str> {
+        self.env.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+    }
+
     pub(crate) fn size(&self) -> Size {
         Size { cpu_milli: self.cpu_milli, memory_mb: self.memory_mb }
     }

@@ -2,7 +2,7 @@
 
 use super::{Action, Leader, REPEAT_AFTER, Stamp};
 use crate::job::{Job, JobState};
-use crate::lease::LEASE;
+use crate::lease::{LEASE, WorkerTimeout};
 use crate::message::Heartbeat;
 use crate::state_machine::{JobStore, NODE_STOPPED};
 use core::time::Duration;
@@ -29,7 +29,10 @@ impl Leader {
             worker.is_reported_dead = self.exited.get(number).is_some_and(|(known, _)| *known == boot_id)
                 || now.since(worker.heartbeat_at)
                     >= store.topics.workers.timeout(*number).lost_after(Duration::ZERO);
-            if worker.is_reported_dead && store.stopping_position(*number, boot_id).is_none() {
+            if worker.is_reported_dead
+                && *number != self.me
+                && store.stopping_position(*number, boot_id).is_none()
+            {
                 actions.push(Action::ReportDeadWorker);
             }
         }
@@ -49,8 +52,8 @@ impl Leader {
         // from when this node became the leader.
         let silence = now.since(worker.map_or(self.since, |worker| worker.heartbeat_at));
         // The first comparison avoids parsing the options of every job in every step.
-        let is_over = silence >= LEASE
-            && silence >= store.topics.workers.timeout(number).lost_after(job.spec.options().grace());
+        let is_over =
+            silence >= LEASE && silence >= timeout(job, number, store).lost_after(job.spec.options().grace());
         is_over.then(|| {
             format!("worker {number}: its lease ended: it sent no heartbeat for {} ms", silence.as_millis())
         })
@@ -119,6 +122,15 @@ impl Leader {
         (worker.heartbeat_at.since(since.at) >= 2 * REPEAT_AFTER)
             .then(|| format!("worker {number} no longer has the job"))
     }
+}
+
+/// Returns the timeout of a job's last attempt. By removing a silent worker, the operator declares it dead, so the leader then stops waiting
+/// for an attempt that would otherwise be tolerated until its time limit.
+fn timeout(job: &Job, worker: u16, store: &JobStore) -> WorkerTimeout {
+    let members = &store.topics.members;
+    let limit = store.topics.workers.timeout(worker).max(WorkerTimeout::SCHEDULED);
+    let timeout = store.timeout_of(job);
+    if members.version > 0 && members.is_leaving(worker) { timeout.min(limit) } else { timeout }
 }
 
 /// Returns the name of a job's run. If a schedule started the run, this is the schedule's full name (`FILE:SCHEDULE`).

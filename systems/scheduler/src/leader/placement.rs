@@ -95,7 +95,8 @@ pub(crate) fn exclude_leader(workers: &mut Vec<Candidate>, leader: u16) {
     }
 }
 
-/// Returns the workers that have the size and the labels that `demand` requires. The leader is included only if no other worker qualifies.
+/// Returns the workers that have the size and the labels that `demand` requires. A worker with a full disk is included only if no
+/// other qualifies, and then likewise the leader.
 pub(super) fn eligible(
     demand: &Demand,
     workers: &[Candidate],
@@ -104,6 +105,9 @@ pub(super) fn eligible(
 ) -> Vec<Candidate> {
     let mut suited: Vec<Candidate> =
         workers.iter().filter(|each| each.suits(demand, profiles)).copied().collect();
+    if suited.iter().any(|each| !profiles.is_disk_low(each.worker)) {
+        suited.retain(|each| !profiles.is_disk_low(each.worker));
+    }
     if suited.len() > 1 {
         suited.retain(|each| each.worker != leader);
     }

@@ -8,6 +8,7 @@ use super::{CORE, Node};
 use crate::config::Settings;
 use crate::members::{ListedNode, Location, MemberList, REMOVED};
 use crate::message::{Cx, Message};
+use crate::state_machine::LEVEL;
 use consensus::ClusterId;
 use core::time::Duration;
 use machine::{Instant, NodeId};
@@ -26,6 +27,9 @@ struct Announcement {
     /// The sender's own addresses.
     location: Location,
     has_leader: bool,
+    /// The highest feature level that the sender supports.
+    #[serde(default)]
+    level: u32,
 }
 
 #[derive(Debug)]
@@ -140,6 +144,7 @@ impl Node {
             list: self.member_list().clone(),
             location: Location::configured(&self.me, &self.settings.links),
             has_leader: self.raft.leader().is_some(),
+            level: LEVEL,
         };
         let json = serde_json::to_string(&announcement).expect("an announcement can be serialized");
         let message = Message::Members { cluster: self.raft.cluster_id(), json };
@@ -155,7 +160,9 @@ impl Node {
         json: &str,
         cx: &mut impl Cx,
     ) {
-        let Ok(Announcement { list, location, has_leader }) = serde_json::from_str(json) else { return };
+        let Ok(Announcement { list, location, has_leader, level }) = serde_json::from_str(json) else {
+            return;
+        };
         if list.founders != self.member_list().founders {
             return;
         }
@@ -171,6 +178,9 @@ impl Node {
         let is_trusted = cluster.is_some() && (ours.is_some() || has_leader);
         if is_trusted && list.version > self.member_list().version {
             self.adopt_members(list, cx);
+        }
+        if let Some(peer) = self.peers.get_mut(&from.0) {
+            peer.level = Some(level);
         }
         if self.member_list().get(from.0).is_some() {
             if self.discovery.announced.insert(from.0, location.clone()) != Some(location) {

@@ -2,18 +2,33 @@
 //! a worker's process has exited.
 
 use super::{CORE, Node};
+use crate::config::NodeKind;
+use crate::job::JobId;
+use crate::lease::WorkerTimeout;
 use crate::message::{Cx, Message};
 use crate::state_machine::Operation;
-use crate::state_machine::workers::{Profile, Registration};
+use crate::state_machine::workers::{Details, Profile, Registration};
 use core::time::Duration;
 use machine::{Instant, NodeId};
+
+/// A worker remembers this many former host names. Beyond that, it forgets all but the first and the latest.
+const FORMER_HOSTS_MAX: usize = 8;
+
+/// An attempt that cannot move keeps its lease for this much longer than its time limit, so that the limit is what stops it.
+const AFTER_TIME_LIMIT: Duration = Duration::from_secs(60);
 
 impl Node {
     /// Proposes this worker's profile (its labels, timeout and process ID), unless the job store already has a profile with the current
     /// `boot_id`, which changes at each start of the node.
     pub(super) fn register_worker(&mut self, now: Instant) {
         let replaces = self.store.topics.workers.boot_id(self.me.node.0);
-        let is_due = replaces != Some(self.boot_id) && self.raft.leader().is_some() && self.is_active();
+        let is_disk_low = self.load_sensor.is_disk_low || self.storage.is_deferring();
+        let stored = self.store.topics.workers.details(self.me.node.0);
+        let is_outdated =
+            self.store.is_upgraded() && stored.is_none_or(|stored| stored.is_disk_low != is_disk_low);
+        let is_due = (replaces != Some(self.boot_id) || is_outdated)
+            && self.raft.leader().is_some()
+            && self.is_active();
         let Some(worker) = self.worker.as_ref().filter(|_| is_due && self.shutdown.is_none()) else { return };
         let mut labels = self.settings.labels.clone();
         labels.insert("node".into(), self.me.name.to_string());
@@ -23,11 +38,61 @@ impl Node {
             timeout: worker.lease.timeout,
             pid: self.config.pid,
             pid_space: self.settings.pid_space.clone(),
+            details: Some(Details {
+                scheduled_timeout: WorkerTimeout::new(self.settings.scheduled_timeout),
+                former_hosts: self.former_hosts(),
+                is_disk_low,
+                options: self.settings.options.clone(),
+            }),
         };
         self.propose_operation(
             now,
             &Operation::Register(Registration { worker: self.me.node.0, replaces, profile }),
         );
+    }
+
+    fn former_hosts(&self) -> Vec<String> {
+        let stored =
+            self.store.topics.workers.profile(self.me.node.0).filter(|_| self.settings.keeps_host_names);
+        let Some(stored) = stored else { return Vec::new() };
+        let known =
+            stored.details.iter().flat_map(|details| &details.former_hosts).chain(stored.labels.get("host"));
+        let mut hosts: Vec<String> =
+            known.filter(|host| Some(*host) != self.settings.labels.get("host")).cloned().collect();
+        if hosts.len() > FORMER_HOSTS_MAX {
+            hosts.remove(1);
+        }
+        hosts
+    }
+
+    /// Returns the timeout for an attempt of this job on this worker, if it is longer than the worker's own.
+    ///
+    /// Stopping an attempt helps only if another worker could take it over. For the job of a run, that worker must be on another machine,
+    /// because a stall affects a whole machine.
+    pub(super) fn longer_timeout(&self, id: JobId, worker: u16) -> Option<WorkerTimeout> {
+        let job = self.store.job(id).filter(|_| self.store.is_upgraded())?;
+        let workers = &self.store.topics.workers;
+        let own = workers.profile(worker)?;
+        let submitted = self.store.array_or_self(job);
+        let is_scheduled = submitted.run().is_some();
+        let labels = submitted.spec.options().labels;
+        let servers = self.config.members.iter().filter(|member| member.kind == NodeKind::Server);
+        let can_move = servers.map(|member| member.node.0).filter(|other| *other != worker).any(|other| {
+            workers.profile(other).is_none_or(|profile| {
+                let shares_machine = own.pid_space.is_some() && profile.pid_space == own.pid_space;
+                workers.has_labels(other, &labels) && !(is_scheduled && shares_machine)
+            })
+        });
+        let timeout = match (can_move, is_scheduled) {
+            (false, _) => {
+                WorkerTimeout::new(Duration::from_millis(submitted.spec.timeout_ms) + AFTER_TIME_LIMIT)
+            }
+            (true, true) => {
+                own.details.as_ref().map_or(WorkerTimeout::SCHEDULED, |details| details.scheduled_timeout)
+            }
+            (true, false) => return None,
+        };
+        (timeout > own.timeout).then_some(timeout)
     }
 
     /// Whether this node is the leader and some job might depend on the leases that this node grants.

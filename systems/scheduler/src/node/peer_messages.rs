@@ -28,6 +28,10 @@ pub(super) struct Peer {
     pub(super) next_log_line: u64,
     pub(super) is_logged_as_foreign: bool,
     pub(super) bulk: bulk::Window,
+    /// The feature level that the peer has announced.
+    pub(super) level: Option<u32>,
+    /// For how long this node has been running without a heartbeat from the peer.
+    pub(super) silence: Duration,
 }
 
 impl Peer {
@@ -178,6 +182,7 @@ impl Node {
         if let Some(peer) = self.peers.get_mut(&from.0) {
             peer.heartbeat = Some((cx.now(), heartbeat.clone()));
             peer.is_connected = true;
+            peer.silence = Duration::ZERO;
             self.is_changed = true;
         }
         self.notify_leader(cx.now(), from, heartbeat);

@@ -105,6 +105,14 @@ impl Proposals {
         expired.filter_map(|(_, pending)| pending.request).collect()
     }
 
+    /// Drops the proposals for which clients are waiting, and returns their requests.
+    pub(super) fn take_requests(&mut self) -> Vec<RequestId> {
+        self.pending
+            .extract_if(.., |_, each| each.request.is_some())
+            .filter_map(|(_, each)| each.request)
+            .collect()
+    }
+
     pub(super) fn requests(&self) -> impl Iterator<Item = RequestId> {
         self.pending.values().filter_map(|pending| pending.request)
     }

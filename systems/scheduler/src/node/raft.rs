@@ -6,7 +6,7 @@ use crate::crash_point::CrashPoint;
 use crate::job::JobState;
 use crate::leader::Leader;
 use crate::message::{Cx, Message};
-use crate::state_machine::{ApplyResult, Change, Entry, JobStore, OperationEntry, Origin};
+use crate::state_machine::{ApplyResult, Change, Entry, JobStore, Operation, OperationEntry, Origin};
 use consensus::Effect;
 use machine::{Context, Instant, NodeId, Now, Seed};
 
@@ -32,17 +32,29 @@ impl Node {
     }
 
     /// Proposes a change from any node to the Raft group. If the group rejects the change, the originating node resends it later.
-    pub(super) fn propose(&mut self, now: Now, origin: Origin, change: Change) {
+    pub(super) fn propose(&mut self, now: Now, origin: Origin, mut change: Change) {
         // A stopping node announces its shutdown only once, and a restarted leader may have forgotten the announcement. Only a stopping
         // node hands unstarted jobs back (`Change::Returned`), so the leader also marks a node as stopping when that node returns a job.
         let is_stopping = matches!(change, Change::Stopping { .. } | Change::Returned { .. });
         if let Some(leader) = self.leader.as_mut().filter(|_| is_stopping) {
             leader.on_stopping(origin.node, origin.boot_id);
         }
-        if !self.is_too_late(&change) {
-            let at_ms = self.cluster_time_ms(now);
-            self.append_once(now.at, origin, || Entry { origin, at_ms, change }.to_bytes());
+        if self.is_too_late(&change) {
+            return;
         }
+        if let Change::Assigned { id, attempt, worker, boot_id, ref why } = change
+            && let Some(timeout) = self.longer_timeout(id, worker)
+        {
+            let operation = Operation::Assign { id, attempt, worker, boot_id, why: why.clone(), timeout };
+            return self.append_operation(now, origin, &operation.to_json());
+        }
+        if let Change::Ended { result, .. } = &mut change
+            && self.storage.is_deferring()
+        {
+            *result = result.shortened();
+        }
+        let at_ms = self.cluster_time_ms(now);
+        self.append_once(now.at, origin, || Entry { origin, at_ms, change }.to_bytes());
     }
 
     /// Like [`Self::propose`], for an operation as JSON.
@@ -88,7 +100,7 @@ impl Node {
     /// Handles the Raft group's outputs, such as messages to send and committed entries, in order. Returns whether there were any.
     pub(super) fn handle_raft_effects(&mut self, cx: &mut impl Cx) -> bool {
         let effects = self.raft.effects(&mut |record| self.storage.append(record, cx));
-        let had_any = !effects.is_empty();
+        let had_any = self.confirm_deferred(cx.now()) || !effects.is_empty();
         for effect in effects {
             self.handle_raft_effect(effect, cx);
         }

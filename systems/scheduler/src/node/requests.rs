@@ -77,7 +77,7 @@ impl Node {
     fn request_proposal(&mut self, now: Instant, request: RequestId, change: Proposal) {
         let is_full = self.proposals.pending.len() >= PENDING_MAX;
         let full = || "too many requests are waiting for a majority of nodes: retry later".to_owned();
-        match is_full.then(full).or_else(|| self.minority_reason(now)) {
+        match is_full.then(full).or_else(|| self.refusal_of_changes(now)) {
             Some(why) => self.outcomes.push((request, RequestOutcome::Unavailable(why))),
             None => self.proposals.add(now, change, Some(request)),
         }
@@ -142,10 +142,19 @@ impl Node {
         ))
     }
 
+    /// Returns why this node cannot store a client's change.
+    pub(crate) fn refusal_of_changes(&self, now: Instant) -> Option<String> {
+        let is_full =
+            || format!("the disk of {} is full: jobs still run, but changes are refused", self.me.name);
+        self.minority_reason(now).or_else(|| self.storage.is_deferring().then(is_full))
+    }
+
     /// Returns why this node cannot serve requests right now.
     pub(crate) fn unavailable_reason(&self, now: Instant) -> Option<String> {
         let no_leader = || "there is no leader at this moment".to_owned();
-        self.incomplete_reason(now).or_else(|| self.raft.leader().is_none().then(no_leader))
+        self.incomplete_reason(now)
+            .or_else(|| self.refusal_of_changes(now))
+            .or_else(|| self.raft.leader().is_none().then(no_leader))
     }
 
     pub(super) fn refuse_expired_requests(&mut self, now: Instant) {

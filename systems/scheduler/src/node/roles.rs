@@ -17,7 +17,9 @@ impl Node {
         if self.pending_crash.is_some() {
             return false;
         }
+        self.raise_level(cx.now());
         self.register_worker(cx.now());
+        self.raise_alarms(cx.clocks());
         self.deliver_notifications(cx);
         let is_full = self.storage.is_full;
         if let Some(leader) = self.leader.as_mut().filter(|_| !is_full) {
@@ -65,6 +67,10 @@ impl Node {
                 }
                 self.proposals.add(cx.now(), change, None);
             }
+            // After a crash, the log would not show that this job has started.
+            Action::RunJob { id, .. }
+                if self.storage.is_deferring()
+                    && self.store.job(id).is_some_and(|job| job.spec.at_most_once) => {}
             Action::RunJob { worker, id, attempt, index, boot_id } => {
                 self.crash_at(CrashPoint::BeforeSending);
                 let port = self.config.member(NodeId(worker)).map_or(0, |member| port(&member.http));

@@ -23,9 +23,9 @@ impl Node {
             if member.node == self.me.node {
                 let state = match self.shutdown {
                     _ if self.storage.has_failed || self.has_hung_disk() => "broken",
+                    _ if self.is_leaving(member.node) => "leaving",
+                    _ if !self.is_voter(member.node) => "joining",
                     Some(_) => "stopping",
-                    None if self.is_leaving(member.node) => "leaving",
-                    None if !self.is_voter(member.node) => "joining",
                     None => "alive",
                 };
                 return MemberStatus { member, state, heartbeat: Some(Cow::Owned(self.heartbeat())) };

@@ -1,10 +1,14 @@
 //! A node's persistent state: its Raft records, and the snapshots that periodically replace them.
+//!
+//! A node with a full disk normally stops, and the other nodes continue without it. A single node must go on, because one of its jobs may
+//! be the one that frees the disk. It therefore *defers* its records: it keeps them in memory, treats them as durable, and appends them
+//! when there is space. Meanwhile it refuses all changes from clients, so a crash loses nothing that was acknowledged.
 
-use super::{ADVANCE, Node};
+use super::{ADVANCE, Node, RequestOutcome};
 use crate::state_machine::{JobStore, SnapshotParts};
 use consensus::SnapshotPosition;
 use core::time::Duration;
-use machine::{Context, LogPosition, StorageEvent};
+use machine::{Context, Instant, LogPosition, StorageEvent};
 
 /// The tag (first byte) of a record or snapshot part that belongs to the Raft group.
 const RAFT: u8 = b'G';
@@ -17,6 +21,20 @@ const SNAPSHOT_PAUSE: Duration = Duration::from_millis(5);
 
 /// A snapshot for another node (an *offer*) is serialized in steps of about this many bytes, with other events handled in between.
 const OFFER_STEP_BYTES: usize = 1 << 20;
+
+/// A snapshot is also due when the log has grown by this many bytes, and by more than the size of the jobs.
+const SNAPSHOT_AFTER_BYTES: u64 = 8 << 20;
+
+/// A single node stops like any other once it has deferred this many bytes, which is enough for thousands of runs.
+const DEFERRED_BYTES_MAX: usize = 16 << 20;
+
+#[derive(Debug, Default)]
+struct Deferred {
+    records: Vec<Vec<u8>>,
+    bytes: usize,
+    /// Whether the Raft group still waits for some record to become durable.
+    is_unconfirmed: bool,
+}
 
 #[derive(Debug, Default)]
 enum SnapshotStage {
@@ -37,6 +55,9 @@ pub(super) struct Storage {
     /// Why the recovered data cannot be read.
     unreadable: Option<String>,
     log_end: LogPosition,
+    /// The size of the records that the latest snapshot does not cover.
+    logged_bytes: u64,
+    deferred: Option<Deferred>,
     /// The index of the last entry in the latest snapshot.
     pub(super) snapshot_index: u64,
     snapshot: SnapshotStage,
@@ -54,8 +75,20 @@ pub(super) struct Storage {
 impl Storage {
     /// Appends a record of the Raft group to the log.
     pub(super) fn append(&mut self, record: &[u8], cx: &mut impl Context) -> LogPosition {
-        self.log_end = cx.append_record(&tagged(RAFT, record));
+        if let Some(deferred) = &mut self.deferred {
+            deferred.records.push(record.to_vec());
+            deferred.bytes += record.len();
+            deferred.is_unconfirmed = true;
+            self.is_full = deferred.bytes >= DEFERRED_BYTES_MAX;
+        } else {
+            self.log_end = cx.append_record(&tagged(RAFT, record));
+            self.logged_bytes += record.len() as u64;
+        }
         self.log_end
+    }
+
+    pub(super) fn is_deferring(&self) -> bool {
+        self.deferred.is_some()
     }
 }
 
@@ -64,7 +97,10 @@ impl Node {
     pub(crate) fn on_recover(&mut self, bytes: &[u8]) {
         self.storage.has_recovered = true;
         let result = match bytes.split_first() {
-            Some((&RAFT, record)) => self.raft.on_replay(record).map_err(|why| why.to_string()),
+            Some((&RAFT, record)) => {
+                self.storage.logged_bytes += record.len() as u64;
+                self.raft.on_replay(record).map_err(|why| why.to_string())
+            }
             Some((&JOBS, part)) => {
                 self.storage.recovered_jobs.push(part.to_vec());
                 Ok(())
@@ -95,16 +131,22 @@ impl Node {
     pub(super) fn continue_snapshot(&mut self, cx: &mut impl Context) {
         let applied = self.raft.applied();
         let storage = &mut self.storage;
-        let is_due = applied >= storage.snapshot_index + self.config.snapshot_every;
+        let is_due = applied >= storage.snapshot_index + self.config.snapshot_every
+            || (applied > storage.snapshot_index
+                && storage.logged_bytes
+                    >= SNAPSHOT_AFTER_BYTES
+                        .max((self.store.bytes() + self.store.definitions().bytes()) as u64));
         if is_due
             && matches!(storage.snapshot, SnapshotStage::None)
             && !storage.has_failed
             && !storage.is_full
+            && !storage.is_deferring()
         {
             cx.write_snapshot(&tagged(JOBS, &applied.to_le_bytes()));
             let (jobs, group) = (self.store.snapshot_parts(), self.raft.keep());
             storage.snapshot = SnapshotStage::Writing(jobs, group, storage.log_end);
             storage.snapshot_index = applied;
+            storage.logged_bytes = 0;
         }
         let SnapshotStage::Writing(jobs, group, upto) = &mut storage.snapshot else { return };
         while cx.snapshot_bytes_free() > 0 {
@@ -142,6 +184,9 @@ impl Node {
         match event {
             StorageEvent::LogDurable(upto) => {
                 self.storage.is_full = false;
+                for record in self.storage.deferred.take().into_iter().flat_map(|deferred| deferred.records) {
+                    self.storage.append(&record, cx);
+                }
                 self.raft.on_logged(cx.now(), upto);
             }
             StorageEvent::SnapshotCommitted(_) => self.storage.snapshot = SnapshotStage::None,
@@ -149,6 +194,7 @@ impl Node {
                 cx.abort_snapshot();
                 self.storage.snapshot = SnapshotStage::None;
             }
+            StorageEvent::DiskFull if self.config.members.len() == 1 => self.begin_deferring(),
             StorageEvent::DiskFull => {
                 if !self.storage.is_full {
                     self.storage.is_full = true;
@@ -157,6 +203,34 @@ impl Node {
             }
             StorageEvent::DiskFailed => self.on_disk_failed(cx),
         }
+    }
+
+    fn begin_deferring(&mut self) {
+        if self.storage.is_deferring() {
+            return;
+        }
+        self.storage.deferred = Some(Deferred { is_unconfirmed: true, ..Deferred::default() });
+        self.log(
+            "The disk is full: this node accepts no changes until there is space, but still runs its jobs",
+        );
+        for request in self.proposals.take_requests() {
+            let why =
+                format!("the disk of {} is full, so the change may or may not take effect", self.me.name);
+            self.outcomes.push((request, RequestOutcome::Unavailable(why)));
+        }
+    }
+
+    /// Reports deferred records as durable. Returns whether there were any.
+    pub(super) fn confirm_deferred(&mut self, now: Instant) -> bool {
+        let has_any = self
+            .storage
+            .deferred
+            .as_mut()
+            .is_some_and(|deferred| core::mem::take(&mut deferred.is_unconfirmed));
+        if has_any {
+            self.raft.on_logged(now, self.storage.log_end);
+        }
+        has_any
     }
 
     /// Handles a failed disk. The node stops sending heartbeats, so the leader will reassign its jobs. To keep those jobs from running

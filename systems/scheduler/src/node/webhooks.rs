@@ -2,6 +2,7 @@
 //! backoff, so each receives its notifications in order, and a dead webhook does not delay the other webhooks.
 
 use super::Node;
+use super::mail::{Failure, Mailer};
 use crate::job::secrets::Webhook;
 use crate::state_machine::Operation;
 use crate::state_machine::outbox::{Notification, Totals};
@@ -28,6 +29,10 @@ const BACKOFF_MAX: Duration = Duration::from_secs(300);
 /// Once a notification is this old, it is dropped after the next failed delivery.
 const AGE_MAX_MS: u64 = 24 * 3600 * 1000;
 
+/// `scheduler status` shows up to this many failed deliveries, each for this long.
+const FAILURES_MAX: usize = 16;
+const FAILURE_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
+
 /// While the outbox does not change, the leader checks this often for deliveries that are due, such as retries.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
@@ -53,7 +58,10 @@ enum Delivery {
 
 pub(crate) struct Webhooks {
     pub(crate) client: HttpClient<Arc<Notification>>,
+    pub(super) mailer: Mailer,
     deliveries: BTreeMap<String, Delivery>,
+    /// Why the last delivery failed, for some of the webhooks for which it did.
+    pub(super) failures: BTreeMap<String, (Instant, String)>,
     /// The time of the last check, and the outbox's totals at that time.
     checked: (Instant, Totals),
 }
@@ -65,7 +73,13 @@ impl Default for Webhooks {
         config.idle_timeout = Duration::ZERO;
         config.body_max = RESPONSE_BYTES_MAX;
         config.origin_connections_max = SENDING_MAX;
-        Self { client: HttpClient::new(config), deliveries: BTreeMap::new(), checked: Default::default() }
+        Self {
+            client: HttpClient::new(config),
+            mailer: Mailer::default(),
+            failures: BTreeMap::new(),
+            deliveries: BTreeMap::new(),
+            checked: Default::default(),
+        }
     }
 }
 
@@ -73,8 +87,13 @@ impl Node {
     /// Handles the responses of webhooks, and starts the requests that are due.
     pub(super) fn deliver_notifications(&mut self, cx: &mut impl Context) {
         while let Some((notification, result)) = self.webhooks.client.finished() {
-            self.on_delivery(cx.clocks(), &notification, status_of(result));
+            self.on_delivery(cx.clocks(), &notification, outcome_of(result));
         }
+        for (notification, outcome) in core::mem::take(&mut self.webhooks.mailer.finished) {
+            self.on_delivery(cx.clocks(), &notification, outcome);
+        }
+        self.webhooks.mailer.kill_overdue(cx);
+        self.webhooks.failures.retain(|_, (at, _)| cx.now().since(*at) < FAILURE_SHOWN_FOR);
         let outbox = &self.store.topics.outbox;
         let (checked_at, totals) = self.webhooks.checked;
         if self.leader.is_none() || (totals == outbox.totals && cx.now().since(checked_at) < CHECK_EVERY) {
@@ -103,34 +122,50 @@ impl Node {
         if self.webhooks.client.len() >= if failures == 0 { SENDING_MAX } else { SENDING_MAX / 2 } {
             return;
         }
-        self.webhooks.deliveries.insert(notification.webhook.clone(), Delivery::Sending { failures });
-        match self
+        let url = self
             .store
             .topics
             .secrets
-            .reveal_webhook(self.settings.cluster_key.as_ref(), &notification.webhook)
-        {
-            Ok(url) => {
+            .reveal_webhook(self.settings.cluster_key.as_ref(), &notification.webhook);
+        let webhook = notification.webhook.clone();
+        match url.as_deref().map(|url| (url, Webhook::of(url))) {
+            Ok((_, Webhook::Mail(_))) if !self.webhooks.mailer.has_room() => return,
+            Ok((_, Webhook::Mail(to))) => {
+                let host = self.settings.labels.get("host").map_or(&*self.me.name, String::as_str);
+                self.webhooks.mailer.send((&self.settings.sendmail, host), to, notification, &self.store, cx);
+            }
+            Ok((url, _)) => {
                 let request = ClientRequest::post(url).header("Content-Type", "application/json");
                 self.webhooks.client.send(request.body(notification.body.clone()), notification, cx);
             }
-            Err(why) => self.on_delivery(cx.clocks(), &notification, Err(why)),
+            Err(why) => {
+                self.webhooks.deliveries.insert(webhook, Delivery::Sending { failures });
+                return self.on_delivery(cx.clocks(), &notification, Err(Failure::Temporary(why.clone())));
+            }
         }
+        self.webhooks.deliveries.insert(webhook, Delivery::Sending { failures });
     }
 
-    fn on_delivery(&mut self, now: Now, notification: &Notification, status: Result<u16, String>) {
+    fn on_delivery(&mut self, now: Now, notification: &Notification, outcome: Result<(), Failure>) {
         let Notification { number, webhook, at_ms, .. } = notification;
         let Some(&Delivery::Sending { failures }) = self.webhooks.deliveries.get(webhook) else { return };
-        let target =
-            if let Webhook::Secret(name) = Webhook::of(webhook) { name } else { "URL of a job or schedule" };
-        let (is_refused, why) = match status {
-            Ok(200..=299) => {
+        let target = match Webhook::of(webhook) {
+            Webhook::Secret(name) => name,
+            Webhook::Mail(_) => "mail",
+            Webhook::None | Webhook::Url(_) | Webhook::Sealed(_) => "URL of a job or schedule",
+        };
+        self.webhooks.failures.remove(webhook);
+        let (is_refused, why) = match outcome {
+            Ok(()) => {
                 self.log(&format!("Notification {number} ({target}) was delivered"));
                 return self.settle(now.at, notification, true);
             }
-            Ok(status) => (REFUSALS.contains(&status), format!("the webhook responded with status {status}")),
-            Err(why) => (false, why),
+            Err(Failure::Permanent(why)) => (true, why),
+            Err(Failure::Temporary(why)) => (false, why),
         };
+        if self.webhooks.failures.len() < FAILURES_MAX {
+            self.webhooks.failures.insert(webhook.clone(), (now.at, format!("{target}: {why}")));
+        }
         if is_refused || now.wall.millis().saturating_sub(*at_ms) >= AGE_MAX_MS {
             self.log(&format!("Notification {number} ({target}) is dropped: {why}"));
             return self.settle(now.at, notification, false);
@@ -148,13 +183,21 @@ impl Node {
     }
 }
 
-/// Returns a response's status, or a reason that contains no part of the URL.
-fn status_of(result: Result<ClientResponse, ClientError>) -> Result<u16, String> {
-    result.map(|response| response.status).map_err(|error| {
-        if *error.kind() == ClientErrorKind::Connect(DisconnectReason::Untrusted) {
-            return "TLS failed; if the receiver's certificate is from a private authority, set --webhook-ca"
-                .into();
-        }
-        error.kind().to_string()
-    })
+/// Returns the outcome of a request. The reason for a failure contains no part of the URL.
+fn outcome_of(result: Result<ClientResponse, ClientError>) -> Result<(), Failure> {
+    let status = result.map(|response| response.status).map_err(|error| {
+        Failure::Temporary(match error.kind() {
+            ClientErrorKind::Connect(DisconnectReason::Untrusted) => {
+                "TLS failed; if the receiver's certificate is from a private authority, set --webhook-ca"
+                    .into()
+            }
+            other => other.to_string(),
+        })
+    })?;
+    let why = format!("the webhook responded with status {status}");
+    match status {
+        200..=299 => Ok(()),
+        _ if REFUSALS.contains(&status) => Err(Failure::Permanent(why)),
+        _ => Err(Failure::Temporary(why)),
+    }
 }

@@ -3,7 +3,8 @@ import { start_form } from "./form.js";
 import { start_jobs } from "./jobs.js";
 import { start_runs } from "./runs.js";
 import { start_schedules } from "./schedules.js";
-import { find, find_all, opening, query, refresh, request, selection, show_problem } from "./view.js";
+import { start_status } from "./status.js";
+import { find, find_all, is_confirmed, opening, query, refresh, request, selection, show_problem } from "./view.js";
 
 const filters = /** @type {HTMLInputElement[]} */ (find_all("[data-filter]"));
 
@@ -45,8 +46,9 @@ document.addEventListener("click", (event) => {
     event.preventDefault();
     if (link.closest("#job-list, #graph")) reveal_jobs();
     navigate(link.getAttribute("href") ?? "");
-  } else if (target instanceof HTMLButtonElement && !target.closest("#demo")) {
+  } else if (target instanceof HTMLButtonElement && !target.closest("#demo, #submit")) {
     event.preventDefault();
+    if (!is_confirmed(target.form)) return;
     // The second click of a double click must not start a second run.
     if (event.detail < 2) press(target, target.dataset.post ?? target.form?.getAttribute("action") ?? "");
   }
@@ -64,6 +66,7 @@ addEventListener("popstate", show_selection);
 start_jobs();
 start_schedules();
 start_runs();
+start_status();
 start_form(() => {
   navigate(query({ ...selection(), ...opening("") }));
   reveal_jobs();

@@ -1,5 +1,6 @@
 // The script of a node's page and of the log pages.
 import { follow_updates, show_rows } from "./rows.js";
+import { is_confirmed } from "./view.js";
 
 function follow_log(/** @type {HTMLElement} */ log) {
   const source = new EventSource("/logging");
@@ -14,3 +15,6 @@ function follow_log(/** @type {HTMLElement} */ log) {
 const log = document.getElementById("log");
 if (log) follow_log(log);
 else follow_updates((rows) => show_rows("jobs", rows.jobs));
+document.addEventListener("submit", (event) => {
+  if (!is_confirmed(/** @type {HTMLFormElement} */ (event.target))) event.preventDefault();
+});

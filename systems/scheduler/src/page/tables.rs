@@ -30,6 +30,8 @@ pub(crate) fn result_text(job: &Value) -> String {
             format!("failed: {why}\n{}{}", if start > 0 { "… " } else { "" }, &printed[start..])
         }
         state @ ("dead" | "cancelled" | "lost") => format!("{state}: {}", last()),
+        // The demonstration's payloads have no name, and are shown as executing until they have a result.
+        "accepted" if job["name"].is_string() => "waiting".to_owned(),
         _ => "executing".to_owned(),
     }
 }
@@ -41,6 +43,7 @@ pub(super) fn job_rows(all: &[Value], has_buttons: bool) -> String {
     for job in all {
         let id = escape(text(job, "id"));
         let state = escape(text(job, "state"));
+        let label = if state == "accepted" { "waiting" } else { &state };
         let progress = match state.as_str() {
             _ if job["array"].is_object() => &element_counts(job, &id, has_buttons),
             "sending" | "accepted" | "assigned" => "<small>once a worker starts it</small>",
@@ -52,7 +55,7 @@ pub(super) fn job_rows(all: &[Value], has_buttons: bool) -> String {
         let _ = write!(
             html,
             "<tr data-id=\"{id}\"><td class=\"job\">{}<a class=\"hash\" href=\"/api/v1/jobs/{id}\">{id}</a>{}</td>\
-             <td class=\"standing\"><span class=\"state {state}\">{state}</span>{}{}</td>\
+             <td class=\"standing\"><span class=\"state {state}\">{label}</span>{}{}</td>\
              <td class=\"program\"><pre>{}</pre></td><td class=\"result\"><pre>{}</pre>{progress}{}{}</td></tr>",
             title(job),
             times(job),
@@ -195,9 +198,13 @@ pub(super) fn node_rows(all: &[Value], has_buttons: bool) -> String {
             Value::Null => "–".to_owned(),
             value => value.to_string(),
         };
+        let question = match state.as_str() {
+            "dead" | "unknown" => String::new(),
+            _ => format!(" data-confirm=\"Stop {id}? Its running jobs will be killed.\""),
+        };
         let stop = match has_buttons {
             true => format!(
-                "<form method=\"post\" action=\"/nodes/{id}/stop\"><button>stop / resume</button></form>"
+                "<form method=\"post\" action=\"/nodes/{id}/stop\"{question}><button>stop / resume</button></form>"
             ),
             false => String::new(),
         };

@@ -43,3 +43,23 @@ export interface Run {
   started_ms: number;
   states: Record<string, number>;
 }
+
+/** The result of one run of a defined job. */
+export interface Outcome {
+  run: string;
+  state: string;
+  why: string | null;
+  accepted_ms: number;
+  took_ms: number | null;
+  attempts: number;
+}
+
+export interface DefinedJob {
+  id: string;
+  cron: string | null;
+  paused: boolean;
+  next_ms: number | null;
+  now: string | null;
+  waits: string | null;
+  recent: Outcome[];
+}

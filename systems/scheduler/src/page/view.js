@@ -80,6 +80,9 @@ export async function request(path, options) {
   return body;
 }
 
+/** Asks the form's question, if it has one. */
+export const is_confirmed = (/** @type {HTMLFormElement | null} */ form) => !form?.dataset.confirm || confirm(form.dataset.confirm);
+
 /** Makes every part of the page load its data now. */
 export const refresh = () => dispatchEvent(new Event("refresh"));
 

@@ -1,11 +1,12 @@
 //! The definition of a schedule, as the API receives it and the log stores it.
 
-use super::timetable::{Timetable, check_schedule};
+use super::timetable::{Timetable, check_schedule, is_reboot};
 use serde::{Deserialize, Serialize};
 
 /// The default for `missed_after_s`. It is longer than an election or a restart, so that neither causes a scheduled start to be missed.
 const MISSED_AFTER_S: u64 = 60;
 const MISSED_AFTER_MAX_S: u64 = 7 * 24 * 3600;
+const WARN_AFTER_MAX_S: u64 = 366 * 24 * 3600;
 
 /// The policy for an occurrence that is due while an earlier run of its schedule has not ended.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,6 +45,12 @@ pub(crate) struct ScheduleSpec {
     /// The webhook that is notified of missed runs. It is also the webhook of each job in the schedule that does not set its own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) notify: Option<String>,
+    /// The webhook that is called after each successful run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) ping: Option<String>,
+    /// A run that has not ended after this many seconds is reported. The default depends on earlier runs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) warn_after_s: Option<u64>,
 }
 
 impl Default for ScheduleSpec {
@@ -57,6 +64,8 @@ impl Default for ScheduleSpec {
             missed: MissedPolicy::default(),
             missed_after_s: MISSED_AFTER_S,
             notify: None,
+            ping: None,
+            warn_after_s: None,
         }
     }
 }
@@ -70,7 +79,14 @@ impl ScheduleSpec {
         if !(1..=MISSED_AFTER_MAX_S).contains(&self.missed_after_s) {
             return Err(format!("\"missed_after_s\" has to be from 1 to {MISSED_AFTER_MAX_S}"));
         }
+        if self.warn_after_s.is_some_and(|seconds| !(1..=WARN_AFTER_MAX_S).contains(&seconds)) {
+            return Err(format!("\"warn_after_s\" has to be from 1 to {WARN_AFTER_MAX_S}"));
+        }
         check_schedule(&self.cron, &self.timezone)
+    }
+
+    pub(crate) fn is_reboot(&self) -> bool {
+        is_reboot(&self.cron)
     }
 
     pub(crate) fn timetable(&self) -> Result<Timetable, String> {

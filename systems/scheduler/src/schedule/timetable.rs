@@ -35,8 +35,13 @@ const FIELD_NAMES: [&str; 6] = [
 pub fn check_schedule(cron: &str, timezone: &str) -> Result<(), String> {
     match Timetable::parse(cron, timezone)?.next_after(0) {
         Some(_) => Ok(()),
+        None if is_reboot(cron) => Ok(()),
         None => Err(format!("the cron expression {cron:?} never matches, because there is no such date")),
     }
+}
+
+pub(super) fn is_reboot(cron: &str) -> bool {
+    cron.trim().eq_ignore_ascii_case("@reboot")
 }
 
 #[derive(Debug)]
@@ -44,6 +49,8 @@ pub(crate) struct Timetable {
     cron: Cron,
     zone: TimeZone,
     has_fixed_times: bool,
+    /// `@reboot` occurs at no time.
+    is_reboot: bool,
 }
 
 impl Timetable {
@@ -62,12 +69,13 @@ impl Timetable {
         let zone = zone.ok().filter(|zone| !zone.is_unknown()).ok_or_else(|| {
             format!("there is no time zone {timezone:?}: use a name such as \"Europe/Berlin\" or \"UTC\"")
         })?;
-        Ok(Self { cron, zone, has_fixed_times: !minute && !hour })
+        Ok(Self { cron, zone, has_fixed_times: !minute && !hour, is_reboot: is_reboot(expression) })
     }
 
     /// Returns the first occurrence after `after_ms`.
     pub(crate) fn next_after(&self, after_ms: u64) -> Option<u64> {
         let next = match self.has_fixed_times {
+            _ if self.is_reboot => None,
             true => self.next_fixed_time(timestamp(after_ms)),
             false => self.next_clock_match(timestamp(after_ms.saturating_add(1000))),
         };
@@ -133,14 +141,13 @@ impl Timetable {
 /// Expands a macro such as `@daily`, and adds the seconds field if it is absent.
 fn split_fields(expression: &str) -> Result<[&str; 6], String> {
     let expanded = match expression.trim().to_ascii_lowercase().as_str() {
-        "@yearly" | "@annually" => "0 0 1 1 *",
+        "@yearly" | "@annually" | "@reboot" => "0 0 1 1 *",
         "@monthly" => "0 0 1 * *",
         "@weekly" => "0 0 * * 0",
         "@daily" | "@midnight" => "0 0 * * *",
         "@hourly" => "0 * * * *",
-        "@reboot" => return Err("a cluster has no single boot, so use a service manager for this job".into()),
         other if other.starts_with('@') => {
-            return Err("use @hourly, @daily, @weekly, @monthly, @yearly, or five fields".into());
+            return Err("use @hourly, @daily, @weekly, @monthly, @yearly, @reboot, or five fields".into());
         }
         _ => expression,
     };

@@ -4,17 +4,19 @@
 //! part replaces the old file. The jobs that are started together (a *run*) therefore never come from two versions of a file, and an
 //! interrupted upload changes nothing.
 
+mod alarms;
 mod file;
 mod history;
 mod occurrences;
 mod schedules;
 
+pub(super) use alarms::Deadlines;
 pub(crate) use file::{DefinitionFile, JobDefinition};
 pub(crate) use occurrences::ScheduleStep;
 pub(crate) use schedules::Schedule;
 
 use super::transitions::AppliedEntry;
-use super::{JobStore, Reply};
+use super::{JobStore, Reply, RunState};
 use crate::job::{JobId, JobSpec};
 use crate::schedule::{Occurrence, ScheduleSpec};
 use history::OccurrenceCounts;
@@ -115,6 +117,10 @@ impl Definitions {
         self.files.get(file).map(|stored| stored.contents.clone()).unwrap_or_default()
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Returns all defined jobs, including those of incomplete uploads.
     pub(super) fn job_specs(&self) -> impl Iterator<Item = &JobSpec> {
         let stored = self.files.values().map(|file| &*file.contents);
@@ -127,7 +133,20 @@ impl Definitions {
         &self.files[file].contents.schedules[name]
     }
 
-    fn jobs_of(&self, schedule: &Schedule) -> Vec<(&String, &JobSpec)> {
+    /// Returns the schedule with this full name.
+    fn schedule_spec(&self, name: &str) -> Option<&ScheduleSpec> {
+        let (file, name) = name.split_once(':')?;
+        Some(self.files.get(file)?.contents.schedules.get(name)?)
+    }
+
+    /// Whether `name` is the name of a file, or the full name of a job or a schedule.
+    pub(super) fn has(&self, name: &str) -> bool {
+        let Some((file, name)) = name.split_once(':') else { return self.files.contains_key(name) };
+        let contents = self.files.get(file).map(|file| &file.contents);
+        contents.is_some_and(|file| file.jobs.contains_key(name) || file.schedules.contains_key(name))
+    }
+
+    pub(crate) fn jobs_of(&self, schedule: &Schedule) -> Vec<(&String, &JobSpec)> {
         let spec = self.spec_of(schedule);
         self.files[schedule.names().0].contents.select(spec.jobs.as_deref(), spec.dependents)
     }
@@ -224,6 +243,11 @@ impl JobStore {
     pub(super) fn record_run_outcome(&mut self, id: JobId) {
         if let Some((name, outcome)) = self.run(id).map(|run| (run.name.clone(), run.state.name())) {
             self.topics.definitions.schedules.on_run_ended(&name, id, outcome);
+            let ping = self.definitions().schedule_spec(&name).and_then(|spec| spec.ping.clone());
+            if ping.is_some() && outcome == RunState::Finished.name() {
+                let body = serde_json::json!({"schedule": name, "run": id.to_string()});
+                self.notify([ping].into(), "succeeded", &format!("Schedule {name} succeeded"), body);
+            }
         }
     }
 
@@ -247,7 +271,10 @@ impl JobStore {
                 }
                 contents.extend(part);
                 if number == count {
-                    return definitions.replace(at, file, contents);
+                    let reply = definitions.replace(at, file.clone(), contents);
+                    self.forget_records(&file);
+                    self.release_latest(&file);
+                    return reply;
                 }
                 definitions.stage(key, Upload { contents, received: number, at_ms: at.at_ms });
                 Reply::ok(serde_json::Value::Null)

@@ -6,6 +6,7 @@ use super::transitions::AppliedEntry;
 use super::{ApplyResult, Change, Entry, JobStore, Rejection, UNFINISHED_MAX};
 use crate::job::{Demand, Job, JobId, JobSpec, JobState};
 use crate::schedule::REWIND_AFTER_MS;
+use core::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// The store keeps at most this many bytes of output from the earlier attempts of retried jobs. Beyond the limit, the oldest jobs
@@ -69,9 +70,19 @@ impl JobStore {
         self.accepted.len()
     }
 
+    pub(crate) fn jobs_between(&self, ids: RangeInclusive<JobId>) -> impl Iterator<Item = &Job> {
+        self.jobs.range(ids).map(|(_, job)| &**job)
+    }
+
+    /// Returns the jobs with this name, newest first.
+    pub(crate) fn named(&self, name: &str) -> impl Iterator<Item = &Job> + use<'_> {
+        let all = (name.to_owned(), 0, JobId(0))..=(name.to_owned(), u64::MAX, JobId(0));
+        self.named.range(all).rev().filter_map(|(.., id)| self.job(*id))
+    }
+
     /// Returns the newest job with this name. If there is none, looks for this name followed by a file extension, so that `train`
     /// finds `train.py`. This helps because `scheduler submit` names a job after its file.
-    pub(super) fn newest_named(&self, name: &str) -> Option<JobId> {
+    pub(crate) fn newest_named(&self, name: &str) -> Option<JobId> {
         let start = |suffix: char| (format!("{name}{suffix}"), 0, JobId(0));
         let exact = self.named.range(..start('\0')).next_back().filter(|(known, ..)| known == name);
         // The names that start with `name.` sort between `name.` and `name/`, because `/` follows `.` in ASCII. Visit only the
@@ -172,11 +183,8 @@ impl JobStore {
         let at = self.begin_entry(index, entry.at_ms);
         let result = match &entry.change {
             Change::Submitted { key, spec } => self.submit(at, key, spec),
-            Change::Assigned { id, .. } if self.job(*id).is_some_and(|job| self.is_blocked(job)) => {
-                ApplyResult::Stale
-            }
             Change::Assigned { id, attempt, worker, boot_id, why } => {
-                self.change(at, *id, |job| job.assign(at, *attempt, (*worker, *boot_id), why))
+                self.assign(at, (*id, *attempt), (*worker, *boot_id), why)
             }
             Change::Started { id, attempt, worker, pid } => {
                 self.change(at, *id, |job| job.start(at, (*attempt, *worker), *pid))
@@ -188,7 +196,16 @@ impl JobStore {
                 })
             }
             Change::WorkerLost { id, attempt, why } => {
-                self.change(at, *id, |job| job.lose_worker(at, *attempt, why))
+                let result = self.change(at, *id, |job| job.lose_worker(at, *attempt, why));
+                let is_waiting = self.job(*id).is_some_and(|job| job.state == JobState::Accepted);
+                if result == ApplyResult::Changed(*id) && is_waiting && self.is_upgraded() {
+                    self.notify_of_job(
+                        *id,
+                        "restarted",
+                        &format!("was interrupted, and starts again: {why}"),
+                    );
+                }
+                result
             }
             Change::Cancelled { id } => self.cancel(at, *id),
             Change::Retried { id, attempt } => self.retry(at, *id, *attempt),
@@ -226,6 +243,19 @@ impl JobStore {
         self.settle(at);
         self.purge(0);
         self.limit_earlier_output(at);
+    }
+
+    pub(super) fn assign(
+        &mut self,
+        at: AppliedEntry,
+        (id, attempt): (JobId, u32),
+        to: (u16, u64),
+        why: &str,
+    ) -> ApplyResult {
+        if self.job(id).is_some_and(|job| self.is_blocked(job)) {
+            return ApplyResult::Stale;
+        }
+        self.change(at, id, |job| job.assign(at, attempt, to, why))
     }
 
     fn add_stopping(&mut self, node: u16, boot_id: u64) {

@@ -1,14 +1,9 @@
 //! The notifications that no webhook has accepted yet. A notification is added by the same log entry that causes it, and is
 //! removed by a later entry. After a change of leader, a notification may therefore be delivered twice, but it cannot be lost.
 
-use super::JobStore;
-use super::secrets::DEFAULT_WEBHOOK;
-use crate::job::secrets::Webhook;
-use crate::job::{JobId, JobState};
-use crate::schedule::Occurrences;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use serde_json::Value;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// The maximum number of notifications. Beyond it, the webhook with the longest queue loses its oldest notification, so that a
@@ -18,7 +13,7 @@ const PENDING_MAX: usize = 10_000;
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Notification {
     pub(crate) number: u64,
-    /// The name of a secret, or an encrypted URL.
+    /// The name of a secret, an encrypted URL, or `mailto:` with addresses.
     pub(crate) webhook: String,
     pub(crate) at_ms: u64,
     /// The JSON to send.
@@ -64,7 +59,7 @@ impl Outbox {
         self.queues.entry(notification.webhook.clone()).or_default().push_back(notification);
     }
 
-    fn add(&mut self, webhook: &str, at_ms: u64, mut body: Value) {
+    pub(super) fn add(&mut self, webhook: &str, at_ms: u64, mut body: Value) {
         if self.totals.pending() >= PENDING_MAX
             && let Some(longest) = self.queues.values().max_by_key(|queue| queue.len())
         {
@@ -103,80 +98,10 @@ impl Outbox {
     }
 }
 
-impl JobStore {
-    /// Queues a notification for the webhook `notify`. If `notify` is `None`, the default webhook is used. If there is no default
-    /// webhook either, nothing is queued.
-    fn notify(&mut self, notify: Option<&str>, body: Value) {
-        let webhook =
-            notify.or_else(|| self.topics.secrets.contains(DEFAULT_WEBHOOK).then_some(DEFAULT_WEBHOOK));
-        if let Some(webhook) = webhook.filter(|webhook| Webhook::of(webhook) != Webhook::None) {
-            let at_ms = self.now_ms();
-            self.topics.outbox.add(webhook, at_ms, body);
-        }
-    }
-
-    /// Queues a notification if a job has just ended in the state `Failed`, `Dead` or `Lost`. An array gets one notification as a whole,
-    /// and its elements get none.
-    pub(super) fn notify_if_failed(&mut self, id: JobId) {
-        let has_failed = |state| matches!(state, JobState::Failed | JobState::Dead | JobState::Lost);
-        let Some(job) = self.job(id).filter(|job| has_failed(job.state) && job.element().is_none()) else {
-            return;
-        };
-        let name = job.spec.option("name");
-        let why = job.history.last().map_or("", |event| &event.why);
-        let run_name = job.run().and_then(|run| self.run(run)).map(|run| &run.name);
-        let subject = name.map_or_else(|| id.to_string(), |name| format!("{name} ({id})"));
-        let place = run_name.map(|run| format!(" of {run}")).unwrap_or_default();
-        let body = json!({
-            "event": "failed",
-            "text": escape_markup(&format!("Job {subject}{place} failed: {why}")),
-            "job": id.to_string(),
-            "name": name,
-            "state": job.state.name(),
-            "attempt": job.attempt,
-            "exit": job.result.as_ref().map(|result| result.exit),
-            "run": job.run().map(|run| run.to_string()),
-            "why": why,
-        });
-        self.notify(job.spec.options().notify.as_deref(), body);
-    }
-
-    /// Reports that a schedule has missed runs, once to each of the `webhooks`.
-    pub(super) fn notify_missed(
-        &mut self,
-        webhooks: BTreeSet<Option<String>>,
-        schedule: &str,
-        &Occurrences { count, first_ms, last_ms }: &Occurrences,
-        why: &str,
-    ) {
-        let runs = if count == 1 { "run" } else { "runs" };
-        let body = json!({
-            "event": "missed",
-            "text": escape_markup(&format!("Schedule {schedule} missed {count} {runs}: {why}")),
-            "schedule": schedule,
-            "count": count,
-            "first_ms": first_ms,
-            "last_ms": last_ms,
-            "why": why,
-        });
-        for webhook in webhooks {
-            self.notify(webhook.as_deref(), body.clone());
-        }
-    }
-
-    pub(super) fn notify_test(&mut self) {
-        self.notify(None, json!({ "event": "test", "text": "This is a test of the scheduler's webhook." }));
-    }
-}
-
-/// Escapes the field `text` as Slack requires, so that the name of a job or a file cannot become a mention or a link.
-fn escape_markup(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn a_full_outbox_drops_from_its_longest_queue() {

@@ -5,7 +5,8 @@
 //!
 //! - A *pinned* job cannot be removed. A job is pinned if it is an element of an array, or belongs to an unfinished run. A job is
 //!   also pinned while it has a dependent that might still be executed. Pinning one job of a run pins all jobs of that run.
-//! - The jobs of a *failed run* are kept a week longer than others, so that someone can inspect and retry them.
+//! - The jobs of a *failed run* are kept a week longer than others, so that someone can inspect and retry them. The latest runs of each
+//!   definition are in this class too, and are kept for over a year.
 //! - All other jobs are *ordinary*, and expire after the result TTL.
 
 use super::runs::RunState;
@@ -29,6 +30,9 @@ pub(crate) const UNFINISHED_BYTES_MAX: usize = BYTES_MAX / 2;
 
 /// How much longer than the result TTL a failed run is kept.
 const FAILED_RUN_EXTRA_MS: u64 = 7 * 24 * 3600 * 1000;
+
+/// How much longer than the result TTL the latest runs are kept. It covers a yearly job.
+const LATEST_RUN_EXTRA_MS: u64 = 400 * 24 * 3600 * 1000;
 
 /// The approximate maximum size of failed runs, in bytes. The oldest are removed.
 const FAILED_RUN_BYTES_MAX: usize = 256 << 20;
@@ -106,13 +110,14 @@ impl JobStore {
         Err(Reply::error(429, format!("{what} would take more than {} MiB; try again later", limit >> 20)))
     }
 
-    /// Returns the time at which an ended job's TTL begins, and whether its run failed. Returns `None` if the job is pinned.
+    /// Returns the time at which an ended job's TTL begins, and whether it is in the class of failed runs. Returns `None` if the job is pinned.
     fn expiry(&self, job: &Job) -> Option<(u64, bool)> {
         let run = job.run();
         if job.element().is_some() || self.retention.pins.contains_key(&run.unwrap_or(job.id)) {
             return None;
         }
         match run.and_then(|id| self.run(id)) {
+            Some(run) if run.is_latest => Some((run.ended_ms? + LATEST_RUN_EXTRA_MS, true)),
             Some(run) if run.state == RunState::Failed => Some((run.ended_ms? + FAILED_RUN_EXTRA_MS, true)),
             Some(run) => Some((run.ended_ms?, false)),
             None => Some((job.ended_ms, false)),

@@ -1,7 +1,9 @@
 //! Runs. A run is a set of jobs that may depend on each other. The jobs of a run are accepted together and removed together.
 
+use super::definitions::Deadlines;
 use super::{AppliedEntry, ApplyResult, JobStore, Rejection, Reply};
 use crate::job::{Job, JobId, JobSpec, JobState, Prerequisite, dependency_order};
+use core::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,6 +11,9 @@ use std::sync::Arc;
 
 /// The maximum number of jobs in a run. An array counts as one job.
 pub(crate) const RUN_JOBS_MAX: usize = 10_000;
+
+/// This many of the latest runs with each name are kept, with their output.
+const LATEST_MAX: usize = 3;
 
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RunState {
@@ -46,12 +51,19 @@ pub(crate) struct Run {
     pub(crate) started_ms: u64,
     pub(crate) ended_ms: Option<u64>,
     unfinished: usize,
+    #[serde(default)]
+    pub(super) deadlines: Deadlines,
+    /// Whether the run is among the latest with its name, which are kept longer.
+    #[serde(default)]
+    pub(super) is_latest: bool,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Runs {
     by_id: BTreeMap<JobId, Arc<Run>>,
     by_start: BTreeSet<(u64, JobId)>,
+    by_deadline: BTreeSet<(u64, JobId)>,
+    latest: BTreeSet<(String, u64, JobId)>,
 }
 
 impl Runs {
@@ -60,13 +72,18 @@ impl Runs {
     }
 
     pub(super) fn insert(&mut self, run: Arc<Run>) {
+        self.remove(run.id);
         self.by_start.insert((run.started_index, run.id));
+        self.by_deadline.extend(run.deadlines.next_ms().map(|at_ms| (at_ms, run.id)));
+        self.latest.extend(run.is_latest.then(|| (run.name.clone(), run.started_index, run.id)));
         self.by_id.insert(run.id, run);
     }
 
     pub(super) fn remove(&mut self, id: JobId) {
         if let Some(run) = self.by_id.remove(&id) {
             self.by_start.remove(&(run.started_index, id));
+            self.by_deadline.remove(&(run.deadlines.next_ms().unwrap_or_default(), id));
+            self.latest.remove(&(run.name.clone(), run.started_index, id));
         }
     }
 }
@@ -88,6 +105,16 @@ impl JobStore {
     pub(crate) fn newest_runs(&self, from: Option<(u64, JobId)>) -> impl Iterator<Item = &Run> {
         let older = self.topics.runs.by_start.range(..=from.unwrap_or((u64::MAX, JobId(0))));
         older.rev().filter_map(|(_, id)| self.run(*id))
+    }
+
+    pub(crate) fn runs_between(&self, ids: RangeInclusive<JobId>) -> impl Iterator<Item = &Run> {
+        self.topics.runs.by_id.range(ids).map(|(_, run)| &**run)
+    }
+
+    /// Returns the runs with a deadline that is not after `now_ms`.
+    pub(crate) fn runs_due(&self, now_ms: u64) -> impl Iterator<Item = &Run> {
+        let due = self.topics.runs.by_deadline.iter().take_while(move |(at_ms, _)| *at_ms <= now_ms);
+        due.filter_map(|(_, id)| self.run(*id))
     }
 
     /// Returns the jobs of a run in dependency order.
@@ -133,6 +160,8 @@ impl JobStore {
             started_index: at.index,
             started_ms: at.at_ms,
             ended_ms: None,
+            deadlines: Deadlines::default(),
+            is_latest: false,
         }));
         for position in order {
             let (name, spec) = &mut templates[position];
@@ -151,13 +180,17 @@ impl JobStore {
     /// Cancels all unfinished jobs of a run, including `after_any` jobs, which would otherwise start once their prerequisites are
     /// cancelled.
     pub(crate) fn cancel_run(&mut self, at: AppliedEntry, id: JobId) -> Reply {
+        self.cancel_run_because(at, id, "its run was cancelled")
+    }
+
+    pub(super) fn cancel_run_because(&mut self, at: AppliedEntry, id: JobId, why: &str) -> Reply {
         let Some(run) = self.run(id) else { return Reply::no_such_run() };
         if matches!(run.state, RunState::Finished | RunState::Failed) {
             return Reply::error(409, format!("the run has ended: it is {}", run.state.name()));
         }
         let unfinished = self.jobs_of(run).filter(|job| !job.state.is_final());
         for job in unfinished.map(|job| job.id).collect::<Vec<_>>() {
-            self.change(at, job, |job| job.finish(at, JobState::Cancelled, "its run was cancelled"));
+            self.change(at, job, |job| job.finish(at, JobState::Cancelled, why));
         }
         self.run_reply(id)
     }
@@ -198,7 +231,7 @@ impl JobStore {
             _ => state,
         });
         let id = run.id;
-        self.replace_run(Run { state, ended_ms: Some(at.at_ms), ..run });
+        self.replace_run(Run { state, ended_ms: Some(at.at_ms), deadlines: Deadlines::default(), ..run });
         Some(id)
     }
 
@@ -208,6 +241,43 @@ impl JobStore {
         if run.state != RunState::Running {
             let run = Run { state: RunState::Running, ended_ms: None, ..run.clone() };
             self.topics.definitions.schedules.on_run_retried(&run.name, run.id);
+            self.replace_run(run);
+        }
+    }
+
+    /// Keeps a run that has just ended in place of the oldest kept run with its name. Arrays and output files can be huge, so a run with
+    /// either expires as usual.
+    pub(super) fn keep_as_latest(&mut self, id: JobId) {
+        let Some(run) = self.run(id).filter(|run| self.definitions().has(&run.name) && self.has_started(run))
+        else {
+            return;
+        };
+        if self
+            .jobs_of(run)
+            .map(|job| job.spec.options())
+            .any(|options| options.array.is_some() || options.keep_output || !options.outputs.is_empty())
+        {
+            return;
+        }
+        let same_name = (run.name.clone(), 0, JobId(0))..(run.name.clone(), u64::MAX, JobId(0));
+        self.change_run(id, |run| run.is_latest = true);
+        if let Some(&(.., oldest)) = self.topics.runs.latest.range(same_name).nth_back(LATEST_MAX) {
+            self.change_run(oldest, |run| run.is_latest = false);
+        }
+    }
+
+    /// Lets the runs of the definitions that have been removed from this file expire as usual.
+    pub(super) fn release_latest(&mut self, file: &str) {
+        let kept = self.topics.runs.latest.range((file.to_owned(), 0, JobId(0))..);
+        let kept = kept.take_while(|(name, ..)| name.starts_with(file));
+        let removed: Vec<JobId> =
+            kept.filter(|(name, ..)| !self.definitions().has(name)).map(|(.., id)| *id).collect();
+        removed.into_iter().for_each(|id| self.change_run(id, |run| run.is_latest = false));
+    }
+
+    pub(super) fn change_run(&mut self, id: JobId, change: impl FnOnce(&mut Run)) {
+        if let Some(mut run) = self.run(id).cloned() {
+            change(&mut run);
             self.replace_run(run);
         }
     }

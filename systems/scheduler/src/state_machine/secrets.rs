@@ -85,7 +85,11 @@ impl Secrets {
 
     /// Returns the URL that a stored `notify` field refers to.
     pub(crate) fn reveal_webhook(&self, key: Option<&Key>, notify: &str) -> Result<String, String> {
-        let Webhook::Sealed(sealed) = Webhook::of(notify) else { return self.reveal(key, notify) };
+        let sealed = match Webhook::of(notify) {
+            Webhook::Sealed(sealed) => sealed,
+            Webhook::Mail(_) => return Ok(notify.to_owned()),
+            Webhook::None | Webhook::Url(_) | Webhook::Secret(_) => return self.reveal(key, notify),
+        };
         cipher::open(key, SEALED, sealed).ok_or_else(|| {
             "its URL was encrypted with another cluster key: restore that --key-file, or submit or apply the job again".into()
         })

@@ -2,22 +2,29 @@
 //! to snapshots, and to the life cycle of jobs.
 //!
 //! Operations and snapshot parts are stored as JSON. Their variants and fields must therefore keep their names, and a
-//! new field needs a default. Applying an operation must be deterministic.
+//! new field needs a default. Applying an operation must be deterministic. See `node/upgrade.rs` before you add either.
 
 use super::arrays::{Array, Arrays};
 use super::definitions::{DefinitionChange, Definitions, DefinitionsPart};
 use super::files::{Catalog, FileOperation, FilePart};
 use super::origins::RecentOrigins;
 use super::outbox::{Notification, Outbox, Totals};
+use super::records::{Record, Records};
 use super::runs::{Run, Runs};
 use super::secrets::{Secret, Secrets};
 use super::workers::{Registration, Workers};
-use super::{AppliedEntry, JobStore, Reply};
+use super::{AppliedEntry, ApplyResult, JobStore, Reply};
 use crate::job::{Job, JobId, JobSpec};
+use crate::lease::WorkerTimeout;
 use crate::members::MemberList;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+
+/// The highest feature level of this release. Level 1 adds longer timeouts for single attempts, the records of defined jobs, alarms, mail
+/// and `@reboot`.
+pub(crate) const LEVEL: u32 = 1;
 
 /// The replicated state of each topic.
 #[derive(Clone, Debug, Default)]
@@ -31,6 +38,12 @@ pub(crate) struct Topics {
     pub(super) runs: Runs,
     pub(super) arrays: Arrays,
     pub(super) definitions: Definitions,
+    pub(crate) records: Records,
+    pub(crate) level: u32,
+    /// The attempts that tolerate a longer silence than their worker's timeout, each with its number.
+    pub(super) timeouts: BTreeMap<JobId, (u32, WorkerTimeout)>,
+    /// The nodes that have been reported as lost.
+    pub(crate) lost_nodes: BTreeSet<u16>,
 }
 
 /// A change to the replicated state. New kinds of changes go here, because adding a variant to [`Change`](super::Change) would
@@ -66,6 +79,27 @@ pub(crate) enum Operation {
     CancelRun(JobId),
     RetryRun(JobId),
     Definitions(DefinitionChange),
+    RaiseLevel(u32),
+    /// Like [`Change::Assigned`](super::Change::Assigned), with a timeout that replaces the worker's for this attempt.
+    Assign {
+        id: JobId,
+        attempt: u32,
+        worker: u16,
+        boot_id: u64,
+        why: String,
+        timeout: WorkerTimeout,
+    },
+    /// A deadline of each of these runs has passed. Each has the reason why it is waiting.
+    Alarm {
+        now_ms: u64,
+        runs: Vec<(JobId, Option<String>)>,
+    },
+    SetLost {
+        node: u16,
+        name: String,
+        is_lost: bool,
+    },
+    RestoreRecords(Vec<(String, VecDeque<Record>)>),
 }
 
 /// A part of a snapshot. A part is serialized in one step, during which the node does nothing else. A topic with a large state
@@ -82,9 +116,16 @@ pub(super) enum Part {
     Run(Arc<Run>),
     Array(JobId, Arc<Array>),
     Definitions(DefinitionsPart),
+    Level { level: u32, timeouts: Vec<(JobId, (u32, WorkerTimeout))>, lost_nodes: BTreeSet<u16> },
+    Records(String, Arc<VecDeque<Record>>),
 }
 
 impl JobStore {
+    /// Whether the features of this release are on.
+    pub(crate) fn is_upgraded(&self) -> bool {
+        self.topics.level >= LEVEL
+    }
+
     pub(super) fn dispatch(&mut self, at: AppliedEntry, operation: Operation) -> Reply {
         match operation {
             Operation::Members { list, reply } => match self.topics.members.apply(&list) {
@@ -96,7 +137,7 @@ impl JobStore {
                 _ => self.submit_related(at, &key, *spec).into(),
             },
             Operation::Register(registration) => {
-                self.topics.workers.register(registration);
+                self.register(at, registration);
                 Reply::ok(json!({}))
             }
             Operation::SetSecret { name, sealed } => {
@@ -107,7 +148,7 @@ impl JobStore {
                 self.topics.secrets.remove(&name)
             }
             Operation::TestWebhook => {
-                self.notify_test();
+                self.notify([None].into(), "test", "This is a test of the scheduler's webhook.", json!({}));
                 Reply::new(202, json!({}))
             }
             Operation::Notified { webhook, number, is_delivered } => {
@@ -118,6 +159,32 @@ impl JobStore {
             Operation::CancelRun(id) => self.cancel_run(at, id),
             Operation::RetryRun(id) => self.retry_run(at, id),
             Operation::Definitions(change) => self.change_definitions(at, change),
+            Operation::RaiseLevel(level) => {
+                self.topics.level = self.topics.level.max(level);
+                Reply::ok(json!({}))
+            }
+            Operation::Assign { id, attempt, worker, boot_id, why, timeout } => {
+                if self.assign(at, (id, attempt), (worker, boot_id), &why) == ApplyResult::Changed(id) {
+                    self.topics.timeouts.insert(id, (attempt, timeout));
+                }
+                Reply::ok(json!({}))
+            }
+            Operation::Alarm { now_ms, runs } => {
+                runs.iter().for_each(|(run, waits)| self.on_alarm(at, now_ms, *run, waits.as_deref()));
+                Reply::ok(json!({}))
+            }
+            Operation::SetLost { node, name, is_lost } => {
+                if is_lost && self.topics.lost_nodes.insert(node) {
+                    self.notify_of_node(&name, "node_lost", "does not answer");
+                } else if !is_lost && self.topics.lost_nodes.remove(&node) {
+                    self.notify_of_node(&name, "node_back", "answers again");
+                }
+                Reply::ok(json!({}))
+            }
+            Operation::RestoreRecords(all) => {
+                all.into_iter().for_each(|(name, records)| self.restore_records(name, records));
+                Reply::ok(json!({}))
+            }
         }
     }
 
@@ -132,6 +199,12 @@ impl JobStore {
         parts.extend(self.topics.runs.all().cloned().map(Part::Run));
         parts.extend(self.topics.arrays.all().map(|(id, array)| Part::Array(*id, Arc::clone(array))));
         parts.extend(self.topics.definitions.parts().into_iter().map(Part::Definitions));
+        parts.extend(self.is_upgraded().then(|| Part::Level {
+            level: self.topics.level,
+            timeouts: self.topics.timeouts.clone().into_iter().collect(),
+            lost_nodes: self.topics.lost_nodes.clone(),
+        }));
+        parts.extend(self.topics.records.all().map(|(name, all)| Part::Records(name.clone(), all.clone())));
         parts
     }
 
@@ -148,6 +221,12 @@ impl JobStore {
             Part::Run(run) => self.topics.runs.insert(run),
             Part::Array(id, array) => self.topics.arrays.insert(id, array),
             Part::Definitions(part) => self.topics.definitions.restore(part),
+            Part::Level { level, timeouts, lost_nodes } => {
+                self.topics.level = level;
+                self.topics.timeouts = timeouts.into_iter().collect();
+                self.topics.lost_nodes = lost_nodes;
+            }
+            Part::Records(name, records) => self.topics.records.insert(name, records),
         }
     }
 
@@ -158,7 +237,14 @@ impl JobStore {
 
     /// Runs after a job has reached a final state.
     pub(super) fn on_job_ended(&mut self, at: AppliedEntry, id: JobId) {
-        self.notify_if_failed(id);
+        self.notify_of_end(id);
+        if self.is_upgraded() {
+            self.record_job(id);
+        }
+        // A job without a result may have been cancelled, and its program may still be running.
+        if self.job(id).is_some_and(|job| job.result.is_some()) {
+            self.topics.timeouts.remove(&id);
+        }
         self.close_array(at, id);
         if let Some(run) = self.count_ended_in_run(at, id) {
             self.on_run_ended(at, run);
@@ -175,11 +261,15 @@ impl JobStore {
     pub(super) fn on_job_removed(&mut self, job: &Job) {
         self.topics.files.on_job_removed(job.id);
         self.topics.arrays.expire(job.id);
+        self.topics.timeouts.remove(&job.id);
     }
 
     /// Runs after the last job of a run has ended. If the run is retried, this hook is called again when the retried jobs have
     /// ended.
     fn on_run_ended(&mut self, _at: AppliedEntry, run: JobId) {
         self.record_run_outcome(run);
+        if self.is_upgraded() {
+            self.keep_as_latest(run);
+        }
     }
 }

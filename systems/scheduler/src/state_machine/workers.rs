@@ -1,6 +1,8 @@
 //! The settings of each worker that a leader must know. They are replicated, because a new leader must know how long to wait before it
 //! reassigns a worker's jobs, even if it has never reached that worker. A worker gets no job until its current profile is stored.
 
+use super::{AppliedEntry, JobStore};
+use crate::job::Job;
 use crate::job::labels::Labels;
 use crate::lease::WorkerTimeout;
 use serde::{Deserialize, Serialize};
@@ -15,6 +17,21 @@ pub(crate) struct Profile {
     pub(crate) pid: u32,
     /// See `Settings::pid_space`.
     pub(crate) pid_space: Option<String>,
+    /// Stored from feature level 1 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) details: Option<Details>,
+}
+
+#[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Details {
+    /// The timeout for the jobs of runs.
+    pub(crate) scheduled_timeout: WorkerTimeout,
+    /// The earlier values of the label `host`, oldest first.
+    pub(crate) former_hosts: Vec<String>,
+    /// The worker registers again when this changes.
+    pub(crate) is_disk_low: bool,
+    /// See `Settings::options`.
+    pub(crate) options: Vec<String>,
 }
 
 /// Replaces a worker's profile.
@@ -49,9 +66,54 @@ impl Workers {
         self.profile(worker).map_or(WorkerTimeout::MIN, |profile| profile.timeout)
     }
 
-    /// Whether the worker has all the `required` labels.
+    pub(crate) fn details(&self, worker: u16) -> Option<&Details> {
+        self.profile(worker)?.details.as_ref()
+    }
+
+    pub(crate) fn is_disk_low(&self, worker: u16) -> bool {
+        self.details(worker).is_some_and(|details| details.is_disk_low)
+    }
+
+    pub(crate) fn has_any_with(&self, required: &Labels) -> bool {
+        self.0.keys().any(|worker| self.has_labels(*worker, required))
+    }
+
+    /// Whether the worker has all the `required` labels. A renamed machine answers to its former names until another worker takes them.
     pub(crate) fn has_labels(&self, worker: u16, required: &Labels) -> bool {
         let own = |name| self.profile(worker)?.labels.get(name);
-        required.iter().all(|(name, value)| own(name) == Some(value))
+        let was_host = |host: &String| {
+            self.details(worker).is_some_and(|details| details.former_hosts.contains(host))
+                && self.0.values().all(|other| other.labels.get("host") != Some(host))
+        };
+        required.iter().all(|(name, value)| own(name) == Some(value) || (name == "host" && was_host(value)))
+    }
+}
+
+impl JobStore {
+    pub(super) fn register(&mut self, at: AppliedEntry, mut registration: Registration) {
+        registration.profile.details.take_if(|_| !self.is_upgraded());
+        let worker = registration.worker;
+        let before = self.topics.workers.clone();
+        self.topics.workers.register(registration);
+        let workers = &self.topics.workers;
+        let boot = |workers: &Workers| workers.profile(worker)?.pid_space.clone();
+        let new_boot = boot(workers).filter(|new| boot(&before).is_some_and(|old| old != *new));
+        if workers.is_disk_low(worker) && !before.is_disk_low(worker) {
+            self.notify_of_node(&format!("node-{worker}"), "disk_full", "has a full disk");
+        }
+        if let Some(boot) = new_boot {
+            // Several workers may share the machine. Only the first that can run a schedule's jobs starts them.
+            let earlier = before.0.iter().filter(|(_, profile)| profile.pid_space.as_ref() == Some(&boot));
+            self.start_reboot_schedules(at, worker, &earlier.map(|(other, _)| *other).collect::<Vec<_>>());
+        }
+    }
+
+    /// Returns how long the job's last attempt keeps running without contact to a leader.
+    pub(crate) fn timeout_of(&self, job: &Job) -> WorkerTimeout {
+        match (self.topics.timeouts.get(&job.id), job.worker) {
+            (Some((attempt, timeout)), _) if *attempt == job.attempt => *timeout,
+            (_, Some(worker)) => self.topics.workers.timeout(worker),
+            (_, None) => WorkerTimeout::MIN,
+        }
     }
 }

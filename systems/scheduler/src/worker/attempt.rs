@@ -26,6 +26,9 @@ const STREAM_CHECK_EVERY: Duration = Duration::from_millis(100);
 const HELD_OPEN: &str =
     "the program exited, but another process kept its output open; later output from that process is missing";
 
+/// The note on a result whose kept output reached its limit.
+const CUT: &str = "the kept output lacks its end, because it reached the node's --kept-output-max";
+
 /// The exit status of a program that could not be started, as in shells.
 const NOT_STARTED: i32 = 127;
 
@@ -72,7 +75,7 @@ impl Stream {
         let masked = self.mask.filter(bytes, is_last);
         self.output.add(&masked);
         if let Some(kept) = &mut self.kept {
-            kept.bytes.extend_from_slice(&masked);
+            kept.add(&masked);
         }
     }
 
@@ -172,9 +175,10 @@ impl Attempt {
         if let Phase::Done(result) = &mut self.phase { Some(result) } else { None }
     }
 
-    pub(super) fn keeping_output(mut self, is_kept: bool) -> Self {
-        self.stdout.kept = is_kept.then(KeptOutput::default);
-        self.stderr.kept = is_kept.then(KeptOutput::default);
+    /// Keeps up to `limit` bytes of each stream for the job's files.
+    pub(super) fn keeping_output(mut self, limit: Option<u64>) -> Self {
+        self.stdout.kept = limit.map(KeptOutput::new);
+        self.stderr.kept = limit.map(KeptOutput::new);
         self
     }
 
@@ -303,7 +307,10 @@ impl Attempt {
         self.stderr.add(&[], true);
         let why = self.stop_sentence().or_else(|| signal.map(|signal| self.signal_reason(signal)));
         let why = why.or_else(|| self.stdout.incomplete_reason()).or_else(|| self.stderr.incomplete_reason());
-        let note = (!is_complete).then(|| HELD_OPEN.to_owned());
+        let is_cut = [&self.stdout, &self.stderr]
+            .iter()
+            .any(|stream| stream.kept.as_ref().is_some_and(|kept| kept.is_cut));
+        let note = (!is_complete).then_some(HELD_OPEN).or(is_cut.then_some(CUT)).map(str::to_owned);
         let (stdout, stdout_left_out) = self.stdout.output.to_text();
         let (stderr, stderr_left_out) = self.stderr.output.to_text();
         let took_ms = now.since(self.started_at).as_millis() as u64;

@@ -8,10 +8,10 @@ use crate::state_machine::JobStore;
 use crate::workspace::Workspaces;
 use core::time::Duration;
 use machine::Context;
-use machine::child_options::LEASE_GRACE;
+use machine::child_options::{LEASE_EXTENSION, LEASE_GRACE, USER};
 
 impl Worker {
-    /// Starts the job's latest attempt. Fails if a secret has been removed or cannot be decrypted.
+    /// Starts the job's latest attempt. Fails if a secret has been removed or cannot be decrypted, or if the job's user is not allowed.
     pub(super) fn launch(
         &mut self,
         job: &Job,
@@ -27,13 +27,25 @@ impl Worker {
         command.env.extend(
             options.secrets.iter().zip(values).map(|(name, value)| (name.as_str().into(), value.into())),
         );
-        let lease_grace = self.lease.timeout.limit_grace(options.grace());
-        command.env.push((LEASE_GRACE.into(), lease_grace.as_millis().to_string().into()));
+        let tolerated = store.timeout_of(job).max(self.lease.timeout);
+        let lease = [
+            (LEASE_GRACE, tolerated.limit_grace(options.grace())),
+            (LEASE_EXTENSION, tolerated.get() - self.lease.timeout.get()),
+        ];
+        command.env.extend(lease.map(|(option, time)| (option.into(), time.as_millis().to_string().into())));
+        if let Some(user) = &options.user {
+            if self.allowed_users.as_ref().is_some_and(|allowed| !allowed.contains(user)) {
+                return Err(format!(
+                    "this node does not run jobs as {user}; start it with --job-user {user}"
+                ));
+            }
+            command.env.push((USER.into(), user.as_str().into()));
+        }
         workspaces.adapt((job.id, job.attempt), &mut command)?;
         let process = cx.spawn(command);
         self.by_process.insert(process, (job.id, job.attempt));
         let timeout = Duration::from_millis(job.spec.timeout_ms);
         Ok(Attempt::new(Some(process), timeout, options.grace(), mask, cx.now())
-            .keeping_output(options.keep_output))
+            .keeping_output(options.keep_output.then_some(self.kept_output_max)))
     }
 }

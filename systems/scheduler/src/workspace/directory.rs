@@ -6,8 +6,8 @@ use crate::job::files::LOG_NAMES;
 use rustix::fs::{AtFlags, Mode, OFlags, mkdir, open, openat, unlinkat};
 use std::fs::File;
 use std::io::{self, Seek as _, Write as _};
-use std::os::unix::fs::fchown;
-use std::path::PathBuf;
+use std::os::unix::fs::{MetadataExt as _, fchown};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// A job's directory. It is opened before the job starts, so the job cannot substitute another directory.
@@ -20,8 +20,23 @@ pub(super) struct Directory {
     logs: Vec<File>,
 }
 
+/// Creates the directory of all workspaces again if a cleaner of temporary files has removed it.
+fn restore_parent(parent: &Path) -> io::Result<()> {
+    let mode = Mode::from_raw_mode(0o711);
+    if mkdir(parent, mode).is_ok() {
+        rustix::fs::chmod(parent, mode)?;
+    }
+    match [0, std::fs::metadata("/proc/self")?.uid()].contains(&parent.symlink_metadata()?.uid()) {
+        true => Ok(()),
+        false => {
+            Err(io::Error::other(format!("{} belongs to another user; restart the node", parent.display())))
+        }
+    }
+}
+
 impl Directory {
     pub(super) fn create(path: &str, owner: Option<u32>, has_logs: bool) -> io::Result<Self> {
+        Path::new(path).parent().map_or(Ok(()), restore_parent)?;
         mkdir(path, Mode::RWXU)?;
         let root =
             File::from(open(path, OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?);

@@ -30,11 +30,13 @@ pub(crate) struct FaultyConfig {
     pub(crate) lists: BTreeMap<NodeId, Vec<Member>>,
     /// The member list that each node received when it joined the cluster.
     pub(crate) joined: BTreeMap<NodeId, MemberList>,
+    /// The machine's host name.
+    pub(crate) host: Option<String>,
 }
 
 impl FaultyConfig {
     pub(crate) fn new(config: Config, defect: Defect) -> Self {
-        Self { config, defect, lists: BTreeMap::new(), joined: BTreeMap::new() }
+        Self { config, defect, lists: BTreeMap::new(), joined: BTreeMap::new(), host: None }
     }
 }
 
@@ -80,6 +82,8 @@ impl Service for FaultyNode {
         let members = config.lists.get(&cx.shard().node).unwrap_or(&config.config.members).clone();
         let mut settings = Settings::from(Config { members, ..config.config.clone() });
         settings.joined = config.joined.get(&cx.shard().node).cloned();
+        settings.labels.extend(config.host.clone().map(|host| ("host".into(), host)));
+        settings.keeps_host_names = true;
         let inner = Scheduler::start(&settings, cx);
         Self { inner, defect: config.defect, snapshot_steps: 0 }
     }

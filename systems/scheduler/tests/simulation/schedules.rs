@@ -4,4 +4,5 @@ mod definitions;
 mod harness;
 mod oracle;
 mod policies;
+mod trouble;
 mod year;

@@ -9,10 +9,11 @@ use super::report::{items, print_reply, table, text, utc};
 use super::submit::read_text;
 use super::{Server, files, item_path};
 use clap::{Args, ValueEnum};
+use cli::process::logs::{self, Level};
 use document::{Document, FileError, check_name};
 use reactor::ExitError;
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use web::client::ClientRequest;
@@ -68,6 +69,51 @@ enum Action {
 }
 
 pub(crate) fn apply(args: &Apply) -> Result<(), ExitError> {
+    print_reply(&store(args)?, args.json, changes);
+    Ok(())
+}
+
+/// Applies a file without printing the changes, and returns the name under which it is stored.
+pub(crate) fn apply_file(server: &Server, file: &Path) -> Result<String, ExitError> {
+    let args = Apply { server: server.clone(), file: file.into(), name: None, dry_run: false, json: false };
+    store(&args).map(|reply| text(&reply["name"]))
+}
+
+/// Warns of scheduled jobs that would be killed at the default limits, which are meant for small jobs.
+fn warn_of_default_limits(body: &Value) {
+    let entries = |field: &str| body[field].as_object().into_iter().flatten();
+    let names = |list: &'_ Value| items(list).iter().map(text).collect::<Vec<_>>();
+    let has_all = entries("schedules").any(|(_, schedule)| schedule["jobs"].is_null());
+    let mut scheduled: BTreeSet<String> =
+        entries("schedules").flat_map(|(_, schedule)| names(&schedule["jobs"])).collect();
+    if !scheduled.is_empty() {
+        // Count every job of a pipeline, instead of working out which schedules reach it.
+        for (name, job) in entries("jobs") {
+            let before = [names(&job["after"]), names(&job["after_any"])].concat();
+            scheduled.extend(before.first().map(|_| name.clone()).into_iter().chain(before));
+        }
+    }
+    let warn = |limit: &str, advice: &str, has_default: fn(&Value) -> bool| {
+        let mut jobs =
+            entries("jobs").filter(|(name, job)| (has_all || scheduled.contains(*name)) && has_default(job));
+        if let Some((first, _)) = jobs.next() {
+            let others = match jobs.count() {
+                0 => String::new(),
+                count => format!(", like {count} more,"),
+            };
+            logs::say(
+                Level::Warn,
+                &format!("the scheduled job {first}{others} is killed {limit}; set {advice}"),
+            );
+        }
+    };
+    warn("after the default of 60 s", "timeout", |job| job["timeout_s"].is_null());
+    warn("above the default of 128 MiB", "memory-mb or soft-limits", |job| {
+        job["memory_mb"].is_null() && job["soft_limits"] != true
+    });
+}
+
+fn store(args: &Apply) -> Result<Value, ExitError> {
     let file = args.file.display();
     let source = read_text(&args.file)?;
     let invalid = |error: FileError| ExitError::misuse(error.describe(&file, &source));
@@ -98,8 +144,8 @@ pub(crate) fn apply(args: &Apply) -> Result<(), ExitError> {
         }
         None => error,
     })?;
-    print_reply(&reply, args.json, changes);
-    Ok(())
+    warn_of_default_limits(&body);
+    Ok(reply)
 }
 
 fn stored_name(args: &Apply, document: &Document) -> Result<String, String> {
@@ -183,7 +229,7 @@ pub(crate) fn definitions(args: &Definitions) -> Result<(), ExitError> {
                 [text(&file["name"]), text(&file["jobs"]), text(&file["schedules"]), utc(&file["applied_ms"])]
             })
         }),
-        Action::Show => cli::process::logs::print(&format!("{:#}\n", server.get(&target(name, false)?)?)),
+        Action::Show => logs::print(&format!("{:#}\n", server.get(&target(name, false)?)?)),
         Action::Delete => {
             print_reply(&server.json(ClientRequest::delete(target(name, args.dry_run)?))?, *json, changes);
         }

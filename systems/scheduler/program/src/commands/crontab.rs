@@ -3,6 +3,7 @@
 
 mod convert;
 mod names;
+mod random;
 mod syntax;
 
 use super::submit::read_text;
@@ -22,7 +23,7 @@ const PATH: &str = "/usr/bin:/bin";
 /// The maximum number of invalid lines that are reported.
 const ERRORS_MAX: usize = 20;
 
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(crate) struct ImportCrontab {
     /// The crontab; - for standard input, as in: crontab -l | scheduler import-crontab -
     file: PathBuf,
@@ -59,8 +60,21 @@ impl<'a> Account<'a> {
 }
 
 pub(crate) fn import_crontab(args: &ImportCrontab) -> Result<(), ExitError> {
-    let text = read_text(&args.file)?;
-    let converted = convert(&text, &source(args, &text).map_err(ExitError::misuse)?);
+    print(&converted(args, &read_text(&args.file)?)?);
+    Ok(())
+}
+
+/// Converts the text of the current user's crontab.
+pub(crate) fn convert_own_crontab(text: &str) -> Result<String, ExitError> {
+    converted(&ImportCrontab { file: "crontab".into(), no_system: true, ..ImportCrontab::default() }, text)
+}
+
+pub(crate) fn is_crontab_entry(line: &str) -> bool {
+    matches!(Line::parse(line), Ok(Line::Entry(..)))
+}
+
+fn converted(args: &ImportCrontab, text: &str) -> Result<String, ExitError> {
+    let converted = convert(text, &source(args, text).map_err(ExitError::misuse)?);
     let located = |(line, message): &Remark| format!("{} (line {line}): {message}", args.file.display());
     if !converted.errors.is_empty() {
         let errors: Vec<String> = converted.errors.iter().take(ERRORS_MAX).map(located).collect();
@@ -69,8 +83,7 @@ pub(crate) fn import_crontab(args: &ImportCrontab) -> Result<(), ExitError> {
     for warning in &converted.warnings {
         logs::say(Level::Warn, &located(warning));
     }
-    print(&converted.file);
-    Ok(())
+    Ok(converted.file)
 }
 
 fn source(args: &ImportCrontab, text: &str) -> Result<Source, String> {
@@ -99,6 +112,7 @@ fn source(args: &ImportCrontab, text: &str) -> Result<Source, String> {
         timezone,
         user,
         has_user_column,
+        has_sendmail: crate::job_settings::find_sendmail().is_some(),
     })
 }
 

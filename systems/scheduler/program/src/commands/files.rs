@@ -1,6 +1,7 @@
 //! The file options of `submit`, the upload of inputs, and `scheduler fetch`.
 
 use super::follow::note;
+use super::lookup::{Wanted, with_id};
 use super::{Server, job_path, read_json, wait};
 use crate::cluster::split_url;
 use clap::Args;
@@ -45,7 +46,7 @@ pub(super) struct FileOptions {
 pub(crate) struct Fetch {
     #[command(flatten)]
     server: Server,
-    /// ID of the job, or ID.INDEX for an element of an array
+    /// Name or ID of the job, or ID.INDEX for an element of an array
     id: String,
     /// File or directory among the job's outputs [default: all outputs]
     path: Option<PathBuf>,
@@ -162,30 +163,43 @@ fn send_chunks(server: &Server, upload: &str, packer: Packer) -> Result<String, 
 }
 
 pub(crate) fn fetch(args: &Fetch) -> Result<(), ExitError> {
+    with_id(&args.server, &args.id, Wanted::NewestJob, |found| fetch_from(args, &found.id))
+}
+
+/// Downloads a whole set of files into a new directory.
+pub(super) fn download_all(server: &Server, manifest: Value, to: &Path) -> Result<(), ExitError> {
+    download_to(server, &mut reader_of(manifest, PathBuf::new())?, to)
+}
+
+fn reader_of(manifest: Value, path: PathBuf) -> Result<Reader, ExitError> {
+    let manifest: Manifest = serde_json::from_value(manifest)
+        .map_err(|error| failure(format!("the server's manifest is invalid: {error}")))?;
+    Ok(Reader::new(manifest.into(), vec![path]))
+}
+
+fn download_to(server: &Server, reader: &mut Reader, to: &Path) -> Result<(), ExitError> {
+    let root = std::fs::create_dir_all(to).and_then(|()| File::open(to));
+    let root = root.map_err(|error| ExitError::misuse(format!("--to {}: {error}", to.display())))?;
+    download(server, reader, Unpacker::replacing(root, format!(".fetch-{:x}", random()).into()))
+}
+
+fn fetch_from(args: &Fetch, id: &str) -> Result<(), ExitError> {
     let path = relative_path(args.path.as_deref().unwrap_or(Path::new(""))).ok_or_else(|| {
         ExitError::misuse("PATH names an output of the job; choose the destination with --to DIR")
     })?;
-    let job_path = job_path(&args.id)?;
-    let job = if args.wait { wait(&args.server, &args.id)? } else { args.server.get(&job_path)? };
+    let job_path = job_path(id)?;
+    let job = if args.wait { wait(&args.server, id)? } else { args.server.get(&job_path)? };
     let mut files = args.server.get(&format!("{job_path}/manifest"))?;
     if job["state"] == "failed" {
         note("the job has failed, so its files may be incomplete");
     }
-    let manifest: Manifest = serde_json::from_value(files["manifest"].take())
-        .map_err(|error| failure(format!("the server's manifest is invalid: {error}")))?;
-    let mut reader = Reader::new(manifest.into(), vec![path.clone()]);
+    let mut reader = reader_of(files["manifest"].take(), path.clone())?;
     if args.list {
         download(&args.server, &mut reader, Listing)?;
     } else if args.to.as_os_str() == "-" {
         download(&args.server, &mut reader, Printer(&path))?;
     } else {
-        let root = std::fs::create_dir_all(&args.to).and_then(|()| File::open(&args.to));
-        let root = root.map_err(|error| ExitError::misuse(format!("--to {}: {error}", args.to.display())))?;
-        download(
-            &args.server,
-            &mut reader,
-            Unpacker::replacing(root, format!(".fetch-{:x}", random()).into()),
-        )?;
+        download_to(&args.server, &mut reader, &args.to)?;
     }
     if reader.entries() == 0 {
         return Err(failure(format!(

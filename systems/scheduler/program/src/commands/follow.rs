@@ -86,12 +86,12 @@ pub(super) fn follow(server: &Server, id: &str) -> Result<(), ExitError> {
             }
             // Status 2 means that this client refused the TLS certificate of the job's worker, or the worker refused the client's
             // certificate. A retry would not help.
-            Err(why) if why.status == 2 => return Err(unreachable_error(id, why)),
+            Err(why) if why.status == 2 => return Err(unreachable_error(server, id, why)),
             // A node that is shutting down stops responding while its jobs finish, so the request for output fails. Such a failure
             // does not count towards `FAILURES_MAX` if the other nodes still report the job as assigned or running.
             Err(why) => match server.get(&job_path) {
                 Ok(job) if matches!(job["state"].as_str(), Some("assigned" | "running")) => failures = 0,
-                Ok(_) | Err(_) if failures >= FAILURES_MAX => return Err(unreachable_error(id, why)),
+                Ok(_) | Err(_) if failures >= FAILURES_MAX => return Err(unreachable_error(server, id, why)),
                 Ok(_) | Err(_) => failures += 1,
             },
         }

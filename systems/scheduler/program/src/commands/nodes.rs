@@ -1,7 +1,8 @@
 //! `scheduler nodes` and its subcommands, which change the members of a cluster.
 
 use super::follow::note;
-use super::{POLL_INTERVAL, Server, lists};
+use super::report::items;
+use super::{POLL_INTERVAL, Server, lists, shell_word};
 use crate::cluster::{Entry, parse_entry};
 use clap::{Args, Subcommand};
 use cli::process::logs::print;
@@ -114,6 +115,9 @@ fn add(path: &str, NewNode { address: entry, wait, server }: &NewNode) -> Result
     print(&format!("{name} at {} is a member.\n", entry.address));
     if reply["running"] != true {
         print(&format!("Start it on its machine:\n    {}\n", start_command(entry, &reply, server)));
+        if server.credentials()?.is_some() {
+            print("Also give it --tls-cert and --tls-key, with a certificate for its own address.\n");
+        }
     }
     match (reply["leaving"].as_str(), *wait) {
         (Some(_), true) => wait_for_removal(server, &reply)?,
@@ -145,8 +149,8 @@ fn start_command(entry: &Entry, reply: &Value, server: &Server) -> String {
     });
     words.extend(entry.link_port.map(|port| format!("--link-port {port}")));
     words.extend(reply["key_file"].as_str().map(|path| format!("--key-file {path}")));
-    words.extend(server.auth_file.as_ref().map(|path| format!("--auth-file {}", path.display())));
-    words.join(" ")
+    words.extend(items(&reply["options"]).iter().map(|option| shell_word(text(option))));
+    words.join(" ") + &server.access_options()
 }
 
 fn wait_for_removal(server: &Server, reply: &Value) -> Result<(), ExitError> {

@@ -3,6 +3,7 @@
 
 use super::follow::note;
 use super::lists::duration;
+use super::lookup::{Wanted, with_id};
 use super::report::{items, print_reply, table, text, utc};
 use super::submit::check_key;
 use super::{POLL_INTERVAL, Server, item_path, list_request};
@@ -24,7 +25,7 @@ const FAILURES_MAX: u32 = 30;
 pub(super) struct Outcome {
     /// Wait until the run has ended, and print its jobs. The exit status is 1 if the run did not succeed
     #[arg(long)]
-    wait: bool,
+    pub(super) wait: bool,
     /// Print JSON
     #[arg(long)]
     pub(super) json: bool,
@@ -51,7 +52,7 @@ pub(crate) struct Runs {
     /// Action to perform
     #[arg(default_value = "list")]
     action: Action,
-    /// ID of the run
+    /// ID of the run, the beginning of an ID, or a name, which stands for the newest run
     id: Option<String>,
     /// With list: only the runs with this name
     #[arg(long, conflicts_with = "id")]
@@ -96,7 +97,7 @@ pub(super) fn start(server: &Server, request: ClientRequest, outcome: &Outcome) 
     let id = text(&reply["run"]);
     if outcome.wait {
         note(&format!("run {id} has started"));
-        return print_ended(&wait(server, &id)?, "finished", outcome);
+        return print_ended(server, &wait(server, &id)?, "finished", outcome);
     }
     print_reply(&reply, outcome.json, |_| format!("{id}\n"));
     Ok(())
@@ -104,21 +105,33 @@ pub(super) fn start(server: &Server, request: ClientRequest, outcome: &Outcome) 
 
 pub(crate) fn runs(args: &Runs) -> Result<(), ExitError> {
     let Runs { server, outcome, .. } = args;
-    let path = || item_path("runs", args.id.as_deref());
-    let (request, expected) = match args.action {
+    let given = args.id.as_deref().unwrap_or_default();
+    let action = match args.action {
         Action::List => return list(args),
-        Action::Show => (ClientRequest::get(path()?), "finished"),
-        Action::Cancel => (ClientRequest::post(path()? + "/cancel"), "cancelled"),
-        Action::Retry => (ClientRequest::post(path()? + "/retry"), "finished"),
+        Action::Show => return with_id(server, given, Wanted::Run, |found| show(server, &found.id, outcome)),
+        Action::Cancel => "cancel",
+        Action::Retry => "retry",
     };
-    let run = server.json(request)?;
+    with_id(server, given, Wanted::Run, |found| change(server, &found.id, action, outcome))
+}
+
+fn show(server: &Server, id: &str, outcome: &Outcome) -> Result<(), ExitError> {
+    let run = server.get(&item_path("runs", Some(id))?)?;
     if outcome.wait {
-        return print_ended(&wait(server, &text(&run["id"]))?, expected, outcome);
+        return print_ended(server, &wait(server, id)?, "finished", outcome);
     }
-    print_reply(&run, outcome.json, |run| match args.action {
-        Action::Show => details(run),
-        _ => format!("{} {}\n", text(&run["id"]), text(&run["state"])),
-    });
+    print_reply(&run, outcome.json, details);
+    Ok(())
+}
+
+/// Cancels or retries a run.
+pub(super) fn change(server: &Server, id: &str, action: &str, outcome: &Outcome) -> Result<(), ExitError> {
+    let run = server.json(ClientRequest::post(format!("{}/{action}", item_path("runs", Some(id))?)))?;
+    if outcome.wait {
+        let expected = if action == "cancel" { "cancelled" } else { "finished" };
+        return print_ended(server, &wait(server, id)?, expected, outcome);
+    }
+    print_reply(&run, outcome.json, |run| format!("{} {}\n", text(&run["id"]), text(&run["state"])));
     Ok(())
 }
 
@@ -161,7 +174,8 @@ fn wait(server: &Server, id: &str) -> Result<Value, ExitError> {
             }
             Err(why) if why.sentence.starts_with("404") => return Err(why),
             Err(why) if failures >= FAILURES_MAX || why.status == 2 => {
-                let advice = format!("When a node answers again: scheduler runs show --wait {id}");
+                let advice =
+                    format!("When a node answers again: scheduler runs show --wait {id}{}", server.options());
                 return Err(ExitError {
                     sentence: format!("{}\nThe run is kept. {advice}", why.sentence),
                     ..why
@@ -182,7 +196,7 @@ fn blocked_job(run: &Value) -> Option<&Value> {
 }
 
 /// Prints a run that has ended. Fails unless the run is in the `expected` state.
-fn print_ended(run: &Value, expected: &str, outcome: &Outcome) -> Result<(), ExitError> {
+fn print_ended(server: &Server, run: &Value, expected: &str, outcome: &Outcome) -> Result<(), ExitError> {
     print_reply(run, outcome.json, details);
     if run["state"] == expected {
         return Ok(());
@@ -190,8 +204,9 @@ fn print_ended(run: &Value, expected: &str, outcome: &Outcome) -> Result<(), Exi
     let sentence = match items(&run["jobs"]).iter().find(|job| job["state"] == "failed") {
         Some(job) => {
             let [name, job, run] = [&job["name"], &job["id"], &run["id"]].map(text);
+            let options = server.options();
             format!(
-                "{name} failed; see `scheduler result {job}`, and resume with `scheduler runs retry {run}`"
+                "{name} failed; see `scheduler result {job}{options}`, and resume with `scheduler runs retry {run}{options}`"
             )
         }
         None => format!("the run ended as {}", text(&run["state"])),

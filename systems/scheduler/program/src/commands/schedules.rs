@@ -77,6 +77,15 @@ pub(crate) fn schedules(args: &Schedules) -> Result<(), ExitError> {
     }
 }
 
+/// Pauses or resumes the schedules of a file, of which there may be up to 1,000.
+pub(crate) fn set_file_paused(server: &Server, file: &str, is_paused: bool) -> Result<(), ExitError> {
+    let reply = server.json(list_request("schedules", 1000, &[("file", &Some(file.to_owned()))]))?;
+    items(&reply["schedules"]).iter().try_for_each(|schedule| {
+        let path = item_path("schedules", schedule["id"].as_str())?;
+        server.json(ClientRequest::post(path + if is_paused { "/pause" } else { "/resume" })).map(drop)
+    })
+}
+
 fn list(args: &Schedules) -> Result<(), ExitError> {
     let filters =
         [("search", &args.name), ("file", &args.file), ("state", &args.state), ("order", &args.order)];

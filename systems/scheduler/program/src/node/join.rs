@@ -34,7 +34,7 @@ const PORT: u16 = 3002;
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(super) struct JoinOptions {
     /// Join a running cluster through the address of any node or of its web front end. The address is used only when this node first starts
     #[arg(long, env = "RINGWISE_JOIN", value_delimiter = ',', value_name = "HOST:PORT", conflicts_with = "cluster", value_parser = seed)]

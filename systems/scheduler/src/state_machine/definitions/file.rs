@@ -92,6 +92,12 @@ impl DefinitionFile {
         jobs.map(|(name, job)| (name, &job.spec)).collect()
     }
 
+    /// Returns the file as the API accepts it.
+    pub(crate) fn to_source(&self) -> Value {
+        let jobs: BTreeMap<_, _> = self.jobs.iter().map(|(name, job)| (name, &job.source)).collect();
+        json!({"jobs": jobs, "schedules": self.schedules})
+    }
+
     /// Compares this file with its replacement.
     pub(crate) fn changes(&self, new: &Self) -> Changes {
         let mut changes = Changes::default();

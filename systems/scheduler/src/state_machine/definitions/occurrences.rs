@@ -67,6 +67,9 @@ impl JobStore {
                 let why = "the cluster was unavailable at that time, or its clock jumped forward";
                 store.record(schedule, Event { what: EventKind::Missed, times, run: None, why: why.into() });
             }
+            if !step.due.is_empty() && store.definitions().spec_of(schedule).missed == MissedPolicy::Latest {
+                store.drop_overdue_runs(at, schedule);
+            }
             if store.active_runs(schedule).next().is_none()
                 && let Some(occurrence) = schedule.queue.pop_front()
             {
@@ -151,6 +154,8 @@ impl JobStore {
         let run = self.start_run(at, key, &schedule.id, jobs)?;
         // If the request repeats an earlier idempotency key, the run already exists and no jobs were added. Do not record the run twice.
         if self.count() != count_before {
+            self.set_deadlines(run, (why != BY_USER).then_some(occurrence.at_ms));
+            schedule.last_outcome.take_if(|outcome| outcome == "missed");
             schedule.runs = self.active_runs(schedule).take(BACKLOG_MAX).chain([run]).collect();
             self.record(
                 schedule,
@@ -176,7 +181,38 @@ impl JobStore {
             return deleted(&name);
         }
         let jobs = jobs.into_iter().map(|(name, spec)| (name.clone(), spec.clone())).collect();
-        run_reply(self.start_run(at, key, &name, jobs))
+        let count_before = self.count();
+        let run = self.start_run(at, key, &name, jobs);
+        if let Some(run) = run.as_ref().ok().filter(|_| self.count() != count_before) {
+            self.set_deadlines(*run, None);
+        }
+        run_reply(run)
+    }
+
+    /// Starts the `@reboot` schedules whose jobs can run on `worker`, unless they can also run on one of `earlier`.
+    pub(in crate::state_machine) fn start_reboot_schedules(
+        &mut self,
+        at: AppliedEntry,
+        worker: u16,
+        earlier: &[u16],
+    ) {
+        let definitions = self.definitions();
+        let due = definitions.schedules.by_name().filter(|schedule| {
+            let suits = |worker: &u16| {
+                let mut jobs = definitions.jobs_of(schedule).into_iter();
+                jobs.all(|(_, job)| self.topics.workers.has_labels(*worker, &job.options().labels))
+            };
+            !schedule.is_paused
+                && definitions.spec_of(schedule).is_reboot()
+                && suits(&worker)
+                && !earlier.iter().any(suits)
+        });
+        for id in due.map(|schedule| schedule.id.clone()).collect::<Vec<_>>() {
+            let occurrence = Occurrence { at_ms: at.at_ms, time: wire::http::timestamp(at.at_ms) };
+            self.change_schedule(at, &id, |store, schedule| {
+                store.apply_overlap_policy(at, schedule, occurrence, false)
+            });
+        }
     }
 
     pub(super) fn set_paused(&mut self, at: AppliedEntry, id: &str, is_paused: bool) -> Reply {
@@ -193,7 +229,7 @@ impl JobStore {
     }
 
     /// Modifies a schedule, if it exists, and updates its version and the indexes.
-    fn change_schedule<T>(
+    pub(super) fn change_schedule<T>(
         &mut self,
         at: AppliedEntry,
         id: &str,
@@ -206,23 +242,17 @@ impl JobStore {
         Some(result)
     }
 
-    fn active_runs(&self, schedule: &Schedule) -> impl Iterator<Item = JobId> {
+    pub(super) fn active_runs(&self, schedule: &Schedule) -> impl Iterator<Item = JobId> {
         schedule.runs.iter().copied().filter(|run| self.is_run_active(*run))
     }
 
-    fn record(&mut self, schedule: &mut Schedule, event: Event) {
+    pub(super) fn record(&mut self, schedule: &mut Schedule, event: Event) {
         let was_skipping = schedule.history.events.last().is_some_and(|last| last.what == EventKind::Skipped);
         if event.what == EventKind::Missed || (event.what == EventKind::Skipped && !was_skipping) {
-            let webhooks = match &self.definitions().spec_of(schedule).notify {
-                Some(own) => [Some(own.clone())].into(),
-                None => self
-                    .definitions()
-                    .jobs_of(schedule)
-                    .iter()
-                    .map(|(_, spec)| spec.options().notify)
-                    .collect(),
-            };
-            self.notify_missed(webhooks, &schedule.id, &event.times, &event.why);
+            let definitions = self.definitions();
+            let jobs = definitions.jobs_of(schedule).into_iter().map(|(_, spec)| spec);
+            let receivers = self.receivers(Some(definitions.spec_of(schedule)), jobs);
+            self.notify_missed(receivers, &schedule.id, &event.times, &event.why);
         }
         self.topics.definitions.totals.add(&event);
         schedule.history.add(event);

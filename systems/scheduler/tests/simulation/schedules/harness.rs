@@ -1,5 +1,6 @@
-//! A cluster of three nodes whose wall clocks the test controls, and a record of the programs that it starts.
+//! A cluster whose wall clocks the test controls, and a record of the programs that it starts.
 
+use scheduler::job::{Job, JobId, JobState};
 use crate::cluster::{config, member};
 use crate::faulty_node::{Defect, FaultyConfig, FaultyNode};
 use machine::{CoreId, NodeId};
@@ -21,6 +22,8 @@ pub(super) const DAY: i64 = 24 * HOUR;
 
 pub(super) struct Harness {
     pub(super) simulation: Simulation<FaultyNode>,
+    pub(super) nodes: &'static [NodeId],
+    config: FaultyConfig,
     /// The schedule and the scheduled time of each job that has started, by job ID.
     starts: Rc<RefCell<BTreeMap<String, (String, i64)>>>,
 }
@@ -32,10 +35,15 @@ pub(super) fn job(takes_ms: u64) -> Value {
 
 impl Harness {
     pub(super) fn new(seed: u64) -> Self {
-        let config = Config { members: NODES.map(|node| member(node.0)).into(), ..config() };
-        let config = FaultyConfig::new(config, Defect::None);
-        let simulation = Simulation::new(seed, Setup::new(config).nodes(3));
-        let mut harness = Self { simulation, starts: Rc::default() };
+        Self::with_nodes(seed, &NODES)
+    }
+
+    /// Starts a cluster whose nodes all have the label `host=first`.
+    pub(super) fn with_nodes(seed: u64, nodes: &'static [NodeId]) -> Self {
+        let config = Config { members: nodes.iter().map(|node| member(node.0)).collect(), ..config() };
+        let config = FaultyConfig { host: Some("first".into()), ..FaultyConfig::new(config, Defect::None) };
+        let simulation = Simulation::new(seed, Setup::new(config.clone()).nodes(nodes.len() as u16));
+        let mut harness = Self { simulation, nodes, config, starts: Rc::default() };
         let starts = harness.starts.clone();
         harness.simulation.children(move |command, _| {
             let variable = |name: &str| {
@@ -57,7 +65,7 @@ impl Harness {
     }
 
     fn find_leader(&self) -> Option<NodeId> {
-        NODES.into_iter().find(|node| self.simulation.is_alive(*node) && self.node(*node).is_leader())
+        self.nodes.iter().copied().find(|node| self.simulation.is_alive(*node) && self.node(*node).is_leader())
     }
 
     pub(super) fn leader(&self) -> NodeId {
@@ -90,13 +98,13 @@ impl Harness {
             let agrees = |node: &Node| {
                 node.group().leader() == Some(leader) && node.store().applied() == store.applied()
             };
-            store.counts().ended == store.count() && NODES.into_iter().all(|node| agrees(harness.node(node)))
+            store.counts().ended == store.count() && harness.nodes.iter().all(|node| agrees(harness.node(*node)))
         });
     }
 
     /// Sets the wall clocks of all nodes.
     pub(super) fn set_clocks(&mut self, to: i64) {
-        for node in NODES {
+        for &node in self.nodes {
             let now = self.simulation.now_on(node).wall.millis() as i64 - EPOCH_MS;
             self.simulation.move_wall(node, (to - now) * 1000);
         }
@@ -110,12 +118,33 @@ impl Harness {
 
     /// Cuts the power of all nodes, and restarts them at the given time.
     pub(super) fn outage_until(&mut self, time: i64) {
-        for node in NODES {
+        for &node in self.nodes {
             self.simulation.power_cut(node);
         }
         self.set_clocks(time);
         self.settle();
         self.run(2000);
+    }
+
+    /// Gives all nodes a new host name, which takes effect when they restart.
+    pub(super) fn rename_hosts(&mut self, host: String) {
+        self.config.host = Some(host);
+        self.nodes.iter().for_each(|node| self.simulation.set_config(*node, self.config.clone()));
+    }
+
+    /// Starts a run of the job `name`, and returns the job's ID and worker once it is running.
+    pub(super) fn start_job(&mut self, name: &str) -> (JobId, NodeId) {
+        self.call("POST", &format!("run/{name}"));
+        let running = |harness: &Self| {
+            let job = harness.node(harness.leader()).store().with_workers().next()?;
+            Some((job.id, NodeId(job.worker?))).filter(|_| job.state == JobState::Running)
+        };
+        self.run_until("the job is running", |harness| running(harness).is_some());
+        running(self).expect("the job should be running")
+    }
+
+    pub(super) fn job(&self, id: JobId) -> &Job {
+        self.node(self.leader()).store().job(id).expect("the job should be stored")
     }
 
     pub(super) fn start_count(&self) -> usize {
@@ -132,9 +161,9 @@ impl Harness {
         times
     }
 
-    /// Sends a request to a follower. `headers` consists of complete lines.
+    /// Sends a request to a follower, if there is one. `headers` consists of complete lines.
     pub(super) fn send(&mut self, method: &str, path: &str, headers: &str, body: &Value) -> Client {
-        let node = (self.leader().0 + 1) % 3;
+        let node = (self.leader().0 + 1) % self.nodes.len() as u16;
         let client = self.simulation.connect(NodeId(node), member(node).http);
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let head = format!("{method} /api/v1/{path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n");

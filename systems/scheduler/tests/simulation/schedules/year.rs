@@ -1,4 +1,5 @@
-//! A year of schedules in three time zones, with crashes, partitions, outages and clock steps.
+//! A year of schedules in three time zones, with crashes, partitions, outages, clock steps, stalls, suspends, new host names and full
+//! disks. It runs on three nodes, and on one.
 //!
 //! While the cluster is idle, the test moves all wall clocks to one second before the next occurrence (a time at which a schedule is due).
 //! The `oracle` module computes the occurrences independently of the scheduler. Skipping time cannot hide an error. If the scheduler
@@ -7,7 +8,7 @@
 
 use super::harness::{DAY, EPOCH_MS, HOUR, Harness, MINUTE, NODES, job};
 use super::oracle::{RULES, ZONES};
-use machine::{Rng, Seed};
+use machine::{NodeId, Rng, Seed};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,27 +26,30 @@ struct Year {
     cluster: Harness,
     rng: Rng,
     schedules: Vec<Expected>,
+    /// The number of runs of the job `long`, which has no schedule.
+    long_runs: usize,
 }
 
 impl Year {
-    fn new(seed: u64) -> Self {
+    fn new(seed: u64, nodes: &'static [NodeId]) -> Self {
         let mut schedules = Vec::new();
-        let mut file = json!({"jobs": {"work": job(5)}});
+        let mut file = json!({"jobs": {"work": job(5), "long": job(12_000)}});
+        file["jobs"]["work"]["labels"] = json!({"host": "first"});
         for (rule, zone) in RULES.iter().flat_map(|rule| ZONES.iter().map(move |zone| (rule, zone))) {
             let name = format!("s{}", schedules.len());
             let missed = ["skip", "latest", "all"][(schedules.len() + seed as usize % 3) % 3];
-            let spec = json!({"cron": rule.cron, "timezone": zone.name, "missed": missed});
+            let spec = json!({"cron": rule.cron, "timezone": zone.name, "missed": missed, "jobs": ["work"]});
             file["schedules"][&name] = spec.clone();
             let occurrences = rule.occurrences(zone);
             schedules.push(Expected { name, spec, occurrences, started: Vec::new(), missed: 0 });
         }
-        let mut cluster = Harness::new(seed);
+        let mut cluster = Harness::with_nodes(seed, nodes);
         cluster.apply(&file);
-        Self { cluster, rng: Seed::new(seed).stream("year"), schedules }
+        Self { cluster, rng: Seed::new(seed).stream("year"), schedules, long_runs: 0 }
     }
 
     fn expected_starts(&self) -> usize {
-        self.schedules.iter().map(|each| each.started.len()).sum()
+        self.schedules.iter().map(|each| each.started.len()).sum::<usize>() + self.long_runs
     }
 
     fn wait_for_starts(&mut self, time: i64) {
@@ -66,28 +70,67 @@ impl Year {
             each.started.push(time);
         }
         // The fault occurs before, during or after the commit of the run.
+        let nodes = self.cluster.nodes;
+        let victim = nodes[self.rng.below(nodes.len() as u64) as usize];
         let simulation = &mut self.cluster.simulation;
         simulation.run_for(Duration::from_micros(self.rng.below(6000)));
         match self.rng.below(40) {
+            0 | 1 if nodes.len() == 1 => self.cluster.outage_until(time + 10_000),
             0 => simulation.kill(leader),
-            1 => simulation.power_cut(NODES[self.rng.below(3) as usize]),
+            1 => simulation.power_cut(victim),
             2 => simulation.pause(leader, Duration::from_secs(3)),
             3 => {
                 let both = self.rng.below(2) == 0;
-                for other in NODES.into_iter().filter(|node| *node != leader) {
+                for other in nodes.iter().copied().filter(|node| *node != leader) {
                     simulation.cut_link(other, leader, both);
                 }
                 self.cluster.run(3000);
             }
-            4 => {
+            4 if nodes.len() > 1 => {
                 let by = [-365 * DAY, -HOUR, HOUR, 365 * DAY][self.rng.below(4) as usize];
                 simulation.move_wall(leader, by * 1000);
                 self.cluster.run(2000);
             }
             5 => self.cluster.outage_until(time + 10_000),
+            6 | 7 => simulation.fill_disk(victim),
+            8 => {
+                self.cluster.rename_hosts(format!("host-{time}"));
+                self.cluster.outage_until(time + 10_000);
+            }
             _ => {}
         }
         self.wait_for_starts(time);
+    }
+
+    /// Stalls some nodes, cuts their links or fills their disks while a long job runs, and checks that the job is left alone.
+    fn disturb_long_job(&mut self) {
+        let (id, worker) = self.cluster.start_job("long");
+        self.long_runs += 1;
+        let kind = self.rng.below(3);
+        for &node in self.cluster.nodes.iter().filter(|_| self.rng.below(3) > 0).collect::<Vec<_>>() {
+            let simulation = &mut self.cluster.simulation;
+            match kind {
+                0 => simulation.pause(node, Duration::from_millis(self.rng.between(1000, 15_000))),
+                1 if node != worker => simulation.cut_link(node, worker, true),
+                1 => {}
+                _ => simulation.fill_disk(node),
+            }
+        }
+        self.cluster.run(16_000);
+        self.cluster.settle();
+        let job = self.cluster.job(id);
+        assert_eq!((job.state.name(), job.attempt), ("finished", 1), "{:?}", job.history);
+    }
+
+    /// Suspends all machines until `until`, while a long job runs. Their monotonic clocks stand still meanwhile.
+    fn suspend(&mut self, until: i64) {
+        let (id, _) = self.cluster.start_job("long");
+        self.long_runs += 1;
+        self.cluster.nodes.iter().for_each(|node| self.cluster.simulation.pause(*node, Duration::from_secs(2)));
+        self.cluster.set_clocks(until);
+        self.cluster.run(13_000);
+        self.cluster.settle();
+        assert_eq!(self.cluster.job(id).attempt, 1);
     }
 
     /// Sets all clocks back, either by a few minutes or by 400 days. In the first case, the clocks then pass the last occurrence
@@ -100,9 +143,9 @@ impl Year {
         }
     }
 
-    /// Keeps all nodes down from before `from` until `until`, and checks the reports of the missed occurrences.
+    /// Keeps all nodes down or suspended from before `from` until `until`, and checks the reports of the missed occurrences.
     fn outage(&mut self, from: i64, until: i64) {
-        self.cluster.outage_until(until);
+        if self.rng.below(2) == 0 { self.cluster.outage_until(until) } else { self.suspend(until) }
         for each in &mut self.schedules {
             let late: Vec<i64> =
                 each.occurrences.iter().copied().filter(|at| (from..until).contains(at)).collect();
@@ -126,8 +169,17 @@ impl Year {
 
 #[test]
 fn every_occurrence_of_a_year_runs_once_or_is_reported() {
+    check_year(&NODES);
+}
+
+#[test]
+fn every_occurrence_of_a_year_on_a_single_node_runs_once_or_is_reported() {
+    check_year(&NODES[..1]);
+}
+
+fn check_year(nodes: &'static [NodeId]) {
     sim::for_seeds(1, |seed| {
-        let mut year = Year::new(seed);
+        let mut year = Year::new(seed, nodes);
         let mut times: BTreeSet<i64> =
             year.schedules.iter().flat_map(|each| each.occurrences.clone()).collect();
         while let Some(time) = times.pop_first() {
@@ -142,6 +194,8 @@ fn every_occurrence_of_a_year_runs_once_or_is_reported() {
             year.occurrence(time);
             if year.rng.below(30) == 0 {
                 year.step_clocks_back(time);
+            } else if year.rng.below(40) == 0 {
+                year.disturb_long_job();
             }
         }
         for each in &year.schedules {

@@ -73,7 +73,7 @@ impl Document {
                 "timezone" => {
                     scheduler::check_schedule(cron.text(), setting.text()).map(|()| setting.value.clone())
                 }
-                "missed-after" if setting.value.is_string() => {
+                "missed-after" | "warn-after" if setting.value.is_string() => {
                     scheduler::job::parse_duration(setting.text()).map(|time| time.as_secs().into())
                 }
                 _ => Ok(setting.value.clone()),

@@ -84,6 +84,7 @@ const KEYS: &[Key] = &[
     key("retries", Scope::Jobs, Kind::Number),
     key("retry-delay", Scope::Jobs, Kind::Time),
     key("at-most-once", Scope::Jobs, Kind::Flag),
+    key("user", Scope::Jobs, Kind::Text),
     key("notify", Scope::All, Kind::Text),
     key("schedule", Scope::Shorthand, Kind::Text),
     key("cron", Scope::OneSchedule, Kind::Text),
@@ -92,6 +93,8 @@ const KEYS: &[Key] = &[
     key("overlap", Scope::Schedules, Kind::OneOf(&["skip", "allow", "queue", "replace"])),
     key("missed", Scope::Schedules, Kind::OneOf(&["latest", "skip", "all"])),
     key("missed-after", Scope::Schedules, Kind::Time),
+    key("warn-after", Scope::Schedules, Kind::Time),
+    key("ping", Scope::Schedules, Kind::Text),
 ];
 
 impl Scope {

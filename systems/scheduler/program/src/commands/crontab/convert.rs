@@ -1,6 +1,7 @@
 //! Converts the lines of a crontab into a job file whose jobs behave as they did under cron.
 
 use super::names::job_names;
+use super::random;
 use super::syntax::{Line, split_input, split_word, starts_background};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -31,6 +32,7 @@ pub(super) struct Source {
     /// The home directory of each user.
     pub(super) homes: BTreeMap<String, String>,
     pub(super) has_user_column: bool,
+    pub(super) has_sendmail: bool,
 }
 
 /// A line number and a message.
@@ -54,6 +56,8 @@ struct Job<'a> {
     written: &'a str,
     command: String,
     input: String,
+    /// The user that a system crontab names.
+    user: Option<&'a str>,
     /// The variables that the crontab sets between its first entry and this job. Variables that are set before the first entry are
     /// shared by all jobs, and are not repeated here.
     variables: Variables<'a>,
@@ -77,13 +81,23 @@ pub(super) fn convert(text: &str, source: &Source) -> Converted {
     let mut converter = Converter {
         source,
         line: 0,
-        defaults: [("SHELL", "/bin/sh"), ("PATH", &source.path), ("LOGNAME", user), ("USER", user)].into(),
+        defaults: [
+            ("SHELL", "/bin/sh"),
+            ("PATH", &source.path),
+            ("LOGNAME", user),
+            ("USER", user),
+            ("TMPDIR", ""),
+        ]
+        .into(),
         header: String::new(),
         variables: Variables::new(),
         comments: String::new(),
         jobs: Vec::new(),
         result: Converted::default(),
     };
+    if source.has_sendmail && !source.has_user_column {
+        converter.defaults.insert("MAILTO", user);
+    }
     for line in text.lines() {
         converter.line += 1;
         if let Err(why) = converter.add_line(line) {
@@ -138,10 +152,8 @@ impl<'a> Converter<'a> {
                     "as under cron, TZ affects only the commands; set \"timezone\" to move the schedules",
                 );
             }
-            "MAILTO" if !value.is_empty() => {
-                self.warn(
-                    "MAILTO sends no mail; output is kept, and \"notify\" reports failures to a webhook",
-                );
+            "MAILTO" if !value.is_empty() && !self.source.has_sendmail => {
+                self.warn("this machine has no sendmail, so MAILTO has no effect");
             }
             "RANDOM_DELAY" => self.warn("RANDOM_DELAY has no effect, so jobs start on time"),
             "PATH" if value.contains('$') => self.warn("as under cron, variables in PATH are not expanded"),
@@ -153,6 +165,11 @@ impl<'a> Converter<'a> {
     }
 
     fn add_job(&mut self, times: String, rest: &'a str) -> Result<(), String> {
+        let drawn = random::resolve(&times, &format!("{} {rest}", self.source.host));
+        if drawn != times {
+            self.add_comment(&format!("# The schedule was drawn at random from {times}."));
+        }
+        let times = drawn;
         let is_scheduled = self.check_times(&times)?;
         let (user, written) =
             if self.source.has_user_column { split_word(rest) } else { (&*self.source.user, rest) };
@@ -173,9 +190,17 @@ impl<'a> Converter<'a> {
             };
         }
         let variables = self.variables.clone();
-        let mut job =
-            Job { comments: String::new(), times, is_scheduled, written, command, input, variables };
-        if user != self.source.user {
+        let mut job = Job {
+            comments: String::new(),
+            times,
+            is_scheduled,
+            written,
+            command,
+            input,
+            user: None,
+            variables,
+        };
+        if self.source.has_user_column {
             self.switch_user(&mut job, user);
         }
         job.comments = std::mem::take(&mut self.comments);
@@ -183,12 +208,11 @@ impl<'a> Converter<'a> {
         Ok(())
     }
 
-    /// Validates a cron expression. For `@reboot`, or an expression that never matches, it adds a warning and returns false. The job is
+    /// Validates a cron expression. For an expression that never matches, it adds a warning and returns false. The job is
     /// then imported without a schedule.
     fn check_times(&mut self, times: &str) -> Result<bool, String> {
         let why = match scheduler::check_schedule(times, "UTC") {
             Ok(()) => return Ok(true),
-            Err(_) if times.eq_ignore_ascii_case("@reboot") => "@reboot is not supported".to_owned(),
             // People disable a line by giving it a date such as 30 February, so this is not an error.
             Err(why) if why.contains("never matches") => format!("{times:?} never matches"),
             Err(why) => return Err(why),
@@ -197,19 +221,26 @@ impl<'a> Converter<'a> {
         Ok(false)
     }
 
-    /// Handles a line whose user is not the node's user. If the node runs as root, the command is wrapped in
-    /// `runuser`, so that it does not gain root's privileges. Otherwise this function only adds a warning.
+    /// Handles the user that a line of a system crontab names. Only a node that runs as root can change users.
     fn switch_user(&mut self, job: &mut Job<'a>, user: &'a str) {
         let own = &self.source.user;
-        if own != "root" {
-            return self
-                .warn(&format!("cron ran this job as {user}, but it will run as the node's user, {own}"));
+        if self.source.has_sendmail && self.variable("MAILTO").is_none() {
+            job.variables.insert("MAILTO", user);
         }
-        self.warn(&format!("this job switches to the user {user}, which works only if jobs run as root"));
-        let words = [user, "--", self.variable("SHELL").unwrap_or_default(), "-c", &job.command];
-        job.command = format!("/sbin/runuser -m -u {}", words.map(shell_word).join(" "));
-        let home = self.variable("HOME").or(self.source.homes.get(user).map(String::as_str));
-        job.variables.extend([("LOGNAME", user), ("USER", user), ("HOME", home.unwrap_or("/"))]);
+        if own != "root" {
+            if user != own {
+                self.warn(&format!("cron ran this job as {user}, but it will run as the node's user, {own}"));
+            }
+            return;
+        }
+        if self.jobs.iter().all(|earlier| earlier.user != Some(user)) {
+            self.warn(&format!("a node with --auth-file runs this user's jobs only with --job-user {user}"));
+        }
+        job.user = Some(user);
+        if user != own {
+            let home = self.variable("HOME").or(self.source.homes.get(user).map(String::as_str));
+            job.variables.extend([("LOGNAME", user), ("USER", user), ("HOME", home.unwrap_or("/"))]);
+        }
     }
 
     fn render(&self) -> String {
@@ -237,9 +268,14 @@ impl<'a> Converter<'a> {
 impl Job<'_> {
     fn render(&self, name: &str) -> String {
         let variable = |name| self.variables.get(name).copied();
+        // Such a job often starts a daemon. After a reboot, the new run replaces the interrupted one.
+        let is_reboot = self.times.eq_ignore_ascii_case("@reboot");
         let settings = [
             ("schedule", self.is_scheduled.then_some(self.times.as_str())),
             ("timezone", variable("CRON_TZ").filter(|_| self.is_scheduled)),
+            ("overlap", is_reboot.then_some("replace")),
+            ("timeout", is_reboot.then_some("366d")),
+            ("user", self.user),
             ("command", Some(self.command.as_str())),
             ("stdin-text", (!self.input.is_empty()).then_some(self.input.as_str())),
             ("shell", variable("SHELL")),
@@ -268,11 +304,6 @@ fn quoted(text: &str) -> String {
     toml::Value::from(text).to_string()
 }
 
-fn shell_word(text: &str) -> String {
-    let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/_.-".contains(&byte));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -282,7 +313,10 @@ mod tests {
     fn import(text: &str, user: &str, has_user_column: bool) -> (Value, Converted) {
         let [name, host, timezone, user, path] = ["n", "db1", "Asia/Tokyo", user, "/bin"].map(str::to_owned);
         let homes = [("www".to_owned(), "/var/www".to_owned())].into();
-        let converted = convert(text, &Source { name, host, timezone, user, path, homes, has_user_column });
+        let converted = convert(
+            text,
+            &Source { name, host, timezone, user, path, homes, has_user_column, has_sendmail: false },
+        );
         (toml::from_str(&converted.file).expect("the output should be TOML"), converted)
     }
 
@@ -307,17 +341,20 @@ mod tests {
     fn every_difference_and_every_invalid_line_is_reported() {
         let text = "MAILTO=ann\nTZ=UTC\n@reboot a\n0 0 30 2 * b\n@daily date +%F\n61 * * * * c\nCRON_TZ=Bonn";
         let (file, converted) = import(text, "ann", false);
-        assert_eq!(lines(&converted.warnings), [1, 2, 3, 4, 5]);
+        assert_eq!(lines(&converted.warnings), [1, 2, 4, 5]);
         assert_eq!(lines(&converted.errors), [6, 7]);
-        assert_eq!(file["job"]["a"], json!({"command": "a"}));
+        assert_eq!(
+            file["job"]["a"],
+            json!({"command": "a", "schedule": "@reboot", "overlap": "replace", "timeout": "366d"})
+        );
     }
 
     #[test]
     fn line_of_another_user_does_not_run_as_root() {
         let text = "@daily root a\n@daily\twww\tb 'c'";
         let (file, _) = import(text, "root", true);
-        assert_eq!(file["job"]["a"]["command"], "a");
-        assert_eq!(file["job"]["b"]["command"], r"/sbin/runuser -m -u www -- /bin/sh -c 'b '\''c'\'''");
+        assert_eq!([&file["job"]["a"]["user"], &file["job"]["b"]["user"]], ["root", "www"]);
+        assert_eq!(file["job"]["b"]["command"], "b 'c'");
         assert_eq!(file["job"]["b"]["directory"], "/var/www");
         assert_eq!(lines(&import(text, "www", true).1.warnings), [1]);
     }

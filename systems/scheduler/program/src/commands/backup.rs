@@ -1,0 +1,128 @@
+//! `scheduler backup` saves the definitions, secrets and history of a running cluster in a directory. `scheduler restore` loads them into any
+//! cluster.
+//!
+//! The directory has the response of `GET /api/v1/backup` in `backup.json`, and each set of input files in a numbered directory under `inputs`.
+
+use super::follow::note;
+use super::report::{items, text};
+use super::{Server, files, item_path};
+use clap::Args;
+use cli::process::logs::print;
+use reactor::ExitError;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use web::client::ClientRequest;
+
+const FILE: &str = "backup.json";
+const PATH: &str = "/api/v1/backup";
+const TIMEOUT: Duration = Duration::from_secs(180);
+
+/// One request restores this many secrets, or the history of this many jobs.
+const BATCH: usize = 20;
+
+#[derive(Args)]
+pub(crate) struct Backup {
+    #[command(flatten)]
+    server: Server,
+    /// Directory of the backup
+    directory: PathBuf,
+}
+
+fn at(path: &Path) -> impl Fn(io::Error) -> ExitError {
+    move |why| ExitError::misuse(format!("{}: {why}", path.display()))
+}
+
+fn entries(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    object.as_object().into_iter().flatten()
+}
+
+fn summary(backup: &Value) -> String {
+    let jobs: usize = entries(&backup["definitions"]).map(|(_, file)| entries(&file["jobs"]).count()).sum();
+    format!("{jobs} jobs and {} secrets", items(&backup["secrets"]).len())
+}
+
+pub(crate) fn backup(Backup { server, directory }: &Backup) -> Result<(), ExitError> {
+    let backup = server.json(ClientRequest::get(PATH).timeout(TIMEOUT))?;
+    DirBuilder::new().mode(0o700).create(directory).map_err(at(directory))?;
+    for (number, (_, manifest)) in entries(&backup["inputs"]).enumerate() {
+        files::download_all(server, manifest.clone(), &inputs(directory, number))?;
+    }
+    // This file is written last, so that an interrupted backup cannot be restored.
+    let path = directory.join(FILE);
+    let write = |mut file: File| {
+        rustix::fs::syncfs(&file)?;
+        file.write_all(backup.to_string().as_bytes())?;
+        file.sync_all()
+    };
+    File::create(&path).and_then(write).map_err(at(&path))?;
+    print(&format!(
+        "Saved {}. Secrets and webhook URLs can be read only with the cluster's key file.\n",
+        summary(&backup)
+    ));
+    Ok(())
+}
+
+/// Returns the directory for the set of input files that has this position in the backup.
+fn inputs(directory: &Path, number: usize) -> PathBuf {
+    directory.join(format!("inputs/{number}"))
+}
+
+pub(crate) fn restore(Backup { server, directory }: &Backup) -> Result<(), ExitError> {
+    let path = directory.join(FILE);
+    let backup: Value =
+        fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)).map_err(at(&path))?;
+    if backup["format"] != 1 {
+        return Err(ExitError::misuse(format!(
+            "{} is not a backup that this release can read",
+            path.display()
+        )));
+    }
+    let send = |field: &str| {
+        items(&backup[field]).chunks(BATCH).try_for_each(|batch| {
+            let reply = server.json(ClientRequest::put(PATH).json(&json!({field: batch})))?;
+            for name in items(&reply["skipped"]) {
+                note(&format!(
+                    "{} was encrypted with another key file, so you must set it again",
+                    text(name)
+                ));
+            }
+            Ok::<_, ExitError>(())
+        })
+    };
+    send("secrets")?;
+    let mut sets = BTreeMap::new();
+    for (number, (id, _)) in entries(&backup["inputs"]).enumerate() {
+        let base = inputs(directory, number);
+        let names =
+            fs::read_dir(&base).and_then(|all| all.map(|entry| Ok(entry?.file_name().into())).collect());
+        let names: Vec<PathBuf> = names.map_err(at(&base))?;
+        sets.insert(id.as_str(), files::upload(server, &base, &names)?);
+    }
+    for (name, file) in entries(&backup["definitions"]) {
+        let mut file = file.clone();
+        for job in file["jobs"].as_object_mut().into_iter().flat_map(|jobs| jobs.values_mut()) {
+            if let Some(set) = job["inputs"].as_str().and_then(|id| sets.get(id)) {
+                job["inputs"] = set.as_str().into();
+            }
+        }
+        let request = ClientRequest::put(item_path("definitions", Some(name))?).json(&file).timeout(TIMEOUT);
+        server
+            .json(request)
+            .map_err(|error| ExitError { sentence: format!("{name}: {}", error.sentence), ..error })?;
+        for id in items(&backup["paused"])
+            .iter()
+            .filter_map(Value::as_str)
+            .filter(|id| id.split(':').next() == Some(name))
+        {
+            server.json(ClientRequest::post(item_path("schedules", Some(id))? + "/pause"))?;
+        }
+    }
+    send("history")?;
+    print(&format!("Restored {}.\n", summary(&backup)));
+    Ok(())
+}

@@ -1,0 +1,50 @@
+//! Lets commands take a name, a run's ID or the beginning of an ID in place of a complete ID.
+
+use super::Server;
+use super::report::text;
+use reactor::ExitError;
+use scheduler::job::JobId;
+use web::client::{ClientRequest, percent_encode};
+
+/// What a name stands for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wanted {
+    NewestJob,
+    /// The newest job that has started, and so may have output.
+    StartedJob,
+    Run,
+}
+
+/// The ID for which a user's text stands.
+pub(super) struct Found {
+    pub(super) id: String,
+    /// The ID of the run, if the text stands for a whole run.
+    pub(super) run: Option<String>,
+}
+
+/// Calls `act` with the ID that `given` stands for. A complete ID is tried as it is first, because a lookup needs a majority of the nodes.
+pub(super) fn with_id(
+    server: &Server,
+    given: &str,
+    wanted: Wanted,
+    act: impl Fn(&Found) -> Result<(), ExitError>,
+) -> Result<(), ExitError> {
+    if !given.is_empty() && JobId::parse(given.split('.').next().unwrap_or_default()).is_none() {
+        return act(&find(server, given, wanted)?);
+    }
+    match act(&Found { id: given.to_owned(), run: None }) {
+        Err(error) if error.sentence.starts_with("404") => {
+            act(&find(server, given, wanted).ok().filter(|found| found.id != given).ok_or(error)?)
+        }
+        result => result,
+    }
+}
+
+fn find(server: &Server, given: &str, wanted: Wanted) -> Result<Found, ExitError> {
+    let query = if wanted == Wanted::StartedJob { "?started" } else { "" };
+    let reply = server.json(ClientRequest::get(format!("/api/v1/find/{}{query}", percent_encode(given))))?;
+    let id = reply[if wanted == Wanted::Run { "run" } else { "job" }].as_str();
+    let id =
+        id.ok_or_else(|| ExitError { status: 1, sentence: format!("the job {given} belongs to no run") })?;
+    Ok(Found { id: id.to_owned(), run: (reply["is_run"] == true).then(|| text(&reply["run"])) })
+}

@@ -1,0 +1,246 @@
+//! `scheduler install` sets up a single node as a systemd service, and can move the user's crontab to it. `scheduler uninstall` undoes that.
+
+mod crontab;
+mod systemd;
+
+use crate::CLIENT_PORT;
+use crate::commands::{self, Server};
+use clap::Args;
+use cli::process::logs::{self, Level, print};
+use cli::security::tls_options::DialOptions;
+use crontab::Crontab;
+use reactor::ExitError;
+use std::fs;
+use std::io::{self, Write as _};
+use std::net::{Ipv4Addr, TcpListener};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+use systemd::Systemd;
+use web::client::ClientRequest;
+
+/// How long a new node may take to accept changes.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Args)]
+pub(super) struct Install {
+    /// Move the jobs of your crontab to the scheduler
+    #[arg(long)]
+    from_crontab: bool,
+    /// Port for the page and the API. It is ignored if the node's configuration file exists
+    #[arg(long, default_value = CLIENT_PORT, value_parser = clap::value_parser!(u16).range(1..))]
+    port: u16,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+#[derive(Args)]
+pub(super) struct Consent {
+    /// Print what would be done, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Edit the crontab without asking
+    #[arg(long)]
+    yes: bool,
+}
+
+impl Consent {
+    /// Asks a question. The answer is no if standard input is closed.
+    fn ask(&self, question: &str) -> bool {
+        if self.yes {
+            return true;
+        }
+        print(&format!("{question} [y/N] "));
+        let answer = io::stdin().lines().next().and_then(Result::ok).unwrap_or_default();
+        print("\n");
+        matches!(&*answer.trim().to_lowercase(), "y" | "yes")
+    }
+}
+
+pub(super) fn install(args: &Install) -> Result<(), ExitError> {
+    let systemd = Systemd::of_this_user()?;
+    let config = systemd.config_directory.join("scheduler-node.toml");
+    let jobs = systemd.config_directory.join("scheduler-jobs.toml");
+    let server = client_for(&config, args.port)?;
+    let crontab = args.from_crontab.then(Crontab::read).transpose()?;
+    let converted = crontab.as_ref().map(|crontab| convert(crontab, &jobs)).transpose()?;
+
+    let mut plan =
+        vec![format!("start one node as the service {}, now and at every boot", systemd.unit.display())];
+    plan.push(format!(
+        "keep its options in {}, and its data in {}",
+        config.display(),
+        systemd.data.display()
+    ));
+    plan.extend(systemd.needs_lingering().then(|| {
+        "enable lingering, without which systemd runs your services only while you are logged in".into()
+    }));
+    plan.extend(crontab.as_ref().map(|crontab| {
+        format!(
+            "write the {} jobs of your crontab to {}, and apply that file",
+            crontab.job_count(),
+            jobs.display()
+        )
+    }));
+    print(&format!(
+        "This will:\n{}",
+        plan.iter().map(|step| ["  - ", step, "\n"].concat()).collect::<String>()
+    ));
+    if args.consent.dry_run {
+        return Ok(());
+    }
+
+    if !config.exists() {
+        let data = toml::Value::from(&*systemd.data.to_string_lossy());
+        let head = format!(
+            "# The options of `scheduler serve`. After a change, run: {} restart scheduler",
+            systemd.command()
+        );
+        write_private(&config, &format!("{head}\nport = {}\ndata = {data}\n", args.port))?;
+    }
+    systemd.start(&config)?;
+    await_leader(&server)?;
+    if let Err(why) = systemd.enable_lingering() {
+        logs::say(Level::Warn, &why);
+    }
+    if let Some((crontab, converted)) = crontab.zip(converted) {
+        write_private(&jobs, &converted)?;
+        move_jobs(&crontab, &jobs, &server, &args.consent)?;
+    }
+    print(&format!(
+        "The scheduler is running. Its page is http://{}/. Next: scheduler status{}\n",
+        server.address(),
+        server.options()
+    ));
+    Ok(())
+}
+
+/// Returns a client for the node. Before the first installation, it also checks that the port is free.
+fn client_for(config: &Path, port: u16) -> Result<Server, ExitError> {
+    let settings: toml::Table = match fs::read_to_string(config) {
+        Ok(text) => {
+            toml::from_str(&text).map_err(|why| ExitError::misuse(format!("{}: {why}", config.display())))?
+        }
+        Err(_) => {
+            TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map_err(|why| {
+                ExitError::taken(format!(
+                    "port {port}: {why}; stop the program that uses it, or pass another --port"
+                ))
+            })?;
+            toml::Table::from_iter([("port".to_owned(), i64::from(port).into())])
+        }
+    };
+    let text = |key| settings.get(key).and_then(toml::Value::as_str);
+    let port = settings
+        .get("port")
+        .and_then(toml::Value::as_integer)
+        .map_or(CLIENT_PORT.to_owned(), |port| port.to_string());
+    let host = text("listen").filter(|host| *host != "0.0.0.0").unwrap_or("127.0.0.1");
+    let auth_file = text("auth-file").map(|file| config.with_file_name(file));
+    Ok(Server::new(format!("{host}:{port}"), auth_file, DialOptions::default()))
+}
+
+fn convert(crontab: &Crontab, jobs: &Path) -> Result<String, ExitError> {
+    let converted = commands::convert_own_crontab(&crontab.enabled())?;
+    match fs::read_to_string(jobs) {
+        Ok(earlier) if earlier != converted => Err(ExitError::misuse(format!(
+            "{} differs from your crontab; add new jobs to that file and run `scheduler apply`, or delete it to import the \
+             crontab again",
+            jobs.display()
+        ))),
+        Ok(_) | Err(_) => Ok(converted),
+    }
+}
+
+/// Makes either cron or the scheduler run the jobs, but never both.
+fn move_jobs(crontab: &Crontab, jobs: &Path, server: &Server, consent: &Consent) -> Result<(), ExitError> {
+    let has_moved = crontab.disabled() == crontab.text;
+    let may_edit =
+        has_moved || consent.ask("Comment these jobs out in your crontab, so that they do not run twice?");
+    let name = commands::apply_file(server, jobs)?;
+    if has_moved {
+        return Ok(());
+    }
+    let edited = if may_edit { crontab.replace(&crontab.disabled()).map(|()| true) } else { Ok(false) };
+    commands::set_file_paused(server, &name, !matches!(edited, Ok(true)))?;
+    print(match edited? {
+        true => "The scheduler now runs these jobs, and cron does not.\n",
+        false => {
+            "Your crontab is unchanged, so cron still runs these jobs, and their schedules are paused here.\n\
+             To finish the move, run: scheduler install --from-crontab --yes\n"
+        }
+    });
+    Ok(())
+}
+
+fn await_leader(server: &Server) -> Result<(), ExitError> {
+    let began = Instant::now();
+    loop {
+        match server.json(ClientRequest::get("/healthz")) {
+            Err(_) if began.elapsed() < START_TIMEOUT => std::thread::sleep(Duration::from_millis(100)),
+            result => return result.map(drop),
+        }
+    }
+}
+
+pub(super) fn uninstall(consent: &Consent) -> Result<(), ExitError> {
+    let systemd = Systemd::of_this_user()?;
+    let crontab = Crontab::read().ok().filter(|crontab| crontab.enabled() != crontab.text);
+    if systemd.unit.exists() {
+        print(&format!(
+            "This will stop the scheduler and its running jobs, and remove {}.\n",
+            systemd.unit.display()
+        ));
+    } else if crontab.is_none() {
+        return Err(ExitError::misuse(format!(
+            "the scheduler is not installed: there is no {}",
+            systemd.unit.display()
+        )));
+    }
+    if consent.dry_run {
+        return Ok(());
+    }
+    systemd.remove()?;
+    match crontab {
+        Some(crontab) if consent.ask("Give the jobs that came from your crontab back to cron?") => {
+            crontab.replace(&crontab.enabled())?;
+            print("Cron runs the jobs of your crontab again.\n");
+        }
+        Some(_) => print(
+            "Nothing runs the jobs from your crontab now. To give them back to cron: scheduler uninstall --yes\n",
+        ),
+        None => {}
+    }
+    print(&format!(
+        "The data in {} and the files in {} are kept.\n",
+        systemd.data.display(),
+        systemd.config_directory.display()
+    ));
+    Ok(())
+}
+
+/// Writes a file that only its owner can read, because a crontab may hold passwords.
+fn write_private(path: &Path, text: &str) -> Result<(), ExitError> {
+    let file = || fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(path);
+    let written =
+        path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| file()?.write_all(text.as_bytes()));
+    written.map_err(|why| ExitError::machine(format!("{}: {why}", path.display())))
+}
+
+/// Runs a program, and returns its standard output. An error has the program's standard error.
+fn run(program: &str, arguments: &[&str], input: &str) -> Result<Vec<u8>, ExitError> {
+    let failed =
+        |why: String| ExitError::machine(format!("{program} {}: {}", arguments.join(" "), why.trim()));
+    let mut command = Command::new(program);
+    command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let output = command.spawn().and_then(|mut child| {
+        // If the program exits early, its own error is more useful than the broken pipe.
+        let _ = child.stdin.take().map(|mut stdin| stdin.write_all(input.as_bytes()));
+        child.wait_with_output()
+    });
+    match output.map_err(|why| failed(why.to_string()))? {
+        output if output.status.success() => Ok(output.stdout),
+        output => Err(failed(String::from_utf8_lossy(&output.stderr).into())),
+    }
+}

@@ -1,0 +1,149 @@
+//! Sends notifications as mail, through the machine's `sendmail`.
+
+use crate::job::secrets::check_addresses;
+use crate::job::{JobId, JobResult};
+use crate::state_machine::JobStore;
+use crate::state_machine::outbox::Notification;
+use core::time::Duration;
+use machine::{ChildEvent, ChildId, Command, ConnId, Context, Instant, Limit, PipeKind, Signal};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// `sendmail` is killed after this long, and the mail is sent again later.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The maximum number of `sendmail` processes.
+const SENDING_MAX: usize = 8;
+
+/// The maximum length of a subject, in characters.
+const SUBJECT_CHARS_MAX: usize = 160;
+
+/// Why a notification was not delivered.
+pub(super) enum Failure {
+    Temporary(String),
+    Permanent(String),
+}
+
+struct Mail {
+    notification: Arc<Notification>,
+    message: Vec<u8>,
+    kill_at: Option<Instant>,
+}
+
+#[derive(Default)]
+pub(super) struct Mailer {
+    sending: BTreeMap<ChildId, Mail>,
+    pipes: BTreeSet<ConnId>,
+    pub(super) finished: Vec<(Arc<Notification>, Result<(), Failure>)>,
+}
+
+impl Mailer {
+    pub(super) fn has_room(&self) -> bool {
+        self.sending.len() < SENDING_MAX
+    }
+
+    /// Starts `sendmail`. `host` is the machine's name.
+    pub(super) fn send(
+        &mut self,
+        (sendmail, host): (&str, &str),
+        to: &str,
+        notification: Arc<Notification>,
+        store: &JobStore,
+        cx: &mut impl Context,
+    ) {
+        if let Err(why) = check_addresses(to) {
+            return self.finished.push((notification, Err(Failure::Permanent(why))));
+        }
+        let body: Value = serde_json::from_str(&notification.body).unwrap_or_default();
+        let from = body["from"].as_str().filter(|from| check_addresses(from).is_ok());
+        let job = body["job"].as_str().and_then(JobId::parse).and_then(|id| store.job(id));
+        let result = job.filter(|job| body["attempt"] == job.attempt).and_then(|job| job.result.as_ref());
+        // With `-odi`, sendmail leaves no background process, which the supervisor would kill.
+        let options = ["-i", "-odi", "-t"].into_iter().chain(from.into_iter().flat_map(|from| ["-f", from]));
+        let child = cx.spawn(Command {
+            program: sendmail.into(),
+            args: options.map(Into::into).collect(),
+            pipes: vec![PipeKind::Input],
+            limits: vec![Limit::StandardError],
+            ..Command::default()
+        });
+        let message = message(to, from, host, &body, result);
+        self.sending.insert(child, Mail { notification, message, kill_at: Some(cx.now() + TIMEOUT) });
+    }
+
+    /// If `child` is a `sendmail`, writes its message and returns `true`.
+    pub(super) fn on_open(&mut self, conn: ConnId, child: ChildId, cx: &mut impl Context) -> bool {
+        let Some(mail) = self.sending.get(&child) else { return false };
+        cx.write(conn, &mail.message);
+        cx.close_write(conn);
+        self.pipes.insert(conn)
+    }
+
+    pub(super) fn on_close(&mut self, conn: ConnId) -> bool {
+        self.pipes.remove(&conn)
+    }
+
+    /// Returns whether the child is a `sendmail`.
+    pub(super) fn on_child(&mut self, child: ChildId, event: &ChildEvent) -> bool {
+        let outcome = match event {
+            ChildEvent::Started { .. } => return self.sending.contains_key(&child),
+            ChildEvent::Exited(0) => Ok(()),
+            ChildEvent::Exited(status) => {
+                Err(Failure::Temporary(format!("sendmail exited with status {status}")))
+            }
+            ChildEvent::Killed(signal) => {
+                Err(Failure::Temporary(format!("sendmail was killed by signal {signal}")))
+            }
+            ChildEvent::Unstarted(why) => {
+                Err(Failure::Permanent(format!("{why}; install a mail server, or set --sendmail")))
+            }
+        };
+        let Some(mail) = self.sending.remove(&child) else { return false };
+        self.finished.push((mail.notification, outcome));
+        true
+    }
+
+    pub(super) fn kill_overdue(&mut self, cx: &mut impl Context) {
+        for (child, mail) in &mut self.sending {
+            if mail.kill_at.take_if(|at| *at <= cx.now()).is_some() {
+                cx.signal(*child, Signal::Kill);
+            }
+        }
+    }
+}
+
+/// Formats a mail. It has the job's whole stored output if `result` is known, and otherwise the end that the notification holds.
+fn message(to: &str, from: Option<&str>, host: &str, body: &Value, result: Option<&JobResult>) -> Vec<u8> {
+    let text = body["text"].as_str().unwrap_or_default();
+    let text = text.replace("&lt;", "<").replace("&gt;", ">").replace("&amp;", "&");
+    let printable = |each: char| if each.is_control() { ' ' } else { each };
+    let subject: String = format!("[{host}] {text}").chars().take(SUBJECT_CHARS_MAX).map(printable).collect();
+    let subject = match subject.is_ascii() {
+        true => subject,
+        false => format!("=?UTF-8?B?{}?=", data_encoding::BASE64.encode(subject.as_bytes())),
+    };
+    let from = from.map(|from| format!("From: {from}\n")).unwrap_or_default();
+    let head = format!(
+        "{from}To: {to}\nSubject: {subject}\nMIME-Version: 1.0\nContent-Type: text/plain; charset=UTF-8\n\
+         Content-Transfer-Encoding: 8bit\nAuto-Submitted: auto-generated\n\n{text}\n\n"
+    );
+    match result {
+        Some(result) => [head.as_bytes(), &result.stdout_bytes(), &result.stderr_bytes()].concat(),
+        None => (head + body["output"].as_str().unwrap_or_default()).into_bytes(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_text_of_a_notification_cannot_add_a_header() {
+        let body = serde_json::json!({"text": "a &lt;b&gt;\nBcc: other", "output": "end"});
+        let mail = String::from_utf8(message("ann", None, "db1", &body, None)).expect("it should be UTF-8");
+        let (head, text) = mail.split_once("\n\n").expect("the mail should have a body");
+        assert!(head.starts_with("To: ann\nSubject: [db1] a <b> Bcc: other\nMIME-Version"), "{head}");
+        assert_eq!(text, "a <b>\nBcc: other\n\nend");
+    }
+}

@@ -1,0 +1,119 @@
+//! Notices runs that do not start in time, or that take too long.
+//!
+//! Each unfinished run has up to two deadlines. When one has passed, the leader proposes an alarm with the reason why the run is waiting,
+//! which only the leader's heartbeats show.
+
+use super::history::{Event, EventKind};
+use super::schedules::Schedule;
+use crate::job::JobId;
+use crate::schedule::MissedPolicy;
+use crate::state_machine::records::OVERDUE;
+use crate::state_machine::transitions::AppliedEntry;
+use crate::state_machine::{JobStore, Run};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+/// Without `warn_after_s`, a run takes too long at this multiple of its jobs' longest recorded successes.
+const SLOW_FACTOR: u64 = 3;
+const SLOW_MIN_MS: u64 = 15 * 60 * 1000;
+/// The limit for a run with a job that has never succeeded.
+const SLOW_UNKNOWN_MS: u64 = 24 * 3600 * 1000;
+
+/// The deadlines of a run, in Unix milliseconds. Each is `None` once it has been handled.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Deadlines {
+    start_ms: Option<u64>,
+    end_ms: Option<u64>,
+    /// The time for which the run was scheduled. A run that a user has started has none, and is never dropped.
+    occurrence_ms: Option<u64>,
+    /// Why the run had not started at `start_ms`.
+    overdue: Option<String>,
+}
+
+impl Deadlines {
+    pub(crate) fn next_ms(&self) -> Option<u64> {
+        self.start_ms.into_iter().chain(self.end_ms).min()
+    }
+}
+
+impl JobStore {
+    /// Sets the deadlines of a run that has just been accepted.
+    pub(super) fn set_deadlines(&mut self, id: JobId, occurrence_ms: Option<u64>) {
+        let Some(run) = self.run(id).filter(|_| self.is_upgraded()) else { return };
+        let spec = self.definitions().schedule_spec(&run.name).cloned().unwrap_or_default();
+        let longest = |job| self.topics.records.longest_success_ms(&self.defined_name(job)?);
+        let usual_ms: Option<u64> = self.jobs_of(run).map(longest).sum();
+        let slow_ms = match spec.warn_after_s {
+            Some(seconds) => Some(seconds * 1000),
+            // Such a job is often a daemon.
+            None if spec.is_reboot() => None,
+            None => Some(usual_ms.map_or(SLOW_UNKNOWN_MS, |ms| (ms * SLOW_FACTOR).max(SLOW_MIN_MS))),
+        };
+        let deadlines = Deadlines {
+            start_ms: Some(run.started_ms + spec.missed_after_s * 1000),
+            end_ms: slow_ms.map(|ms| run.started_ms + ms),
+            occurrence_ms: occurrence_ms.filter(|_| !spec.is_reboot()),
+            overdue: None,
+        };
+        self.change_run(id, |run| run.deadlines = deadlines);
+    }
+
+    pub(crate) fn has_started(&self, run: &Run) -> bool {
+        let elements = |id| self.array(id).map(|_| self.elements(id)).into_iter().flatten();
+        self.jobs_of(run).any(|job| job.attempt > 0 || elements(job.id).any(|element| element.attempt > 0))
+    }
+
+    /// Whether the run has missed its deadline to start, and has still not started.
+    pub(crate) fn is_overdue(&self, run: &Run) -> bool {
+        run.deadlines.overdue.is_some() && !self.has_started(run)
+    }
+
+    /// Handles the deadlines of a run that are not after `now_ms`. `waits` is the reason why the run is waiting.
+    pub(in crate::state_machine) fn on_alarm(
+        &mut self,
+        at: AppliedEntry,
+        now_ms: u64,
+        id: JobId,
+        waits: Option<&str>,
+    ) {
+        let Some(run) = self.run(id).cloned() else { return };
+        let mut deadlines = run.deadlines.clone();
+        let is_late = deadlines.start_ms.take_if(|ms| *ms <= now_ms).is_some() && !self.has_started(&run);
+        let is_slow = deadlines.end_ms.take_if(|ms| *ms <= now_ms).is_some();
+        if is_late {
+            deadlines.overdue = Some(waits.unwrap_or("the cluster was unavailable").to_owned());
+        }
+        let spec = self.definitions().schedule_spec(&run.name);
+        let is_dropped = is_late
+            && deadlines.occurrence_ms.is_some()
+            && spec.is_some_and(|spec| spec.missed == MissedPolicy::Skip);
+        let receivers = self.receivers(spec, self.jobs_of(&run).map(|job| &job.spec));
+        self.change_run(id, |run| run.deadlines = deadlines);
+        if is_dropped {
+            self.change_schedule(at, &run.name, |store, schedule| store.drop_overdue_runs(at, schedule));
+        } else if is_late || is_slow {
+            let (event, verb) = if is_late { ("late", "started") } else { ("slow", "ended") };
+            let seconds = now_ms.saturating_sub(run.started_ms) / 1000;
+            let reason = waits.map(|why| format!(": {why}")).unwrap_or_default();
+            let text = format!("The run {id} of {} has not {verb} after {seconds} s{reason}", run.name);
+            let body = json!({"run": id.to_string(), "schedule": run.name, "why": waits});
+            self.notify(receivers, event, &text, body);
+        }
+    }
+
+    /// Cancels the schedule's runs that are overdue and have still not started, and reports their occurrences as missed.
+    pub(super) fn drop_overdue_runs(&mut self, at: AppliedEntry, schedule: &mut Schedule) {
+        for id in self.active_runs(schedule).collect::<Vec<_>>() {
+            let Some(run) = self.run(id).filter(|run| self.is_overdue(run)) else { continue };
+            if let Deadlines { occurrence_ms: Some(at_ms), overdue: Some(reason), .. } = &run.deadlines {
+                let event = Event::new(EventKind::Missed, *at_ms, format!("{OVERDUE}: {reason}"));
+                self.cancel_run_because(at, id, &event.why);
+                schedule.history.counts.started = schedule.history.counts.started.saturating_sub(1);
+                if schedule.runs.last() == Some(&id) {
+                    schedule.last_outcome = Some("missed".into());
+                }
+                self.record(schedule, event);
+            }
+        }
+    }
+}

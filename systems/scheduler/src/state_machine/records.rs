@@ -1,0 +1,134 @@
+//! The results of each defined job's latest runs. A record is small, and outlives the job itself.
+
+use super::JobStore;
+use crate::job::{Job, JobId, JobState};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// The number of records of one job.
+pub(crate) const RECORDS_MAX: usize = 100;
+
+/// While all jobs together have this many records, a job that has a record replaces its oldest one.
+const TOTAL_MAX: usize = 200_000;
+
+/// A record has at most this many bytes of a failure's reason.
+const WHY_BYTES_MAX: usize = 200;
+
+/// The start of the reason with which an overdue run is cancelled.
+pub(super) const OVERDUE: &str = "it could not start in time";
+
+#[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Record {
+    pub(crate) job: JobId,
+    pub(crate) run: JobId,
+    /// The name of the job's final state, or `missed`.
+    pub(crate) state: String,
+    pub(crate) why: Option<String>,
+    pub(crate) accepted_ms: u64,
+    pub(crate) took_ms: Option<u64>,
+    pub(crate) attempts: u32,
+}
+
+impl Record {
+    fn of(job: &Job, run: JobId) -> Self {
+        let why = job.history.last().map_or("", |event| &event.why);
+        Self {
+            job: job.id,
+            run,
+            state: if why.starts_with(OVERDUE) { "missed" } else { job.state_name() }.into(),
+            why: (job.state != JobState::Finished)
+                .then(|| why[..why.floor_char_boundary(WHY_BYTES_MAX)].into()),
+            accepted_ms: job.accepted_ms,
+            took_ms: job.result.as_ref().map(|result| result.took_ms),
+            attempts: job.attempt,
+        }
+    }
+
+    /// Returns `None` for a job that was cancelled or skipped.
+    fn is_success(&self) -> Option<bool> {
+        (!matches!(&*self.state, "cancelled" | "skipped")).then(|| self.state == "finished")
+    }
+}
+
+/// The records by the job's full name, `FILE:JOB`. The newest record is the first.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Records {
+    by_name: BTreeMap<String, Arc<VecDeque<Record>>>,
+    total: usize,
+}
+
+impl Records {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&String, &Arc<VecDeque<Record>>)> {
+        self.by_name.iter()
+    }
+
+    pub(crate) fn of(&self, name: &str) -> impl Iterator<Item = &Record> {
+        self.by_name.get(name).into_iter().flat_map(|records| records.iter())
+    }
+
+    /// Returns the job's latest failure, unless the job has succeeded since.
+    pub(crate) fn failure(&self, name: &str) -> Option<&Record> {
+        let last = self.of(name).find(|record| record.is_success().is_some());
+        last.filter(|record| record.is_success() == Some(false))
+    }
+
+    pub(super) fn longest_success_ms(&self, name: &str) -> Option<u64> {
+        self.of(name)
+            .filter(|record| record.is_success() == Some(true))
+            .filter_map(|record| record.took_ms)
+            .max()
+    }
+
+    pub(super) fn insert(&mut self, name: String, records: Arc<VecDeque<Record>>) {
+        self.total += records.len();
+        self.total -= self.by_name.insert(name, records).map_or(0, |old| old.len());
+    }
+
+    fn add(&mut self, name: String, record: Record) {
+        let records = Arc::make_mut(self.by_name.entry(name).or_default());
+        if (records.len() >= RECORDS_MAX || self.total >= TOTAL_MAX) && records.pop_back().is_some() {
+            self.total -= 1;
+        }
+        records.push_front(record);
+        self.total += 1;
+    }
+}
+
+impl JobStore {
+    /// Returns `FILE:JOB` for a job that was started from a definition.
+    pub(crate) fn defined_name(&self, job: &Job) -> Option<String> {
+        let file = self.run(job.run()?)?.name.split(':').next()?;
+        Some(format!("{file}:{}", job.key.split_once('/')?.1))
+    }
+
+    /// Records a job that has just ended.
+    pub(super) fn record_job(&mut self, id: JobId) {
+        let Some(job) = self.job(id).filter(|job| job.element().is_none()) else { return };
+        let name = self.defined_name(job).filter(|name| self.definitions().has(name));
+        let Some((name, run)) = name.zip(job.run()) else { return };
+        let record = Record::of(job, run);
+        if record.is_success() == Some(true) && self.topics.records.failure(&name).is_some() {
+            self.notify_of_job(id, "recovered", "works again");
+        }
+        self.topics.records.add(name, record);
+    }
+
+    /// Gives a job the records from a backup, unless the job has records of its own.
+    pub(super) fn restore_records(&mut self, name: String, mut records: VecDeque<Record>) {
+        if self.definitions().has(&name) && self.topics.records.of(&name).next().is_none() {
+            records.truncate(RECORDS_MAX);
+            self.topics.records.insert(name, Arc::new(records));
+        }
+    }
+
+    /// Removes the records of the jobs that are no longer in this file.
+    pub(super) fn forget_records(&mut self, file: &str) {
+        let Records { by_name, total } = &mut self.topics.records;
+        // The names of a file's jobs sort between `FILE:` and `FILE;`.
+        let names = format!("{file}:")..format!("{file};");
+        for (_, records) in by_name.extract_if(names, |name, _| !self.topics.definitions.has(name)) {
+            *total -= records.len();
+        }
+    }
+}
