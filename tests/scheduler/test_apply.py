@@ -95,9 +95,9 @@ def check_runs(scheduler, directory):
 
 def check_unknown_names(scheduler):
     for mistake, listing in [
-        ("result load", "list"),
-        ("logs load", "list"),
-        ("runs retry nightly", "runs"),
+        ("result nosuch", "list"),
+        ("logs nosuch", "list"),
+        ("runs retry nosuch", "runs"),
         ("run nightly.toml", "definitions"),
         ("definitions delete nightly.toml", "definitions"),
         ("schedules pause nightly", "schedules"),
@@ -129,10 +129,10 @@ def test_an_imported_crontab_runs_as_under_cron(scheduler, tmp_path):
     imported = scheduler.output("import-crontab", "-", text=crontab)
     from_windows = "\ufeff" + crontab.replace("\n", "\r\n").replace(" feb ", "\tfeb\t")
     assert scheduler.output("import-crontab", "-", text=from_windows) == imported
-    assert "# Nightly work" in imported and "@reboot is not supported" in imported, imported
+    assert "# Nightly work" in imported, imported
     scheduler.output("apply", "--name", "imported", "-", text=imported)
     zones = {each["name"]: each["timezone"] for each in reply(scheduler, "schedules")["schedules"]}
-    assert zones == {"echo": "Asia/Tokyo", "printf": "Europe/Berlin"}, zones
+    assert zones == {"echo": "Asia/Tokyo", "printf": "Europe/Berlin", "expr": "Europe/Berlin"}, zones
     printed = outputs(scheduler, reply(scheduler, "run", "--wait", "imported"))
     assert printed == {
         "echo": f"[ two  words ][] /bin/sh 100% {scheduler.home}\n",

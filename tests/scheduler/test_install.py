@@ -23,17 +23,25 @@ systemctl start systemd-logind
 
 FIRST_BOOT = """
 useradd --create-home ann
-loginctl enable-linger ann
-eventually systemctl is-active "user@$(id -u ann)"
+systemctl start "user@$(id -u ann)"
 ann 'crontab /crontab'
 ann 'scheduler install --from-crontab --dry-run' | grep 'the 2 jobs of your crontab'
 test ! -e /home/ann/.config/ringwise
 
-ann 'scheduler install --from-crontab </dev/null' | grep 'Your crontab is unchanged'
+ann 'scheduler install --from-crontab </dev/null 2>&1' > /tmp/first
+grep 'Your crontab is unchanged' /tmp/first
+# Whether a user may enable lingering depends on polkit.
+test -e /var/lib/systemd/linger/ann || grep 'sudo loginctl enable-linger' /tmp/first
+loginctl enable-linger ann
 ann 'crontab -l | cmp - /crontab'
 ann 'scheduler status' | grep 'backup.*paused'
 ann 'echo y | scheduler install --from-crontab' | grep 'cron does not'
 test "$(ann 'crontab -l' | grep -c '^#scheduler# ')" = 2
+
+ann '(crontab -l; echo "@yearly date") | crontab -'
+ann 'scheduler install --from-crontab </dev/null' && exit 1
+ann 'scheduler status' | grep -E 'paused|date' && exit 1
+ann 'crontab -l | grep -v date | crontab -'
 
 ann 'scheduler run --wait backup' && exit 1
 eventually grep 'the disk of ann is missing' /tmp/mail
@@ -51,6 +59,7 @@ ann 'scheduler logs backup' | grep missing
 ann 'scheduler uninstall --yes'
 ann 'crontab -l | cmp - /crontab'
 ann 'scheduler status' && exit 1
+ann 'scheduler install && scheduler status && scheduler uninstall' | grep 'backup.*paused'
 
 scheduler install
 test "$(echo 'id -u' | scheduler submit --wait --interpreter sh -)" = 0

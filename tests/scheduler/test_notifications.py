@@ -79,6 +79,7 @@ def test_a_slow_run_and_a_restart_are_reported(node):
     node.apply(f"job.a = {{ command = 'sleep 600', schedule = '{LEAP_DAY}', warn-after = '3s' }}")
     node.run("run", "a")
     assert next_event(node)["event"] == "slow"
+    assert "takes too long" in node.run("status")
     until(lambda: node.query("webhook")["pending"] == 0, "the end of the delivery")
     node.kill(1)
     node.serve()

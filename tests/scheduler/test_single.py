@@ -40,8 +40,8 @@ def test_an_idle_node_is_small(node):
     node.run("run", "--wait", "a")
     family = [node.processes[1].pid, *descendants(node.processes[1].pid)]
     assert len(family) <= 3
-    statuses = "".join(pathlib.Path(f"/proc/{pid}/status").read_text() for pid in family)
-    assert 0 < sum(map(int, re.findall(r"RssAnon:\s+(\d+) kB", statuses))) < 30_000
+    statuses = "".join(pathlib.Path(f"/proc/{pid}/smaps_rollup").read_text() for pid in family)
+    assert 0 < sum(map(int, re.findall(r"Pss_Anon:\s+(\d+) kB", statuses))) < 30_000
     assert sum(file.stat().st_blocks * 512 for file in node.data.rglob("*")) < 20e6
 
 
@@ -62,7 +62,7 @@ def test_a_stall_stops_no_job(node):
 
 def test_commands_take_names_runs_and_prefixes(node):
     node.apply("job.a.command = 'echo $JOB_ID'\njob.b = { command = 'echo no; exit 3', after = 'a' }")
-    assert "no run of a" in node.run("logs", "a", status=1)
+    assert "has not run yet" in node.run("logs", "a", status=1)
     run = node.run("run", "mine")
     node.run("runs", "show", "--wait", run[:6], status=1)
     job = node.run("logs", "a")
@@ -70,11 +70,20 @@ def test_commands_take_names_runs_and_prefixes(node):
     assert [node.run("logs", name) for name in (run, run[:7], "mine")] == ["no"] * 3
     assert node.run("runs", "show", "b").startswith(f"run {run} of mine: failed")
     assert node.run("retry", run) == f"{run} running"
-    assert "no job or run" in node.run("logs", "c", status=1)
+    assert "no job or run" in node.run("logs", "nosuch", status=1)
     until(lambda: len(node.status("b")["jobs"][0]["recent"]) == 2, "the second result")
     assert "mine:b failed: exit status 3" in node.run("status")
     assert node.run("status", "a").splitlines()[2].startswith(run)
     assert "Is master" in node.run("logs")
+
+
+def test_cancel_takes_a_name_only_if_one_such_job_is_unfinished(node):
+    older, newer = (node.submit("sleep 600", "--name", "nap") for _ in range(2))
+    assert "several unfinished" in node.run("cancel", "nap", status=1)
+    node.run("cancel", newer)
+    waiting = node.submit("true", "--after-any", older[:8])
+    assert node.run("cancel", "nap") == f"{older} cancelled"
+    node.run("result", "--wait", waiting)
 
 
 def test_apply_warns_of_the_default_limits_of_scheduled_jobs(node):
@@ -126,7 +135,7 @@ def test_scheduled_jobs_keep_starting_on_a_full_disk():
         big = ["submit", "--stdin", node.home / "big", "--label", "zone=none", "-"]
         (node.home / "big").write_text("x" * 250_000)
         until(lambda: "is full" in node.attempt(*big, text="pass").stderr, "a refusal")
-        before = len(marks(node))
+        before = len(until(lambda: marks(node), "a run"))
         until(lambda: len(marks(node)) >= before + 3, "more runs")
         assert "is full" in node.run("status")
         (disk / "filler").unlink()
@@ -144,16 +153,19 @@ def test_a_system_crontab_runs_as_the_users_that_the_node_allows():
         node.run("run", "--wait", "id")
         assert node.run("logs", "id") == str(pwd.getpwnam("nobody").pw_uid)
         node.run("run", "--wait", "whoami", status=1)
-        assert "--job-user root" in node.run("result", "whoami", status=127)
+        assert "--job-user root" in node.attempt("logs", "whoami").stderr
 
 
 def test_a_limited_token_uses_only_its_secrets():
-    options = ["--token-secret", "ci=DEPLOY", "--allow-unrestricted"]
-    with Single(*options).with_tokens("0123456789abcdef0123\nci:fedcba9876543210fedc") as node:
+    with Single("--token-secret", "ci=DEPLOY").with_tokens("0123456789abcdef0123\nci:fedcba9876543210fedc") as node:
         node.serve()
         for name in ["DEPLOY", "BANK"]:
             node.run("secrets", "set", name, text="value")
-        for form in ["ci:fedcba9876543210fedc", "fedcba9876543210fedc"]:
+        node.options = []
+        node.join(2, f"--key-file={node.data}/cluster.key")
+        until(lambda: "is a member" in node.run("nodes", "add", "--wait", "127.0.0.1:{}/{}".format(*node.ports[2])), "node 2")
+        for form, at in [("ci:fedcba9876543210fedc", 1), ("fedcba9876543210fedc", 2)]:
+            node.addresses[0] = node.addresses[at]
             (node.home / "own").write_text(form)
             node.env["RINGWISE_AUTH_FILE"] = "own"
             assert node.submit("echo ${#DEPLOY}", "--secret", "DEPLOY", "--wait") == "5"
@@ -190,6 +202,12 @@ def test_a_backup_of_a_running_node_is_restored_on_a_new_one(node):
         assert new.status()["jobs"] == node.status()["jobs"]
         new.run("run", "--wait", "a")
         assert new.run("logs", "a") == "input 4"
+        assert "--yes" in new.run("restore", node.home / "saved", status=2)
+        new.run("restore", "--yes", node.home / "saved")
+        assert len(new.status("a")["jobs"][0]["recent"]) == 2
+        shutil.copytree(node.home / "saved", new.home / "broken")
+        (new.home / "broken/backup.json").write_text((node.home / "saved/backup.json").read_text().replace("cat", "cut"))
+        assert "is damaged" in new.run("restore", "--yes", "broken", status=2)
         assert "another key file" in stranger.serve().run("restore", node.home / "saved", status=1)
 
 

@@ -136,9 +136,12 @@ pub struct Settings {
     /// Replaces [`Config::tokens`], to add read-only tokens or a limit on failed logins.
     #[doc(hidden)]
     pub tokens: Option<web::Tokens>,
-    /// Tokens that may use only the listed secrets.
+    /// The tokens that have names.
     #[doc(hidden)]
-    pub limited_tokens: Vec<(web::Tokens, BTreeSet<String>)>,
+    pub named_tokens: Vec<(String, web::Tokens)>,
+    /// The only secrets that the tokens with these names may use. Other nodes adopt these limits, unless they have their own.
+    #[doc(hidden)]
+    pub token_secrets: BTreeMap<String, BTreeSet<String>>,
     /// The users that a job's option `user` may name, or `None` for all. By default, there are none.
     pub allowed_users: Option<Vec<String>>,
     /// Whether the node still runs the jobs that require an earlier value of its label `host`.
@@ -171,7 +174,8 @@ impl From<Config> for Settings {
             has_exited: |_| false,
             tokens: None,
             scheduled_timeout: WorkerTimeout::SCHEDULED.get(),
-            limited_tokens: Vec::new(),
+            named_tokens: Vec::new(),
+            token_secrets: BTreeMap::new(),
             allowed_users: Some(Vec::new()),
             keeps_host_names: false,
             kept_output_max: 1 << 30,

@@ -135,6 +135,12 @@ impl JobSpec {
 }
 
 impl Job {
+    /// Returns when the program of the last attempt was started.
+    pub(crate) fn started_ms(&self) -> Option<u64> {
+        let is_start = |event: &&JobEvent| event.what == "running" && event.attempt == self.attempt;
+        self.history.iter().rfind(is_start).map(|event| event.at_ms)
+    }
+
     /// Returns the job's approximate size in bytes, excluding the output of earlier attempts.
     pub(crate) fn approximate_bytes(&self) -> usize {
         let results = self.result.iter().chain(self.late_results().map(|late| &late.result));

@@ -81,6 +81,8 @@ pub(crate) struct Leader {
     /// start of a node's process.
     exited: BTreeMap<u16, (u64, Instant)>,
     pub(crate) confirmations: Confirmations,
+    /// Whether assignments are not durable at present, so that a job with `at_most_once` must wait.
+    pub(crate) may_forget: bool,
     /// Identifies the proposals that are in the log but have not been applied yet. Nodes resend a proposal that is slow to commit. This set
     /// keeps the duplicates out of the log, where they would slow commits down further.
     pub(crate) proposed: BTreeSet<Origin>,
@@ -113,6 +115,7 @@ impl Leader {
             workers: BTreeMap::new(),
             exited: BTreeMap::new(),
             confirmations: Confirmations::default(),
+            may_forget: false,
             proposed: BTreeSet::new(),
             stopping: BTreeSet::new(),
             assigning: BTreeMap::new(),
@@ -232,6 +235,7 @@ impl Leader {
                 break;
             }
             if self.assigning.contains_key(&job.id)
+                || (self.may_forget && job.spec.at_most_once)
                 || self.is_backing_off(clocks, job)
                 || self.may_still_run(now, job, store)
                 || liveness::schedule_of(job, store).is_some_and(|name| stopping.contains(name))

@@ -41,7 +41,7 @@ mod transitions;
 pub(crate) mod workers;
 
 pub use apply_result::{ApplyResult, Rejection};
-pub(crate) use definitions::{DefinitionChange, DefinitionFile, JobDefinition, Schedule};
+pub(crate) use definitions::{DefinitionChange, DefinitionFile, Definitions, JobDefinition, Schedule};
 pub use entry::{Change, Entry, Origin};
 pub use job_store::Counts;
 pub(crate) use operation::{OPERATION_BYTES_MAX, OperationEntry};

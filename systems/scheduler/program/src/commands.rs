@@ -21,7 +21,7 @@ mod status;
 mod submit;
 
 pub(super) use apply::{Apply, Definitions, apply, apply_file, definitions};
-pub(super) use backup::{Backup, backup, restore};
+pub(super) use backup::{Backup, Restore, backup, restore};
 pub(super) use crontab::{ImportCrontab, convert_own_crontab, import_crontab, is_crontab_entry};
 pub(super) use files::{Fetch, fetch};
 pub(super) use late_options::protect_job_arguments;
@@ -165,6 +165,9 @@ impl Server {
                     "{at}: {error}; check --server, --tls-ca and --tls-client-cert"
                 ));
             }
+            if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) {
+                return ExitError::machine(format!("{at} did not answer in time"));
+            }
             ExitError::machine(format!(
                 "{at}: {error}; is a scheduler running at that address? Try: scheduler install, scheduler serve, or --server ADDR:PORT"
             ))
@@ -225,6 +228,9 @@ fn read_json(at: &str, status: u16, mut answer: BlockingResponse<Stream>) -> Res
         return Ok(value);
     }
     let sentence = match value["error"].as_str() {
+        Some(why) if status == 401 => {
+            format!("{status}: {why}\nPass --auth-file, or set RINGWISE_AUTH_FILE.")
+        }
         Some(why) => format!("{status}: {why}"),
         None => format!("the server responded with status {status}"),
     };
@@ -408,7 +414,8 @@ pub(super) fn show(args: &Job) -> Result<(), ExitError> {
 
 /// Cancels or retries a job, or a whole run.
 pub(super) fn change(args: &Job, action: &str) -> Result<(), ExitError> {
-    with_id(&args.server, &args.id, Wanted::NewestJob, |found| match &found.run {
+    let wanted = if action == "cancel" { Wanted::UnfinishedJob } else { Wanted::NewestJob };
+    with_id(&args.server, &args.id, wanted, |found| match &found.run {
         Some(run) => runs::change(&args.server, run, action, &runs::Outcome { wait: args.wait, json: false }),
         None => change_job(args, &found.id, action),
     })

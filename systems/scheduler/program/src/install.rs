@@ -4,11 +4,11 @@ mod crontab;
 mod systemd;
 
 use crate::CLIENT_PORT;
-use crate::commands::{self, Server};
+use crate::commands::Server;
 use clap::Args;
 use cli::process::logs::{self, Level, print};
 use cli::security::tls_options::DialOptions;
-use crontab::Crontab;
+use crontab::{Crontab, pause_imported};
 use reactor::ExitError;
 use std::fs;
 use std::io::{self, Write as _};
@@ -19,6 +19,10 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 use systemd::Systemd;
 use web::client::ClientRequest;
+
+/// The names of the node's configuration file and of the imported job file.
+const CONFIG: &str = "scheduler-node.toml";
+const JOBS: &str = "scheduler-jobs.toml";
 
 /// How long a new node may take to accept changes.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -40,7 +44,7 @@ pub(super) struct Consent {
     /// Print what would be done, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Edit the crontab without asking
+    /// Answer all questions with yes
     #[arg(long)]
     yes: bool,
 }
@@ -60,11 +64,11 @@ impl Consent {
 
 pub(super) fn install(args: &Install) -> Result<(), ExitError> {
     let systemd = Systemd::of_this_user()?;
-    let config = systemd.config_directory.join("scheduler-node.toml");
-    let jobs = systemd.config_directory.join("scheduler-jobs.toml");
+    let config = systemd.config_directory.join(CONFIG);
+    let jobs = systemd.config_directory.join(JOBS);
     let server = client_for(&config, args.port)?;
     let crontab = args.from_crontab.then(Crontab::read).transpose()?;
-    let converted = crontab.as_ref().map(|crontab| convert(crontab, &jobs)).transpose()?;
+    let converted = crontab.as_ref().map(|crontab| crontab.to_job_file(&jobs)).transpose()?;
 
     let mut plan =
         vec![format!("start one node as the service {}, now and at every boot", systemd.unit.display())];
@@ -105,8 +109,7 @@ pub(super) fn install(args: &Install) -> Result<(), ExitError> {
         logs::say(Level::Warn, &why);
     }
     if let Some((crontab, converted)) = crontab.zip(converted) {
-        write_private(&jobs, &converted)?;
-        move_jobs(&crontab, &jobs, &server, &args.consent)?;
+        crontab.move_jobs(&converted, &jobs, &server, &args.consent)?;
     }
     print(&format!(
         "The scheduler is running. Its page is http://{}/. Next: scheduler status{}\n",
@@ -141,39 +144,6 @@ fn client_for(config: &Path, port: u16) -> Result<Server, ExitError> {
     Ok(Server::new(format!("{host}:{port}"), auth_file, DialOptions::default()))
 }
 
-fn convert(crontab: &Crontab, jobs: &Path) -> Result<String, ExitError> {
-    let converted = commands::convert_own_crontab(&crontab.enabled())?;
-    match fs::read_to_string(jobs) {
-        Ok(earlier) if earlier != converted => Err(ExitError::misuse(format!(
-            "{} differs from your crontab; add new jobs to that file and run `scheduler apply`, or delete it to import the \
-             crontab again",
-            jobs.display()
-        ))),
-        Ok(_) | Err(_) => Ok(converted),
-    }
-}
-
-/// Makes either cron or the scheduler run the jobs, but never both.
-fn move_jobs(crontab: &Crontab, jobs: &Path, server: &Server, consent: &Consent) -> Result<(), ExitError> {
-    let has_moved = crontab.disabled() == crontab.text;
-    let may_edit =
-        has_moved || consent.ask("Comment these jobs out in your crontab, so that they do not run twice?");
-    let name = commands::apply_file(server, jobs)?;
-    if has_moved {
-        return Ok(());
-    }
-    let edited = if may_edit { crontab.replace(&crontab.disabled()).map(|()| true) } else { Ok(false) };
-    commands::set_file_paused(server, &name, !matches!(edited, Ok(true)))?;
-    print(match edited? {
-        true => "The scheduler now runs these jobs, and cron does not.\n",
-        false => {
-            "Your crontab is unchanged, so cron still runs these jobs, and their schedules are paused here.\n\
-             To finish the move, run: scheduler install --from-crontab --yes\n"
-        }
-    });
-    Ok(())
-}
-
 fn await_leader(server: &Server) -> Result<(), ExitError> {
     let began = Instant::now();
     loop {
@@ -201,9 +171,24 @@ pub(super) fn uninstall(consent: &Consent) -> Result<(), ExitError> {
     if consent.dry_run {
         return Ok(());
     }
+    let is_returned =
+        crontab.is_some() && consent.ask("Give the jobs that came from your crontab back to cron?");
+    if is_returned {
+        // The data is kept, so a node that is started later would otherwise run the jobs beside cron.
+        let server = client_for(&systemd.config_directory.join(CONFIG), 0);
+        if server
+            .and_then(|server| pause_imported(&systemd.config_directory.join(JOBS), &server, true))
+            .is_err()
+        {
+            logs::say(
+                Level::Warn,
+                "the node does not answer; if you start it again, pause or delete the imported jobs",
+            );
+        }
+    }
     systemd.remove()?;
     match crontab {
-        Some(crontab) if consent.ask("Give the jobs that came from your crontab back to cron?") => {
+        Some(crontab) if is_returned => {
             crontab.replace(&crontab.enabled())?;
             print("Cron runs the jobs of your crontab again.\n");
         }

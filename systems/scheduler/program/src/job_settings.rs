@@ -5,7 +5,6 @@ use cli::options::values;
 use reactor::ExitError;
 use scheduler::Settings;
 use scheduler::job::{parse_duration, parse_label};
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
@@ -39,7 +38,8 @@ pub(super) struct JobSettings {
         env = "RINGWISE_TOKEN_SECRET",
         value_delimiter = ',',
         value_name = "NAME=SECRET",
-        requires = "auth_file"
+        requires = "auth_file",
+        conflicts_with = "allow_unrestricted"
     )]
     token_secret: Vec<String>,
     /// Maximum size of each output stream that --keep-output stores
@@ -86,30 +86,31 @@ impl JobSettings {
         config
     }
 
-    /// Returns the tokens of `auth_file` that `--token-secret` names, each with its secrets.
-    pub(super) fn limited_tokens(
+    /// Adds the names of the tokens in `auth_file`, and the limits of `--token-secret`.
+    pub(super) fn add_token_limits(
         &self,
-        auth_file: Option<&Path>,
-    ) -> Result<Vec<(Tokens, BTreeSet<String>)>, ExitError> {
-        let mut limits = BTreeMap::<&str, BTreeSet<String>>::new();
+        settings: &mut Settings,
+        auth_file: &Path,
+    ) -> Result<(), ExitError> {
         for option in &self.token_secret {
             let (name, secret) = option.split_once('=').unwrap_or((option, ""));
-            limits.entry(name).or_default().insert(secret.to_owned());
+            settings.token_secrets.entry(name.into()).or_default().insert(secret.into());
         }
-        let Some(path) = auth_file.filter(|_| !limits.is_empty()) else { return Ok(Vec::new()) };
-        cli::security::auth::read_file(path, |text| {
+        settings.named_tokens = cli::security::auth::read_file(auth_file, |text| {
             let all = reactor::auth::read(text)?;
-            let limit = |(name, secrets)| {
-                let named = all.iter().filter(|token| token.name == Some(name));
-                let forms: Vec<_> =
-                    named.flat_map(|token| [token.whole.into(), token.secret.trim().into()]).collect();
-                match forms.is_empty() {
-                    true => Err(format!("it has no line {name}:TOKEN, which --token-secret needs")),
-                    false => Ok((Tokens::new(forms), secrets)),
-                }
-            };
-            limits.into_iter().map(limit).collect()
-        })
+            let mut limited = settings.token_secrets.keys();
+            if let Some(name) = limited.find(|name| all.iter().all(|token| token.name != Some(name))) {
+                return Err(format!("it has no line {name}:TOKEN, which --token-secret needs"));
+            }
+            let named = all.iter().filter_map(|token| {
+                Some((
+                    token.name?.to_owned(),
+                    Tokens::new(vec![token.whole.into(), token.secret.trim().into()]),
+                ))
+            });
+            Ok(named.collect())
+        })?;
+        Ok(())
     }
 
     /// Returns the arguments that give a child process the same options.
@@ -139,14 +140,18 @@ pub(super) fn find_sendmail() -> Option<PathBuf> {
     directories.map(|directory| directory.join("sendmail")).find(|file| file.is_file())
 }
 
-/// Returns an identifier that two nodes share only if they see the same process IDs. It consists of the kernel's boot ID, the PID namespace
-/// and the user ID. The user matters because `/proc` may hide the processes of other users.
+/// Returns an identifier that two nodes share only if they see the same process IDs. It consists of the kernel's boot ID, the PID
+/// namespace and the user ID, and changes at each boot of a machine or a container.
+/// The user matters because `/proc` may hide the processes of other users.
 fn pid_space() -> Option<String> {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let namespace = fs::read_link("/proc/self/ns/pid").ok()?;
     let user = fs::metadata("/proc/self").ok()?.uid();
     let is_own_proc = fs::read_link("/proc/self").ok()?.to_str()?.parse() == Ok(std::process::id());
-    is_own_proc.then(|| format!("{} {} {user}", boot.trim(), namespace.display()))
+    // Linux reuses the numbers of namespaces, so the start time of process 1 is added.
+    let first = fs::read_to_string("/proc/1/stat").unwrap_or_default();
+    let started = first.rsplit(')').next()?.split_whitespace().nth(19).unwrap_or_default();
+    is_own_proc.then(|| format!("{} {} {started} {user}", boot.trim(), namespace.display()))
 }
 
 /// Whether the process is gone, or is a zombie.

@@ -107,8 +107,8 @@ enum Action {
     Logs(commands::Logs),
     /// Save the job files, secrets and history of a running cluster in a new directory
     Backup(commands::Backup),
-    /// Load a backup into a running cluster, replacing the job files and secrets with the same names
-    Restore(commands::Backup),
+    /// Load a backup into a running cluster
+    Restore(commands::Restore),
     /// Check that this machine meets the requirements, and print the command that fixes each problem
     Doctor(doctor::Certificates),
     /// Print the load of this machine every two seconds

@@ -225,7 +225,9 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     settings.data_dir = Some(data.clone());
     settings.job_users = job_users;
     settings.tokens = Some(all_tokens);
-    settings.limited_tokens = args.work.jobs.limited_tokens(args.work.auth_file.as_deref())?;
+    if let Some(file) = &args.work.auth_file {
+        args.work.jobs.add_token_limits(&mut settings, file)?;
+    }
     let mut plan = common.runtime("scheduler", settings, addresses);
     plan.node = machine::NodeId(me.id);
     // The replicated log is sequential, so a node runs on one core.

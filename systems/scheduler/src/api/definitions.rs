@@ -76,6 +76,10 @@ fn replace(
         Some("" | "1" | "true") => true,
         Some(other) => return Err(Reply::error(400, format!("dry_run={other} is neither true nor false"))),
     };
+    // An unchanged file proposes nothing, but the stored copy may not be durable yet.
+    if let Some(why) = node.refusal_of_changes(call.now.at).filter(|_| !is_dry_run) {
+        return Err(Reply::error(503, why));
+    }
     let old = node.store().definitions().contents(&name);
     let key = node.new_key();
     Ok(Answer::compute(move || {

@@ -7,9 +7,13 @@ use crate::node::Node;
 use crate::state_machine::{JobStore, Reply, Run};
 use serde_json::json;
 
-/// With `started`, a name stands for the newest job that has started, instead of the newest job.
-pub(super) const ROUTES: &[TopicRoute] = &[TopicRoute::get("/api/v1/find/{text}", find).query(&["started"])];
+/// A name stands for the newest job or run. With `prefer=started` or `prefer=unfinished`, others count only if there is no such one.
+pub(super) const ROUTES: &[TopicRoute] = &[TopicRoute::get("/api/v1/find/{text}", find).query(&["prefer"])];
 
+/// A shorter prefix is more likely a mistyped name.
+const PREFIX_DIGITS_MIN: usize = 4;
+
+#[derive(Clone, Copy)]
 enum Found<'a> {
     Job(&'a Job),
     Run(&'a Run),
@@ -17,7 +21,7 @@ enum Found<'a> {
 
 fn find(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
     let (text, store) = (call.parameter("text"), node.store());
-    let found = match by_name(text, store, call.query().get("started").is_some())? {
+    let found = match by_name(text, store, &call.query().get("prefer").unwrap_or_default())? {
         Some(found) => found,
         None => by_prefix(text, store)?,
     };
@@ -43,34 +47,59 @@ fn relevance(job: &Job) -> u8 {
     }
 }
 
-fn by_name<'a>(text: &str, store: &'a JobStore, must_have_started: bool) -> Result<Option<Found<'a>>, Reply> {
+fn by_name<'a>(text: &str, store: &'a JobStore, prefer: &str) -> Result<Option<Found<'a>>, Reply> {
+    let choose = |all: Vec<Found<'a>>| {
+        let mut preferred = all.iter().filter(|found| match (prefer, found) {
+            ("started", Found::Job(job)) => job.attempt > 0,
+            ("started", Found::Run(run)) => store.has_started(run),
+            ("unfinished", Found::Job(job)) => !job.state.is_final(),
+            ("unfinished", Found::Run(run)) => store.is_run_active(run.id),
+            _ => true,
+        });
+        let newest = preferred.next().or(all.first()).copied();
+        match prefer == "unfinished" && preferred.next().is_some() {
+            true => Err(Reply::error(
+                409,
+                format!("{text} has several unfinished runs: use an ID from `scheduler list`"),
+            )),
+            false => Ok(newest),
+        }
+    };
     if let Some((file, name)) = resolve(text, store, |file, name| file.jobs.contains_key(name))? {
         let full = Some(format!("{file}:{name}"));
-        let mut jobs = store.named(name).filter(|job| store.defined_name(job) == full).peekable();
-        let newest = jobs.peek().copied();
-        let job = jobs.find(|job| must_have_started && job.attempt > 0).or(newest);
-        let job = job.ok_or_else(|| {
-            Reply::error(404, format!("no run of {text} is stored; see `scheduler status`"))
-        })?;
-        return Ok(Some(Found::Job(job)));
+        let jobs = store.named(name).filter(|job| store.defined_name(job) == full);
+        let none = || {
+            Reply::error(
+                404,
+                format!("{text} has not run yet, or its output has expired; see `scheduler status`"),
+            )
+        };
+        return choose(jobs.map(Found::Job).collect())?.ok_or_else(none).map(Some);
     }
     let schedule = resolve(text, store, |file, name| file.schedules.contains_key(name))?;
     let name = schedule.map_or_else(|| text.to_owned(), |(file, name)| format!("{file}:{name}"));
-    let mut runs = store.newest_runs(None).filter(|run| run.name == name);
-    let run = runs.find(|run| !must_have_started || store.has_started(run));
-    Ok(run.map(Found::Run).or_else(|| store.job(store.newest_named(text)?).map(Found::Job)))
+    if let Some(run) =
+        choose(store.newest_runs(None).filter(|run| run.name == name).map(Found::Run).collect())?
+    {
+        return Ok(Some(run));
+    }
+    let name = store.newest_named(text).and_then(|id| store.job(id)?.spec.option("name"));
+    choose(name.into_iter().flat_map(|name| store.named(name)).map(Found::Job).collect())
 }
 
 fn by_prefix<'a>(text: &str, store: &'a JobStore) -> Result<Found<'a>, Reply> {
     let unknown = || {
         Reply::error(
             404,
-            format!("there is no job or run {text:?}; see `scheduler status` or `scheduler list`"),
+            format!(
+                "there is no job or run {text:?}; see `scheduler status`, `scheduler runs` or `scheduler list`"
+            ),
         )
     };
     let bound =
         |digit: &str| JobId::parse(&[text, &digit.repeat(16_usize.checked_sub(text.len())?)].concat());
-    let (first, last) = bound("0").zip(bound("f")).ok_or_else(unknown)?;
+    let (first, last) =
+        bound("0").zip(bound("f")).filter(|_| text.len() >= PREFIX_DIGITS_MIN).ok_or_else(unknown)?;
     let jobs = store.jobs_between(first..=last).map(Found::Job);
     let mut found = jobs.chain(store.runs_between(first..=last).map(Found::Run));
     match (found.next(), found.next()) {

@@ -18,12 +18,19 @@ pub(crate) struct Permissions {
 
 impl Permissions {
     pub(super) fn of(head: &RequestHead<'_>, node: &Node) -> Self {
-        let mut limits = node.settings.limited_tokens.iter();
-        let limit = limits.find(|(tokens, _)| tokens.allow(head.fields.get("authorization")));
-        Self {
-            secrets: limit.map(|(_, secrets)| secrets.clone()),
-            outdated: node.require_upgrade("this option").err(),
-        }
+        let named = node.settings.named_tokens.iter();
+        let mut names = named.filter(|(_, tokens)| tokens.allow(head.fields.get("authorization")));
+        let secrets = names.find_map(|(name, _)| {
+            let members = node.config.members.iter();
+            let mut others = members.filter_map(|member| {
+                node.store().topics.workers.details(member.node.0).filter(|_| member.node != node.me.node)
+            });
+            node.settings
+                .token_secrets
+                .get(name)
+                .or_else(|| others.find_map(|other| other.token_secrets.get(name)))
+        });
+        Self { secrets: secrets.cloned(), outdated: node.require_upgrade("this option").err() }
     }
 
     pub(super) fn check_unlimited(&self) -> Result<(), Reply> {
@@ -44,7 +51,8 @@ impl Permissions {
     pub(super) fn check_job(&self, options: &JobOptions) -> Result<(), Reply> {
         options.secrets.iter().try_for_each(|name| self.check_secret(name))?;
         if options.user.is_some() {
-            self.check_unlimited()?;
+            self.check_unlimited()
+                .map_err(|_| Reply::error(403, "this token may not set a job's user (--token-secret)"))?;
             self.check_upgraded()?;
         }
         self.check_webhook(options.notify.as_deref())

@@ -92,7 +92,7 @@ fn set_webhook(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
         mail @ Webhook::Mail(_) => {
             mail.check().map_err(invalid).and(call.permissions.check_webhook(Some(&url)))?
         }
-        _ => check_url(&url).map_err(invalid)?,
+        _ => check_url(&url).map_err(|why| invalid(format!("{why}; for mail, write mailto:ADDRESS")))?,
     }
     store(node, DEFAULT_WEBHOOK.into(), &url)
 }

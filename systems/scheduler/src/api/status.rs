@@ -2,13 +2,14 @@
 
 use super::routes::{Answer, Call, TopicRoute};
 use super::schedules::resolve;
-use crate::job::Job;
+use crate::job::{JobSpec, labels};
 use crate::node::Node;
-use crate::state_machine::records::{RECORDS_MAX, Record};
-use crate::state_machine::secrets::DEFAULT_WEBHOOK;
-use crate::state_machine::{JobStore, Reply, Schedule};
+use crate::state_machine::records::{RECORDS_MAX, Record, Records};
+use crate::state_machine::secrets::{DEFAULT_WEBHOOK, Secrets};
+use crate::state_machine::workers::Workers;
+use crate::state_machine::{Definitions, Reply, Schedule};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The route works without a majority, because that is when people need it most.
 pub(super) const ROUTES: &[TopicRoute] = &[TopicRoute::get("/api/v1/status", status)
@@ -26,35 +27,78 @@ const RECENT: usize = 20;
 const PROBLEMS_MAX: usize = 20;
 
 /// At most this many waiting jobs are examined.
-const WAITING_MAX: usize = 10_000;
+const WAITING_MAX: usize = 1000;
+
+/// A copy of the state. The overview visits every definition, so it is computed on the thread pool.
+struct Overview {
+    definitions: Definitions,
+    records: Records,
+    secrets: Secrets,
+    workers: Workers,
+    members: Vec<u16>,
+    /// The state of each unfinished job, and the reason why it is waiting.
+    unfinished: BTreeMap<String, (&'static str, Option<String>)>,
+}
 
 fn status(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
-    let (node, store) = (&*node, node.store());
-    let files = store.definitions().files.iter();
-    let mut names: Vec<String> = files
-        .flat_map(|(file, stored)| stored.contents.jobs.keys().map(move |job| format!("{file}:{job}")))
-        .collect();
-    let unfinished = store.waiting().take(WAITING_MAX).chain(store.with_workers());
-    let unfinished: BTreeMap<String, &Job> =
-        unfinished.filter_map(|job| Some((store.defined_name(store.array_or_self(job))?, job))).collect();
-    let mut problems = node.problems(call.now);
-    problems.extend(names.iter().filter_map(|name| problem(name, store)).take(PROBLEMS_MAX));
-    if let Some(name) = call.query().get("name") {
+    let only = call.query().get("name").map(|name| {
         let missing =
             || Reply::error(404, format!("no job named {name:?} has been applied; see `scheduler status`"));
-        let (file, job) =
-            resolve(&name, store, |file, name| file.jobs.contains_key(name))?.ok_or_else(missing)?;
-        names = vec![format!("{file}:{job}")];
-    }
-    if let Some(text) = call.query().get("search") {
-        names.retain(|name| name.contains(&*text));
-    }
+        let found = resolve(&name, node.store(), |file, name| file.jobs.contains_key(name))?;
+        found.map(|(file, job)| format!("{file}:{job}")).ok_or_else(missing)
+    });
+    let only = only.transpose()?;
+    let search = call.query().get("search").unwrap_or_default().into_owned();
     let recent = call.number("recent")?.unwrap_or(RECENT).min(RECORDS_MAX);
     let limit = call.number("limit")?.unwrap_or(LIMIT).min(LIMIT_MAX);
-    let (soonest, reasons) = (soonest_schedules(store), node.waiting_reasons(call.now.at));
-    let jobs = names.iter().skip(call.number("offset")?.unwrap_or(0)).take(limit).map(|name| {
-        let schedule = soonest.get(name);
-        let spec = schedule.map(|schedule| store.definitions().spec_of(schedule));
+    let offset = call.number("offset")?.unwrap_or(0);
+    let mut problems = node.problems(call.now);
+    let overview = Overview::of(node, call);
+    Ok(Answer::compute(move || {
+        problems.extend(
+            overview.jobs().filter_map(|(name, spec)| overview.problem(&name, spec)).take(PROBLEMS_MAX),
+        );
+        let names = overview.jobs().map(|(name, _)| name);
+        let names: Vec<_> =
+            names.filter(|name| only.as_ref().map_or(name.contains(&search), |only| only == name)).collect();
+        let page: Vec<&str> = names.iter().skip(offset).take(limit).map(String::as_str).collect();
+        let soonest = overview.soonest_schedules(&page);
+        let jobs = page.iter().map(|name| {
+            overview.job(name, name.split_once(':').and_then(|key| soonest.get(&key).copied()), recent)
+        });
+        let jobs: Value = jobs.collect();
+        Ok(Answer::ok(
+            json!({"jobs": jobs, "count": names.len(), "problems": problems, "notifies": overview.notifies()}),
+        ))
+    }))
+}
+
+impl Overview {
+    fn of(node: &Node, call: &Call) -> Self {
+        let (store, reasons) = (node.store(), node.waiting_reasons(call.now.at));
+        let unfinished = store.waiting().take(WAITING_MAX).chain(store.with_workers()).filter_map(|job| {
+            let state = if job.state.is_with_worker() { "running" } else { "waiting" };
+            Some((store.defined_name(store.array_or_self(job))?, (state, reasons.of(job))))
+        });
+        Self {
+            definitions: store.definitions().clone(),
+            records: store.topics.records.clone(),
+            secrets: store.topics.secrets.clone(),
+            workers: store.topics.workers.clone(),
+            members: node.config.members.iter().map(|member| member.node.0).collect(),
+            unfinished: unfinished.collect(),
+        }
+    }
+
+    /// Returns all jobs with their full names.
+    fn jobs(&self) -> impl Iterator<Item = (String, &JobSpec)> {
+        self.definitions.files.iter().flat_map(|(file, stored)| {
+            stored.contents.jobs.iter().map(move |(name, job)| (format!("{file}:{name}"), &job.spec))
+        })
+    }
+
+    fn job(&self, name: &str, schedule: Option<&Schedule>, recent: usize) -> Value {
+        let spec = schedule.map(|schedule| self.definitions.spec_of(schedule));
         let next =
             schedule.zip(spec).filter(|(schedule, _)| !schedule.is_paused).and_then(|(schedule, spec)| {
                 let timetable = spec.timetable().ok()?;
@@ -62,67 +106,64 @@ fn status(call: &Call, node: &mut Node) -> Result<Answer, Reply> {
                 Some((at_ms, timetable.format(at_ms)))
             });
         let (next_ms, next) = next.unzip();
-        let current = unfinished.get(name);
+        let (now, waits) = self.unfinished.get(name).cloned().unzip();
         json!({
             "id": name,
             "cron": spec.map(|spec| &spec.cron),
             "paused": schedule.is_some_and(|schedule| schedule.is_paused),
             "next_ms": next_ms,
             "next": next,
-            "now": current.map(|job| if job.state.is_with_worker() { "running" } else { "waiting" }),
-            "waits": current.and_then(|job| reasons.of(job)),
-            "recent": store.topics.records.of(name).take(recent).map(record).collect::<Value>(),
+            "now": now,
+            "waits": waits,
+            "recent": self.records.of(name).take(recent).map(record).collect::<Value>(),
         })
-    });
-    let jobs: Value = jobs.collect();
-    Ok(Answer::ok(
-        json!({"jobs": jobs, "count": names.len(), "problems": problems, "notifies": notifies(store)}),
-    ))
+    }
+
+    fn problem(&self, name: &str, spec: &JobSpec) -> Option<String> {
+        let options = spec.options();
+        if let Err(why) = self.secrets.check(&options) {
+            return Some(format!("{name} cannot run, because {why}"));
+        }
+        if !self.members.iter().any(|node| self.workers.has_labels(*node, &options.labels)) {
+            return Some(format!(
+                "{name} cannot run, because no node has {}; change the job, or start a node with that --label",
+                labels::describe(&options.labels)
+            ));
+        }
+        let failure = self.records.failure(name)?;
+        let verb = if failure.state == "missed" { "missed its last run" } else { "failed" };
+        Some(format!("{name} {verb}: {}", failure.why.as_deref().unwrap_or_default()))
+    }
+
+    /// Returns the schedule that runs each job next, by file and job. It covers the files of the jobs in `names`.
+    fn soonest_schedules(&self, names: &[&str]) -> BTreeMap<(&str, &str), &Schedule> {
+        let files: BTreeSet<_> = names.iter().filter_map(|name| name.split(':').next()).collect();
+        let mut soonest = BTreeMap::new();
+        for schedule in
+            self.definitions.schedules.soonest_first().filter(|each| files.contains(each.names().0))
+        {
+            for (job, _) in self.definitions.jobs_of(schedule) {
+                soonest.entry((schedule.names().0, job.as_str())).or_insert(&**schedule);
+            }
+        }
+        soonest
+    }
+
+    /// Whether any failure would be reported to anyone.
+    fn notifies(&self) -> bool {
+        let mut schedules = self.definitions.files.values().flat_map(|file| file.contents.schedules.values());
+        let has_receiver = |job: &JobSpec| {
+            job.variable("MAILTO").is_some_and(|to| !to.is_empty()) || job.options().notify.is_some()
+        };
+        self.secrets.contains(DEFAULT_WEBHOOK)
+            || schedules.any(|schedule| schedule.notify.is_some())
+            || self.jobs().any(|(_, job)| has_receiver(job))
+    }
 }
 
 fn record(record: &Record) -> Value {
     let mut fields = json!(record);
-    fields["job"] = record.job.to_string().into();
-    fields["run"] = record.run.to_string().into();
+    fields["job"] = record.job.map(|id| id.to_string()).into();
+    fields["run"] = record.run.map(|id| id.to_string()).into();
     fields
-}
-
-fn problem(name: &str, store: &JobStore) -> Option<String> {
-    let (file, job) = name.split_once(':')?;
-    let options = store.definitions().contents(file).jobs[job].spec.options();
-    if let Err(why) = store.topics.secrets.check(&options) {
-        return Some(format!("{name} cannot run, because {why}"));
-    }
-    if !options.labels.is_empty() && !store.topics.workers.has_any_with(&options.labels) {
-        return Some(format!(
-            "{name} cannot run, because no node has {}",
-            crate::job::labels::describe(&options.labels)
-        ));
-    }
-    let failure = store.topics.records.failure(name)?;
-    let verb = if failure.state == "missed" { "missed its last run" } else { "failed" };
-    Some(format!("{name} {verb}: {}", failure.why.as_deref().unwrap_or_default()))
-}
-
-/// Returns, for each job, the schedule that runs it next.
-fn soonest_schedules(store: &JobStore) -> BTreeMap<String, &Schedule> {
-    let mut soonest = BTreeMap::new();
-    for schedule in store.definitions().schedules.soonest_first() {
-        for (job, _) in store.definitions().jobs_of(schedule) {
-            soonest.entry(format!("{}:{job}", schedule.names().0)).or_insert(&**schedule);
-        }
-    }
-    soonest
-}
-
-/// Whether any failure would be reported to anyone.
-fn notifies(store: &JobStore) -> bool {
-    store.topics.secrets.contains(DEFAULT_WEBHOOK)
-        || store.definitions().files.values().any(|file| {
-            let mut jobs = file.contents.jobs.values().map(|job| &job.spec);
-            file.contents.schedules.values().any(|schedule| schedule.notify.is_some())
-                || jobs.any(|job| {
-                    job.variable("MAILTO").is_some_and(|to| !to.is_empty()) || job.options().notify.is_some()
-                })
-        })
 }

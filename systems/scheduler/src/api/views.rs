@@ -28,7 +28,7 @@ pub(super) fn job_summary(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) 
         "waits": reasons.of(job),
         "key": job.key,
         "accepted_at": job.accepted_ms,
-        "started_at": started_ms(job),
+        "started_at": job.started_ms(),
         "ended_at": (job.ended_ms > 0).then_some(job.ended_ms),
         "exit": job.result.as_ref().map(|result| result.exit),
         "took_ms": job.result.as_ref().map(|result| result.took_ms),
@@ -88,12 +88,6 @@ pub(super) fn job_details(job: &Job, node: &Node, reasons: &WaitingReasons<'_>) 
         details.extend(more);
     }
     details
-}
-
-/// When the program of the last attempt was started.
-fn started_ms(job: &Job) -> Option<u64> {
-    let is_start = |event: &&JobEvent| event.what == "running" && event.attempt == job.attempt;
-    job.history.iter().rfind(is_start).map(|event| event.at_ms)
 }
 
 /// Formats a result. Invalid UTF-8 in the output is replaced with U+FFFD, and the exact bytes are then added as base64.

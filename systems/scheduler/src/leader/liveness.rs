@@ -124,13 +124,12 @@ impl Leader {
     }
 }
 
-/// Returns the timeout of a job's last attempt. By removing a silent worker, the operator declares it dead, so the leader then stops waiting
-/// for an attempt that would otherwise be tolerated until its time limit.
+/// Returns the timeout of a job's last attempt. A node is removed only after its jobs have ended or have been cancelled, and the operator
+/// must then switch it off. The long timeout of such an attempt therefore need not delay the job's next attempt.
 fn timeout(job: &Job, worker: u16, store: &JobStore) -> WorkerTimeout {
     let members = &store.topics.members;
-    let limit = store.topics.workers.timeout(worker).max(WorkerTimeout::SCHEDULED);
-    let timeout = store.timeout_of(job);
-    if members.version > 0 && members.is_leaving(worker) { timeout.min(limit) } else { timeout }
+    let is_removed = members.version > 0 && members.get(worker).is_none();
+    if is_removed { store.topics.workers.timeout(worker) } else { store.timeout_of(job) }
 }
 
 /// Returns the name of a job's run. If a schedule started the run, this is the schedule's full name (`FILE:SCHEDULE`).

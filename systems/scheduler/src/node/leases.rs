@@ -29,6 +29,8 @@ impl Node {
         let is_due = (replaces != Some(self.boot_id) || is_outdated)
             && self.raft.leader().is_some()
             && self.is_active();
+        // A registration just before the level rises would lose the former host name.
+        let is_due = is_due && (self.store.is_upgraded() || self.outdated_member().is_some());
         let Some(worker) = self.worker.as_ref().filter(|_| is_due && self.shutdown.is_none()) else { return };
         let mut labels = self.settings.labels.clone();
         labels.insert("node".into(), self.me.name.to_string());
@@ -43,6 +45,7 @@ impl Node {
                 former_hosts: self.former_hosts(),
                 is_disk_low,
                 options: self.settings.options.clone(),
+                token_secrets: self.settings.token_secrets.clone(),
             }),
         };
         self.propose_operation(
@@ -78,10 +81,13 @@ impl Node {
         let labels = submitted.spec.options().labels;
         let servers = self.config.members.iter().filter(|member| member.kind == NodeKind::Server);
         let can_move = servers.map(|member| member.node.0).filter(|other| *other != worker).any(|other| {
-            workers.profile(other).is_none_or(|profile| {
-                let shares_machine = own.pid_space.is_some() && profile.pid_space == own.pid_space;
-                workers.has_labels(other, &labels) && !(is_scheduled && shares_machine)
-            })
+            workers.profile(other).map_or(
+                self.member_list().joined().any(|node| node.0 == other),
+                |profile| {
+                    let shares_machine = own.pid_space.is_some() && profile.pid_space == own.pid_space;
+                    workers.has_labels(other, &labels) && !(is_scheduled && shares_machine)
+                },
+            )
         });
         let timeout = match (can_move, is_scheduled) {
             (false, _) => {

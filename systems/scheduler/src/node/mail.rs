@@ -19,6 +19,9 @@ const SENDING_MAX: usize = 8;
 /// The maximum length of a subject, in characters.
 const SUBJECT_CHARS_MAX: usize = 160;
 
+/// The end of the supervisor's message for a missing program (`ENOENT`).
+const NOT_FOUND: &str = "(os error 2)";
+
 /// Why a notification was not delivered.
 pub(super) enum Failure {
     Temporary(String),
@@ -89,11 +92,18 @@ impl Mailer {
         let outcome = match event {
             ChildEvent::Started { .. } => return self.sending.contains_key(&child),
             ChildEvent::Exited(0) => Ok(()),
+            // These statuses of sysexits.h refuse the arguments, the message or a recipient. Other recipients may have the mail already.
+            ChildEvent::Exited(status @ (64 | 65 | 67 | 68)) => {
+                Err(Failure::Permanent(format!("sendmail refused the mail with status {status}")))
+            }
             ChildEvent::Exited(status) => {
                 Err(Failure::Temporary(format!("sendmail exited with status {status}")))
             }
             ChildEvent::Killed(signal) => {
                 Err(Failure::Temporary(format!("sendmail was killed by signal {signal}")))
+            }
+            ChildEvent::Unstarted(why) if !why.ends_with(NOT_FOUND) => {
+                Err(Failure::Temporary(why.to_string()))
             }
             ChildEvent::Unstarted(why) => {
                 Err(Failure::Permanent(format!("{why}; install a mail server, or set --sendmail")))

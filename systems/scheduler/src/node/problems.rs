@@ -13,6 +13,9 @@ const LOST_AFTER: Duration = Duration::from_secs(30);
 const ALARM_RUNS_MAX: usize = 200;
 const ALARM_EVERY: Duration = Duration::from_millis(100);
 
+/// At most this many slow runs are listed as problems.
+const SLOW_RUNS_MAX: usize = 20;
+
 /// A notification that is this old counts as a problem.
 const UNDELIVERED_MS: u64 = 60_000;
 
@@ -80,9 +83,11 @@ impl Node {
             ));
         }
         let is_old = |at_ms: u64| now.wall.millis().saturating_sub(at_ms) >= UNDELIVERED_MS;
-        if let Some((_, why)) = self.webhooks.failures.values().next() {
-            problems.push(format!("a notification was not delivered: {why}"));
-        } else if topics.outbox.heads().any(|notification| is_old(notification.at_ms)) {
+        let slow = self.store.slow_runs().take(SLOW_RUNS_MAX);
+        problems.extend(slow.map(|run| format!("the run {} of {} takes too long", run.id, run.name)));
+        let failures = &self.webhooks.failures;
+        problems.extend(failures.values().map(|(_, why)| format!("a notification was not delivered: {why}")));
+        if failures.is_empty() && topics.outbox.heads().any(|notification| is_old(notification.at_ms)) {
             problems.push("a notification has not been delivered; see `scheduler logs`".into());
         }
         problems

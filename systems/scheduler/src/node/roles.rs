@@ -36,6 +36,7 @@ impl Node {
                 self.store.topics.workers.boot_id(node) == Some(boot_id)
             };
             let is_ready = |node| takes_jobs(node) && is_registered(node);
+            leader.may_forget = self.storage.is_deferring();
             let actions = leader.step(cx.clocks(), &self.store, is_ready, self.config.result_ttl);
             for action in actions {
                 self.carry_out(action, cx);

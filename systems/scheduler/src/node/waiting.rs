@@ -49,6 +49,9 @@ impl WaitingReasons<'_> {
             let is_waiting = elements().all(|each| each.state == JobState::Accepted);
             return self.of(elements().find(|each| is_waiting && !store.is_blocked(each))?);
         }
+        if job.spec.at_most_once && node.storage.is_deferring() {
+            return Some("waits for disk space, because it may start at most once".into());
+        }
         let left_ms = job.not_before_ms.saturating_sub(node.wall_ms);
         if left_ms > 0 {
             return Some(format!("waits {} s before the next attempt", left_ms.div_ceil(1000)));

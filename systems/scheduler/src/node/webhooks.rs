@@ -164,7 +164,12 @@ impl Node {
             Err(Failure::Temporary(why)) => (false, why),
         };
         if self.webhooks.failures.len() < FAILURES_MAX {
-            self.webhooks.failures.insert(webhook.clone(), (now.at, format!("{target}: {why}")));
+            let body: serde_json::Value = serde_json::from_str(&notification.body).unwrap_or_default();
+            let subject =
+                body["schedule"].as_str().or(body["name"].as_str()).map(|name| format!(", about {name}"));
+            self.webhooks
+                .failures
+                .insert(webhook.clone(), (now.at, format!("{target}{}: {why}", subject.unwrap_or_default())));
         }
         if is_refused || now.wall.millis().saturating_sub(*at_ms) >= AGE_MAX_MS {
             self.log(&format!("Notification {number} ({target}) is dropped: {why}"));

@@ -13,7 +13,7 @@ let shown;
 const state = (/** @type {Run} */ run) => kit.element("span", { class: `state ${run.state}` }, run.state);
 
 function summary(/** @type {Run} */ run) {
-  const counts = Object.entries(run.states).map(([name, count]) => `${kit.whole(count)} ${name}`);
+  const counts = Object.entries(run.states).map(([name, count]) => `${kit.whole(count)} ${name === "accepted" ? "waiting" : name}`);
   return kit.element("small", { class: "wide" }, `${local_time(run.started_ms)} · ${counts.join(", ")}`);
 }
 

@@ -18,11 +18,11 @@ function duration(/** @type {number} */ ms) {
 /** Draws one bar for each run, oldest first. Its colour is the result, and its height the duration. */
 function bars(/** @type {Outcome[]} */ recent) {
   const longest = Math.max(1, ...recent.map(({ took_ms }) => took_ms ?? 0));
-  const bar = (/** @type {Outcome} */ { run, state, why, accepted_ms, took_ms, attempts }) => {
-    const facts = [local_time(accepted_ms), state, took_ms !== null && duration(took_ms), attempts > 1 && `${attempts} attempts`, why];
+  const bar = (/** @type {Outcome} */ { run, state, why, at_ms, took_ms, attempts }) => {
+    const facts = [local_time(at_ms), state, took_ms !== null && duration(took_ms), attempts > 1 && `${attempts} attempts`, why];
     const label = facts.filter(Boolean).join(" · ");
     const step = took_ms === null ? STEPS : Math.max(1, Math.round((STEPS * took_ms) / longest));
-    const href = query({ ...selection(), ...opening(run) });
+    const href = query({ ...selection(), ...opening(run ?? "") });
     return kit.element("a", { href, class: `${state} step-${step}`, title: label, "aria-label": label });
   };
   return kit.element("span", { class: "bars" }, ...recent.map(bar).reverse());

@@ -30,8 +30,8 @@ pub(crate) fn result_text(job: &Value) -> String {
             format!("failed: {why}\n{}{}", if start > 0 { "… " } else { "" }, &printed[start..])
         }
         state @ ("dead" | "cancelled" | "lost") => format!("{state}: {}", last()),
-        // The demonstration's payloads have no name, and are shown as executing until they have a result.
-        "accepted" if job["name"].is_string() => "waiting".to_owned(),
+        // The demonstration's payloads are shown as executing until they have a result.
+        "accepted" if !text(job, "key").starts_with("payload-") => "waiting".to_owned(),
         _ => "executing".to_owned(),
     }
 }
@@ -313,16 +313,17 @@ mod tests {
     }
 
     #[test]
-    fn job_is_shown_as_executing_until_it_ends() {
+    fn payload_is_shown_as_executing_until_it_ends() {
         #[track_caller]
         fn check(job: Value, expected: &str) {
             assert_eq!(result_text(&job), expected);
         }
         for state in ["accepted", "assigned", "running"] {
-            check(json!({"state": state}), "executing");
+            check(json!({"state": state, "key": "payload-1"}), "executing");
             let row = job_rows(&[json!({"state": state})], true);
             assert_eq!(row.contains("once a worker starts it"), state != "running", "{row}");
         }
+        check(json!({"state": "accepted"}), "waiting");
         check(json!({"state": "finished", "result": {"stdout": "42\n"}}), "42");
         check(json!({"state": "failed", "result": {"exit": 3, "stderr": "no"}}), "failed: exit status 3\nno");
         check(json!({"state": "dead", "history": [{"why": "x"}, {"why": "five"}]}), "dead: five");

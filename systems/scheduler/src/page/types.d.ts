@@ -46,10 +46,10 @@ export interface Run {
 
 /** The result of one run of a defined job. */
 export interface Outcome {
-  run: string;
+  run: string | null;
   state: string;
   why: string | null;
-  accepted_ms: number;
+  at_ms: number;
   took_ms: number | null;
   attempts: number;
 }

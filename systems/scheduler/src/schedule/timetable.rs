@@ -280,7 +280,6 @@ mod tests {
             ("* * * *", "UTC", "but has 4"),
             ("0 0 30 feb *", "UTC", "never matches"),
             ("* * 31 4 *", "Europe/Berlin", "never matches"),
-            ("@reboot", "UTC", "service manager"),
             ("@often", "UTC", "use @hourly"),
             ("@daily", "Europe/Bonn", "no time zone"),
         ] {

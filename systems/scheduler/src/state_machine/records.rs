@@ -20,29 +20,36 @@ pub(super) const OVERDUE: &str = "it could not start in time";
 
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Record {
-    pub(crate) job: JobId,
-    pub(crate) run: JobId,
+    /// `None` if the occurrence was missed before a run was created.
+    pub(crate) job: Option<JobId>,
+    pub(crate) run: Option<JobId>,
     /// The name of the job's final state, or `missed`.
     pub(crate) state: String,
     pub(crate) why: Option<String>,
-    pub(crate) accepted_ms: u64,
+    /// When the last attempt started. For a job that never started, it is the time at which the job was due.
+    pub(crate) at_ms: u64,
     pub(crate) took_ms: Option<u64>,
     pub(crate) attempts: u32,
 }
 
 impl Record {
-    fn of(job: &Job, run: JobId) -> Self {
+    fn of(job: &Job) -> Self {
         let why = job.history.last().map_or("", |event| &event.why);
         Self {
-            job: job.id,
-            run,
+            job: Some(job.id),
+            run: job.run(),
             state: if why.starts_with(OVERDUE) { "missed" } else { job.state_name() }.into(),
             why: (job.state != JobState::Finished)
                 .then(|| why[..why.floor_char_boundary(WHY_BYTES_MAX)].into()),
-            accepted_ms: job.accepted_ms,
+            at_ms: job.started_ms().unwrap_or(job.accepted_ms),
             took_ms: job.result.as_ref().map(|result| result.took_ms),
             attempts: job.attempt,
         }
+    }
+
+    pub(super) fn missed(at_ms: u64, why: &str) -> Self {
+        let why = Some(why.into());
+        Self { job: None, run: None, state: "missed".into(), why, at_ms, took_ms: None, attempts: 0 }
     }
 
     /// Returns `None` for a job that was cancelled or skipped.
@@ -85,7 +92,7 @@ impl Records {
         self.total -= self.by_name.insert(name, records).map_or(0, |old| old.len());
     }
 
-    fn add(&mut self, name: String, record: Record) {
+    pub(super) fn add(&mut self, name: String, record: Record) {
         let records = Arc::make_mut(self.by_name.entry(name).or_default());
         if (records.len() >= RECORDS_MAX || self.total >= TOTAL_MAX) && records.pop_back().is_some() {
             self.total -= 1;
@@ -105,20 +112,22 @@ impl JobStore {
     /// Records a job that has just ended.
     pub(super) fn record_job(&mut self, id: JobId) {
         let Some(job) = self.job(id).filter(|job| job.element().is_none()) else { return };
-        let name = self.defined_name(job).filter(|name| self.definitions().has(name));
-        let Some((name, run)) = name.zip(job.run()) else { return };
-        let record = Record::of(job, run);
+        let Some(name) = self.defined_name(job).filter(|name| self.definitions().has(name)) else { return };
+        let record = Record::of(job);
         if record.is_success() == Some(true) && self.topics.records.failure(&name).is_some() {
             self.notify_of_job(id, "recovered", "works again");
         }
         self.topics.records.add(name, record);
     }
 
-    /// Gives a job the records from a backup, unless the job has records of its own.
-    pub(super) fn restore_records(&mut self, name: String, mut records: VecDeque<Record>) {
-        if self.definitions().has(&name) && self.topics.records.of(&name).next().is_none() {
-            records.truncate(RECORDS_MAX);
-            self.topics.records.insert(name, Arc::new(records));
+    /// Gives a job those records from a backup that are older than its own.
+    pub(super) fn restore_records(&mut self, name: String, saved: VecDeque<Record>) {
+        let own = self.topics.records.of(&name).cloned();
+        let first_ms = self.topics.records.of(&name).map(|record| record.at_ms).min().unwrap_or(u64::MAX);
+        let records = own.chain(saved.into_iter().filter(|record| record.at_ms < first_ms));
+        let records = Arc::new(records.take(RECORDS_MAX).collect());
+        if self.definitions().has(&name) {
+            self.topics.records.insert(name, records);
         }
     }
 

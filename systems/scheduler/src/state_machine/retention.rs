@@ -1,12 +1,12 @@
 //! Decides how long ended jobs are stored, and bounds the size of the store. A *run* is a set of jobs that were started together, and an
 //! *array* is a job that creates one job (an *element*) for each index.
 //!
-//! An ended job is in one of three classes. Each has its own limits, so that no class can displace another:
+//! An ended job is in one of four classes. Each has its own limits, so that no class can displace another:
 //!
 //! - A *pinned* job cannot be removed. A job is pinned if it is an element of an array, or belongs to an unfinished run. A job is
 //!   also pinned while it has a dependent that might still be executed. Pinning one job of a run pins all jobs of that run.
-//! - The jobs of a *failed run* are kept a week longer than others, so that someone can inspect and retry them. The latest runs of each
-//!   definition are in this class too, and are kept for over a year.
+//! - The jobs of a *failed run* are kept a week longer than others, so that someone can inspect and retry them.
+//! - The *latest runs* of each definition are kept for over a year.
 //! - All other jobs are *ordinary*, and expire after the result TTL.
 
 use super::runs::RunState;
@@ -15,7 +15,7 @@ use crate::job::{Job, JobId, JobResult, JobSpec};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// At most this many ordinary jobs are kept, and at most this many jobs of failed runs. Beyond either limit, the oldest jobs of
+/// At most this many ordinary jobs are kept, and as many jobs of failed runs and of latest runs. Beyond a limit, the oldest jobs of
 /// that class are removed.
 const ENDED_MAX: usize = 50_000;
 
@@ -34,7 +34,7 @@ const FAILED_RUN_EXTRA_MS: u64 = 7 * 24 * 3600 * 1000;
 /// How much longer than the result TTL the latest runs are kept. It covers a yearly job.
 const LATEST_RUN_EXTRA_MS: u64 = 400 * 24 * 3600 * 1000;
 
-/// The approximate maximum size of failed runs, in bytes. The oldest are removed.
+/// The approximate maximum size of failed runs, and also of latest runs, in bytes. The oldest are removed.
 const FAILED_RUN_BYTES_MAX: usize = 256 << 20;
 
 /// When pinned jobs exceed this many bytes, ended arrays are removed early. If there is no ended array to remove, each further result of a
@@ -65,11 +65,19 @@ impl Expiring {
     }
 }
 
+#[derive(Clone, Copy)]
+enum Class {
+    Ordinary,
+    FailedRun,
+    LatestRun,
+}
+
 /// Indexes of the ended jobs. They are derived from the jobs and the runs.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Retention {
     ordinary: Expiring,
     failed_runs: Expiring,
+    latest_runs: Expiring,
     pinned_bytes: usize,
     /// The removable jobs that are arrays.
     arrays: BTreeSet<(u64, JobId)>,
@@ -79,7 +87,7 @@ pub(super) struct Retention {
 
 impl Retention {
     pub(super) fn bytes(&self) -> usize {
-        self.ordinary.bytes + self.failed_runs.bytes + self.pinned_bytes
+        self.ordinary.bytes + self.failed_runs.bytes + self.latest_runs.bytes + self.pinned_bytes
     }
 }
 
@@ -110,17 +118,19 @@ impl JobStore {
         Err(Reply::error(429, format!("{what} would take more than {} MiB; try again later", limit >> 20)))
     }
 
-    /// Returns the time at which an ended job's TTL begins, and whether it is in the class of failed runs. Returns `None` if the job is pinned.
-    fn expiry(&self, job: &Job) -> Option<(u64, bool)> {
+    /// Returns the time at which an ended job's TTL begins, and its class. Returns `None` if the job is pinned.
+    fn expiry(&self, job: &Job) -> Option<(u64, Class)> {
         let run = job.run();
         if job.element().is_some() || self.retention.pins.contains_key(&run.unwrap_or(job.id)) {
             return None;
         }
         match run.and_then(|id| self.run(id)) {
-            Some(run) if run.is_latest => Some((run.ended_ms? + LATEST_RUN_EXTRA_MS, true)),
-            Some(run) if run.state == RunState::Failed => Some((run.ended_ms? + FAILED_RUN_EXTRA_MS, true)),
-            Some(run) => Some((run.ended_ms?, false)),
-            None => Some((job.ended_ms, false)),
+            Some(run) if run.is_latest => Some((run.ended_ms? + LATEST_RUN_EXTRA_MS, Class::LatestRun)),
+            Some(run) if run.state == RunState::Failed => {
+                Some((run.ended_ms? + FAILED_RUN_EXTRA_MS, Class::FailedRun))
+            }
+            Some(run) => Some((run.ended_ms?, Class::Ordinary)),
+            None => Some((job.ended_ms, Class::Ordinary)),
         }
     }
 
@@ -128,7 +138,7 @@ impl JobStore {
     pub(super) fn index_ended(&mut self, job: &Job, is_added: bool) {
         let bytes = job.approximate_bytes();
         let adjust = |total: &mut usize| if is_added { *total += bytes } else { *total -= bytes };
-        let Some((since_ms, has_failed)) = self.expiry(job) else {
+        let Some((since_ms, class)) = self.expiry(job) else {
             return adjust(&mut self.retention.pinned_bytes);
         };
         let key = (since_ms, job.id);
@@ -136,7 +146,11 @@ impl JobStore {
         if self.array(job.id).is_some() {
             update(&mut self.retention.arrays);
         }
-        let class = if has_failed { &mut self.retention.failed_runs } else { &mut self.retention.ordinary };
+        let class = match class {
+            Class::Ordinary => &mut self.retention.ordinary,
+            Class::FailedRun => &mut self.retention.failed_runs,
+            Class::LatestRun => &mut self.retention.latest_runs,
+        };
         adjust(&mut class.bytes);
         assert!(update(&mut class.jobs), "job {} changed its class without being reindexed", job.id);
     }
@@ -177,7 +191,7 @@ impl JobStore {
     /// Returns the earliest time at which the TTL of a removable job began, in Unix milliseconds. Returns 0 while elements of
     /// expired arrays remain, so that the leader proposes another purge.
     pub(crate) fn oldest_end_ms(&self) -> Option<u64> {
-        let classes = [&self.retention.ordinary, &self.retention.failed_runs];
+        let classes = [&self.retention.ordinary, &self.retention.failed_runs, &self.retention.latest_runs];
         let times = classes.into_iter().filter_map(|class| Some(class.jobs.first()?.0));
         times.chain(self.topics.arrays.expired.first().map(|_| 0)).min()
     }
@@ -187,6 +201,7 @@ impl JobStore {
         let room = BYTES_MAX.saturating_sub(self.unfinished_bytes());
         while let Some(id) = (self.retention.ordinary.victim(before_ms, room))
             .or_else(|| self.retention.failed_runs.victim(before_ms, FAILED_RUN_BYTES_MAX))
+            .or_else(|| self.retention.latest_runs.victim(before_ms, FAILED_RUN_BYTES_MAX))
         {
             self.remove_unit(id);
         }

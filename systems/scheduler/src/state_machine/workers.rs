@@ -6,7 +6,7 @@ use crate::job::Job;
 use crate::job::labels::Labels;
 use crate::lease::WorkerTimeout;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A worker's settings, which are valid until it restarts.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -32,6 +32,8 @@ pub(crate) struct Details {
     pub(crate) is_disk_low: bool,
     /// See `Settings::options`.
     pub(crate) options: Vec<String>,
+    /// See `Settings::token_secrets`.
+    pub(crate) token_secrets: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// Replaces a worker's profile.
@@ -72,10 +74,6 @@ impl Workers {
 
     pub(crate) fn is_disk_low(&self, worker: u16) -> bool {
         self.details(worker).is_some_and(|details| details.is_disk_low)
-    }
-
-    pub(crate) fn has_any_with(&self, required: &Labels) -> bool {
-        self.0.keys().any(|worker| self.has_labels(*worker, required))
     }
 
     /// Whether the worker has all the `required` labels. A renamed machine answers to its former names until another worker takes them.

@@ -73,10 +73,14 @@ pub(crate) fn apply(args: &Apply) -> Result<(), ExitError> {
     Ok(())
 }
 
-/// Applies a file without printing the changes, and returns the name under which it is stored.
-pub(crate) fn apply_file(server: &Server, file: &Path) -> Result<String, ExitError> {
-    let args = Apply { server: server.clone(), file: file.into(), name: None, dry_run: false, json: false };
-    store(&args).map(|reply| text(&reply["name"]))
+/// Applies a file without printing the changes, and returns the names of the jobs that it removes.
+pub(crate) fn apply_file(server: &Server, file: &Path, dry_run: bool) -> Result<Vec<String>, ExitError> {
+    let reply =
+        store(&Apply { server: server.clone(), file: file.into(), name: None, dry_run, json: false })?;
+    let removed = items(&reply["changes"])
+        .iter()
+        .filter(|change| change["action"] == "remove" && change["kind"] == "job");
+    Ok(removed.map(|change| text(&change["name"])).collect())
 }
 
 /// Warns of scheduled jobs that would be killed at the default limits, which are meant for small jobs.

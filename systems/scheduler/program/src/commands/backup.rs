@@ -1,7 +1,7 @@
 //! `scheduler backup` saves the definitions, secrets and history of a running cluster in a directory. `scheduler restore` loads them into any
 //! cluster.
 //!
-//! The directory has the response of `GET /api/v1/backup` in `backup.json`, and each set of input files in a numbered directory under `inputs`.
+//! The directory has the response of `GET /api/v1/backup` in `backup.json`, its hash in `checksum`, and each set of input files in a numbered directory under `inputs`.
 
 use super::follow::note;
 use super::report::{items, text};
@@ -9,6 +9,7 @@ use super::{Server, files, item_path};
 use clap::Args;
 use cli::process::logs::print;
 use reactor::ExitError;
+use scheduler::job::JobId;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
@@ -19,6 +20,7 @@ use std::time::Duration;
 use web::client::ClientRequest;
 
 const FILE: &str = "backup.json";
+const CHECKSUM: &str = "checksum";
 const PATH: &str = "/api/v1/backup";
 const TIMEOUT: Duration = Duration::from_secs(180);
 
@@ -33,6 +35,15 @@ pub(crate) struct Backup {
     directory: PathBuf,
 }
 
+#[derive(Args)]
+pub(crate) struct Restore {
+    #[command(flatten)]
+    from: Backup,
+    /// Replace job files and secrets that the cluster already has
+    #[arg(long)]
+    yes: bool,
+}
+
 fn at(path: &Path) -> impl Fn(io::Error) -> ExitError {
     move |why| ExitError::misuse(format!("{}: {why}", path.display()))
 }
@@ -41,28 +52,53 @@ fn entries(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
     object.as_object().into_iter().flatten()
 }
 
-fn summary(backup: &Value) -> String {
-    let jobs: usize = entries(&backup["definitions"]).map(|(_, file)| entries(&file["jobs"]).count()).sum();
-    format!("{jobs} jobs and {} secrets", items(&backup["secrets"]).len())
+fn job_count(backup: &Value) -> usize {
+    entries(&backup["definitions"]).map(|(_, file)| entries(&file["jobs"]).count()).sum()
+}
+
+fn checksum(text: &str) -> String {
+    format!("{}\n", JobId::from_key(text))
+}
+
+fn read(directory: &Path) -> Result<Value, ExitError> {
+    let path = directory.join(FILE);
+    let refusal = |why: &str| ExitError::misuse(format!("{} {why}", path.display()));
+    let text = fs::read_to_string(&path)
+        .map_err(|why| refusal(&format!("cannot be read: {why}; name the backup's directory")))?;
+    if fs::read_to_string(directory.join(CHECKSUM)).is_ok_and(|stored| stored != checksum(&text)) {
+        return Err(refusal(
+            "is damaged; if you have edited it on purpose, delete the file `checksum` beside it",
+        ));
+    }
+    let backup: Value = serde_json::from_str(&text).map_err(|why| refusal(&format!("is damaged: {why}")))?;
+    if backup["format"] == 1 {
+        Ok(backup)
+    } else {
+        Err(refusal("is not a backup that this release can read"))
+    }
 }
 
 pub(crate) fn backup(Backup { server, directory }: &Backup) -> Result<(), ExitError> {
     let backup = server.json(ClientRequest::get(PATH).timeout(TIMEOUT))?;
-    DirBuilder::new().mode(0o700).create(directory).map_err(at(directory))?;
+    DirBuilder::new().mode(0o700).create(directory).map_err(|why| {
+        ExitError::misuse(format!("{}: {why}; a backup needs a new directory", directory.display()))
+    })?;
     for (number, (_, manifest)) in entries(&backup["inputs"]).enumerate() {
         files::download_all(server, manifest.clone(), &inputs(directory, number))?;
     }
     // This file is written last, so that an interrupted backup cannot be restored.
     let path = directory.join(FILE);
     let write = |mut file: File| {
+        let text = backup.to_string();
+        fs::write(directory.join(CHECKSUM), checksum(&text))?;
         rustix::fs::syncfs(&file)?;
-        file.write_all(backup.to_string().as_bytes())?;
+        file.write_all(text.as_bytes())?;
         file.sync_all()
     };
     File::create(&path).and_then(write).map_err(at(&path))?;
     print(&format!(
-        "Saved {}. Secrets and webhook URLs can be read only with the cluster's key file.\n",
-        summary(&backup)
+        "Jobs saved: {}. Secrets and webhook URLs can be restored only with the cluster's key file.\n",
+        job_count(&backup)
     ));
     Ok(())
 }
@@ -72,14 +108,24 @@ fn inputs(directory: &Path, number: usize) -> PathBuf {
     directory.join(format!("inputs/{number}"))
 }
 
-pub(crate) fn restore(Backup { server, directory }: &Backup) -> Result<(), ExitError> {
-    let path = directory.join(FILE);
-    let backup: Value =
-        fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)).map_err(at(&path))?;
-    if backup["format"] != 1 {
+pub(crate) fn restore(
+    Restore { from: Backup { server, directory }, yes }: &Restore,
+) -> Result<(), ExitError> {
+    let backup = read(directory)?;
+    let (files, secrets) = (server.get("/api/v1/definitions")?, server.get("/api/v1/secrets")?);
+    let files = items(&files["definitions"])
+        .iter()
+        .filter(|file| !backup["definitions"][text(&file["name"])].is_null());
+    let is_saved =
+        |secret: &&Value| items(&backup["secrets"]).iter().any(|saved| saved["name"] == secret["name"]);
+    let clashes =
+        files.chain(items(&secrets["secrets"]).iter().filter(is_saved)).map(|each| text(&each["name"]));
+    if let clashes @ [_, ..] = &clashes.collect::<Vec<_>>()[..]
+        && !yes
+    {
+        let clashes = clashes.join(", ");
         return Err(ExitError::misuse(format!(
-            "{} is not a backup that this release can read",
-            path.display()
+            "the cluster already has {clashes}; to replace them and lose later changes, pass --yes"
         )));
     }
     let send = |field: &str| {
@@ -87,7 +133,7 @@ pub(crate) fn restore(Backup { server, directory }: &Backup) -> Result<(), ExitE
             let reply = server.json(ClientRequest::put(PATH).json(&json!({field: batch})))?;
             for name in items(&reply["skipped"]) {
                 note(&format!(
-                    "{} was encrypted with another key file, so you must set it again",
+                    "{} was not restored, because it needs another key file; use that file, or set the value yourself",
                     text(name)
                 ));
             }
@@ -123,6 +169,7 @@ pub(crate) fn restore(Backup { server, directory }: &Backup) -> Result<(), ExitE
         }
     }
     send("history")?;
-    print(&format!("Restored {}.\n", summary(&backup)));
+    print(&format!("Jobs restored: {}.\n", job_count(&backup)));
+    items(&server.get("/api/v1/status?limit=0")?["problems"]).iter().for_each(|problem| note(&text(problem)));
     Ok(())
 }

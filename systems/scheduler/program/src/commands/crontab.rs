@@ -43,6 +43,8 @@ pub(crate) struct ImportCrontab {
     /// User account of the scheduler node that will run the imported jobs [default: the current user]
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
+    #[arg(skip)]
+    name: Option<String>,
 }
 
 /// A line of /etc/passwd.
@@ -64,9 +66,12 @@ pub(crate) fn import_crontab(args: &ImportCrontab) -> Result<(), ExitError> {
     Ok(())
 }
 
-/// Converts the text of the current user's crontab.
-pub(crate) fn convert_own_crontab(text: &str) -> Result<String, ExitError> {
-    converted(&ImportCrontab { file: "crontab".into(), no_system: true, ..ImportCrontab::default() }, text)
+/// Converts the text of the current user's crontab. `name` replaces the usual name of the job file.
+pub(crate) fn convert_own_crontab(text: &str, name: Option<String>) -> Result<String, ExitError> {
+    converted(
+        &ImportCrontab { file: "crontab".into(), no_system: true, name, ..ImportCrontab::default() },
+        text,
+    )
 }
 
 pub(crate) fn is_crontab_entry(line: &str) -> bool {
@@ -105,7 +110,7 @@ fn source(args: &ImportCrontab, text: &str) -> Result<Source, String> {
     let owner = if has_user_column { "system" } else { &user };
     let with_home = accounts.iter().filter(|account| has_user_column && Path::new(account.home).is_dir());
     Ok(Source {
-        name: stored_name(&args.file, owner, &host),
+        name: args.name.clone().unwrap_or_else(|| stored_name(&args.file, owner, &host)),
         homes: with_home.map(|account| (account.name.to_owned(), account.home.to_owned())).collect(),
         path: search_path(),
         host,

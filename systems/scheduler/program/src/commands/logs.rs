@@ -34,6 +34,13 @@ pub(crate) fn logs(args: &Logs) -> Result<(), ExitError> {
         let output = args.server.get(&format!("{}/output{attempt}", job_path(&found.id)?))?;
         let _ = print_output(&output);
         report_missing(&output);
+        // A job that could not start has no output that would explain its failure.
+        if output["state"] == "failed" && args.attempt.is_none() {
+            args.server.get(&job_path(&found.id)?)?["result"]["why"]
+                .as_str()
+                .into_iter()
+                .for_each(follow::note);
+        }
         Ok(())
     })
 }

@@ -12,7 +12,9 @@ pub(super) enum Wanted {
     NewestJob,
     /// The newest job that has started, and so may have output.
     StartedJob,
-    Run,
+    UnfinishedJob,
+    NewestRun,
+    UnfinishedRun,
 }
 
 /// The ID for which a user's text stands.
@@ -40,10 +42,22 @@ pub(super) fn with_id(
     }
 }
 
+/// Returns the ID of the job that `given` stands for, if `given` looks like a part of an ID. Otherwise returns `given`.
+pub(super) fn expand_prefix(server: &Server, given: &str) -> String {
+    let is_prefix = given.len() >= 4 && given.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let found = is_prefix.then(|| find(server, given, Wanted::NewestJob));
+    found.and_then(Result::ok).map_or_else(|| given.to_owned(), |found| found.id)
+}
+
 fn find(server: &Server, given: &str, wanted: Wanted) -> Result<Found, ExitError> {
-    let query = if wanted == Wanted::StartedJob { "?started" } else { "" };
+    let query = match wanted {
+        Wanted::StartedJob => "?prefer=started",
+        Wanted::UnfinishedJob | Wanted::UnfinishedRun => "?prefer=unfinished",
+        Wanted::NewestJob | Wanted::NewestRun => "",
+    };
     let reply = server.json(ClientRequest::get(format!("/api/v1/find/{}{query}", percent_encode(given))))?;
-    let id = reply[if wanted == Wanted::Run { "run" } else { "job" }].as_str();
+    let id = reply[if matches!(wanted, Wanted::NewestRun | Wanted::UnfinishedRun) { "run" } else { "job" }]
+        .as_str();
     let id =
         id.ok_or_else(|| ExitError { status: 1, sentence: format!("the job {given} belongs to no run") })?;
     Ok(Found { id: id.to_owned(), run: (reply["is_run"] == true).then(|| text(&reply["run"])) })

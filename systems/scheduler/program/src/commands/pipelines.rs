@@ -2,6 +2,7 @@
 //! each index in a list.
 
 use super::follow::note;
+use super::lookup::expand_prefix;
 use super::{Server, exit_status, print_output};
 use clap::Args;
 use reactor::ExitError;
@@ -24,10 +25,10 @@ pub(super) struct PipelineOptions {
 
 impl PipelineOptions {
     /// Adds a field to a job's JSON for each option that is set.
-    pub(super) fn add_to(&self, job: &mut Value) {
+    pub(super) fn add_to(&self, job: &mut Value, server: &Server) {
         for (field, jobs) in [("after", &self.after), ("after_any", &self.after_any)] {
             if !jobs.is_empty() {
-                job[field] = jobs.as_slice().into();
+                job[field] = jobs.iter().map(|given| expand_prefix(server, given)).collect();
             }
         }
         if let Some(indexes) = &self.array {

@@ -108,11 +108,14 @@ pub(crate) fn runs(args: &Runs) -> Result<(), ExitError> {
     let given = args.id.as_deref().unwrap_or_default();
     let action = match args.action {
         Action::List => return list(args),
-        Action::Show => return with_id(server, given, Wanted::Run, |found| show(server, &found.id, outcome)),
+        Action::Show => {
+            return with_id(server, given, Wanted::NewestRun, |found| show(server, &found.id, outcome));
+        }
         Action::Cancel => "cancel",
         Action::Retry => "retry",
     };
-    with_id(server, given, Wanted::Run, |found| change(server, &found.id, action, outcome))
+    let wanted = if action == "cancel" { Wanted::UnfinishedRun } else { Wanted::NewestRun };
+    with_id(server, given, wanted, |found| change(server, &found.id, action, outcome))
 }
 
 fn show(server: &Server, id: &str, outcome: &Outcome) -> Result<(), ExitError> {

@@ -61,7 +61,7 @@ fn overview(reply: &Value, args: &Status) -> String {
     let mut lines = table(["JOB", "LAST RESULT", "STARTED", "TOOK", "NEXT", "NOW"], &reply["jobs"], |job| {
         let last = &job["recent"][0];
         let now = job["waits"].as_str().map_or_else(|| text(&job["now"]), str::to_owned);
-        [text(&job["id"]), text(&last["state"]), local(&last["accepted_ms"]), took(last), next(job), now]
+        [text(&job["id"]), text(&last["state"]), local(&last["at_ms"]), took(last), next(job), now]
     });
     let end = args.offset + jobs.len() as u64;
     match reply["count"].as_u64().unwrap_or_default() {
@@ -85,7 +85,7 @@ fn history(job: &Value) -> String {
     let runs = table(["RUN", "STARTED", "RESULT", "TOOK", "ATTEMPTS", "REASON"], &job["recent"], |record| {
         let [run, state, attempts, why] =
             ["run", "state", "attempts", "why"].map(|field| text(&record[field]));
-        [run, local(&record["accepted_ms"]), state, took(record), attempts, why]
+        [run, local(&record["at_ms"]), state, took(record), attempts, why]
     });
     format!("{}: {now}next run: {}\n{runs}", text(&job["id"]), next(job))
 }

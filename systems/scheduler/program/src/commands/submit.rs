@@ -185,7 +185,7 @@ pub(crate) fn submit(options: &Submit) -> Result<(), ExitError> {
         "memory_mb": options.memory_mb,
         "at_most_once": options.at_most_once,
     });
-    options.pipeline.add_to(&mut body);
+    options.pipeline.add_to(&mut body, &options.server);
     // Omit fields that are not set, because older nodes do not know all of them.
     for (field, value) in [
         ("interpreter", interpreter.map(Value::from)),

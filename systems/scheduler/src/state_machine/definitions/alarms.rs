@@ -12,6 +12,7 @@ use crate::state_machine::transitions::AppliedEntry;
 use crate::state_machine::{JobStore, Run};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use std::collections::BTreeSet;
 
 /// Without `warn_after_s`, a run takes too long at this multiple of its jobs' longest recorded successes.
 const SLOW_FACTOR: u64 = 3;
@@ -28,6 +29,8 @@ pub(crate) struct Deadlines {
     occurrence_ms: Option<u64>,
     /// Why the run had not started at `start_ms`.
     overdue: Option<String>,
+    /// Whether `end_ms` has passed.
+    is_slow: bool,
 }
 
 impl Deadlines {
@@ -53,7 +56,7 @@ impl JobStore {
             start_ms: Some(run.started_ms + spec.missed_after_s * 1000),
             end_ms: slow_ms.map(|ms| run.started_ms + ms),
             occurrence_ms: occurrence_ms.filter(|_| !spec.is_reboot()),
-            overdue: None,
+            ..Deadlines::default()
         };
         self.change_run(id, |run| run.deadlines = deadlines);
     }
@@ -61,6 +64,13 @@ impl JobStore {
     pub(crate) fn has_started(&self, run: &Run) -> bool {
         let elements = |id| self.array(id).map(|_| self.elements(id)).into_iter().flatten();
         self.jobs_of(run).any(|job| job.attempt > 0 || elements(job.id).any(|element| element.attempt > 0))
+    }
+
+    /// Returns the runs that have a job on a worker, and take longer than they should.
+    pub(crate) fn slow_runs(&self) -> impl Iterator<Item = &Run> {
+        let runs: BTreeSet<JobId> =
+            self.with_workers().filter_map(|job| self.array_or_self(job).run()).collect();
+        runs.into_iter().filter_map(|id| self.run(id)).filter(|run| run.deadlines.is_slow)
     }
 
     /// Whether the run has missed its deadline to start, and has still not started.
@@ -80,18 +90,22 @@ impl JobStore {
         let mut deadlines = run.deadlines.clone();
         let is_late = deadlines.start_ms.take_if(|ms| *ms <= now_ms).is_some() && !self.has_started(&run);
         let is_slow = deadlines.end_ms.take_if(|ms| *ms <= now_ms).is_some();
+        deadlines.is_slow |= is_slow;
         if is_late {
             deadlines.overdue = Some(waits.unwrap_or("the cluster was unavailable").to_owned());
         }
         let spec = self.definitions().schedule_spec(&run.name);
-        let is_dropped = is_late
-            && deadlines.occurrence_ms.is_some()
-            && spec.is_some_and(|spec| spec.missed == MissedPolicy::Skip);
+        let is_overdue = is_late && deadlines.occurrence_ms.is_some();
+        let is_dropped = is_overdue && spec.is_some_and(|spec| spec.missed == MissedPolicy::Skip);
         let receivers = self.receivers(spec, self.jobs_of(&run).map(|job| &job.spec));
         self.change_run(id, |run| run.deadlines = deadlines);
         if is_dropped {
             self.change_schedule(at, &run.name, |store, schedule| store.drop_overdue_runs(at, schedule));
-        } else if is_late || is_slow {
+            return;
+        }
+        let count = |_: &mut Self, schedule: &mut Schedule| schedule.trouble.add(now_ms);
+        let is_repeated = is_overdue && self.change_schedule(at, &run.name, count) == Some(false);
+        if (is_late && !is_repeated) || is_slow {
             let (event, verb) = if is_late { ("late", "started") } else { ("slow", "ended") };
             let seconds = now_ms.saturating_sub(run.started_ms) / 1000;
             let reason = waits.map(|why| format!(": {why}")).unwrap_or_default();

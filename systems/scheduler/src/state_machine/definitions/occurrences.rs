@@ -9,6 +9,7 @@ use super::history::{Event, EventKind};
 use super::schedules::Schedule;
 use crate::job::{JobId, JobSpec};
 use crate::schedule::{CATCH_UP_MAX, MissedPolicy, Occurrence, OverlapPolicy, Step};
+use crate::state_machine::records::{OVERDUE, Record};
 use crate::state_machine::transitions::AppliedEntry;
 use crate::state_machine::{JobStore, Reply};
 use serde::{Deserialize, Serialize};
@@ -248,7 +249,16 @@ impl JobStore {
 
     pub(super) fn record(&mut self, schedule: &mut Schedule, event: Event) {
         let was_skipping = schedule.history.events.last().is_some_and(|last| last.what == EventKind::Skipped);
-        if event.what == EventKind::Missed || (event.what == EventKind::Skipped && !was_skipping) {
+        let is_news = event.what == EventKind::Missed || (event.what == EventKind::Skipped && !was_skipping);
+        let is_overdue = event.why.starts_with(OVERDUE);
+        if event.what == EventKind::Missed && !is_overdue && self.is_upgraded() {
+            let jobs = self.definitions().jobs_of(schedule).into_iter();
+            for name in jobs.map(|(job, _)| format!("{}:{job}", schedule.names().0)).collect::<Vec<_>>() {
+                self.topics.records.add(name, Record::missed(event.times.last_ms, &event.why));
+            }
+        }
+        let is_repeated = is_overdue || schedule.trouble.count > 0;
+        if is_news && (!is_repeated || schedule.trouble.add(self.now_ms())) {
             let definitions = self.definitions();
             let jobs = definitions.jobs_of(schedule).into_iter().map(|(_, spec)| spec);
             let receivers = self.receivers(Some(definitions.spec_of(schedule)), jobs);

@@ -3,6 +3,7 @@
 use super::history::History;
 use crate::job::JobId;
 use crate::schedule::{Occurrence, Position, REWIND_AFTER_MS};
+use crate::state_machine::RunState;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -22,6 +23,25 @@ pub(crate) struct Schedule {
     /// The state in which the newest run ended. The schedule keeps it after the run itself has expired.
     pub(crate) last_outcome: Option<String>,
     pub(crate) history: History,
+    #[serde(default)]
+    pub(super) trouble: Trouble,
+}
+
+/// Counts the reports about runs that cannot start, since the last run that could.
+#[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Trouble {
+    pub(super) count: u64,
+    hour: u64,
+}
+
+impl Trouble {
+    /// Counts a report, and returns whether to send it. Reports 1, 2, 4, 8 and so on are sent, and also the first in each hour. A job that
+    /// is due every minute would otherwise flood its receiver.
+    pub(super) fn add(&mut self, at_ms: u64) -> bool {
+        let hour = at_ms / 3_600_000;
+        self.count += 1;
+        core::mem::replace(&mut self.hour, hour) != hour || self.count.is_power_of_two()
+    }
 }
 
 impl Schedule {
@@ -82,10 +102,16 @@ impl Schedules {
         self.with_queue.iter().map(|id| &self.by_id[id])
     }
 
-    /// Records the end of a run, if it is the newest run of the schedule `id`.
+    /// Records the end of a run of the schedule `id`.
     pub(crate) fn on_run_ended(&mut self, id: &str, run: JobId, outcome: &str) {
         if let Some(schedule) = self.by_id.get_mut(id).filter(|schedule| schedule.runs.last() == Some(&run)) {
             Arc::make_mut(schedule).last_outcome = Some(outcome.into());
+        }
+        let has_run = outcome != RunState::Cancelled.name();
+        if let Some(schedule) =
+            self.by_id.get_mut(id).filter(|schedule| has_run && schedule.trouble.count > 0)
+        {
+            Arc::make_mut(schedule).trouble = Trouble::default();
         }
     }
 

@@ -1,9 +1,9 @@
 //! A cluster whose wall clocks the test controls, and a record of the programs that it starts.
 
-use scheduler::job::{Job, JobId, JobState};
 use crate::cluster::{config, member};
 use crate::faulty_node::{Defect, FaultyConfig, FaultyNode};
 use machine::{CoreId, NodeId};
+use scheduler::job::{Job, JobId, JobState};
 use scheduler::{Config, Node};
 use serde_json::{Value, json};
 use sim::{ChildScript, Client, Setup, Simulation};
@@ -65,7 +65,10 @@ impl Harness {
     }
 
     fn find_leader(&self) -> Option<NodeId> {
-        self.nodes.iter().copied().find(|node| self.simulation.is_alive(*node) && self.node(*node).is_leader())
+        self.nodes
+            .iter()
+            .copied()
+            .find(|node| self.simulation.is_alive(*node) && self.node(*node).is_leader())
     }
 
     pub(super) fn leader(&self) -> NodeId {
@@ -98,7 +101,8 @@ impl Harness {
             let agrees = |node: &Node| {
                 node.group().leader() == Some(leader) && node.store().applied() == store.applied()
             };
-            store.counts().ended == store.count() && harness.nodes.iter().all(|node| agrees(harness.node(*node)))
+            store.counts().ended == store.count()
+                && harness.nodes.iter().all(|node| agrees(harness.node(*node)))
         });
     }
 

@@ -9,11 +9,15 @@ fn missed_policy_applies_to_a_run_that_no_worker_can_start() {
     for (missed, reported, waiting) in [("skip", 3, 0), ("latest", 2, 1), ("all", 0, 3)] {
         let mut cluster = Harness::new(1);
         let work = json!({"program": "5", "labels": {"zone": "none"}});
-        let schedule = json!({"cron": "0,5,10 0 1 * * *", "overlap": "allow", "missed": missed, "missed_after_s": 2});
+        let schedule =
+            json!({"cron": "0,5,10 0 1 * * *", "overlap": "allow", "missed": missed, "missed_after_s": 2});
         cluster.apply(&json!({"jobs": {"work": work}, "schedules": {"s": schedule}}));
         cluster.pass(HOUR);
         cluster.run(14_000);
-        assert_eq!(cluster.schedule("s")["counts"], json!({"started": waiting, "skipped": 0, "missed": reported}));
+        assert_eq!(
+            cluster.schedule("s")["counts"],
+            json!({"started": waiting, "skipped": 0, "missed": reported})
+        );
         assert_eq!(cluster.call("GET", "runs?state=running")["runs"].as_array().map(Vec::len), Some(waiting));
     }
 }
@@ -88,4 +92,28 @@ fn single_node_runs_jobs_on_a_full_disk_and_stores_them_when_there_is_space() {
     cluster.outage_until(HOUR + MINUTE);
     assert_eq!(cluster.schedule("s")["counts"], json!({"started": 10, "skipped": 0, "missed": 0}));
     assert_eq!(cluster.started("s").len(), 10);
+}
+
+#[test]
+fn occurrence_during_an_outage_is_a_problem_until_the_next_success() {
+    let mut cluster = Harness::with_nodes(1, &NODES[..1]);
+    cluster.apply(
+        &json!({"jobs": {"work": job(5)}, "schedules": {"s": {"cron": "0 1 * * *", "missed": "skip"}}}),
+    );
+    cluster.outage_until(2 * HOUR);
+    assert!(cluster.call("GET", "status")["problems"].to_string().contains("f:work missed its last run"));
+    cluster.pass(DAY + HOUR);
+    assert_eq!(cluster.call("GET", "status")["problems"], json!([]));
+}
+
+#[test]
+fn series_of_overdue_runs_causes_few_notifications() {
+    let mut cluster = Harness::with_nodes(1, &NODES[..1]);
+    let work = json!({"program": "5", "labels": {"zone": "none"}, "env": {"MAILTO": "|invalid"}});
+    let schedule = json!({"cron": "* 0 1 * * *", "overlap": "allow", "missed": "skip", "missed_after_s": 1});
+    cluster.apply(&json!({"jobs": {"work": work}, "schedules": {"s": schedule}}));
+    cluster.pass(HOUR);
+    cluster.run(MINUTE + 5000);
+    assert_eq!(cluster.schedule("s")["counts"]["missed"], 60);
+    assert_eq!(cluster.call("GET", "webhook")["dropped"], 6);
 }

@@ -74,7 +74,8 @@ impl Year {
         let victim = nodes[self.rng.below(nodes.len() as u64) as usize];
         let simulation = &mut self.cluster.simulation;
         simulation.run_for(Duration::from_micros(self.rng.below(6000)));
-        match self.rng.below(40) {
+        let fault = self.rng.below(40);
+        match fault {
             0 | 1 if nodes.len() == 1 => self.cluster.outage_until(time + 10_000),
             0 => simulation.kill(leader),
             1 => simulation.power_cut(victim),
@@ -99,7 +100,22 @@ impl Year {
             }
             _ => {}
         }
+        if fault < 8 {
+            self.cluster.run(3000);
+            self.repair();
+        }
         self.wait_for_starts(time);
+    }
+
+    /// Ends all faults. A job on a dead worker would otherwise wait for minutes, and a full disk needs a moment to catch up.
+    fn repair(&mut self) {
+        if self.cluster.nodes.len() == 1 {
+            let count = self.expected_starts();
+            self.cluster
+                .run_until("the only node has started its runs", |cluster| cluster.start_count() >= count);
+        }
+        self.cluster.settle();
+        self.cluster.run(2000);
     }
 
     /// Stalls some nodes, cuts their links or fills their disks while a long job runs, and checks that the job is left alone.
@@ -117,7 +133,7 @@ impl Year {
             }
         }
         self.cluster.run(16_000);
-        self.cluster.settle();
+        self.repair();
         let job = self.cluster.job(id);
         assert_eq!((job.state.name(), job.attempt), ("finished", 1), "{:?}", job.history);
     }
@@ -126,7 +142,10 @@ impl Year {
     fn suspend(&mut self, until: i64) {
         let (id, _) = self.cluster.start_job("long");
         self.long_runs += 1;
-        self.cluster.nodes.iter().for_each(|node| self.cluster.simulation.pause(*node, Duration::from_secs(2)));
+        self.cluster
+            .nodes
+            .iter()
+            .for_each(|node| self.cluster.simulation.pause(*node, Duration::from_secs(2)));
         self.cluster.set_clocks(until);
         self.cluster.run(13_000);
         self.cluster.settle();
@@ -145,7 +164,11 @@ impl Year {
 
     /// Keeps all nodes down or suspended from before `from` until `until`, and checks the reports of the missed occurrences.
     fn outage(&mut self, from: i64, until: i64) {
-        if self.rng.below(2) == 0 { self.cluster.outage_until(until) } else { self.suspend(until) }
+        if self.rng.below(2) == 0 {
+            self.cluster.outage_until(until)
+        } else {
+            self.suspend(until)
+        }
         for each in &mut self.schedules {
             let late: Vec<i64> =
                 each.occurrences.iter().copied().filter(|at| (from..until).contains(at)).collect();

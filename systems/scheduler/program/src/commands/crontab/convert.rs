@@ -58,6 +58,7 @@ struct Job<'a> {
     input: String,
     /// The user that a system crontab names.
     user: Option<&'a str>,
+    notify: Option<String>,
     /// The variables that the crontab sets between its first entry and this job. Variables that are set before the first entry are
     /// shared by all jobs, and are not repeated here.
     variables: Variables<'a>,
@@ -173,7 +174,8 @@ impl<'a> Converter<'a> {
         let is_scheduled = self.check_times(&times)?;
         let (user, written) =
             if self.source.has_user_column { split_word(rest) } else { (&*self.source.user, rest) };
-        // In cronie (Red Hat's cron), `-n` only suppresses mail, so it can be dropped.
+        // In cronie (Red Hat's cron), `-n` suppresses the mail unless the command fails.
+        let is_quiet = written.starts_with("-n ");
         let written = written.strip_prefix("-n ").unwrap_or(written);
         let (mut command, input) = split_input(written);
         if command.is_empty() {
@@ -198,10 +200,16 @@ impl<'a> Converter<'a> {
             command,
             input,
             user: None,
+            notify: None,
             variables,
         };
         if self.source.has_user_column {
             self.switch_user(&mut job, user);
+        }
+        let addresses = job.variables.get("MAILTO").copied().or(self.variable("MAILTO"));
+        if let Some(addresses) = addresses.filter(|addresses| is_quiet && !addresses.is_empty()) {
+            job.notify = Some(format!("mailto:{addresses}"));
+            job.variables.insert("MAILTO", "");
         }
         job.comments = std::mem::take(&mut self.comments);
         self.jobs.push(job);
@@ -276,6 +284,7 @@ impl Job<'_> {
             ("overlap", is_reboot.then_some("replace")),
             ("timeout", is_reboot.then_some("366d")),
             ("user", self.user),
+            ("notify", self.notify.as_deref()),
             ("command", Some(self.command.as_str())),
             ("stdin-text", (!self.input.is_empty()).then_some(self.input.as_str())),
             ("shell", variable("SHELL")),
@@ -347,6 +356,12 @@ mod tests {
             file["job"]["a"],
             json!({"command": "a", "schedule": "@reboot", "overlap": "replace", "timeout": "366d"})
         );
+    }
+
+    #[test]
+    fn quiet_line_sends_mail_only_about_trouble() {
+        let (file, _) = import("MAILTO=bob\n@daily -n a", "ann", false);
+        assert_eq!([&file["job"]["a"]["notify"], &file["job"]["a"]["env"]["MAILTO"]], ["mailto:bob", ""]);
     }
 
     #[test]
