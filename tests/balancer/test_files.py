@@ -101,7 +101,14 @@ def test_generated_requests_get_the_same_answers_as_from_nginx(site, full):
 
 def test_links_special_files_and_hidden_names_reveal_nothing(site):
     public, secret = site.folder / "public", site.write("public-not/secret.txt", "secret")
-    for name in ["config.PHP", ".env", ".git/config", "docs/.hidden/a.txt", ".well-known/.x", ".well-known/security.txt"]:
+    for name in [
+        "config.PHP",
+        ".env",
+        ".git/config",
+        "docs/.hidden/a.txt",
+        ".well-known/.x",
+        ".well-known/security.txt",
+    ]:
         site.write(f"public/{name}", "text")
     links = {
         "out": secret.parent,

@@ -72,7 +72,10 @@ def test_a_crontab_moves_to_a_service_and_back():
     with overlay() as root:
         shutil.copy(SCHEDULER, root / "usr/bin/scheduler")
         (root / "crontab").write_text(CRONTAB)
-        programs = {"usr/bin/backup": 'echo "the disk of $(whoami) is missing"; exit 1', "usr/sbin/sendmail": "cat >> /tmp/mail"}
+        programs = {
+            "usr/bin/backup": 'echo "the disk of $(whoami) is missing"; exit 1',
+            "usr/sbin/sendmail": "cat >> /tmp/mail",
+        }
         for name, script in programs.items():
             (root / name).unlink(missing_ok=True)
             (root / name).write_text(f"#!/bin/sh\n{script}\n")

@@ -69,8 +69,6 @@ def check_form(browser):
     check_layout(browser, "jobs", "scheduler")
     click(browser, "#jobs [action$=cancel] button")
     has(browser, 1, "#jobs .cancelled")
-    click(browser, "[name=generate_payload]")
-    shows(browser, "#demo .payload", "time.sleep")
 
 
 def check_paging(browser, scheduler):
@@ -84,8 +82,11 @@ def check_paging(browser, scheduler):
 def check_demonstration(browser, scheduler):
     is_shown = "document.getElementById('demo').checkVisibility()"
     assert not browser.value(is_shown)
-    click(browser, "nav [href='#demo']")
-    browser.until(is_shown, "the demonstration")
+    click(browser, 'nav [href="#demo"]')
+    click(browser, "[name=generate_payload]")
+    shows(browser, "#demo .payload", "time.sleep")
+    # The button has reloaded the page. This class shows that its script is running again.
+    has(browser, 1, "body.has-jobs")
     browser.value("window.confirm = (question) => { window.asked = question; return false; }")
     click(browser, "#nodes button")
     assert "running jobs will be killed" in browser.value("window.asked")

@@ -40,8 +40,8 @@ def test_an_idle_node_is_small(node):
     node.run("run", "--wait", "a")
     family = [node.processes[1].pid, *descendants(node.processes[1].pid)]
     assert len(family) <= 3
-    statuses = "".join(pathlib.Path(f"/proc/{pid}/smaps_rollup").read_text() for pid in family)
-    assert 0 < sum(map(int, re.findall(r"Pss_Anon:\s+(\d+) kB", statuses))) < 30_000
+    statuses = "".join(pathlib.Path(f"/proc/{pid}/status").read_text() for pid in family)
+    assert 0 < sum(map(int, re.findall(r"RssAnon:\s+(\d+) kB", statuses))) < 30_000
     assert sum(file.stat().st_blocks * 512 for file in node.data.rglob("*")) < 20e6
 
 
@@ -163,7 +163,10 @@ def test_a_limited_token_uses_only_its_secrets():
             node.run("secrets", "set", name, text="value")
         node.options = []
         node.join(2, f"--key-file={node.data}/cluster.key")
-        until(lambda: "is a member" in node.run("nodes", "add", "--wait", "127.0.0.1:{}/{}".format(*node.ports[2])), "node 2")
+        until(
+            lambda: "is a member" in node.run("nodes", "add", "--wait", "127.0.0.1:{}/{}".format(*node.ports[2])),
+            "node 2",
+        )
         for form, at in [("ci:fedcba9876543210fedc", 1), ("fedcba9876543210fedc", 2)]:
             node.addresses[0] = node.addresses[at]
             (node.home / "own").write_text(form)
@@ -206,7 +209,9 @@ def test_a_backup_of_a_running_node_is_restored_on_a_new_one(node):
         new.run("restore", "--yes", node.home / "saved")
         assert len(new.status("a")["jobs"][0]["recent"]) == 2
         shutil.copytree(node.home / "saved", new.home / "broken")
-        (new.home / "broken/backup.json").write_text((node.home / "saved/backup.json").read_text().replace("cat", "cut"))
+        (new.home / "broken/backup.json").write_text(
+            (node.home / "saved/backup.json").read_text().replace("cat", "cut")
+        )
         assert "is damaged" in new.run("restore", "--yes", "broken", status=2)
         assert "another key file" in stranger.serve().run("restore", node.home / "saved", status=1)
 

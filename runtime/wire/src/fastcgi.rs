@@ -85,7 +85,7 @@ impl fmt::Display for DecodeError {
 pub struct Decoded {
     /// The next bytes of the HTTP/1.1 response. The head is never split. Without a `Content-Length`, the body ends with `is_complete`.
     pub http: Vec<u8>,
-    /// What the application has written to its standard error.
+    /// A part of the application's standard error.
     pub errors: Vec<u8>,
     /// Whether the response has ended.
     pub is_complete: bool,

@@ -25,7 +25,7 @@ pub(crate) struct Routes {
     pub(crate) identity_headers: Vec<Box<str>>,
 }
 
-/// What is to be done with a request.
+/// The route, the settings and the access rules that apply to a request.
 #[derive(Debug)]
 pub(crate) struct Selection<'a> {
     /// The route's position, counted from 1.

@@ -17,6 +17,7 @@
 
 mod apply_result;
 mod arrays;
+mod deadlines;
 mod definitions;
 mod dependencies;
 mod entry;

@@ -27,7 +27,7 @@ pub(super) struct HandlingOptions {
     /// Names of the files that stand for their directory [default: index.html; with FastCGI, index.php before it]
     #[arg(long, env = "RINGWISE_INDEX", value_name = "NAME", value_delimiter = ',', value_parser = or_empty(index_name))]
     index: Vec<OrEmpty<Box<str>>>,
-    /// What answers if a file does not exist: the file at a path such as /index.html, `replicas`, or `none` for status 404
+    /// The response if a file does not exist: the file at a path such as /index.html, `replicas`, or `none` for status 404
     /// [default: replicas if there are any; with FastCGI, /index.php]
     #[arg(long, env = "RINGWISE_FALLBACK", value_name = "PATH", value_parser = fallback)]
     pub(super) fallback: Option<Fallback>,

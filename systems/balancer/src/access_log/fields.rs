@@ -4,7 +4,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 use wire::http::check_field;
 
-/// What the access log contains, if that is not the default.
+/// The fields and the filter of the access log, if they are not the default.
 #[derive(Clone, Debug, Default)]
 pub struct LogSelection {
     /// The fields of each line, in order.

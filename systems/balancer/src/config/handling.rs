@@ -1,4 +1,4 @@
-//! What the balancer does with the requests of an application or a route, besides forwarding them.
+//! The settings for the requests of an application or a route, apart from those for forwarding.
 
 use super::Settings;
 use crate::routes::{Access, Matcher, Template};
@@ -11,7 +11,7 @@ use web::files::{Directory, is_compressible};
 pub struct Handling {
     /// The routes of an application, in order.
     pub routes: Vec<InnerRoute>,
-    /// Who may send requests.
+    /// The access rules.
     pub access: Access,
     /// The change to the path.
     pub rewrite: Option<Rewrite>,

@@ -3,7 +3,7 @@
 /// A program and its arguments.
 pub type Words = Vec<Box<str>>;
 
-/// What runs besides an application's replicas, and as which user.
+/// The commands that run besides an application's replicas, and their user.
 #[derive(Clone, Debug, Default)]
 pub struct Lifecycle {
     /// The user of all the application's processes. By default, it is the balancer's.
@@ -18,7 +18,7 @@ pub struct Lifecycle {
     pub stops_first: bool,
 }
 
-/// What the processes of a pool are for.
+/// The purpose of a pool's processes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Role {
     #[default]

@@ -1,11 +1,6 @@
-//! The program `scheduler`.
+//! The program `scheduler`. It uses the system's allocator, because mimalloc's huge pages would cost each idle process 8 MB.
 
 #![forbid(unsafe_code)]
-
-use cli::process::allocator::MiMalloc;
-
-#[global_allocator]
-static ALLOCATOR: MiMalloc = MiMalloc;
 
 fn main() -> ! {
     ringwise_scheduler::main()

@@ -10,7 +10,6 @@ mod history;
 mod occurrences;
 mod schedules;
 
-pub(super) use alarms::Deadlines;
 pub(crate) use file::{DefinitionFile, JobDefinition};
 pub(crate) use occurrences::ScheduleStep;
 pub(crate) use schedules::Schedule;

@@ -1,6 +1,6 @@
 //! Runs. A run is a set of jobs that may depend on each other. The jobs of a run are accepted together and removed together.
 
-use super::definitions::Deadlines;
+use super::deadlines::Deadlines;
 use super::{AppliedEntry, ApplyResult, JobStore, Rejection, Reply};
 use crate::job::{Job, JobId, JobSpec, JobState, Prerequisite, dependency_order};
 use core::ops::RangeInclusive;

@@ -1,4 +1,4 @@
-//! What a lookup of a static file needs to know about its request, after the request's head is gone.
+//! The parts of a request that the lookup of a static file needs after the request's head is gone.
 
 use crate::config::{Files, Rewrite};
 use crate::routes::split_script;

@@ -6,7 +6,7 @@ use reactor::ExitError;
 use scheduler::job::JobId;
 use web::client::{ClientRequest, percent_encode};
 
-/// What a name stands for.
+/// The kind of job or run for which a name stands.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wanted {
     NewestJob,

@@ -7,10 +7,10 @@ use super::history::{Event, EventKind};
 use super::schedules::Schedule;
 use crate::job::JobId;
 use crate::schedule::MissedPolicy;
+use crate::state_machine::deadlines::Deadlines;
 use crate::state_machine::records::OVERDUE;
 use crate::state_machine::transitions::AppliedEntry;
 use crate::state_machine::{JobStore, Run};
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -19,25 +19,6 @@ const SLOW_FACTOR: u64 = 3;
 const SLOW_MIN_MS: u64 = 15 * 60 * 1000;
 /// The limit for a run with a job that has never succeeded.
 const SLOW_UNKNOWN_MS: u64 = 24 * 3600 * 1000;
-
-/// The deadlines of a run, in Unix milliseconds. Each is `None` once it has been handled.
-#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Deadlines {
-    start_ms: Option<u64>,
-    end_ms: Option<u64>,
-    /// The time for which the run was scheduled. A run that a user has started has none, and is never dropped.
-    occurrence_ms: Option<u64>,
-    /// Why the run had not started at `start_ms`.
-    overdue: Option<String>,
-    /// Whether `end_ms` has passed.
-    is_slow: bool,
-}
-
-impl Deadlines {
-    pub(crate) fn next_ms(&self) -> Option<u64> {
-        self.start_ms.into_iter().chain(self.end_ms).min()
-    }
-}
 
 impl JobStore {
     /// Sets the deadlines of a run that has just been accepted.
