@@ -142,6 +142,13 @@ pub trait Context {
         let _ = (conn, heartbeat);
     }
 
+    /// Marks the end of a part of the current event, such as one poll of a task. If that part has stalled the core, the stall warning
+    /// contains `name`. The reactor reads the CPU's timestamp counter, and formats `name` only for a slow part.
+    #[doc(hidden)]
+    fn end_event_part(&mut self, name: &dyn core::fmt::Display) {
+        let _ = name;
+    }
+
     /// Returns the connection's transfer progress. Use it when a timeout expires, to distinguish a slow peer from a
     /// stalled one. This method may make a system call, so do not call it for every request.
     fn progress(&self, conn: ConnId) -> Progress {

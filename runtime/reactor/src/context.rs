@@ -132,6 +132,10 @@ pub(crate) fn report_timing<S: Service>(
 impl<M: Message> Context for CoreContext<M> {
     type Message = M;
 
+    fn end_event_part(&mut self, name: &dyn std::fmt::Display) {
+        self.stall_detector.end_part(name);
+    }
+
     fn clocks(&self) -> Now {
         self.now
     }

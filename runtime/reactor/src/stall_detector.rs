@@ -16,6 +16,7 @@ use crate::timers::clock;
 use hdrhistogram::Histogram;
 use machine::{CoreId, Event, Instant, Metrics};
 use run_delay::RunDelay;
+use std::fmt::Display;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tsc_clock::TscClock;
@@ -112,6 +113,10 @@ pub(crate) struct StallDetector {
     /// Whether the core went from the previous turn to this turn without sleeping. The time in between is then recorded
     /// as `Step::Enter`.
     skipped_sleep: bool,
+    /// The time at which the service last marked the end of a part of an event.
+    part_at: Instant,
+    /// The end and the name of the last part that took more than half of the threshold.
+    slow_part: Option<(Instant, String)>,
     events: u64,
     stalls: u64,
     longest: (Duration, Step, Option<Event>),
@@ -130,6 +135,8 @@ impl StallDetector {
             clock: TscClock::new(),
             at: clock::instant(),
             skipped_sleep: false,
+            part_at: clock::instant(),
+            slow_part: None,
             events: 0,
             stalls: 0,
             longest: (Duration::ZERO, Step::Enter, None),
@@ -167,6 +174,15 @@ impl StallDetector {
         self.lap(Step::of(event), Some(event), now)
     }
 
+    /// Records the end of a named part of an event.
+    pub(crate) fn end_part(&mut self, name: &dyn Display) {
+        let now = self.clock.now();
+        if now.since(self.at.max(self.part_at)) > self.threshold / 2 {
+            self.slow_part = Some((now, name.to_string()));
+        }
+        self.part_at = now;
+    }
+
     /// Records the end of a step that did some work.
     pub(crate) fn end_step(&mut self, step: Step) {
         let now = self.clock.now();
@@ -200,8 +216,11 @@ impl StallDetector {
         }
         let (core, step, threshold) = (self.core.0, step.name(), self.threshold);
         let what = event.map_or_else(String::new, |event| format!(" (event {})", event.name()));
-        let line =
-            format!("core {core} stalled: step {step}{what} took {took:.1?}; the threshold is {threshold:?}");
+        let part = self.slow_part.take().filter(|(ended, _)| self.at.since(*ended) < took);
+        let part = part.map_or_else(String::new, |(_, name)| format!(" in {name}"));
+        let line = format!(
+            "core {core} stalled{part}: step {step}{what} took {took:.1?}; the threshold is {threshold:?}"
+        );
         self.warnings.warn(self.at, &line);
     }
 
@@ -234,6 +253,27 @@ mod tests {
 
     fn note(sentence: &str) {
         WARNINGS.lock().unwrap().push(sentence.to_owned());
+    }
+
+    #[test]
+    fn warning_names_the_slow_part_of_its_own_event() {
+        static LINES: Mutex<Vec<String>> = Mutex::new(Vec::new());
+        let warnings = || StallWarnings::new(|line| LINES.lock().unwrap().push(line.to_owned()));
+        let mut detector = StallDetector::new(CoreId(0), Duration::from_secs(100), warnings());
+        detector.run_delay = RunDelay::read_from(std::path::Path::new("/dev/null"));
+        detector.begin_turn(clock::instant());
+        detector.end_part(&"GET /fast");
+        assert_eq!(detector.slow_part, None);
+        let at = |seconds: u64| Instant::from_nanos(seconds * 1_000_000_000);
+        for part_end in [at(1_150), at(900)] {
+            detector.warnings = warnings();
+            detector.begin_turn(at(1_000));
+            detector.slow_part = Some((part_end, "GET /slow/{id}".into()));
+            detector.lap(Step::Completions, Some(Event::Bytes), at(1_200));
+        }
+        let lines = LINES.lock().unwrap();
+        assert!(lines[0].starts_with("core 0 stalled in GET /slow/{id}: step"), "{lines:?}");
+        assert!(lines[1].starts_with("core 0 stalled: step"), "{lines:?}");
     }
 
     #[test]
