@@ -49,6 +49,8 @@ mod limits;
 mod lines;
 mod method;
 #[doc(hidden)]
+pub mod multipart;
+#[doc(hidden)]
 pub mod path;
 mod progress;
 mod request;
