@@ -44,7 +44,9 @@ impl Encodings {
         Self::parse(fields.get("accept-encoding").unwrap_or_default())
     }
 
-    fn parse(header: &[u8]) -> Self {
+    /// Reads the value of an `Accept-Encoding` header.
+    #[must_use]
+    pub fn parse(header: &[u8]) -> Self {
         if header.is_empty() {
             return Self::default();
         }

@@ -82,6 +82,8 @@ pub use response::{InvalidResponse, JSON, Response, ResponseBody, TEXT};
 pub use route::{BODY_MAX, BodyRule, PARAMETERS_MAX, Parameters, Route, Slash};
 pub use server::live::GAUGES;
 pub use server::parser::{HttpEvent, Message};
+#[doc(hidden)]
+pub use server::streams::{Handshake, OpenStream};
 pub use server::{Ended, HttpServer, TICKET, TIMER};
 pub use tokens::{BASIC, Tokens};
 pub use wire::http::Method;

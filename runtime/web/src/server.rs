@@ -8,6 +8,7 @@ pub(crate) mod parser;
 pub(crate) mod routing;
 pub(crate) mod session;
 pub(crate) mod sessions;
+pub(crate) mod streams;
 pub(crate) mod websocket;
 pub(crate) mod writer;
 
@@ -51,6 +52,7 @@ pub struct HttpServer<R: 'static> {
     pub(crate) config: HttpConfig,
     pub(crate) routes: Routes<R>,
     pub(crate) fallback: Option<R>,
+    pub(crate) has_kit: bool,
     pub(crate) guard: Guard<R>,
     pub(crate) sessions: Sessions,
     pub(crate) live: Live,
@@ -102,6 +104,7 @@ impl<R: Copy> HttpServer<R> {
         Self {
             routes: Routes::new(routes.into(), config.slash),
             fallback: None,
+            has_kit: true,
             guard: Guard::default(),
             sessions: Sessions::default(),
             live: Live::default(),
@@ -122,6 +125,13 @@ impl<R: Copy> HttpServer<R> {
     pub fn with_fallback(mut self, to: R) -> Self {
         self.fallback = Some(to);
         self
+    }
+
+    /// Sets whether the server provides the page kit, as it does by default.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_kit(self, has_kit: bool) -> Self {
+        Self { has_kit, ..self }
     }
 
     /// Protects the routes with `tokens`. A route needs a token unless `is_open` returns true for it. A request without
@@ -197,6 +207,7 @@ impl<R: Copy> HttpServer<R> {
     /// Handles the end of a client's input. Call [`ended`](Self::ended) afterwards.
     pub fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context) {
         let Some(mut session) = self.sessions.take(conn) else { return };
+        session.is_read_closed = true;
         session.is_end_deferred = session.has_unread_input;
         if session.is_end_deferred {
             return self.finish_event(session, cx);
@@ -368,10 +379,7 @@ impl<R: Copy> HttpServer<R> {
     fn cut_short(&mut self, session: &mut Session, status: u16, message: &str, cx: &mut impl Context) {
         let id = match &session.reading {
             Reading::Whole(id, _) => *id,
-            Reading::Parts(id, _) => {
-                self.ended.push_back(Ended::Parts(*id));
-                *id
-            }
+            &Reading::Parts(id, _) => return self.fail_parts(session, id, status, message, cx),
             Reading::Skip(_) => {
                 // The request has already been answered.
                 session.reading = Reading::Nothing;
@@ -393,6 +401,8 @@ impl<R: Copy> HttpServer<R> {
         let Reading::Socket(socket) = &mut session.reading else {
             return self.write_event(session, wire::sse::SILENCE, cx);
         };
+        // While the service has paused the socket, the pong cannot be read.
+        session.awaits_pong &= !session.is_paused;
         if !session.awaits_pong {
             self.buffer.clear();
             socket.ping(&mut self.buffer);
@@ -443,6 +453,9 @@ impl<R: Copy> HttpServer<R> {
             | Reading::Skip(_)
             | Reading::Upgrading(_)
             | Reading::Nothing => {}
+        }
+        if session.streams > 0 {
+            self.ended.push_back(Ended::Socket(session.conn));
         }
         self.sessions.forget(session);
         if self.is_shutting_down && self.is_empty() {

@@ -98,6 +98,14 @@ impl ClientRequest {
         Self { body: body.into(), is_json: false, ..self }
     }
 
+    /// Appends a percent-encoded field to the body, and sets the `Content-Type` of an HTML form.
+    pub fn form(mut self, name: impl AsRef<str>, value: impl fmt::Display) -> Self {
+        let separator = if self.body.is_empty() { "" } else { "&" };
+        let name = percent_encode(name.as_ref());
+        self.body.extend([separator, &name, "=", &percent_encode(&value.to_string())].concat().bytes());
+        self.header("Content-Type", "application/x-www-form-urlencoded")
+    }
+
     /// Sets the body to `value` as JSON. The default `Content-Type` becomes `application/json`.
     pub fn json(self, value: &(impl Serialize + ?Sized)) -> Self {
         match serde_json::to_vec(value) {

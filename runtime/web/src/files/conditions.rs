@@ -44,8 +44,13 @@ impl Conditions {
     /// Copies the conditions from a request's headers.
     #[must_use]
     pub fn of(fields: &Fields<'_>) -> Self {
+        Self::from_headers(fields.iter().map(|field| (field.name(), field.value())))
+    }
+
+    /// Like [`of`](Self::of), for the names and values of the headers.
+    pub fn from_headers<'a>(headers: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Self {
         let mut own = Self::default();
-        for field in fields.iter().filter(|field| matches!(field.name(), [b'i' | b'I' | b'r' | b'R', ..])) {
+        for (header, value) in headers.filter(|(name, _)| matches!(name, [b'i' | b'I' | b'r' | b'R', ..])) {
             let slots = [
                 ("if-match", &mut own.if_match),
                 ("if-none-match", &mut own.if_none_match),
@@ -54,9 +59,11 @@ impl Conditions {
                 ("if-range", &mut own.if_range),
                 ("range", &mut own.range),
             ];
-            if let Some((_, slot)) = slots.into_iter().find(|(name, _)| field.is(name)) {
-                let value = slot.take().map(|first| [&first, &b","[..], field.value()].concat());
-                *slot = Some(value.unwrap_or_else(|| field.value().to_vec()));
+            if let Some((_, slot)) =
+                slots.into_iter().find(|(name, _)| header.eq_ignore_ascii_case(name.as_bytes()))
+            {
+                let joined = slot.take().map(|first| [&first, &b","[..], value].concat());
+                *slot = Some(joined.unwrap_or_else(|| value.to_vec()));
             }
         }
         own
@@ -112,32 +119,38 @@ impl Conditions {
 impl FileResponse {
     /// Writes all headers except those for the framing, the connection and the date.
     pub fn write_fields(&self, head: &mut HeadWriter<'_>) {
+        self.for_each_field(|name, value| head.known(name, value));
+    }
+
+    /// Passes the name and the value of each header of [`write_fields`](Self::write_fields) to `write`.
+    pub fn for_each_field(&self, mut write: impl FnMut(&'static str, &[u8])) {
         let size = self.size;
         match (self.status, &self.ranges[..]) {
             (412, _) => return,
-            (416, _) => return head.known("Content-Range", format!("bytes */{size}")),
+            (416, _) => return write("Content-Range", format!("bytes */{size}").as_bytes()),
             (304, _) => {}
             (206, [range]) => {
-                head.known("Content-Type", self.media);
-                head.known("Content-Range", content_range(range, size));
+                write("Content-Type", self.media.as_bytes());
+                write("Content-Range", content_range(range, size).as_bytes());
             }
-            (206, _) => {
-                head.known("Content-Type", format!("multipart/byteranges; boundary={}", boundary(&self.tag)))
-            }
+            (206, _) => write(
+                "Content-Type",
+                format!("multipart/byteranges; boundary={}", boundary(&self.tag)).as_bytes(),
+            ),
             _ => {
-                head.known("Content-Type", self.media);
-                head.known("Accept-Ranges", "bytes");
+                write("Content-Type", self.media.as_bytes());
+                write("Accept-Ranges", b"bytes");
             }
         }
-        head.known("Last-Modified", date(self.modified));
-        head.known("ETag", &self.tag);
+        write("Last-Modified", &date(self.modified));
+        write("ETag", self.tag.as_bytes());
         // A browser would otherwise keep an old page for a tenth of its age, although a deploy has removed the page's scripts.
         if self.media.starts_with("text/html") {
-            head.known("Cache-Control", "no-cache");
+            write("Cache-Control", b"no-cache");
         }
         if let Some(encoding) = self.encoding {
-            head.known("Content-Encoding", encoding.name());
-            head.known("Vary", "Accept-Encoding");
+            write("Content-Encoding", encoding.name().as_bytes());
+            write("Vary", b"Accept-Encoding");
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::server::parser::{HttpEvent, Step, pause};
 use crate::server::session::{BufferedBody, Reading, Session};
 use crate::server::{Ended, HttpServer};
 use machine::reply_queue::Piece;
-use machine::{ConnId, Context, Input};
+use machine::{ConnId, Context, Input, ReplyQueue};
 use std::borrow::Cow;
 use wire::Outcome;
 use wire::http::{Body, Framing, Limits, RequestHead};
@@ -152,11 +152,33 @@ impl<R: Copy> HttpServer<R> {
             }
             Err(fault) => {
                 self.counts.faults += 1;
-                self.ended.push_back(Ended::Parts(id));
-                self.write_refusal(session, id.last(), fault.status(), fault.sentence(), cx);
+                self.fail_parts(session, id, fault.status(), fault.sentence(), cx);
                 Step::Again
             }
         }
+    }
+
+    /// Fails a request whose streamed body will never be complete.
+    pub(crate) fn fail_parts(
+        &mut self,
+        session: &mut Session,
+        id: RequestId,
+        status: u16,
+        message: &str,
+        cx: &mut impl Context,
+    ) {
+        self.ended.push_back(Ended::Parts(id));
+        if session.streams == 0 {
+            return self.write_refusal(session, id.last(), status, message, cx);
+        }
+        // A response is in progress, so an error response would become a part of its body. Without chunks, only a reset shows that the
+        // response is incomplete.
+        if id.form.is_http10 {
+            cx.abort(session.conn);
+        }
+        session.replies = ReplyQueue::new();
+        session.reading = Reading::Nothing;
+        session.is_closing = true;
     }
 
     /// Skips a request's body, and returns the id to respond with. The body is not skipped if it is too long, or if the
@@ -186,7 +208,7 @@ impl<R: Copy> HttpServer<R> {
         RequestId { form: ResponseForm { keep_alive: false, ..id.form }, ..id }
     }
 
-    /// Stops reading the connection's request body until [`resume`](Self::resume). This works only on the core that
+    /// Stops reading the connection's request body or WebSocket messages until [`resume`](Self::resume). This works only on the core that
     /// accepted the connection.
     pub fn pause(&mut self, conn: ConnId) {
         if let Some(session) = self.sessions.get_mut(conn) {

@@ -19,6 +19,10 @@ pub const GAUGES: u16 = u16::MAX;
 /// How long a browser waits before it reconnects, in milliseconds.
 const RETRY_MS: u64 = 2000;
 
+/// The headers that keep caches and proxies from delaying events.
+pub(crate) const EVENT_HEADERS: [(&str, &str); 2] =
+    [("Cache-Control", "no-store"), ("X-Accel-Buffering", "no")];
+
 /// The media type of Prometheus text.
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
@@ -73,16 +77,27 @@ impl<R: Copy> HttpServer<R> {
         topic: u16,
         cx: &mut impl Context,
     ) {
-        let fields = [("Cache-Control", "no-store"), ("X-Accel-Buffering", "no")];
-        let response = Response::new(200, wire::sse::MEDIA_TYPE, b"").with(&fields);
-        self.begin_endless(session, id, &response, cx);
+        let response = Response::new(200, wire::sse::MEDIA_TYPE, b"").with(&EVENT_HEADERS);
+        self.write_events_head(session, id, &response, topic, cx);
+        self.live.topics.entry(topic).or_default().push(id.conn);
+    }
+
+    /// Starts an event stream, without adding its client to the listeners of the topic.
+    pub(crate) fn write_events_head(
+        &mut self,
+        session: &mut Session,
+        id: RequestId,
+        response: &Response<'_>,
+        topic: u16,
+        cx: &mut impl Context,
+    ) {
+        self.begin_endless(session, id, response, cx);
         let mut retry = Vec::new();
         wire::sse::retry(RETRY_MS, &mut retry);
         self.write_body_part(session, id, &retry, cx);
         session.is_http10 = id.form.is_http10;
         session.reading = Reading::Stream(topic);
         session.heartbeat_at = cx.now();
-        self.live.topics.entry(topic).or_default().push(id.conn);
     }
 
     /// Returns whether the topic has listeners on this core.

@@ -2,7 +2,6 @@
 
 use crate::host::{MISDIRECTED, misdirected};
 use crate::logins::Login;
-use crate::origin::is_of_plain_page;
 use crate::request::{Request, RequestId, ResponseForm};
 use crate::response::Response;
 use crate::route::RouteKind;
@@ -17,10 +16,10 @@ use machine::{ConnId, Context, Input, Instant};
 use std::borrow::Cow;
 use wire::Outcome;
 use wire::advice::option_or_api;
-use wire::http::{Framing, Method, RequestHead};
+use wire::http::{Method, RequestHead};
 use wire::websocket::{Data, Text};
 
-fn cross_origin() -> &'static str {
+pub(crate) fn cross_origin() -> &'static str {
     option_or_api(
         "cross-origin requests are not allowed here",
         "cross-origin requests are not allowed here; to allow an origin, add it to `HttpConfig::origins`",
@@ -159,16 +158,9 @@ impl<R: Copy> HttpServer<R> {
                 return Step::Again;
             }
         };
-        let wants_upgrade = head.upgrade.is_some_and(|upgrade| wire::http::has_token(upgrade, "websocket"));
         let refusal = match route.kind {
-            RouteKind::Socket if cx.is_tls(session.conn) && is_of_plain_page(&head, &self.config.origins) => {
-                Some((403, cross_origin()))
-            }
-            RouteKind::Socket if !wants_upgrade => Some((426, "this path requires a WebSocket upgrade")),
-            RouteKind::Socket if head.framing != Framing::None => {
-                Some((400, "a WebSocket handshake must not have a body"))
-            }
-            RouteKind::Socket | RouteKind::Plain(_) => None,
+            RouteKind::Socket => self.upgrade_refusal(&head, session.conn, cx),
+            RouteKind::Plain(_) => None,
         };
         if let Some(denial) = self.guard.check_route(&route, &head, session, cx).or(refusal) {
             let id = self.skip_body(session, id, &head, used, input);

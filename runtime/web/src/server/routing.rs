@@ -56,7 +56,8 @@ impl<R: Copy> HttpServer<R> {
 
     /// Returns the static file or monitoring route at `path`.
     fn built_in(&self, path: &str) -> Option<BuiltIn> {
-        let assets = self.config.assets.iter().chain([&STYLE, &SCRIPT, &ICON]);
+        let kit = [&STYLE, &SCRIPT, &ICON].into_iter().filter(|_| self.has_kit);
+        let assets = self.config.assets.iter().chain(kit);
         if let Some(asset) = assets.into_iter().find(|asset| asset.path == path) {
             return Some(BuiltIn::File(asset));
         }

@@ -85,7 +85,7 @@ pub(crate) struct Session {
     pub(crate) read_estimate: Reader,
     /// The time for which the timer is set, which is never later than the actual deadline.
     pub(crate) armed: Option<Instant>,
-    /// The start of the current heartbeat interval of an event stream or a WebSocket.
+    /// The start of the current heartbeat interval of an event stream or a WebSocket, or the last write of a streamed body.
     pub(crate) heartbeat_at: Instant,
     /// Whether a ping is unanswered.
     pub(crate) awaits_pong: bool,
@@ -104,6 +104,10 @@ pub(crate) struct Session {
     pub(crate) is_body_paused: bool,
     /// Whether the connection closes after its last pending response.
     pub(crate) is_closing: bool,
+    /// Whether the client has closed its sending side.
+    pub(crate) is_read_closed: bool,
+    /// The number of unfinished [`OpenStream`](crate::OpenStream)s, other than a WebSocket.
+    pub(crate) streams: u32,
     /// An upper estimate of the received bytes of an incomplete WebSocket message.
     pub(crate) message_bytes: usize,
     /// The bytes that are charged to the runtime's buffer budget.
@@ -136,6 +140,8 @@ impl Session {
             is_end_deferred: false,
             is_body_paused: false,
             is_closing: false,
+            is_read_closed: false,
+            streams: 0,
             message_bytes: 0,
             charged: 0,
         }
@@ -153,12 +159,13 @@ impl Session {
         RequestId { conn: self.conn, ticket, node: self.node, form }
     }
 
-    /// Whether another request may be read now.
+    /// Whether more input may be read now.
     pub(crate) fn may_read(&self, limits: &Limits, cx: &impl Context) -> bool {
         let has_capacity =
             self.replies.len() < limits.places_max && self.replies.buffered_bytes() < limits.held_max;
+        // The limits apply only to further requests. A request whose body or event stream is in progress already has its place.
         !self.is_body_paused
-            && has_capacity
+            && (has_capacity || matches!(self.reading, Reading::Parts(..) | Reading::Stream(_)))
             && !matches!(self.reading, Reading::Upgrading(_))
             && cx.writable_bytes(self.conn) > 0
     }
@@ -219,6 +226,10 @@ impl Session {
             }
             Reading::Socket(_) | Reading::Stream(_) => {
                 Some((self.heartbeat_at + limits.beat, DeadlineKind::Heartbeat))
+            }
+            // Only a write can show whether this client is still reading, so its stream must not stay silent forever.
+            Reading::Head | Reading::Nothing if self.streams > 0 && self.is_read_closed => {
+                Some((self.heartbeat_at + limits.idle, DeadlineKind::Idle))
             }
             Reading::Head | Reading::Upgrading(_) | Reading::Nothing => None,
         }

@@ -1,22 +1,63 @@
 //! WebSockets: the handshake, and sending and receiving messages.
 
+use crate::origin::is_of_plain_page;
 use crate::request::{Request, RequestId, ResponseForm};
 use crate::response::Response;
+use crate::server::access::Denial;
 use crate::server::forward::{Call, forward};
-use crate::server::parser::{HttpEvent, Message, Step};
+use crate::server::parser::{HttpEvent, Message, Step, cross_origin, pause};
 use crate::server::session::{Reading, Session};
 use crate::server::{Ended, HttpServer};
 use machine::{ConnId, Context, Input};
-use wire::http::RequestHead;
+use wire::http::{Framing, RequestHead};
 use wire::websocket::{Incoming, Socket};
 
+pub(crate) const NO_UPGRADE: Denial = (426, "this path requires a WebSocket upgrade");
+pub(crate) const BAD_HANDSHAKE: Denial = (400, "this is not a valid WebSocket version 13 handshake");
+
 impl<R: Copy> HttpServer<R> {
+    /// Returns why a request from this site cannot open a WebSocket.
+    pub(crate) fn upgrade_refusal(
+        &self,
+        head: &RequestHead<'_>,
+        conn: ConnId,
+        cx: &impl Context,
+    ) -> Option<Denial> {
+        if cx.is_tls(conn) && is_of_plain_page(head, &self.config.origins) {
+            Some((403, cross_origin()))
+        } else if !head.upgrade.is_some_and(|upgrade| wire::http::has_token(upgrade, "websocket")) {
+            Some(NO_UPGRADE)
+        } else {
+            (head.framing != Framing::None).then_some((400, "a WebSocket handshake must not have a body"))
+        }
+    }
+
+    /// Writes status 101 with additional headers, and starts reading messages.
+    pub(crate) fn switch_to_socket(
+        &mut self,
+        session: &mut Session,
+        id: RequestId,
+        accept: &str,
+        more: &[(&str, &str)],
+        cx: &mut impl Context,
+    ) {
+        let fields = [("Upgrade", "websocket"), ("Connection", "Upgrade"), ("Sec-WebSocket-Accept", accept)];
+        session.reading = Reading::Socket(Box::new(Socket::server(self.config.limits.message_max)));
+        (session.heartbeat_at, session.awaits_pong) = (cx.now(), false);
+        let id = RequestId { form: ResponseForm { keep_alive: true, ..id.form }, ..id };
+        self.write_response(session, id, Response::empty(101).with(&[&fields, more].concat()), cx);
+    }
+
     pub(crate) fn read_socket<'i>(
         &mut self,
         session: &mut Session,
         input: &mut Input<'i>,
         cx: &mut impl Context,
     ) -> Step<'i, R> {
+        // The socket may have buffered complete messages. Pause only if input remains, because only that input causes another event.
+        if session.is_body_paused && !input.bytes().is_empty() {
+            return pause(session, cx);
+        }
         let Reading::Socket(socket) = &mut session.reading else { return Step::Again };
         let before = input.bytes();
         let mut rest = before;
@@ -57,25 +98,8 @@ impl<R: Copy> HttpServer<R> {
         let is_pending = matches!(session.reading, Reading::Upgrading(id) if id == request.id);
         let granted = is_pending.then(|| handshake(&request.head)).flatten();
         match granted {
-            Some(accept) => {
-                let fields =
-                    [("Upgrade", "websocket"), ("Connection", "Upgrade"), ("Sec-WebSocket-Accept", &accept)];
-                session.reading = Reading::Socket(Box::new(Socket::server(self.config.limits.message_max)));
-                (session.heartbeat_at, session.awaits_pong) = (cx.now(), false);
-                let id =
-                    RequestId { form: ResponseForm { keep_alive: true, ..request.id.form }, ..request.id };
-                self.write_response(&mut session, id, Response::empty(101).with(&fields), cx);
-            }
-            None => {
-                let id = request.id.last();
-                self.write_refusal(
-                    &mut session,
-                    id,
-                    400,
-                    "this is not a valid WebSocket version 13 handshake",
-                    cx,
-                );
-            }
+            Some(accept) => self.switch_to_socket(&mut session, request.id, &accept, &[], cx),
+            None => self.write_refusal(&mut session, request.id.last(), BAD_HANDSHAKE.0, BAD_HANDSHAKE.1, cx),
         }
         let is_granted = matches!(session.reading, Reading::Socket(_));
         self.finish_event(session, cx);
@@ -124,7 +148,7 @@ impl<R: Copy> HttpServer<R> {
 }
 
 /// Validates a handshake and returns the value of `Sec-WebSocket-Accept` (RFC 6455, section 4.2.1).
-fn handshake(head: &RequestHead<'_>) -> Option<String> {
+pub(crate) fn handshake(head: &RequestHead<'_>) -> Option<String> {
     let version = head.fields.get("sec-websocket-version")?;
     let key = core::str::from_utf8(head.fields.get("sec-websocket-key")?).ok()?;
     (version == b"13").then(|| wire::websocket::accept(key)).flatten()

@@ -264,7 +264,7 @@ impl<R: Copy> HttpServer<R> {
     }
 
     /// Replaces the contents of `self.buffer` with a response head.
-    fn encode_head(&mut self, now: Now, id: RequestId, response: &Response<'_>, framing: Framing) {
+    pub(crate) fn encode_head(&mut self, now: Now, id: RequestId, response: &Response<'_>, framing: Framing) {
         let class = usize::from(response.status / 100).clamp(1, 5) - 1;
         self.counts.responses[class] += 1;
         self.buffer.clear();
@@ -350,7 +350,7 @@ pub(crate) fn refusal_fields(status: u16) -> &'static [(&'static str, &'static s
     }
 }
 
-fn send_piece(session: &mut Session, id: RequestId, piece: Piece<'_>, cx: &mut impl Context) {
+pub(crate) fn send_piece(session: &mut Session, id: RequestId, piece: Piece<'_>, cx: &mut impl Context) {
     let conn = session.conn;
     session.replies.part(id.ticket, piece, &mut |piece| cx.write_piece(conn, piece));
 }

@@ -25,6 +25,7 @@ pub(crate) const TRIALS: &[(&str, fn())] = &[
     ("bounds::stalled_client_is_reset", stalled_client_is_paused_and_reset),
     ("bounds::metrics_are_fresh", metrics_are_collected_after_their_request),
     ("bounds::excess_connection_is_refused", one_connection_too_many_is_refused),
+    ("bounds::paused_body_resumes_with_one_place", paused_body_resumes_with_one_place),
     ("bounds::a_drained_server_is_empty", a_drained_server_is_empty),
 ];
 
@@ -118,6 +119,22 @@ fn responses_do_not_depend_on_input_splits() {
     ALL.iter().for_each(|byte| fixture.receive(&[*byte]));
     assert_eq!(fixture.written(), expected, "byte by byte");
     assert!(fixture.cx.ended.is_some() && fixture.server.is_empty());
+}
+
+fn paused_body_resumes_with_one_place() {
+    let mut config = HttpConfig::default();
+    config.limits.places_max = 1;
+    let route = Route::post("/", To::Parts).body(BodyRule::Parts(10));
+    let mut fixture = Fixture { server: HttpServer::new(config, [route]), ..Fixture::new() };
+    fixture.server.on_open(CONN, &mut fixture.cx);
+    fixture.receive(b"POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 4\r\n\r\nab");
+    fixture.server.pause(CONN);
+    fixture.receive(b"cd");
+    assert!(fixture.cx.is_paused);
+    fixture.server.resume(CONN, &mut fixture.cx);
+    assert!(!fixture.cx.is_paused);
+    fixture.receive(b"");
+    assert!(fixture.written().ends_with("abcd"));
 }
 
 fn responses_keep_the_order_of_requests() {
