@@ -16,9 +16,14 @@
 
 mod builder;
 mod calls;
+mod cookie;
 mod error;
+mod files;
+mod group;
 mod handle;
+mod live;
 mod oneshot;
+mod origin;
 mod request;
 mod response;
 mod route_path;
@@ -27,9 +32,12 @@ mod table;
 mod tasks;
 
 pub use builder::App;
+pub use cookie::Cookie;
 pub use error::HttpError;
+pub use group::Group;
 pub use handle::Core;
-pub use request::Request;
+pub use live::{BodyWriter, Events, Message, Socket};
+pub use request::{FormPart, Request};
 pub use response::Response;
 pub use service::AppService;
 pub use table::Table;

@@ -10,6 +10,9 @@
 #[doc = include_str!("../examples/shortener.rs")]
 /// ```
 pub mod web {}
+#[cfg(feature = "http")]
+#[doc = include_str!("../guide/live.md")]
+pub mod live {}
 #[doc = include_str!("../guide/service.md")]
 pub mod service {}
 #[doc = include_str!("../guide/messages.md")]

@@ -1,6 +1,8 @@
 //! The builder that describes a web service. Every core creates its own instance of the service from this description.
 
 use super::error::HttpError;
+use super::files::Files;
+use super::group::Group;
 use super::handle::Core;
 use super::request::Request;
 use super::response::Response;
@@ -8,12 +10,14 @@ use super::route_path;
 use super::tasks::BoxFuture;
 use machine::{Address, Metrics};
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use web::client::ClientConfig;
 use web::{BodyRule, HttpConfig, HttpServer, Method, Route, Watched};
 
 const DEFAULT_BODY_MAX: usize = 2 << 20;
+const DEFAULT_UPLOAD_MAX: u64 = 1 << 30;
 
 /// A function that creates the future of a handler or background task. Every core has its own copy, so that a request does not update a
 /// reference count that is shared between cores.
@@ -37,12 +41,22 @@ pub struct App<S = ()> {
 #[derive(Clone)]
 pub(super) struct Settings {
     pub(super) listeners: Vec<Listener>,
-    pub(super) routes: Vec<(Method<'static>, &'static str)>,
+    pub(super) routes: Vec<Endpoint>,
     pub(super) server: HttpConfig,
     pub(super) client: ClientConfig,
     body_max: usize,
+    upload_max: u64,
+    has_kit: bool,
     pub(super) is_simulated: bool,
     pub(super) has_disk: bool,
+}
+
+/// The requests that one handler receives.
+#[derive(Clone, Copy)]
+pub(super) struct Endpoint {
+    pub(super) method: Method<'static>,
+    pub(super) path: &'static str,
+    pub(super) is_upload: bool,
 }
 
 #[derive(Clone)]
@@ -92,6 +106,8 @@ impl<S: 'static> App<S> {
             server,
             client: ClientConfig::default(),
             body_max: DEFAULT_BODY_MAX,
+            upload_max: DEFAULT_UPLOAD_MAX,
+            has_kit: true,
             is_simulated: true,
             has_disk: true,
         };
@@ -133,13 +149,15 @@ impl<S: 'static> App<S> {
         if let Err(mistake) = route_path::check(path) {
             panic!("the route {path} is invalid: {mistake}");
         }
-        for (_, earlier) in self.settings.routes.iter().filter(|(other, _)| *other == method) {
+        for Endpoint { path: earlier, .. } in
+            self.settings.routes.iter().filter(|other| other.method == method)
+        {
             assert!(
                 !route_path::hides(earlier, path),
                 "the route {path} is unreachable after the route {earlier}"
             );
         }
-        self.settings.routes.push((method, path));
+        self.settings.routes.push(Endpoint { method, path, is_upload: false });
         self.handlers.push(factory(async move |(request, core)| handler(request, core).await));
         self
     }
@@ -149,6 +167,59 @@ impl<S: 'static> App<S> {
     shortcut!(put, Put, "Adds a [route](Self::route) for PUT.");
     shortcut!(patch, Patch, "Adds a [route](Self::route) for PATCH.");
     shortcut!(delete, Delete, "Adds a [route](Self::route) for DELETE.");
+
+    /// Adds a [route](Self::route) whose handler starts before the body has arrived, and reads it with [`Request::next_part`]. The server
+    /// reads from the client only as fast as the handler takes the parts.
+    #[track_caller]
+    pub fn upload(
+        self,
+        method: Method<'static>,
+        path: &'static str,
+        handler: impl AsyncFn(Request, Core<S>) -> Result<Response, HttpError> + Send + Sync + 'static,
+    ) -> Self {
+        let mut app = self.route(method, path, handler);
+        app.settings.routes.last_mut().expect("a route was just added").is_upload = true;
+        app
+    }
+
+    /// Serves the files of a directory below a path such as `/static`, with `index.html`, ranges, conditional requests and precompressed
+    /// copies. Hidden files, and symbolic links that lead outside the directory, get status 404.
+    ///
+    /// This adds a GET route for every path below the prefix, so add other routes with the same prefix first.
+    ///
+    /// # Panics
+    /// Panics if the prefix has parameters, and in the same cases as [`route`](Self::route).
+    #[track_caller]
+    pub fn files(self, prefix: &'static str, directory: impl Into<PathBuf>) -> Self {
+        let files = Files::new(prefix, directory.into());
+        self.get(files.pattern(), async move |request, core| files.respond(&request, core).await)
+    }
+
+    /// Adds a group of routes whose handlers run only after `guard` has accepted the request. Each handler receives the guard's result,
+    /// such as the user, as its third argument. If the guard fails, its error is the response.
+    ///
+    /// ```
+    /// use ringwise::app::{App, Core, HttpError, Request, Response, Result};
+    ///
+    /// async fn tenant(request: &Request, _: Core) -> Result<String> {
+    ///     request.header("x-tenant").map(String::from).ok_or(HttpError::new(400, "name a tenant"))
+    /// }
+    ///
+    /// let app = App::new().guarded(tenant, |group| group.get("/name", async |_, _, name| Ok(Response::text(name))));
+    /// ```
+    pub fn guarded<G: 'static>(
+        self,
+        guard: impl AsyncFn(&Request, Core<S>) -> Result<G, HttpError> + Send + Sync + 'static,
+        routes: impl FnOnce(Group<S, G>) -> Group<S, G>,
+    ) -> Self {
+        routes(Group::new(self, guard)).into_app()
+    }
+
+    /// Turns off the runtime's own style sheet, script and icon, such as `/kit.css`.
+    pub fn without_kit(mut self) -> Self {
+        self.settings.has_kit = false;
+        self
+    }
 
     /// Adds a background task, such as a loop that removes expired entries. Core 0 starts it after the stored data is loaded.
     ///
@@ -171,6 +242,12 @@ impl<S: 'static> App<S> {
     /// Sets the maximum size of a request body, in bytes. A request with a larger body gets status 413. The default is 2 MiB.
     pub fn body_max(mut self, bytes: usize) -> Self {
         self.settings.body_max = bytes;
+        self
+    }
+
+    /// Like [`body_max`](Self::body_max), for [uploads](Self::upload). The default is 1 GiB.
+    pub fn upload_max(mut self, bytes: u64) -> Self {
+        self.settings.upload_max = bytes;
         self
     }
 
@@ -213,11 +290,13 @@ impl<S> Clone for App<S> {
 impl Settings {
     /// Creates a server that identifies each route by its index.
     pub(super) fn new_server(&self) -> HttpServer<usize> {
-        let routes = self.routes.iter().enumerate().map(|(index, &(method, path))| {
-            let route = Route::new(method, path, index).body(BodyRule::Whole(self.body_max));
+        let routes = self.routes.iter().enumerate().map(|(index, &Endpoint { method, path, is_upload })| {
+            let rule =
+                if is_upload { BodyRule::Parts(self.upload_max) } else { BodyRule::Whole(self.body_max) };
+            let route = Route::new(method, path, index).body(rule);
             if method == Method::Get { route.read_only() } else { route }
         });
-        HttpServer::new(self.server.clone(), routes.collect::<Vec<_>>())
+        HttpServer::new(self.server.clone(), routes.collect::<Vec<_>>()).with_kit(self.has_kit)
     }
 }
 

@@ -233,6 +233,10 @@ impl<S> Core<S> {
         }))
     }
 
+    pub(super) fn is_simulated(&self) -> bool {
+        self.0.is_simulated
+    }
+
     pub(super) fn set_time(&self, now: Now) {
         self.0.now.set(now);
     }

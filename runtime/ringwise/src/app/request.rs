@@ -2,13 +2,15 @@
 //! been reused.
 
 use super::error::HttpError;
+use super::live::Inbox;
 use serde::Deserialize;
 use std::fmt::{self, Display};
 use std::net::IpAddr;
 use std::str::FromStr;
 use web::Query;
+use wire::http::multipart;
 
-/// An HTTP request with its complete body.
+/// An HTTP request. It has its complete body, unless its route is an [upload](super::App::upload).
 ///
 /// The methods that parse input return an [`HttpError`] with status 400 and a message that describes the mistake. A handler can simply pass
 /// that error on with `?`.
@@ -18,7 +20,23 @@ pub struct Request {
     head: String,
     parameters: Vec<(&'static str, String)>,
     body: Vec<u8>,
+    /// The body of an upload, as it arrives.
+    pub(super) parts: Option<Inbox<Vec<u8>>>,
     client_ip: Option<IpAddr>,
+}
+
+/// A field or a file of a [multipart form](Request::multipart).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FormPart<'a> {
+    /// The name of the form's field.
+    pub name: &'a str,
+    /// The name of the file, if the part is a file. The client chooses it freely, so do not use it as a path.
+    pub file_name: Option<&'a str>,
+    /// The media type that the client has declared.
+    pub media: Option<&'a str>,
+    /// The content.
+    pub bytes: &'a [u8],
 }
 
 const FIRST_HEADER_LINE: usize = 3;
@@ -43,6 +61,7 @@ impl Request {
                 .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into()),
             parameters: parameters.iter().map(|(name, value)| (name, value.into_owned())).collect(),
             body: body.into_owned(),
+            parts: None,
             client_ip,
         }
     }
@@ -113,7 +132,39 @@ impl Request {
         cookies.find_map(|cookie| cookie.trim().strip_prefix(name)?.strip_prefix('='))
     }
 
-    /// Returns the body.
+    /// Like [`cookie`](Self::cookie), but reverses the percent-encoding of [`Response::cookie`](super::Response::cookie). Returns `None`
+    /// if the value is not encoded UTF-8 text.
+    #[must_use]
+    pub fn decoded_cookie(&self, name: &str) -> Option<String> {
+        String::from_utf8(wire::http::decode(self.cookie(name)?).ok()?.into()).ok()
+    }
+
+    /// Waits for the next part of an [upload](super::App::upload), and returns `None` at the end of the body. A part is never empty. On
+    /// other routes, the only part is the whole body, which this method takes out of the request.
+    ///
+    /// # Errors
+    /// Fails if the client disconnects or is too slow, if the body is malformed or too long, or if the response is already complete.
+    pub async fn next_part(&mut self) -> Result<Option<Vec<u8>>, HttpError> {
+        match &self.parts {
+            Some(parts) => parts.next().await.map_err(|_| HttpError::new(400, "the body is incomplete")),
+            None => Ok((!self.body.is_empty()).then(|| std::mem::take(&mut self.body))),
+        }
+    }
+
+    /// Returns the fields and files of a `multipart/form-data` body, in their order. [`App::body_max`](super::App::body_max) limits their
+    /// total size.
+    ///
+    /// # Errors
+    /// Fails if the body is not such a form, or has more than 1,024 parts.
+    pub fn multipart(&self) -> Result<Vec<FormPart<'_>>, HttpError> {
+        let parts = multipart::parse(self.header("content-type").unwrap_or_default(), self.whole_body()?)
+            .map_err(|error| HttpError::new(400, format!("the multipart form is invalid: {error}")))?;
+        let convert =
+            |multipart::Part { name, file_name, media, bytes }| FormPart { name, file_name, media, bytes };
+        Ok(parts.into_iter().map(convert).collect())
+    }
+
+    /// Returns the body. It is empty for an [upload](super::App::upload).
     #[must_use]
     pub fn body(&self) -> &[u8] {
         &self.body
@@ -124,7 +175,7 @@ impl Request {
     /// # Errors
     /// Fails if the body is not UTF-8.
     pub fn text(&self) -> Result<&str, HttpError> {
-        str::from_utf8(&self.body).map_err(|_| HttpError::new(400, "the body is not UTF-8 text"))
+        str::from_utf8(self.whole_body()?).map_err(|_| HttpError::new(400, "the body is not UTF-8 text"))
     }
 
     /// Deserializes the body from JSON, whatever its `Content-Type`. A byte order mark is ignored.
@@ -141,6 +192,13 @@ impl Request {
     #[must_use]
     pub fn client_ip(&self) -> Option<IpAddr> {
         self.client_ip
+    }
+
+    fn whole_body(&self) -> Result<&[u8], HttpError> {
+        match self.parts {
+            Some(_) => Err("the body of an upload must be read with `Request::next_part`".into()),
+            None => Ok(&self.body),
+        }
     }
 
     fn line(&self, index: usize) -> &str {

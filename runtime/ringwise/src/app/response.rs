@@ -1,9 +1,11 @@
 //! The response that a handler returns.
 
+use super::live::Parked;
 use machine::Context;
 use serde::Serialize;
 use std::borrow::Cow;
 use std::fmt::Write as _;
+use std::sync::Arc;
 use web::{HttpServer, JSON, RequestId, TEXT, page_headers};
 
 /// An HTTP response. The server adds the length, the date and the connection headers.
@@ -14,12 +16,14 @@ pub struct Response {
     media: Cow<'static, str>,
     headers: Vec<(String, String)>,
     body: Vec<u8>,
+    /// The closure that produces the body of a live response.
+    pub(super) producer: Option<Arc<Parked>>,
 }
 
 impl Response {
     /// Creates a response with status 200 and a body of the given media type, such as `image/png`.
     pub fn bytes(media: impl Into<Cow<'static, str>>, body: impl Into<Vec<u8>>) -> Self {
-        Self { status: 200, media: media.into(), headers: Vec::new(), body: body.into() }
+        Self { status: 200, media: media.into(), headers: Vec::new(), body: body.into(), producer: None }
     }
 
     /// Creates a response without a body.
@@ -82,8 +86,13 @@ impl Response {
     }
 
     pub(super) fn send<R: Copy>(&self, server: &mut HttpServer<R>, id: RequestId, cx: &mut impl Context) {
+        self.with_web_form(|response| server.respond(id, response, cx));
+    }
+
+    /// Passes the response to `send` in the form that the server needs.
+    pub(super) fn with_web_form<T>(&self, send: impl FnOnce(web::Response<'_>) -> T) -> T {
         if self.headers.is_empty() {
-            return server.respond(id, web::Response::new(self.status, &self.media, &self.body), cx);
+            return send(web::Response::new(self.status, &self.media, &self.body));
         }
         // If the server is given a media type, it adds all default headers for that type, even those that the handler has replaced. So give
         // the server no media type, and pass `Content-Type` and the remaining defaults as ordinary headers.
@@ -92,6 +101,6 @@ impl Response {
         let defaults = page_headers(&self.media).iter().copied().filter(|(name, _)| !is_replaced(name));
         let media = (!self.media.is_empty()).then_some(("Content-Type", &*self.media));
         let headers: Vec<_> = media.into_iter().chain(defaults).chain(own.clone()).collect();
-        server.respond(id, web::Response::new(self.status, "", &self.body).with(&headers), cx);
+        send(web::Response::new(self.status, "", &self.body).with(&headers))
     }
 }

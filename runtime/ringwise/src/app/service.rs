@@ -5,17 +5,21 @@ use super::builder::{App, Starter};
 use super::calls::Calls;
 use super::error::HttpError;
 use super::handle::{AnyValue, Core, Operation};
+use super::live::{Live, Reply};
 use super::oneshot::Sender;
+use super::origin::{Origin, without_response};
 use super::request::Request;
 use super::response::Response;
-use super::tasks::{BoxFuture, Tasks};
+use super::tasks::{Tasks, Woken};
+use machine::id::Key;
 use machine::{
     BlockingWork, ConnId, Context, CoreId, DisconnectReason, Input, Instant, ListenerId, Listening, Metrics,
     Opened, Parcel, Recovered, Service, StorageEvent, Ticket, TimerId, WorkError,
 };
 use std::time::Duration;
 use web::client::{ClientError, ClientResponse, HttpClient};
-use web::{HttpEvent, HttpServer, RequestId};
+use web::{HttpEvent, HttpServer};
+use wire::http::Framing;
 
 /// The maximum number of task polls and operations in one turn of the event loop. Any remaining work continues after
 /// the core has served its sockets.
@@ -42,6 +46,7 @@ pub struct AppService<S: 'static = ()> {
     /// The number of handlers and spawned tasks that are running.
     unfinished: usize,
     server: HttpServer<usize>,
+    live: Live,
     client: HttpClient<Sender<Result<ClientResponse, ClientError>>>,
     work: BlockingWork<Sender<Result<AnyValue, WorkError>>, AnyValue>,
     calls: Calls<S>,
@@ -49,17 +54,6 @@ pub struct AppService<S: 'static = ()> {
     wake_at: Option<Instant>,
     steps_left: usize,
     is_draining: bool,
-}
-
-/// The reason why a task runs.
-enum Origin {
-    Request {
-        id: RequestId,
-        route: usize,
-    },
-    Spawned,
-    /// The background task with this index.
-    Background(usize),
 }
 
 impl<S: 'static> AppService<S> {
@@ -73,9 +67,17 @@ impl<S: 'static> AppService<S> {
         if self.unfinished / TASKS_PER_CONNECTION_MAX >= self.app.settings.server.limits.connections_max {
             return self.server.refuse(id, 503, "the server is busy", cx);
         }
-        let request = Request::new(request, self.server.client_ip(id.conn()));
+        let handshake = self.server.handshake(&request, cx);
+        let is_upload = self.app.settings.routes[route].is_upload && request.head.framing != Framing::None;
+        let mut request = Request::new(request, self.server.client_ip(id.conn()));
+        if is_upload {
+            request.parts = Some(self.live.begin_upload(id, self.tasks.connection_waker(id.conn())));
+        }
         self.unfinished += 1;
-        self.tasks.spawn(Origin::Request { id, route }, self.handlers[route]((request, self.core.clone())));
+        self.tasks.spawn(
+            Origin::Request { id, route, handshake },
+            self.handlers[route]((request, self.core.clone())),
+        );
     }
 
     fn start_background(&mut self, index: usize, delay: Duration) {
@@ -113,14 +115,26 @@ impl<S: 'static> AppService<S> {
             sender.send(response);
         } else if let Some(sleeper) = self.core.next_due_sleeper(cx.now()) {
             sleeper.send(());
+        } else if let Some(ended) = self.server.ended() {
+            self.live.on_ended(ended, self.is_draining);
         } else if !self.calls.release_durable(cx) {
-            let Some(task) = self.tasks.next_woken() else { return false };
-            if let Some((origin, output)) = self.tasks.poll(task) {
-                let result = output.unwrap_or_else(|panic| Err(format!("it panicked: {panic}").into()));
-                self.finish(origin, result, cx);
+            match self.tasks.next_woken() {
+                Some(Woken::Task(task)) => self.poll(task, cx),
+                Some(Woken::Connection(conn)) => self.live.transfer(conn, &mut self.server, cx),
+                None => return false,
             }
         }
         true
+    }
+
+    fn poll(&mut self, task: Key, cx: &mut impl Context) {
+        let routes = &self.app.settings.routes;
+        if let Some((origin, output)) =
+            self.tasks.poll(task, |origin| cx.end_event_part(&origin.name(routes)))
+        {
+            let result = output.unwrap_or_else(|panic| Err(format!("it panicked: {panic}").into()));
+            self.finish(origin, result, cx);
+        }
     }
 
     fn start_operation(&mut self, operation: Operation<S>, cx: &mut impl Context) {
@@ -141,24 +155,20 @@ impl<S: 'static> AppService<S> {
         if !matches!(origin, Origin::Background(_)) {
             self.unfinished -= 1;
         }
-        match (origin, result) {
-            (Origin::Request { id, .. }, Ok(response)) => response.send(&mut self.server, id, cx),
-            (Origin::Request { id, route }, Err(error)) => {
-                if error.cause.is_some() {
-                    let (method, path) = self.app.settings.routes[route];
-                    log_failure(&format!("{} {path}", method.as_str()), &error);
-                }
-                match error.response {
-                    Some(response) => response.send(&mut self.server, id, cx),
-                    None => self.server.refuse(id, error.status, &error.message, cx),
+        origin.log_failure(&result, &self.app.settings.routes);
+        match origin {
+            Origin::Request { id, route, handshake } => {
+                let reply = Reply { id, handshake, result };
+                if let Some(task) = self.live.respond(reply, &self.core, &self.tasks, &mut self.server, cx) {
+                    self.unfinished += 1;
+                    self.tasks.spawn(Origin::Producer { id, route }, without_response(task));
                 }
             }
-            (Origin::Spawned, Err(error)) => log_failure("a spawned task", &error),
-            (Origin::Background(index), Err(error)) => {
-                log_failure("a background task", &error);
-                self.start_background(index, BACKGROUND_RESTART_DELAY);
+            Origin::Producer { id, .. } => self.live.end(id, result.is_ok(), &mut self.server, cx),
+            Origin::Background(index) if result.is_err() => {
+                self.start_background(index, BACKGROUND_RESTART_DELAY)
             }
-            (Origin::Spawned | Origin::Background(_), Ok(_)) => {}
+            Origin::Spawned | Origin::Background(_) => {}
         }
     }
 
@@ -177,19 +187,6 @@ impl<S: 'static> AppService<S> {
         cx.close_all();
         cx.shutdown_complete();
     }
-}
-
-/// Logs an error with its control characters replaced by spaces. The error may contain text from a client, who could
-/// otherwise forge log lines.
-fn log_failure(task: &str, error: &HttpError) {
-    log::error!("{task} failed: {}", error.to_string().replace(char::is_control, " "));
-}
-
-/// Gives a task the output type of a handler. The response is discarded.
-fn without_response(
-    task: impl Future<Output = Result<(), HttpError>> + 'static,
-) -> BoxFuture<Result<Response, HttpError>> {
-    Box::pin(async { task.await.map(|()| Response::empty(204)) })
 }
 
 impl<S: 'static> Service for AppService<S> {
@@ -214,6 +211,7 @@ impl<S: 'static> Service for AppService<S> {
             tasks: Tasks::new(cx.timer_waker(THREAD_TIMER)),
             unfinished: 0,
             server: app.settings.new_server(),
+            live: Live::default(),
             client: HttpClient::new(app.settings.client.clone()),
             work: BlockingWork::new(),
             calls: Calls::new(core.clone(), app.settings.has_disk),
@@ -256,15 +254,22 @@ impl<S: 'static> Service for AppService<S> {
         if !self.server.owns(conn) {
             self.client.on_bytes(conn, input, cx);
         }
-        while let Some(HttpEvent::Request(request)) = self.server.on_bytes(conn, input, cx) {
-            self.start_handler(request, cx);
+        while let Some(event) = self.server.on_bytes(conn, input, cx) {
+            match event {
+                HttpEvent::Request(request) => self.start_handler(request, cx),
+                HttpEvent::BodyPart(_, part) => self.live.on_part(conn, part, &mut self.server),
+                HttpEvent::BodyEnd(_) => self.live.on_body_end(conn),
+                HttpEvent::Message(_, message) => self.live.on_message(conn, message, &mut self.server),
+            }
             self.advance(cx);
         }
         self.advance(cx);
     }
 
     fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context<Message = ()>) {
-        if !self.server.on_writable(conn, cx) {
+        if self.server.on_writable(conn, cx) {
+            self.live.transfer(conn, &mut self.server, cx);
+        } else {
             self.client.on_writable(conn, cx);
         }
         self.advance(cx);

@@ -2,7 +2,7 @@
 //! deterministic in a simulation as any other service.
 
 use machine::id::Key;
-use machine::{Slab, catch_panic};
+use machine::{ConnId, Slab, catch_panic};
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,9 +24,16 @@ struct Task<L, T> {
     waker: Arc<TaskWaker>,
 }
 
+/// An entry of the run queue.
+pub(super) enum Woken {
+    Task(Key),
+    /// A task has queued output for this connection, or has made room for its input.
+    Connection(ConnId),
+}
+
 /// The tasks that have been woken. The lock is contended only if a task awaits the result of another thread.
 struct RunQueue {
-    keys: Mutex<VecDeque<Key>>,
+    woken: Mutex<VecDeque<Woken>>,
     thread: ThreadId,
     /// Wakes the core itself. When another thread wakes a task, the core may be asleep, and it needs an event to poll that task.
     core: Waker,
@@ -38,9 +45,14 @@ struct TaskWaker {
     queue: Arc<RunQueue>,
 }
 
+struct ConnectionWaker {
+    conn: ConnId,
+    queue: Arc<RunQueue>,
+}
+
 impl<L, T> Tasks<L, T> {
     pub(super) fn new(core: Waker) -> Self {
-        let queue = RunQueue { keys: Mutex::default(), thread: thread::current().id(), core };
+        let queue = RunQueue { woken: Mutex::default(), thread: thread::current().id(), core };
         Self { tasks: Slab::new(), queue: Arc::new(queue) }
     }
 
@@ -48,7 +60,12 @@ impl<L, T> Tasks<L, T> {
         let key = self.tasks.next_key();
         let waker = Arc::new(TaskWaker { key, is_queued: AtomicBool::new(true), queue: self.queue.clone() });
         self.tasks.insert(Task { label, future, waker });
-        self.queue.keys().push_back(key);
+        self.queue.woken().push_back(Woken::Task(key));
+    }
+
+    /// Returns a waker that queues [`Woken::Connection`] each time that it is woken.
+    pub(super) fn connection_waker(&self, conn: ConnId) -> Waker {
+        Arc::new(ConnectionWaker { conn, queue: self.queue.clone() }).into()
     }
 
     pub(super) fn cancel_if(&mut self, matches: impl Fn(&L) -> bool) {
@@ -59,16 +76,18 @@ impl<L, T> Tasks<L, T> {
         }
     }
 
-    pub(super) fn next_woken(&mut self) -> Option<Key> {
-        self.queue.keys().pop_front()
+    pub(super) fn next_woken(&mut self) -> Option<Woken> {
+        self.queue.woken().pop_front()
     }
 
-    /// Polls a task. If that ends the task, returns its label and either its output or the message of its panic.
-    pub(super) fn poll(&mut self, key: Key) -> Option<(L, Result<T, String>)> {
+    /// Polls a task, and then passes its label to `polled`. If the task has ended, returns its label and either its output or the message of its panic.
+    pub(super) fn poll(&mut self, key: Key, polled: impl FnOnce(&L)) -> Option<(L, Result<T, String>)> {
         let task = self.tasks.get_mut(key)?;
         task.waker.is_queued.swap(false, Ordering::AcqRel);
         let waker = Waker::from(task.waker.clone());
-        let outcome = match catch_panic(|| task.future.as_mut().poll(&mut Context::from_waker(&waker))) {
+        let poll = catch_panic(|| task.future.as_mut().poll(&mut Context::from_waker(&waker)));
+        polled(&task.label);
+        let outcome = match poll {
             Ok(Poll::Pending) => return None,
             Ok(Poll::Ready(output)) => Ok(output),
             Err(message) => Err(message),
@@ -78,18 +97,28 @@ impl<L, T> Tasks<L, T> {
 }
 
 impl RunQueue {
-    fn keys(&self) -> MutexGuard<'_, VecDeque<Key>> {
-        self.keys.lock().expect("nothing panics while the queue is locked")
+    fn woken(&self) -> MutexGuard<'_, VecDeque<Woken>> {
+        self.woken.lock().expect("nothing panics while the queue is locked")
+    }
+
+    fn push_from_any_thread(&self, woken: Woken) {
+        self.woken().push_back(woken);
+        if thread::current().id() != self.thread {
+            self.core.wake_by_ref();
+        }
     }
 }
 
 impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
         if !self.is_queued.swap(true, Ordering::AcqRel) {
-            self.queue.keys().push_back(self.key);
-            if thread::current().id() != self.queue.thread {
-                self.queue.core.wake_by_ref();
-            }
+            self.queue.push_from_any_thread(Woken::Task(self.key));
         }
+    }
+}
+
+impl Wake for ConnectionWaker {
+    fn wake(self: Arc<Self>) {
+        self.queue.push_from_any_thread(Woken::Connection(self.conn));
     }
 }

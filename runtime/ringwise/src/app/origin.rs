@@ -1,0 +1,68 @@
+//! The reason why a task runs, and the name under which the log reports the task.
+
+use super::builder::Endpoint;
+use super::error::HttpError;
+use super::live::DISCONNECTED;
+use super::response::Response;
+use super::tasks::BoxFuture;
+use std::fmt::{self, Display};
+use web::{Handshake, RequestId};
+
+pub(super) enum Origin {
+    Request {
+        id: RequestId,
+        route: usize,
+        handshake: Handshake,
+    },
+    /// The closure of a live response.
+    Producer {
+        id: RequestId,
+        route: usize,
+    },
+    Spawned,
+    /// The background task with this index.
+    Background(usize),
+}
+
+struct Name<'a>(&'a Origin, &'a [Endpoint]);
+
+impl Origin {
+    /// Returns a name such as `GET /users/{id}`.
+    pub(super) fn name<'a>(&'a self, routes: &'a [Endpoint]) -> impl Display {
+        Name(self, routes)
+    }
+
+    /// Logs the error of a task, unless it concerns only the client. Control characters are replaced by spaces, because the error may
+    /// contain text from a client, who could otherwise forge log lines.
+    pub(super) fn log_failure(&self, result: &Result<Response, HttpError>, routes: &[Endpoint]) {
+        let Err(error) = result else { return };
+        let is_for_client = match self {
+            Self::Request { .. } => error.cause.is_none(),
+            Self::Producer { .. } => error.status < 500,
+            Self::Spawned | Self::Background(_) => error.status == DISCONNECTED,
+        };
+        if !is_for_client {
+            log::error!("{} failed: {}", self.name(routes), error.to_string().replace(char::is_control, " "));
+        }
+    }
+}
+
+impl Display for Name<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self.0 {
+            Origin::Request { route, .. } | Origin::Producer { route, .. } => {
+                let Endpoint { method, path, .. } = self.1[route];
+                write!(f, "{} {path}", method.as_str())
+            }
+            Origin::Spawned => f.write_str("a spawned task"),
+            Origin::Background(_) => f.write_str("a background task"),
+        }
+    }
+}
+
+/// Gives a task the output type of a handler. The response is discarded.
+pub(super) fn without_response(
+    task: impl Future<Output = Result<(), HttpError>> + 'static,
+) -> BoxFuture<Result<Response, HttpError>> {
+    Box::pin(async { task.await.map(|()| Response::empty(204)) })
+}
