@@ -17,6 +17,8 @@
 mod builder;
 mod calls;
 mod cookie;
+mod data;
+mod data_options;
 mod error;
 mod files;
 mod group;
@@ -28,11 +30,12 @@ mod request;
 mod response;
 mod route_path;
 mod service;
-mod table;
+mod storage;
 mod tasks;
 
 pub use builder::App;
 pub use cookie::Cookie;
+pub use data::{Keys, Table, Transaction, Watch};
 pub use error::HttpError;
 pub use group::Group;
 pub use handle::Core;
@@ -40,9 +43,14 @@ pub use live::{BodyWriter, Events, Message, Socket};
 pub use request::{FormPart, Request};
 pub use response::Response;
 pub use service::AppService;
-pub use table::Table;
+#[cfg(feature = "raft")]
+pub use storage::NodeMessage;
 #[doc(no_inline)]
 pub use web::client::ClientRequest;
+
+/// Like [`AppService`], for the simulation of a [replicated](App::replicated) app.
+#[cfg(feature = "raft")]
+pub type ReplicatedService<S = ()> = AppService<S, NodeMessage>;
 
 /// The result of a handler. The `?` operator converts other errors into an [`HttpError`].
 pub type Result<T = Response, E = HttpError> = std::result::Result<T, E>;

@@ -12,18 +12,49 @@ mod compaction;
 mod record;
 
 use compaction::{Compaction, RETRY_DELAY_MIN, TIMER};
-use machine::{Context, LogPosition, Metrics, Recovered, ShardInfo, StorageEvent, TimerId};
-use record::Operation;
+use machine::{Context, CoreId, LogPosition, Metrics, Recovered, ShardInfo, StorageEvent, TimerId};
+pub(crate) use record::{Operation, PINNED};
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt;
 use std::ops::Bound;
 use std::time::Duration;
+use std::{fmt, iter};
 
 /// The maximum combined size of a key and its value. The size is limited because the core can do nothing else while it copies an entry.
 const ENTRY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Writes fail with `StoreError::Busy` while this many bytes of changes are not yet durable. The log's own back-pressure is not enough,
 /// because it only stops this core from reading its sockets, and writes also arrive from other cores.
 const PENDING_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+pub(crate) type Entries = BTreeMap<Box<[u8]>, Box<[u8]>>;
+
+/// Appends a record that may have pinned keys to `output`.
+#[cfg(feature = "http")]
+pub(crate) fn write_record<'a>(operations: impl IntoIterator<Item = Operation<'a>>, output: &mut Vec<u8>) {
+    record::write(true, operations, output);
+}
+
+/// Passes each operation of such a record to `apply`. The error is a message for the operator.
+#[cfg(feature = "http")]
+pub(crate) fn read_record<'a>(record: &'a [u8], apply: impl FnMut(Operation<'a>)) -> Result<(), String> {
+    record::read(true, record, apply)
+}
+
+/// Decides which core owns a key.
+#[derive(Clone, Copy)]
+struct Placement {
+    /// Whether keys that begin with [`PINNED`] belong to core 0.
+    has_pinned_keys: bool,
+}
+
+impl Placement {
+    fn is_pinned(self, key: &[u8]) -> bool {
+        self.has_pinned_keys && key.first() == Some(&PINNED)
+    }
+
+    fn owner(self, shard: ShardInfo, key: &[u8]) -> CoreId {
+        if self.is_pinned(key) { CoreId(0) } else { shard.core_for(key) }
+    }
+}
 
 /// The reason why a write was refused. A refused write changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +92,8 @@ impl std::error::Error for StoreError {}
 /// The methods for a single key panic unless this core [owns](ShardInfo::core_for) the key.
 pub struct DurableMap<T> {
     shard: ShardInfo,
-    entries: BTreeMap<Box<[u8]>, Box<[u8]>>,
+    placement: Placement,
+    entries: Entries,
     /// The keys whose last change is not yet durable, with the position of that change.
     pending: BTreeMap<Box<[u8]>, LogPosition>,
     /// The position and size of each record that is not yet durable.
@@ -97,6 +129,7 @@ impl<T> DurableMap<T> {
     pub fn new(shard: ShardInfo) -> Self {
         Self {
             shard,
+            placement: Placement { has_pinned_keys: false },
             entries: BTreeMap::new(),
             pending: BTreeMap::new(),
             pending_records: VecDeque::new(),
@@ -112,6 +145,16 @@ impl<T> DurableMap<T> {
             retry_delay: RETRY_DELAY_MIN,
             snapshots: 0,
         }
+    }
+
+    #[cfg(feature = "http")]
+    pub(crate) fn with_pinned_keys(shard: ShardInfo) -> Self {
+        Self { placement: Placement { has_pinned_keys: true }, ..Self::new(shard) }
+    }
+
+    #[cfg(feature = "http")]
+    pub(crate) fn entries(&self) -> &Entries {
+        &self.entries
     }
 
     /// Returns a key's latest value, which may not be [durable](Self::is_durable) yet.
@@ -150,10 +193,7 @@ impl<T> DurableMap<T> {
     #[track_caller]
     pub fn insert(&mut self, key: &[u8], value: &[u8], cx: &mut impl Context) -> Result<(), StoreError> {
         self.assert_owned(key);
-        if key.len() + value.len() > ENTRY_BYTES_MAX {
-            return Err(StoreError::TooLarge);
-        }
-        self.write(key, Operation::Insert { key, value }, cx)
+        self.commit(iter::once(Operation::Insert { key, value }), cx)
     }
 
     /// Removes a key from memory, and appends the change to the log. Does nothing if the key is absent.
@@ -165,7 +205,7 @@ impl<T> DurableMap<T> {
         if self.get(key).is_none() {
             return Ok(());
         }
-        self.write(key, Operation::Remove { key }, cx)
+        self.commit(iter::once(Operation::Remove { key }), cx)
     }
 
     /// Returns false while a power cut could undo the last insertion or removal of this key.
@@ -207,10 +247,10 @@ impl<T> DurableMap<T> {
         if matches!(self.recovery, Recovery::Failed(_)) {
             return;
         }
-        let shard = self.shard;
-        let result = record::read(bytes, |operation| match operation {
+        let (shard, placement) = (self.shard, self.placement);
+        let result = record::read(placement.has_pinned_keys, bytes, |operation| match operation {
             Operation::Insert { key, .. } | Operation::Remove { key }
-                if shard.core_for(key) != shard.core => {}
+                if placement.owner(shard, key) != shard.core => {}
             Operation::Clear { core, cores } if cores == shard.cores && core != shard.core => {}
             _ => self.apply(operation),
         });
@@ -272,7 +312,7 @@ impl<T> DurableMap<T> {
 
     #[track_caller]
     fn assert_owned(&self, key: &[u8]) {
-        let owner = self.shard.core_for(key);
+        let owner = self.placement.owner(self.shard, key);
         assert!(
             owner == self.shard.core,
             "the `DurableMap` of core {} was given a key of core {}: send the request to `cx.core_for(key)`",
@@ -281,12 +321,16 @@ impl<T> DurableMap<T> {
         );
     }
 
-    fn write(
+    /// Applies changes of this core's keys, and appends them to the log as one record. A crash therefore keeps all of them or none.
+    pub(crate) fn commit<'a>(
         &mut self,
-        key: &[u8],
-        operation: Operation<'_>,
+        operations: impl Iterator<Item = Operation<'a>> + Clone,
         cx: &mut impl Context,
     ) -> Result<(), StoreError> {
+        let is_too_large = |operation| matches!(operation, Operation::Insert { key, value } if key.len() + value.len() > ENTRY_BYTES_MAX);
+        if operations.clone().any(is_too_large) {
+            return Err(StoreError::TooLarge);
+        }
         match self.recovery {
             Recovery::Complete if !self.is_disk_full => {}
             // After a failed recovery, the program is about to exit, and must not add to a log that it cannot read.
@@ -298,14 +342,17 @@ impl<T> DurableMap<T> {
         if self.pending_bytes >= PENDING_BYTES_MAX {
             return Err(StoreError::Busy);
         }
-        let record = operation.to_record();
+        let keys = operations.clone().filter_map(Operation::key);
+        let has_pinned_keys = keys.clone().any(|key| self.placement.is_pinned(key));
+        let mut record = record::empty(has_pinned_keys, operations.clone().map(Operation::size).sum());
+        operations.clone().for_each(|operation| operation.write(&mut record));
         let position = cx.append_record(&record);
         self.last_write = Some(position);
-        self.pending.insert(key.into(), position);
+        self.pending.extend(keys.map(|key| (key.into(), position)));
         self.pending_records.push_back((position, record.len()));
         self.pending_bytes += record.len();
         self.stored_bytes += record.len();
-        self.apply(operation);
+        operations.for_each(|operation| self.apply(operation));
         Ok(())
     }
 
@@ -319,7 +366,7 @@ impl<T> DurableMap<T> {
             Operation::Remove { key } => self.entries.remove(key).map_or(0, |old| size(key, &old)),
             Operation::Clear { core, cores } => {
                 let writer = ShardInfo { core, cores, ..self.shard };
-                let removed = self.entries.extract_if(.., |key, _| writer.core_for(key) == core);
+                let removed = self.entries.extract_if(.., |key, _| self.placement.owner(writer, key) == core);
                 removed.map(|(key, value)| size(&key, &value)).sum()
             }
         };

@@ -13,6 +13,15 @@ pub mod web {}
 #[cfg(feature = "http")]
 #[doc = include_str!("../guide/live.md")]
 pub mod live {}
+#[cfg(all(feature = "http", feature = "raft"))]
+#[doc = include_str!("../guide/data.md")]
+///
+/// # A complete example
+///
+/// ```no_run
+#[doc = include_str!("../examples/bank.rs")]
+/// ```
+pub mod data {}
 #[doc = include_str!("../guide/service.md")]
 pub mod service {}
 #[doc = include_str!("../guide/messages.md")]

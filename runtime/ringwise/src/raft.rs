@@ -4,6 +4,8 @@ mod replica;
 mod requests;
 mod state_machine;
 
+#[cfg(feature = "http")]
+pub(crate) use replica::Sizes;
 pub use replica::{ArchivedMessage, COMMAND_BYTES_MAX, Config, Message, Replica, TIMER};
 pub use requests::{Error, Outcome, PENDING_MAX};
 pub use state_machine::StateMachine;

@@ -10,6 +10,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// The header of a data file has room for this many bytes of the service's name.
+const NAME_BYTES_MAX: usize = 16;
+/// The names of apps are stored in their data directories, so they must never change.
+const APP: &str = "app";
+const REPLICATED_APP: &str = "replicated-app";
+
 /// Runs a service on every core of this machine until SIGTERM or Ctrl-C. Call it at the end of `main`.
 ///
 /// On a fatal error, the program prints a message and exits with one of these statuses:
@@ -34,6 +40,7 @@ where
 /// A builder that holds a service's configuration and the runtime's settings.
 pub struct Runtime<C> {
     settings: RuntimeConfig<C>,
+    name: Option<&'static str>,
     metrics: Option<SocketAddr>,
     has_children: bool,
     #[cfg(feature = "tls")]
@@ -49,6 +56,7 @@ impl<C: Clone + Send> Runtime<C> {
         settings.warn = |message| log::warn!("{message}");
         Self {
             settings,
+            name: None,
             metrics: None,
             has_children: false,
             #[cfg(feature = "tls")]
@@ -68,6 +76,21 @@ impl<C: Clone + Send> Runtime<C> {
         self.with(|settings| {
             (settings.data, settings.recovery) = (Some(directory.into()), RecoveryScope::All)
         })
+    }
+
+    /// Sets the name that identifies the service in its data files and on links between nodes. By default, that is the name of the
+    /// service's type, so set the old name here when you rename the type.
+    ///
+    /// # Panics
+    /// Panics unless the name has 1 to 16 bytes.
+    #[must_use]
+    #[track_caller]
+    pub fn name(self, name: &'static str) -> Self {
+        assert!(
+            (1..=NAME_BYTES_MAX).contains(&name.len()),
+            "a service's name must have 1 to {NAME_BYTES_MAX} bytes"
+        );
+        Self { name: Some(name), ..self }
     }
 
     /// Serves the metrics of all cores in Prometheus format at this address, under any path. They include the runtime's
@@ -126,7 +149,7 @@ impl<C: Clone + Send> Runtime<C> {
     /// # Errors
     /// Never returns an error, because a fatal error exits the process. The `Result` lets `main` end with this call.
     pub fn run<S: Service<Config = C> + Send>(self) -> Result {
-        fatal::install(name::<S>());
+        fatal::install(self.name.unwrap_or(name::<S>()));
         match self.try_run::<S>() {
             Ok(_) => Ok(()),
             Err(why) => fatal::exit(why),
@@ -139,7 +162,8 @@ impl<C: Clone + Send> Runtime<C> {
     /// # Errors
     /// Returns the fatal error that prevented the service from starting or continuing.
     pub fn try_run<S: Service<Config = C> + Send>(self) -> std::result::Result<Vec<S>, ExitError> {
-        reactor::run::<S>(self.prepare(name::<S>())?)
+        let name = self.name.unwrap_or(name::<S>());
+        reactor::run::<S>(self.prepare(name)?).map_err(|error| explain_foreign_data(error, name))
     }
 
     /// Sets up everything that must exist before the cores start. `name` identifies the service in its files and links.
@@ -188,15 +212,59 @@ impl<S: 'static> Runtime<crate::app::App<S>> {
     /// # Errors
     /// Never returns an error, because a fatal error exits the process. The `Result` lets `main` end with this call.
     pub fn serve(mut self) -> Result {
-        // The name is stored in the data directory, so it must never change.
-        const NAME: &str = "app";
-        fatal::install(NAME);
         self.settings.config.run_on_real_cores(self.settings.data.is_some());
-        match self.prepare(NAME).and_then(reactor::run_local::<crate::app::AppService<S>>) {
+        #[cfg(feature = "raft")]
+        if self.settings.config.is_replicated() {
+            return self.serve_as::<crate::app::ReplicatedService<S>>(REPLICATED_APP);
+        }
+        self.serve_as::<crate::app::AppService<S>>(APP)
+    }
+
+    /// [Replicates](crate::guide::data#three-nodes) the app's tables. `nodes` has the addresses at which the nodes accept each other's
+    /// links, in the same order on every node, and `node` is this node's index in that list. All nodes need the same key, and each needs
+    /// its own [data directory](Self::data).
+    #[cfg(feature = "raft")]
+    #[must_use]
+    pub fn replicate(mut self, node: u16, nodes: &[SocketAddr], key: reactor::ClusterKey) -> Self {
+        let Some(&at) = nodes.get(usize::from(node)) else {
+            fatal::exit(ExitError::misuse(format!(
+                "there is no node {node} among {} nodes, which are counted from 0",
+                nodes.len()
+            )));
+        };
+        let others = (0..).map(NodeId).zip(nodes.iter().copied()).filter(|(other, _)| other.0 != node);
+        self.settings.config = self.settings.config.replicated(nodes.len() as u16);
+        self.cluster(NodeId(node), ClusterConfig { at, version: 1, nodes: others.collect(), key: Some(key) })
+    }
+
+    fn serve_as<T: Service<Config = crate::app::App<S>>>(self, kind: &'static str) -> Result {
+        let name = self.name.unwrap_or(kind);
+        fatal::install(name);
+        if self.settings.config.is_replicated()
+            && (self.settings.cluster.is_none() || self.settings.data.is_none())
+        {
+            fatal::exit(ExitError::misuse("a replicated app needs `Runtime::replicate` and `Runtime::data`"));
+        }
+        match self.prepare(name).and_then(reactor::run_local::<T>) {
             Ok(()) => Ok(()),
-            Err(why) => fatal::exit(why),
+            Err(why) => fatal::exit(explain_foreign_data(why, name)),
         }
     }
+}
+
+/// If the error refuses the data of a service with another name, adds what the operator can do.
+fn explain_foreign_data(mut error: ExitError, name: &str) -> ExitError {
+    let before = error.sentence.strip_suffix(&format!(", not by {name}"));
+    let Some((_, writer)) = before.and_then(|text| text.rsplit_once("it was written by ")) else {
+        return error;
+    };
+    error.sentence += &if [writer, name].iter().all(|name| [APP, REPLICATED_APP].contains(name)) {
+        ". To move data between one node and a cluster, make a backup and restore it into an empty directory"
+            .to_owned()
+    } else {
+        format!(". If the service was only renamed, keep its old name with `Runtime::name({writer:?})`")
+    };
+    error
 }
 
 /// Returns the service's type name without the module path. This name identifies the service in messages, in its files and on links between

@@ -38,6 +38,14 @@ pub trait SimHttp: sealed::Sealed {
         pending.into_iter().map(|pending| self.wait_http(pending)).collect()
     }
 
+    /// Like [`http_all`](Self::http_all), but sends each request to a random node, and repeats it until it gets a response whose status is
+    /// not 503, 504 or 507. The requests must be idempotent.
+    ///
+    /// # Panics
+    /// Panics if a request is still failing after ten times the timeout of [`Simulation::run_until`].
+    fn http_with_retries(&mut self, requests: impl IntoIterator<Item = ClientRequest>)
+    -> Vec<ClientResponse>;
+
     /// Sends a request to the first listener of the first node, without running the simulation.
     fn start_http(&mut self, request: ClientRequest) -> PendingHttp {
         self.start_http_at(NodeId(0), 0, request)
@@ -82,6 +90,27 @@ pub struct PendingHttp {
 }
 
 impl<S: Service> SimHttp for Simulation<S> {
+    fn http_with_retries(
+        &mut self,
+        requests: impl IntoIterator<Item = ClientRequest>,
+    ) -> Vec<ClientResponse> {
+        let deadline = self.now() + 10 * self.patience();
+        let start = |sim: &mut Self, request: &ClientRequest| {
+            let node = NodeId((sim.workload().next_u64() % u64::from(sim.nodes())) as u16);
+            sim.start_http_at(node, 0, request.clone())
+        };
+        let started: Vec<_> = requests.into_iter().map(|request| (start(self, &request), request)).collect();
+        let finish = |(mut pending, request)| loop {
+            match self.wait_http(pending) {
+                Ok(response) if !matches!(response.status, 503 | 504 | 507) => return response,
+                failure => assert!(self.now() < deadline, "a request keeps failing: {failure:?}"),
+            }
+            self.run_for(REFUSAL_DELAY);
+            pending = start(self, &request);
+        };
+        started.into_iter().map(finish).collect()
+    }
+
     fn start_http_at(&mut self, node: NodeId, listener: usize, request: ClientRequest) -> PendingHttp {
         let mut config = ClientConfig::default();
         config.timeout = self.patience();

@@ -1,5 +1,6 @@
 //! The builder that describes a web service. Every core creates its own instance of the service from this description.
 
+use super::data::Preparation;
 use super::error::HttpError;
 use super::files::Files;
 use super::group::Group;
@@ -8,7 +9,7 @@ use super::request::Request;
 use super::response::Response;
 use super::route_path;
 use super::tasks::BoxFuture;
-use machine::{Address, Metrics};
+use machine::{Address, Metrics, NodeId};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -49,6 +50,9 @@ pub(super) struct Settings {
     has_kit: bool,
     pub(super) is_simulated: bool,
     pub(super) has_disk: bool,
+    pub(super) preparation: Preparation,
+    /// All nodes of the cluster. The list is empty unless the app is replicated.
+    pub(super) nodes: Vec<NodeId>,
 }
 
 /// The requests that one handler receives.
@@ -110,6 +114,8 @@ impl<S: 'static> App<S> {
             has_kit: true,
             is_simulated: true,
             has_disk: true,
+            preparation: Preparation::default(),
+            nodes: Vec::new(),
         };
         Self {
             settings,
@@ -221,7 +227,8 @@ impl<S: 'static> App<S> {
         self
     }
 
-    /// Adds a background task, such as a loop that removes expired entries. Core 0 starts it after the stored data is loaded.
+    /// Adds a background task, such as a loop that removes expired entries. Core 0 starts it after the stored data is loaded. In a
+    /// cluster, every node runs it; see [`background_on_leader`](Self::background_on_leader).
     ///
     /// If the task fails or panics, the error is logged and the task starts again a second later. If it returns `Ok`,
     /// it does not run again. A shutdown cancels the task at its current `await`.

@@ -2,9 +2,9 @@
 //! and returns the result to the handler's future.
 
 use super::error::HttpError;
-use super::handle::{Caller, Change, Core, Job, Outcome, Store};
+use super::handle::{Core, Job};
 use super::oneshot::Sender;
-use crate::durable_map::StoreError;
+use super::storage::{Caller, Outcome, Storage};
 use machine::id::Key;
 use machine::{Context, CoreId, Parcel, Slab, catch_panic};
 
@@ -17,17 +17,18 @@ enum Envelope<S> {
     Result(Key, Outcome),
 }
 
-pub(super) struct Calls<S> {
+pub(super) struct Calls<S, T> {
     core: Core<S>,
-    pub(super) store: Store,
+    /// This core's entries. In a cluster, only core 0 has any.
+    pub(super) storage: Option<T>,
     has_disk: bool,
     /// The jobs that this core has requested and that have no result yet.
     pending: Slab<Sender<Outcome>>,
 }
 
-impl<S: 'static> Calls<S> {
-    pub(super) fn new(core: Core<S>, has_disk: bool) -> Self {
-        Self { store: Store::new(core.shard()), pending: Slab::new(), core, has_disk }
+impl<S: 'static, T: Storage> Calls<S, T> {
+    pub(super) fn new(core: Core<S>, storage: Option<T>, has_disk: bool) -> Self {
+        Self { core, storage, has_disk, pending: Slab::new() }
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -49,10 +50,9 @@ impl<S: 'static> Calls<S> {
         self.receive(from, parcel.open().expect("an app sends only envelopes"), cx);
     }
 
-    /// A job's result is held back until the data that the job read or wrote is durable. This method takes one result whose data has become
-    /// durable, and sends it to the core that requested the job. Returns false if there is no such result.
+    /// Sends one result that the storage has released to the core that requested it. Returns false if there is no such result.
     pub(super) fn release_durable(&mut self, cx: &mut impl Context) -> bool {
-        let Some((caller, outcome)) = self.store.released() else { return false };
+        let Some((caller, outcome)) = self.storage.as_mut().and_then(T::finished) else { return false };
         self.send(caller.core, Envelope::Result(caller.call, outcome), cx);
         true
     }
@@ -67,45 +67,34 @@ impl<S: 'static> Calls<S> {
 
     fn receive(&mut self, from: CoreId, envelope: Envelope<S>, cx: &mut impl Context) {
         match envelope {
-            Envelope::Job(call, job) => match self.execute(job, cx) {
-                (outcome, true) => self.send(from, Envelope::Result(call, outcome), cx),
-                // The result depends on an earlier write that is waiting for disk space. Failing the job is safe: a
-                // full disk refuses writes, so the job itself has changed nothing.
-                _ if self.store.is_disk_full() => {
-                    self.send(from, Envelope::Result(call, Err(StoreError::DiskFull.into())), cx);
+            Envelope::Job(call, job) => {
+                if let Some(outcome) = self.execute(Caller { core: from, call }, job, cx) {
+                    self.send(from, Envelope::Result(call, outcome), cx);
                 }
-                (outcome, false) => self.store.wait((Caller { core: from, call }, outcome)),
-            },
+            }
             Envelope::Result(call, outcome) => {
                 self.pending.remove(call).expect("a call has only one result").send(outcome);
             }
         }
     }
 
-    /// Returns the job's result, and whether the stored data that it depends on is durable.
-    fn execute(&mut self, job: Job<S>, cx: &mut impl Context) -> (Outcome, bool) {
-        match job {
-            Job::State(access) => (catch_panic(|| self.core.state(access)).map_err(HttpError::from), true),
-            _ if !self.has_disk => {
-                (Err("a table needs a data directory: set one with `Runtime::data`".into()), true)
+    /// Returns the job's result, or `None` if the storage will release it later.
+    fn execute(&mut self, caller: Caller, job: Job<S>, cx: &mut impl Context) -> Option<Outcome> {
+        match (job, self.storage.as_mut().filter(|_| self.has_disk)) {
+            (Job::State(access), _) => {
+                return Some(catch_panic(|| self.core.state(access)).map_err(HttpError::from));
             }
-            Job::Scan(prefix, scan) => (Ok(scan(&self.store)), self.store.is_prefix_durable(&prefix)),
-            Job::Entry(key, decide) => {
-                let decision = catch_panic(|| decide(self.store.get(&key))).map_err(HttpError::from);
-                let (change, outcome) = match decision.flatten() {
-                    Ok((change, result)) => (change, Ok(result)),
-                    Err(error) => (Change::Keep, Err(error)),
-                };
-                let written = match change {
-                    Change::Keep => Ok(()),
-                    Change::Insert(value) => self.store.insert(&key, &value, cx),
-                    Change::Remove => self.store.remove(&key, cx),
-                };
-                if let Err(refusal) = written {
-                    return (Err(refusal.into()), true);
-                }
-                (outcome, self.store.is_durable(&key))
+            (Job::Data(access), Some(storage)) => {
+                storage.start(caller, access, cx);
+                return None;
             }
+            (Job::Data(_), None) => {
+                return Some(Err("a table needs a data directory: set one with `Runtime::data`".into()));
+            }
+            (Job::Open, _) => self.core.open_tables(),
+            (Job::Fail(why), _) => cx.fail(&why),
+            (Job::Resign, storage) => storage.into_iter().for_each(|storage| storage.resign(cx)),
         }
+        Some(Ok(Box::new(())))
     }
 }

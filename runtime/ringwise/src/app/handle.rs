@@ -5,11 +5,9 @@
 
 use super::error::HttpError;
 use super::oneshot::{self, Sender};
+use super::storage::{Access, AnyValue, Outcome};
 use super::tasks::BoxFuture;
-use crate::durable_map::DurableMap;
-use machine::id::Key;
 use machine::{Context, CoreId, Instant, Now, Rng, ShardInfo, WallTime, WorkError};
-use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -17,33 +15,24 @@ use std::rc::Rc;
 use std::time::Duration;
 use web::client::{ClientError, ClientRequest, ClientResponse};
 
-/// The type-erased result of a user's closure. The future that awaits the result downcasts it to its real type.
-pub(super) type AnyValue = Box<dyn Any + Send>;
-pub(super) type Outcome = Result<AnyValue, HttpError>;
-
-/// This core's share of all tables. The map also holds back the result of a `Job` until the data that the job read or wrote is durable.
-pub(super) type Store = DurableMap<(Caller, Outcome)>;
-
-/// Identifies the future that awaits a [`Job`].
-#[derive(Clone, Copy)]
-pub(super) struct Caller {
-    pub(super) core: CoreId,
-    pub(super) call: Key,
-}
-
-/// A closure that runs on the core that owns its data.
+/// Work for the core that owns the data.
 pub(super) enum Job<S> {
     State(Box<dyn FnOnce(&mut S) -> AnyValue + Send>),
-    /// Reads the stored value of a key, and decides how to change it.
-    Entry(Vec<u8>, Box<dyn FnOnce(Option<&[u8]>) -> Result<(Change, AnyValue), HttpError> + Send>),
-    /// Reads keys that begin with a prefix.
-    Scan(Vec<u8>, Box<dyn FnOnce(&Store) -> AnyValue + Send>),
+    Data(Access),
+    /// Lets the core's handlers use the tables.
+    Open,
+    /// Terminates the program with this message.
+    Fail(String),
+    /// Passes the leadership to another node.
+    Resign,
 }
 
-pub(super) enum Change {
-    Keep,
-    Insert(Vec<u8>),
-    Remove,
+/// The facts about the stored data that every core needs.
+#[derive(Clone, Copy)]
+pub(super) struct DataInfo {
+    pub(super) is_replicated: bool,
+    /// The number of the app's last migration.
+    pub(super) schema_version: u32,
 }
 
 pub(super) enum Operation<S> {
@@ -70,7 +59,12 @@ struct Shared<S> {
     is_simulated: bool,
     operations: RefCell<VecDeque<Operation<S>>>,
     sleepers: RefCell<BTreeMap<SleepKey, Sender<()>>>,
-    sleeps_started: Cell<u64>,
+    last_serial: Cell<u64>,
+    data: DataInfo,
+    /// The accesses that wait until the data has been restored and migrated. `None` means that the tables are open.
+    held: RefCell<Option<Vec<Operation<S>>>>,
+    /// Whether this is core 0 of the leader.
+    is_leader: Cell<bool>,
 }
 
 impl<S: 'static> Core<S> {
@@ -183,8 +177,7 @@ impl<S: 'static> Core<S> {
     /// Waits for at least this long. Dropping the future releases its timer.
     pub fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + use<S> {
         let (sender, elapsed) = oneshot::channel();
-        self.0.sleeps_started.update(|count| count + 1);
-        let timer = Sleep { core: self.clone(), key: (self.now() + duration, self.0.sleeps_started.get()) };
+        let timer = Sleep { core: self.clone(), key: (self.now() + duration, self.next_serial()) };
         self.0.sleepers.borrow_mut().insert(timer.key, sender);
         async move {
             elapsed.await;
@@ -213,6 +206,35 @@ impl<S: 'static> Core<S> {
         async { result.await.map(downcast) }
     }
 
+    /// Like [`submit`](Self::submit), but waits until the tables are open.
+    pub(super) fn access<R: 'static>(
+        &self,
+        owner: CoreId,
+        access: Access,
+    ) -> impl Future<Output = Result<R, HttpError>> + use<S, R> {
+        let (sender, result) = oneshot::channel();
+        let call = Operation::Call(owner, Job::Data(access), sender);
+        match &mut *self.0.held.borrow_mut() {
+            Some(held) => held.push(call),
+            None => self.queue(call),
+        }
+        async { result.await.map(downcast) }
+    }
+
+    pub(super) fn data(&self) -> DataInfo {
+        self.0.data
+    }
+
+    pub(super) fn is_leader(&self) -> bool {
+        self.0.is_leader.get()
+    }
+
+    /// Returns a number that is unique on this core.
+    pub(super) fn next_serial(&self) -> u64 {
+        self.0.last_serial.update(|serial| serial + 1);
+        self.0.last_serial.get()
+    }
+
     fn queue(&self, operation: Operation<S>) {
         self.0.operations.borrow_mut().push_back(operation);
     }
@@ -220,7 +242,7 @@ impl<S: 'static> Core<S> {
 
 /// The methods that `AppService` calls. Handlers do not use them.
 impl<S> Core<S> {
-    pub(super) fn new(state: S, is_simulated: bool, cx: &impl Context) -> Self {
+    pub(super) fn new(state: S, is_simulated: bool, data: DataInfo, cx: &impl Context) -> Self {
         Self(Rc::new(Shared {
             shard: cx.shard(),
             state: RefCell::new(state),
@@ -229,12 +251,23 @@ impl<S> Core<S> {
             is_simulated,
             operations: RefCell::default(),
             sleepers: RefCell::default(),
-            sleeps_started: Cell::new(0),
+            last_serial: Cell::new(0),
+            data,
+            held: RefCell::new(Some(Vec::new())),
+            is_leader: Cell::new(false),
         }))
     }
 
     pub(super) fn is_simulated(&self) -> bool {
         self.0.is_simulated
+    }
+
+    pub(super) fn open_tables(&self) {
+        self.0.operations.borrow_mut().extend(self.0.held.take().into_iter().flatten());
+    }
+
+    pub(super) fn set_leader(&self, is_leader: bool) {
+        self.0.is_leader.set(is_leader);
     }
 
     pub(super) fn set_time(&self, now: Now) {

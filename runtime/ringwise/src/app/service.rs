@@ -4,17 +4,19 @@
 use super::builder::{App, Starter};
 use super::calls::Calls;
 use super::error::HttpError;
-use super::handle::{AnyValue, Core, Operation};
+use super::handle::{Core, Operation};
 use super::live::{Live, Reply};
 use super::oneshot::Sender;
 use super::origin::{Origin, without_response};
 use super::request::Request;
 use super::response::Response;
+use super::storage::{AnyValue, Mode, Storage};
 use super::tasks::{Tasks, Woken};
 use machine::id::Key;
 use machine::{
-    BlockingWork, ConnId, Context, CoreId, DisconnectReason, Input, Instant, ListenerId, Listening, Metrics,
-    Opened, Parcel, Recovered, Service, StorageEvent, Ticket, TimerId, WorkError,
+    Archived, BlockingWork, ConnId, Context, CoreId, DisconnectReason, Input, Instant, LinkEvent, ListenerId,
+    Listening, Metrics, NodeId, Opened, Parcel, Peer, Recovered, Service, StorageEvent, Ticket, TimerId,
+    WorkError,
 };
 use std::time::Duration;
 use web::client::{ClientError, ClientResponse, HttpClient};
@@ -38,7 +40,8 @@ const SHUTDOWN_TIMER: TimerId = TimerId(1);
 const THREAD_TIMER: TimerId = TimerId(2);
 
 /// One core's instance of an [`App`]. Tests use it as the service type when they run the app in a [simulation](crate::guide::web#testing).
-pub struct AppService<S: 'static = ()> {
+#[expect(private_bounds, reason = "only the library chooses how the tables are stored")]
+pub struct AppService<S: 'static = (), M: Mode = ()> {
     app: App<S>,
     handlers: Vec<Starter<(Request, Core<S>), Response>>,
     core: Core<S>,
@@ -49,14 +52,15 @@ pub struct AppService<S: 'static = ()> {
     live: Live,
     client: HttpClient<Sender<Result<ClientResponse, ClientError>>>,
     work: BlockingWork<Sender<Result<AnyValue, WorkError>>, AnyValue>,
-    calls: Calls<S>,
+    calls: Calls<S, M::Storage>,
     /// The time for which [`WAKE_TIMER`] is set.
     wake_at: Option<Instant>,
     steps_left: usize,
     is_draining: bool,
 }
 
-impl<S: 'static> AppService<S> {
+#[expect(private_bounds, reason = "only the library chooses how the tables are stored")]
+impl<S: 'static, M: Mode> AppService<S, M> {
     /// Runs a closure on this core's state, so that a test can inspect it.
     pub fn state<R>(&self, access: impl FnOnce(&mut S) -> R) -> R {
         self.core.state(access)
@@ -172,6 +176,12 @@ impl<S: 'static> AppService<S> {
         }
     }
 
+    fn with_storage(&mut self, handle: impl FnOnce(&mut M::Storage)) {
+        if let Some(storage) = &mut self.calls.storage {
+            handle(storage);
+        }
+    }
+
     fn is_idle(&self) -> bool {
         self.unfinished == 0
             && self.server.is_empty()
@@ -189,11 +199,11 @@ impl<S: 'static> AppService<S> {
     }
 }
 
-impl<S: 'static> Service for AppService<S> {
+impl<S: 'static, M: Mode> Service for AppService<S, M> {
     type Config = App<S>;
-    type Message = ();
+    type Message = M;
 
-    fn start(app: &App<S>, cx: &mut impl Context<Message = ()>) -> Self {
+    fn start(app: &App<S>, cx: &mut impl Context<Message = M>) -> Self {
         if app.settings.listeners.is_empty() {
             cx.fail("the app has no address; call `App::listen`");
         }
@@ -204,9 +214,9 @@ impl<S: 'static> Service for AppService<S> {
                 Err(why) => cx.fail(&why),
             }
         }
-        let core = Core::new((app.new_state)(), app.settings.is_simulated, cx);
+        let core = Core::new((app.new_state)(), app.settings.is_simulated, app.data_info(), cx);
         Self {
-            app: app.clone(),
+            app: app.clone().with_preparation(&core),
             handlers: app.handlers.iter().map(|factory| factory()).collect(),
             tasks: Tasks::new(cx.timer_waker(THREAD_TIMER)),
             unfinished: 0,
@@ -214,7 +224,7 @@ impl<S: 'static> Service for AppService<S> {
             live: Live::default(),
             client: HttpClient::new(app.settings.client.clone()),
             work: BlockingWork::new(),
-            calls: Calls::new(core.clone(), app.settings.has_disk),
+            calls: Calls::new(core.clone(), app.new_storage::<M>(cx), app.settings.has_disk),
             core,
             wake_at: None,
             steps_left: STEPS_MAX,
@@ -223,18 +233,18 @@ impl<S: 'static> Service for AppService<S> {
     }
 
     fn on_recover(&mut self, stored: Recovered<'_>) {
-        self.calls.store.on_recover(stored);
+        self.with_storage(|storage| storage.on_recover(stored));
     }
 
-    fn on_ready(&mut self, cx: &mut impl Context<Message = ()>) {
-        self.calls.store.on_ready(cx);
+    fn on_ready(&mut self, cx: &mut impl Context<Message = M>) {
+        self.with_storage(|storage| storage.on_ready(cx));
         if cx.core() == CoreId(0) {
             (0..self.app.background.len()).for_each(|index| self.start_background(index, Duration::ZERO));
         }
         self.advance(cx);
     }
 
-    fn on_listen(&mut self, _: ListenerId, event: Listening, cx: &mut impl Context<Message = ()>) {
+    fn on_listen(&mut self, _: ListenerId, event: Listening, cx: &mut impl Context<Message = M>) {
         match event {
             Listening::Bound(address) if cx.core() == CoreId(0) => log::info!("listening at {address}"),
             Listening::Bound(_) => {}
@@ -242,7 +252,7 @@ impl<S: 'static> Service for AppService<S> {
         }
     }
 
-    fn on_open(&mut self, conn: ConnId, opened: Opened, cx: &mut impl Context<Message = ()>) {
+    fn on_open(&mut self, conn: ConnId, opened: Opened, cx: &mut impl Context<Message = M>) {
         match opened {
             Opened::Accepted { from, .. } => self.server.on_open_from(conn, &from, cx),
             Opened::Dialled | Opened::Pipe(..) => self.client.on_open(conn, cx),
@@ -250,7 +260,7 @@ impl<S: 'static> Service for AppService<S> {
         self.advance(cx);
     }
 
-    fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = ()>) {
+    fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = M>) {
         if !self.server.owns(conn) {
             self.client.on_bytes(conn, input, cx);
         }
@@ -266,7 +276,7 @@ impl<S: 'static> Service for AppService<S> {
         self.advance(cx);
     }
 
-    fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context<Message = ()>) {
+    fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context<Message = M>) {
         if self.server.on_writable(conn, cx) {
             self.live.transfer(conn, &mut self.server, cx);
         } else {
@@ -275,13 +285,13 @@ impl<S: 'static> Service for AppService<S> {
         self.advance(cx);
     }
 
-    fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context<Message = ()>) {
+    fn on_read_closed(&mut self, conn: ConnId, cx: &mut impl Context<Message = M>) {
         self.server.on_read_closed(conn, cx);
         self.client.on_read_closed(conn, cx);
         self.advance(cx);
     }
 
-    fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context<Message = ()>) {
+    fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context<Message = M>) {
         if self.server.owns(conn) {
             if reason == DisconnectReason::BufferLimit {
                 log::warn!(
@@ -295,12 +305,12 @@ impl<S: 'static> Service for AppService<S> {
         self.advance(cx);
     }
 
-    fn on_parcel(&mut self, from: CoreId, parcel: Parcel, cx: &mut impl Context<Message = ()>) {
+    fn on_parcel(&mut self, from: CoreId, parcel: Parcel, cx: &mut impl Context<Message = M>) {
         self.calls.on_parcel(from, parcel, cx);
         self.advance(cx);
     }
 
-    fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context<Message = ()>) {
+    fn on_timer(&mut self, timer: TimerId, cx: &mut impl Context<Message = M>) {
         match timer {
             WAKE_TIMER => self.wake_at = None,
             THREAD_TIMER => {}
@@ -314,33 +324,52 @@ impl<S: 'static> Service for AppService<S> {
             _ => {
                 self.server.on_timer(timer, cx);
                 self.client.on_timer(timer, cx);
-                self.calls.store.on_timer(timer, cx);
+                self.with_storage(|storage| storage.on_timer(timer, cx));
             }
         }
         self.advance(cx);
     }
 
-    fn on_turn_end(&mut self, _: &mut impl Context<Message = ()>) {
+    fn on_turn_end(&mut self, cx: &mut impl Context<Message = M>) {
         self.steps_left = STEPS_MAX;
+        if M::IS_REPLICATED
+            && let Some(storage) = &mut self.calls.storage
+        {
+            storage.on_turn_end(cx);
+            self.core.set_leader(storage.is_leader());
+            self.advance(cx);
+        }
     }
 
-    fn on_storage(&mut self, event: StorageEvent, cx: &mut impl Context<Message = ()>) {
-        self.calls.store.on_storage(event, cx);
+    fn on_message(&mut self, from: Peer, message: &Archived<M>, cx: &mut impl Context<Message = M>) {
+        self.with_storage(|storage| storage.on_message(from, message, cx));
+    }
+
+    fn on_link(&mut self, node: NodeId, link: LinkEvent, cx: &mut impl Context<Message = M>) {
+        self.with_storage(|storage| storage.on_link(node, link, cx));
+    }
+
+    fn appends_records(&self) -> bool {
+        self.calls.storage.is_some()
+    }
+
+    fn on_storage(&mut self, event: StorageEvent, cx: &mut impl Context<Message = M>) {
+        self.with_storage(|storage| storage.on_storage(event, cx));
         self.advance(cx);
     }
 
-    fn on_work_done(&mut self, _: Ticket, result: Parcel, cx: &mut impl Context<Message = ()>) {
+    fn on_work_done(&mut self, _: Ticket, result: Parcel, cx: &mut impl Context<Message = M>) {
         let (sender, result) = self.work.on_work_done(result);
         sender.send(result);
         self.advance(cx);
     }
 
-    fn on_metrics(&mut self, ticket: Ticket, cores: &[Metrics], cx: &mut impl Context<Message = ()>) {
+    fn on_metrics(&mut self, ticket: Ticket, cores: &[Metrics], cx: &mut impl Context<Message = M>) {
         self.server.on_metrics(ticket, cores, cx);
         self.advance(cx);
     }
 
-    fn on_shutdown(&mut self, by: Instant, cx: &mut impl Context<Message = ()>) {
+    fn on_shutdown(&mut self, by: Instant, cx: &mut impl Context<Message = M>) {
         self.is_draining = true;
         cx.set_timer_at(SHUTDOWN_TIMER, by);
         self.tasks.cancel_if(|origin| matches!(origin, Origin::Background(_)));
@@ -352,7 +381,7 @@ impl<S: 'static> Service for AppService<S> {
         into.gauge("app_tasks", "handlers and spawned tasks that are running", self.unfinished as i64);
         self.server.metrics(into);
         self.client.metrics(into);
-        self.calls.store.metrics(into);
+        self.calls.storage.iter().for_each(|storage| storage.metrics(into));
         self.core.state(|state| (self.app.metrics)(state, into));
     }
 }

@@ -79,9 +79,12 @@ impl<T> DurableMap<T> {
     fn begin_snapshot(&mut self, cx: &mut impl Context) {
         // If nothing has been written since startup, the end of the log is unknown. Append an empty record, which is the only way to get
         // that position.
-        let upto = self.last_write.unwrap_or_else(|| cx.append_record(&record::empty(0)));
-        cx.write_snapshot(&Operation::Clear { core: self.shard.core, cores: self.shard.cores }.to_record());
+        let upto = self.last_write.unwrap_or_else(|| cx.append_record(&record::empty(false, 0)));
         let last = self.entries.keys().next_back().cloned().unwrap_or_default();
+        // Pinned keys sort last. The first part alone is enough to tell an earlier release that it cannot read the snapshot.
+        let mut first_part = record::empty(self.placement.is_pinned(&last), 0);
+        Operation::Clear { core: self.shard.core, cores: self.shard.cores }.write(&mut first_part);
+        cx.write_snapshot(&first_part);
         self.stored_bytes = 0;
         self.compaction = Compaction::Writing { upto, next: Box::default(), last };
         self.write_part(cx);
@@ -93,7 +96,7 @@ impl<T> DurableMap<T> {
         if room == 0 {
             return cx.set_timer(TIMER, STEP_INTERVAL);
         }
-        let mut part = record::empty(room);
+        let mut part = record::empty(false, room);
         let mut entries = self.entries.range::<[u8], _>((Bound::Included(&**next), Bound::Included(&**last)));
         for (key, value) in entries.by_ref() {
             Operation::Insert { key, value }.write(&mut part);

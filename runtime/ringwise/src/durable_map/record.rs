@@ -1,18 +1,25 @@
 //! The format of a map's log records and snapshot parts: [`MAGIC`], [`VERSION`], and any number of operations.
 //!
 //! An operation is a tag byte and its fields. Numbers are little-endian, and a byte string begins with its 32-bit length.
+//!
+//! Format 2 has the same layout as format 1, but a key that begins with [`PINNED`] belongs to core 0. It is written only for such keys, so
+//! that an earlier release refuses them instead of moving them to another core.
 
 use machine::CoreId;
 
 const MAGIC: &[u8] = b"\xffmap";
 const VERSION: u8 = 1;
+const VERSION_WITH_PINNED_KEYS: u8 = 2;
+
+/// The first byte of the keys that an app keeps on core 0. No UTF-8 text contains it.
+pub(crate) const PINNED: u8 = 0xff;
 
 const INSERT: u8 = 1;
 const REMOVE: u8 = 2;
 const CLEAR: u8 = 3;
 
 #[derive(Clone, Copy)]
-pub(super) enum Operation<'a> {
+pub(crate) enum Operation<'a> {
     Insert {
         key: &'a [u8],
         value: &'a [u8],
@@ -27,23 +34,38 @@ pub(super) enum Operation<'a> {
     },
 }
 
+/// Appends a record with these operations to `output`.
+pub(super) fn write<'a>(
+    has_pinned_keys: bool,
+    operations: impl IntoIterator<Item = Operation<'a>>,
+    output: &mut Vec<u8>,
+) {
+    output.extend_from_slice(MAGIC);
+    output.push(if has_pinned_keys { VERSION_WITH_PINNED_KEYS } else { VERSION });
+    operations.into_iter().for_each(|operation| operation.write(output));
+}
+
 /// Returns a record that has no operations yet, with `capacity` bytes reserved for operations.
-pub(super) fn empty(capacity: usize) -> Vec<u8> {
+pub(super) fn empty(has_pinned_keys: bool, capacity: usize) -> Vec<u8> {
     let mut record = Vec::with_capacity(MAGIC.len() + 1 + capacity);
-    record.extend_from_slice(MAGIC);
-    record.push(VERSION);
+    write(has_pinned_keys, [], &mut record);
     record
 }
 
 /// Passes each operation of a record to `apply`. The error is a message for the operator.
-pub(super) fn read(record: &[u8], mut apply: impl FnMut(Operation<'_>)) -> Result<(), String> {
+pub(super) fn read<'a>(
+    accepts_pinned_keys: bool,
+    record: &'a [u8],
+    mut apply: impl FnMut(Operation<'a>),
+) -> Result<(), String> {
     const FOREIGN: &str = "the data directory contains records that `DurableMap` did not write: \
                            run the program that wrote them, or use another directory";
     let (&version, mut rest) = record.strip_prefix(MAGIC).and_then(<[u8]>::split_first).ok_or(FOREIGN)?;
-    if version != VERSION {
+    let newest = if accepts_pinned_keys { VERSION_WITH_PINNED_KEYS } else { VERSION };
+    if !(VERSION..=newest).contains(&version) {
         return Err(format!(
-            "the data directory contains a `DurableMap` in format {version}, but this program supports only format \
-             {VERSION}: run a newer release"
+            "the data directory contains a `DurableMap` in format {version}, but this program supports only up to format \
+             {newest}: run a newer release"
         ));
     }
     while !rest.is_empty() {
@@ -54,7 +76,7 @@ pub(super) fn read(record: &[u8], mut apply: impl FnMut(Operation<'_>)) -> Resul
 
 impl<'a> Operation<'a> {
     /// Returns the encoded size in bytes.
-    pub(super) fn size(self) -> usize {
+    pub(crate) fn size(self) -> usize {
         1 + match self {
             Self::Insert { key, value } => 2 * size_of::<u32>() + key.len() + value.len(),
             Self::Remove { key } => size_of::<u32>() + key.len(),
@@ -62,13 +84,14 @@ impl<'a> Operation<'a> {
         }
     }
 
-    pub(super) fn to_record(self) -> Vec<u8> {
-        let mut record = empty(self.size());
-        self.write(&mut record);
-        record
+    pub(crate) fn key(self) -> Option<&'a [u8]> {
+        match self {
+            Self::Insert { key, .. } | Self::Remove { key } => Some(key),
+            Self::Clear { .. } => None,
+        }
     }
 
-    pub(super) fn write(self, record: &mut Vec<u8>) {
+    pub(crate) fn write(self, record: &mut Vec<u8>) {
         match self {
             Self::Insert { key, value } => {
                 record.push(INSERT);

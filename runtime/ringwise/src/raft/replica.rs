@@ -61,6 +61,15 @@ impl Config {
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize, Clone, Debug)]
 pub struct Message(consensus::Message);
 
+/// The limits in which the replica of an app differs from other replicas.
+#[derive(Clone, Copy)]
+pub(crate) struct Sizes {
+    pub(crate) command_max: usize,
+    /// If set, a snapshot is due when the commands since the last snapshot exceed that snapshot's size by this margin. The time that
+    /// is spent on snapshots then stays in proportion to the writes. `snapshot_every` then only sets the number of retained commands.
+    pub(crate) slack_bytes: Option<usize>,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Recovering,
@@ -92,6 +101,12 @@ pub struct Replica<M: StateMachine, R> {
     /// The index of the last entry in the latest snapshot, even if that snapshot was aborted.
     snapshot_index: u64,
     is_snapshot_pending: bool,
+    sizes: Sizes,
+    /// The size of the last snapshot that this process has written, and of the commands that were applied since.
+    snapshot_bytes: usize,
+    applied_bytes: usize,
+    /// The last term in which this node was the leader and had applied the entries of all earlier terms.
+    led_term: Option<u64>,
 }
 
 impl<M: StateMachine, R> Replica<M, R> {
@@ -106,6 +121,10 @@ impl<M: StateMachine, R> Replica<M, R> {
             cx.shard().cores == 1,
             "a replica needs a node with one core: pass one CPU to `Runtime::cores`"
         );
+        Self::with_sizes(config, Sizes { command_max: COMMAND_BYTES_MAX, slack_bytes: None }, cx)
+    }
+
+    pub(crate) fn with_sizes(config: &Config, sizes: Sizes, cx: &impl Context) -> Self {
         assert!(config.snapshot_every > 0, "`snapshot_every` must be at least 1");
         assert!(
             config.election_timeout >= ELECTION_TIMEOUT_MIN,
@@ -114,7 +133,7 @@ impl<M: StateMachine, R> Replica<M, R> {
         let settings = consensus::Config {
             heartbeat: config.election_timeout / HEARTBEATS_PER_ELECTION_TIMEOUT,
             election: config.election_timeout,
-            entry_max: size_of_val(&COMMAND) + COMMAND_BYTES_MAX,
+            entry_max: size_of_val(&COMMAND) + sizes.command_max,
             tail: config.snapshot_every,
             ..consensus::Config::default()
         };
@@ -131,6 +150,10 @@ impl<M: StateMachine, R> Replica<M, R> {
             log_end: None,
             snapshot_index: 0,
             is_snapshot_pending: false,
+            sizes,
+            snapshot_bytes: 0,
+            applied_bytes: 0,
+            led_term: None,
         }
     }
 
@@ -295,6 +318,7 @@ impl<M: StateMachine, R> Replica<M, R> {
             Effect::Committed { bytes, ours, .. } => {
                 let command = bytes.strip_prefix(&[COMMAND]).ok_or("a log entry has an unknown format")?;
                 let output = self.state.apply(command);
+                self.applied_bytes += command.len();
                 if let Some(request) = ours.and_then(|id| self.writes.remove(id.0)) {
                     self.outcomes.push((request, Ok(output)));
                 }
@@ -316,7 +340,8 @@ impl<M: StateMachine, R> Replica<M, R> {
             Effect::Role { leader: Some(leader), term, .. } => {
                 log::info!("node {} is the leader in term {term}", leader.0);
             }
-            Effect::Role { leader: None, .. } | Effect::Leads { .. } | Effect::Members(_) => {}
+            Effect::Leads { term } => self.led_term = Some(term),
+            Effect::Role { leader: None, .. } | Effect::Members(_) => {}
         }
         Ok(())
     }
@@ -333,11 +358,17 @@ impl<M: StateMachine, R> Replica<M, R> {
     fn maybe_snapshot(&mut self, cx: &mut impl Context) {
         let Some(log_end) = self.log_end else { return };
         let applied = self.group.applied();
-        if self.is_snapshot_pending || applied - self.snapshot_index < self.config.snapshot_every {
+        let is_due = match self.sizes.slack_bytes {
+            Some(slack) => self.applied_bytes >= self.snapshot_bytes + slack,
+            None => applied - self.snapshot_index >= self.config.snapshot_every,
+        };
+        if self.is_snapshot_pending || !is_due {
             return;
         }
+        let state = self.state.snapshot();
+        (self.snapshot_bytes, self.applied_bytes) = (state.len(), 0);
         cx.write_snapshot(&tagged(GROUP, &self.group.keep()));
-        cx.write_snapshot(&tagged(STATE, &self.state.snapshot()));
+        cx.write_snapshot(&tagged(STATE, &state));
         cx.commit_snapshot(log_end);
         self.snapshot_index = applied;
         self.is_snapshot_pending = true;
@@ -351,6 +382,32 @@ impl<M: StateMachine, R> Replica<M, R> {
     fn fail(&mut self, why: &str, cx: &mut impl Context) {
         self.stage = Stage::Failed;
         cx.fail(why);
+    }
+}
+
+#[cfg(feature = "http")]
+impl<M: StateMachine, R> Replica<M, R> {
+    pub(crate) fn state(&self) -> &M {
+        &self.state
+    }
+
+    /// The caller must change nothing that commands or snapshots depend on.
+    pub(crate) fn state_mut(&mut self) -> &mut M {
+        &mut self.state
+    }
+
+    /// Returns whether this node is the leader and has applied every command of earlier leaders.
+    pub(crate) fn is_leading(&self) -> bool {
+        self.stage == Stage::Running
+            && self.group.role() == consensus::Role::Leader
+            && self.led_term == Some(self.group.term())
+    }
+
+    pub(crate) fn transfer_leadership(&mut self, to: NodeId, cx: &mut impl Context) {
+        if self.is_leading() {
+            self.group.transfer_leadership(cx.now(), Some(to));
+            wake(cx);
+        }
     }
 }
 

@@ -1,5 +1,7 @@
 //! Tests of `ringwise::app`. See also `tests/library/test_shortener.py`.
 
+#[cfg(feature = "raft")]
+mod data;
 mod process;
 mod requests;
 mod tables;

@@ -16,7 +16,7 @@ pub(super) fn build(root: &Path) -> Result<(), String> {
     // tests. All targets are built in one call, because cargo enables the features of dev-dependencies only if the call
     // includes an example.
     const WORDS: &str = "build --locked --workspace --bin balancer --bin dht --bin faas --bin loadgen --bin scheduler \
-                         --bin waves --example stand --example known_times --example shortener";
+                         --bin waves --example stand --example known_times --example shortener --example bank";
     static BUILT: OnceLock<Result<(), String>> = OnceLock::new();
     BUILT.get_or_init(|| run(cargo(root, &WORDS.split_whitespace().collect::<Vec<_>>()))).clone()
 }

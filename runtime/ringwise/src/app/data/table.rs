@@ -1,25 +1,33 @@
-//! Typed tables, whose entries are stored in the `DurableMap` of each core.
+//! Typed tables.
 //!
-//! A stored key consists of the table's name, a zero byte and the user's key. A stored value is JSON, so that a later version of a program
-//! can add fields.
+//! A stored key consists of the table's name, a zero byte and the user's key. The keys of a transactional table also begin with the byte
+//! that pins them to core 0. A stored value is JSON, so that a later version of a program can add fields.
 
-use super::error::HttpError;
-use super::handle::{AnyValue, Change, Core, Job, Store, await_each};
+use super::access::{Kind, request};
+use super::keys::Keys;
+use super::watch::Watch;
+use crate::app::error::HttpError;
+use crate::app::handle::{Core, await_each};
+use crate::app::storage::{Draft, Scope};
+use crate::durable_map::PINNED;
+use machine::CoreId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::any::type_name;
 use std::marker::PhantomData;
-use std::ops::Bound;
 
-/// A durable map from strings to values of type `V`, sharded over the cores. Declare it as a constant:
+/// A durable map from strings to values of type `V`. Declare it as a constant:
 ///
 /// ```
 /// # use ringwise::app::Table;
 /// const VISITS: Table<u64> = Table::new("visits");
+/// const BALANCES: Table<i64> = Table::transactional("balances");
 /// ```
 ///
-/// An operation on one key is atomic, and completes only when everything that it has written or read is on disk. There are no transactions
-/// across keys. The program needs a [data directory](crate::Runtime::data), and it also keeps all values in memory. Values are stored as
+/// An operation on one key is atomic, and completes only when everything that it has written or read is on disk. To change several keys
+/// together, use a [transaction](Core::transaction).
+///
+/// The program needs a [data directory](crate::Runtime::data), and it also keeps all values in memory. Values are stored as
 /// JSON, so if you later add a field to `V`, give it `#[serde(default)]` or an `Option` type. Otherwise the existing values cannot be
 /// read. JSON cannot represent NaN or infinity, so writing such a float fails. If the float is inside an `Option`, the write succeeds but
 /// stores `None`.
@@ -30,12 +38,14 @@ use std::ops::Bound;
 /// overloaded](crate::StoreError). An operation fails with status 500 if a value cannot be converted to or from JSON.
 #[derive(Debug)]
 pub struct Table<V> {
-    name: &'static str,
+    pub(super) name: &'static str,
+    pub(super) is_transactional: bool,
     value: PhantomData<fn() -> V>,
 }
 
 impl<V: Serialize + DeserializeOwned + Send + 'static> Table<V> {
-    /// Declares a table with this name. The name is part of every stored key, so if you change the name, the table appears empty.
+    /// Declares a table whose keys are sharded over the cores. The name is part of every stored key, so if you change the name, the table
+    /// appears empty.
     ///
     /// # Panics
     /// Panics if the name contains a zero byte.
@@ -43,7 +53,17 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Table<V> {
     pub const fn new(name: &'static str) -> Self {
         let has_zero = std::ffi::CStr::from_bytes_until_nul(name.as_bytes()).is_ok();
         assert!(!has_zero, "the name of a table must not contain a zero byte");
-        Self { name, value: PhantomData }
+        Self { name, is_transactional: false, value: PhantomData }
+    }
+
+    /// Declares a table that can take part in [transactions](Core::transaction). All such tables live on core 0. The table is distinct
+    /// from a sharded table of the same name.
+    ///
+    /// # Panics
+    /// Panics if the name contains a zero byte.
+    #[must_use]
+    pub const fn transactional(name: &'static str) -> Self {
+        Self { is_transactional: true, ..Self::new(name) }
     }
 
     /// Returns the value of a key.
@@ -52,7 +72,7 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Table<V> {
         core: &Core<S>,
         key: &str,
     ) -> impl Future<Output = Result<Option<V>, HttpError>> + use<S, V> {
-        self.access(core, key, move |stored| {
+        self.access(core, Kind::Read, key, move |stored| {
             Ok((Change::Keep, stored.map(|json| self.decode(json)).transpose()?))
         })
     }
@@ -65,7 +85,7 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Table<V> {
         value: &V,
     ) -> impl Future<Output = Result<(), HttpError>> + use<S, V> {
         let json = self.encode(value);
-        self.access(core, key, |_| Ok((Change::Insert(json?), ())))
+        self.access(core, Kind::Write, key, |_| Ok((Change::Insert(json?), ())))
     }
 
     /// Sets the value of a key unless the key already has a value. Returns whether the value was stored.
@@ -76,7 +96,7 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Table<V> {
         value: &V,
     ) -> impl Future<Output = Result<bool, HttpError>> + use<S, V> {
         let json = self.encode(value);
-        self.access(core, key, |stored| match stored {
+        self.access(core, Kind::Write, key, |stored| match stored {
             Some(_) => Ok((Change::Keep, false)),
             None => Ok((Change::Insert(json?), true)),
         })
@@ -88,7 +108,7 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Table<V> {
         core: &Core<S>,
         key: &str,
     ) -> impl Future<Output = Result<bool, HttpError>> + use<S, V> {
-        self.access(core, key, |stored| match stored {
+        self.access(core, Kind::Write, key, |stored| match stored {
             Some(_) => Ok((Change::Remove, true)),
             None => Ok((Change::Keep, false)),
         })
@@ -108,7 +128,7 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Table<V> {
         F: FnOnce(&mut Option<V>) -> Result<R, HttpError> + Send + 'static,
         R: Send + 'static,
     {
-        self.access(core, key, move |stored| {
+        self.access(core, Kind::Write, key, move |stored| {
             let mut value = stored.map(|json| self.decode(json)).transpose()?;
             let result = change(&mut value)?;
             match value.map(|value| self.encode(&value)).transpose()? {
@@ -131,30 +151,43 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Table<V> {
         after: Option<&str>,
         limit: usize,
     ) -> impl Future<Output = Result<Vec<(String, V)>, HttpError>> + use<S, V> {
-        let from = after.filter(|after| *after >= prefix).map_or(Bound::Included(prefix), Bound::Excluded);
-        let from = from.map(|key| self.stored_key(key));
-        let stored_prefix = self.stored_key(prefix);
-        let scan = move |store: &Store| -> AnyValue {
-            let entries = store.range(from.as_ref().map(Vec::as_slice));
-            let page = entries.take_while(|(key, _)| key.starts_with(&stored_prefix)).take(limit);
-            Box::new(page.map(|(key, json)| (self.user_key(key), json.to_vec())).collect::<Page>())
-        };
-        let job = || Job::Scan(self.stored_key(prefix), Box::new(scan.clone()));
-        let scans = core.shard().all_cores().map(|owner| core.submit::<Page>(owner, job()));
+        let keys = Keys::prefix(prefix).limit(limit);
+        self.scan(core, after.into_iter().fold(keys, Keys::after))
+    }
+
+    /// Like [`list`](Self::list), for any range of keys and in either direction. A page of a transactional table is a snapshot.
+    pub fn scan<S: 'static>(
+        self,
+        core: &Core<S>,
+        keys: Keys,
+    ) -> impl Future<Output = Result<Vec<(String, V)>, HttpError>> + use<S, V> {
+        let scans = self.owners(core).map(|owner| {
+            let scope = Scope::Prefix(self.stored_key(keys.common_prefix()));
+            let keys = keys.clone();
+            request(core, owner, Kind::Read, scope, move |draft| {
+                Ok(self.entries(draft, &keys).map(|(key, json)| (key, json.to_vec())).collect::<Vec<_>>())
+            })
+        });
         let pages = await_each(scans.collect());
         async move {
-            let mut entries = Page::new();
+            let mut entries = Vec::new();
             for page in pages.await {
                 entries.extend(page?);
             }
-            entries.sort();
-            entries.into_iter().take(limit).map(|(key, json)| Ok((key, self.decode(&json)?))).collect()
+            keys.arrange(&mut entries);
+            entries.into_iter().map(|(key, json)| Ok((key, self.decode(&json)?))).collect()
         }
+    }
+
+    /// Starts to watch the keys that begin with `prefix`. Create the watch before you read those keys, so that it misses no change.
+    pub fn watch<S: 'static>(self, core: &Core<S>, prefix: &str) -> Watch<S> {
+        Watch::new(core, self.stored_key(prefix), self.owners(core))
     }
 
     fn access<S: 'static, R, F>(
         self,
         core: &Core<S>,
+        kind: Kind,
         key: &str,
         decide: F,
     ) -> impl Future<Output = Result<R, HttpError>> + use<S, V, R, F>
@@ -163,39 +196,66 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Table<V> {
         R: Send + 'static,
     {
         let key = self.stored_key(key);
-        let job = |stored: Option<&[u8]>| {
-            decide(stored).map(|(change, result)| (change, Box::new(result) as AnyValue))
-        };
-        core.submit(core.core_for(&key), Job::Entry(key, Box::new(job)))
+        let owner = if self.is_sharded(core) { core.core_for(&key) } else { CoreId(0) };
+        request(core, owner, kind, Scope::Key(key.clone()), move |draft| {
+            let (change, result) = decide(draft.get(&key))?;
+            match change {
+                Change::Keep => {}
+                Change::Insert(json) => draft.set(&key, Some(json)),
+                Change::Remove => draft.set(&key, None),
+            }
+            Ok(result)
+        })
     }
 
-    fn stored_key(self, key: &str) -> Vec<u8> {
-        [self.name, "\0", key].concat().into_bytes()
+    /// In a cluster, core 0 holds every table.
+    fn is_sharded<S: 'static>(self, core: &Core<S>) -> bool {
+        !self.is_transactional && !core.data().is_replicated
     }
 
-    fn user_key(self, stored_key: &[u8]) -> String {
-        String::from_utf8_lossy(&stored_key[self.name.len() + 1..]).into_owned()
+    fn owners<S: 'static>(self, core: &Core<S>) -> impl Iterator<Item = CoreId> + use<S, V> {
+        (0..if self.is_sharded(core) { core.shard().cores } else { 1 }).map(CoreId)
+    }
+
+    /// Returns the selected keys with the JSON of their values.
+    pub(super) fn entries<'a>(
+        self,
+        draft: &'a Draft<'_>,
+        keys: &Keys,
+    ) -> impl Iterator<Item = (String, &'a [u8])> + use<'a, V> {
+        let start = self.stored_key("").len();
+        let entries =
+            draft.range(&self.stored_key(&keys.low), &self.stored_key(&keys.high), keys.is_reversed);
+        entries.take(keys.limit).map(move |(key, json)| (String::from_utf8_lossy(&key[start..]).into(), json))
+    }
+
+    pub(super) fn stored_key(self, key: impl AsRef<[u8]>) -> Vec<u8> {
+        let pin: &[u8] = if self.is_transactional { &[PINNED] } else { &[] };
+        [pin, self.name.as_bytes(), b"\0", key.as_ref()].concat()
     }
 
     /// Serializes a value as JSON. Fails if the JSON cannot be parsed back, because storing it would make every later
     /// read of the key fail.
-    fn encode(self, value: &V) -> Result<Vec<u8>, HttpError> {
+    pub(super) fn encode(self, value: &V) -> Result<Vec<u8>, HttpError> {
         let json =
             serde_json::to_vec(value).and_then(|json| serde_json::from_slice::<V>(&json).map(|_| json));
         Ok(json
             .map_err(|error| format!("the table `{}` cannot store this value as JSON: {error}", self.name))?)
     }
 
-    fn decode(self, json: &[u8]) -> Result<V, HttpError> {
+    pub(super) fn decode<T: DeserializeOwned>(self, json: &[u8]) -> Result<T, HttpError> {
         serde_json::from_slice(json).map_err(|error| {
-            format!("the table `{}` has a value that is not a `{}`: {error}", self.name, type_name::<V>())
+            format!("the table `{}` has a value that is not a `{}`: {error}", self.name, type_name::<T>())
                 .into()
         })
     }
 }
 
-/// Keys with the JSON of their values.
-type Page = Vec<(String, Vec<u8>)>;
+enum Change {
+    Keep,
+    Insert(Vec<u8>),
+    Remove,
+}
 
 impl<V> Clone for Table<V> {
     fn clone(&self) -> Self {

@@ -1,0 +1,20 @@
+//! The tables as handlers see them: typed entries, transactions, watches, migrations and backups.
+
+mod access;
+mod backup;
+mod keys;
+mod leader;
+mod migration;
+mod preparation;
+mod schema;
+mod table;
+mod transaction;
+mod watch;
+
+pub use keys::Keys;
+pub(super) use leader::while_leader;
+pub(super) use migration::Migration;
+pub(super) use preparation::Preparation;
+pub use table::Table;
+pub use transaction::Transaction;
+pub use watch::Watch;

@@ -1,0 +1,150 @@
+//! Backups. A backup is [`MAGIC`], a record of a `DurableMap` that inserts every entry, and the CRC-32 of both in little-endian order.
+
+use super::access::{Kind, pinned_keys, request, request_early};
+use super::schema::{self, Schema, Unfinished};
+use crate::app::error::HttpError;
+use crate::app::handle::{Core, await_each};
+use crate::app::storage::{Draft, Scope};
+use crate::durable_map::{Operation, PINNED, read_record, write_record};
+use machine::CoreId;
+
+const MAGIC: &[u8] = b"ringwise backup 1\n";
+/// Sorts after every stored key.
+const END: &[u8] = &[PINNED; 3];
+/// One step of a restore writes at most this many bytes, unless it has only one entry.
+const STEP_BYTES: usize = 256 << 10;
+
+impl<S: 'static> Core<S> {
+    /// Returns a copy of all tables, which [`App::restore`](crate::app::App::restore) accepts.
+    ///
+    /// The transactional tables are copied at one moment. Each core copies its share of the sharded tables at its own moment. A core serves
+    /// nothing else while it copies.
+    ///
+    /// # Errors
+    /// Fails like a read of a [`Table`](crate::app::Table).
+    pub fn backup(&self) -> impl Future<Output = Result<Vec<u8>, HttpError>> + use<S> {
+        let copy = |draft: &mut Draft<'_>| {
+            let mut part = Vec::new();
+            let entries = draft.range(&[], END, false);
+            entries.for_each(|(key, value)| Operation::Insert { key, value }.write(&mut part));
+            Ok(part)
+        };
+        let parts = owners(self).map(|owner| request(self, owner, Kind::Read, all_keys(), copy));
+        let (core, parts) = (self.clone(), await_each(parts.collect()));
+        async move {
+            let parts = parts.await.into_iter().collect::<Result<Vec<_>, _>>()?;
+            Ok(core.blocking(|| assemble(parts)).await?)
+        }
+    }
+}
+
+fn assemble(parts: Vec<Vec<u8>>) -> Vec<u8> {
+    let mut backup = MAGIC.to_vec();
+    write_record([], &mut backup);
+    parts.into_iter().for_each(|part| backup.extend(part));
+    backup.extend(crc32fast::hash(&backup).to_le_bytes());
+    backup
+}
+
+fn owners<S: 'static>(core: &Core<S>) -> impl Iterator<Item = CoreId> + use<S> {
+    (0..if core.data().is_replicated { 1 } else { core.shard().cores }).map(CoreId)
+}
+
+fn all_keys() -> Scope {
+    Scope::Prefix(Vec::new())
+}
+
+/// A backup that has been verified.
+pub(super) struct Backup<'a> {
+    checksum: u32,
+    pub(super) schema_version: u32,
+    entries: Vec<(&'a [u8], &'a [u8])>,
+}
+
+impl<'a> Backup<'a> {
+    pub(super) fn parse(bytes: &'a [u8]) -> Result<Self, HttpError> {
+        if !bytes.starts_with(MAGIC) {
+            return Err("the file to restore is not a backup that this release can read".into());
+        }
+        let verified = bytes.split_last_chunk().map(|(content, sum)| (content, u32::from_le_bytes(*sum)));
+        let verified = verified.filter(|(content, checksum)| crc32fast::hash(content) == *checksum);
+        let (content, checksum) = verified.ok_or("the backup is damaged or incomplete")?;
+        let mut entries = Vec::new();
+        let mut schema = None;
+        read_record(content.get(MAGIC.len()..).unwrap_or_default(), |operation| match operation {
+            Operation::Insert { key: schema::KEY, value } => schema = Some(value),
+            Operation::Insert { key, value } => entries.push((key, value)),
+            Operation::Remove { .. } | Operation::Clear { .. } => {}
+        })?;
+        let schema: Schema = schema.map(serde_json::from_slice).transpose()?.unwrap_or_default();
+        Ok(Self { checksum, schema_version: schema.version, entries })
+    }
+
+    /// Fills empty tables, or continues to. Does nothing if the tables have been restored from this backup before. Several nodes may run
+    /// this at once, because each step checks the stored progress.
+    pub(super) async fn restore<S: 'static>(&self, core: &Core<S>) -> Result<(), HttpError> {
+        let mut schema = self.begin(core).await?;
+        while let Some(Unfinished::Restore { entries_done }) = schema.unfinished {
+            schema = self.step(core, entries_done).await?;
+        }
+        Ok(())
+    }
+
+    async fn begin<S: 'static>(&self, core: &Core<S>) -> Result<Schema, HttpError> {
+        let is_empty = |draft: &mut Draft<'_>| Ok(draft.range(&[], END, false).next().is_none());
+        let mut are_others_empty = true;
+        for owner in owners(core).skip(1) {
+            are_others_empty &= request_early(core, owner, Kind::Read, all_keys(), is_empty).await?;
+        }
+        let (backup, version) = (Some(self.checksum), self.schema_version);
+        let begin = move |draft: &mut Draft<'_>| {
+            if are_others_empty && is_empty(draft)? {
+                Schema { version, unfinished: Some(Unfinished::Restore { entries_done: 0 }), backup }
+                    .store(draft)?;
+            }
+            let schema = Schema::load(draft)?;
+            if schema.backup != backup {
+                return Err(
+                    "the backup was not restored, because there is data already: use an empty data directory"
+                        .into(),
+                );
+            }
+            Ok(schema)
+        };
+        request_early(core, CoreId(0), Kind::Write, all_keys(), begin).await
+    }
+
+    async fn step<S: 'static>(&self, core: &Core<S>, start: usize) -> Result<Schema, HttpError> {
+        let (mut bytes, mut end) = (0, start);
+        let (mut pinned, mut sharded) = (Vec::new(), Vec::new());
+        for &(key, value) in &self.entries[start..] {
+            bytes += Operation::Insert { key, value }.size();
+            if bytes > STEP_BYTES && end > start {
+                break;
+            }
+            end += 1;
+            let (key, value) = (key.to_vec(), Some(value.to_vec()));
+            if core.data().is_replicated || key.first() == Some(&PINNED) {
+                pinned.push((key, value));
+            } else {
+                let (owner, scope) = (core.core_for(&key), Scope::Key(key.clone()));
+                sharded.push(request_early(core, owner, Kind::Write, scope, move |draft| {
+                    draft.set(&key, value);
+                    Ok(())
+                }));
+            }
+        }
+        await_each(sharded).await.into_iter().collect::<Result<(), _>>()?;
+        let unfinished = (end < self.entries.len()).then_some(Unfinished::Restore { entries_done: end });
+        let commit = move |draft: &mut Draft<'_>| {
+            let mut schema = Schema::load(draft)?;
+            if schema.unfinished == Some(Unfinished::Restore { entries_done: start }) {
+                pinned.into_iter().for_each(|(key, value)| draft.set(&key, value));
+                schema.unfinished = unfinished;
+                schema.store(draft)?;
+            }
+            Ok(schema)
+        };
+        request_early(core, CoreId(0), Kind::Write, pinned_keys(), commit).await
+    }
+}

@@ -1,0 +1,47 @@
+//! The stored record of which migrations have run, and of how far a migration or a restore has come.
+
+use crate::app::error::HttpError;
+use crate::app::storage::Draft;
+use crate::durable_map::PINNED;
+use serde::{Deserialize, Serialize};
+
+/// No table has this key, because a table's name is UTF-8.
+pub(super) const KEY: &[u8] = &[PINNED, PINNED];
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Schema {
+    /// The number of the last migration that has begun.
+    pub(super) version: u32,
+    pub(super) unfinished: Option<Unfinished>,
+    /// The checksum of the backup from which the data was restored.
+    pub(super) backup: Option<u32>,
+}
+
+/// Work that takes several transactions, and continues after a crash.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) enum Unfinished {
+    Migration { last_key: String },
+    Restore { entries_done: usize },
+}
+
+impl Schema {
+    pub(super) fn load(draft: &Draft<'_>) -> Result<Self, HttpError> {
+        Ok(draft.get(KEY).map(serde_json::from_slice).transpose()?.unwrap_or_default())
+    }
+
+    pub(super) fn store(&self, draft: &mut Draft<'_>) -> Result<(), HttpError> {
+        draft.set(KEY, Some(serde_json::to_vec(self)?));
+        Ok(())
+    }
+
+    /// Fails unless a program with this last migration may use the data.
+    pub(super) fn admit(&self, program_version: u32) -> Result<(), HttpError> {
+        if self.version > program_version {
+            Err(HttpError::new(503, "this node must be upgraded, because the data has a newer schema"))
+        } else if self.version < program_version || self.unfinished.is_some() {
+            Err(HttpError::new(503, "the data is being migrated or restored"))
+        } else {
+            Ok(())
+        }
+    }
+}
