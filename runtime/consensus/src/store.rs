@@ -73,6 +73,8 @@ impl Store {
             Record::Identity(identity) => self.identity = Some(identity),
             Record::Base { identity, hard, meta, entries } => {
                 self.identity = identity;
+                // The service has stored its state with this record. That state is newer than any snapshot that was received earlier.
+                self.replayed = None;
                 self.restore(meta);
                 self.replay(Record::Step { hard: Some(hard), entries })?;
             }
