@@ -1,6 +1,7 @@
 //! Behaviour that exists only on real cores. The test runs its own binary as the server.
 
 use ringwise::app::{App, Core, Request, Response, Result, Table};
+use ringwise::{ConnId, Context, Input, Runtime, Service};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
@@ -50,7 +51,7 @@ impl Drop for Server {
 fn run_until(signal: &str) -> String {
     let mut command = Command::new("env");
     command.arg("--ignore-signal=INT").arg(env::current_exe().unwrap());
-    command.args(["app::process::", "--nocapture"]).env(AS_SERVER, "1").env_remove("RUST_LOG");
+    command.args(["app::process::app_works", "--nocapture"]).env(AS_SERVER, "1").env_remove("RUST_LOG");
     let mut server = Server(command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
     let mut log = BufReader::new(server.0.stderr.take().unwrap()).lines().map_while(|line| line.ok());
     let startup =
@@ -79,4 +80,50 @@ fn app_works_beside_other_threads_and_without_data() {
         return serve();
     }
     assert_ne!(run_until("-TERM"), run_until("-INT"), "tokens must not depend on the seed");
+}
+
+struct Old;
+struct Renamed;
+
+macro_rules! finishing_service {
+    ($name:ident) => {
+        impl Service for $name {
+            type Config = ();
+            type Message = ();
+
+            fn start(_: &(), _: &mut impl Context<Message = ()>) -> Self {
+                Self
+            }
+
+            fn on_ready(&mut self, cx: &mut impl Context<Message = ()>) {
+                cx.shutdown_complete();
+            }
+
+            fn on_bytes(&mut self, _: ConnId, _: &mut Input<'_>, _: &mut impl Context<Message = ()>) {}
+        }
+    };
+}
+finishing_service!(Old);
+finishing_service!(Renamed);
+
+#[test]
+fn renamed_service_is_told_how_to_open_its_data() {
+    const DIRECTORY: &str = "RINGWISE_TEST_RENAMED_DATA";
+    if let Some(directory) = env::var_os(DIRECTORY) {
+        let runtime = || Runtime::new(()).data(&directory);
+        return match &*env::var(AS_SERVER).unwrap() {
+            "old" => runtime().run::<Old>().unwrap(),
+            "renamed" => runtime().run::<Renamed>().unwrap(),
+            _ => runtime().name("Old").run::<Renamed>().unwrap(),
+        };
+    }
+    let directory = format!("{}/renamed-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    let [old, renamed, named] = ["old", "renamed", "named"].map(|service| {
+        let mut command = Command::new(env::current_exe().unwrap());
+        command.args(["app::process::renamed", "--nocapture"]).env(DIRECTORY, &directory);
+        command.env(AS_SERVER, service).output().unwrap()
+    });
+    std::fs::remove_dir_all(directory).unwrap();
+    assert_eq!([&old, &renamed, &named].map(|run| run.status.code().unwrap()), [0, 5, 0]);
+    assert!(String::from_utf8_lossy(&renamed.stderr).contains("`Runtime::name(\"Old\")`"));
 }
