@@ -238,7 +238,10 @@ impl<R: Copy> HttpServer<R> {
     /// Handles the event that a connection can accept more output. Returns whether the connection belongs to this
     /// server.
     pub fn on_writable(&mut self, conn: ConnId, cx: &mut impl Context) -> bool {
-        let Some(session) = self.sessions.take(conn) else { return false };
+        let Some(mut session) = self.sessions.take(conn) else { return false };
+        if session.streams > 0 {
+            session.stalled = None;
+        }
         self.finish_event(session, cx);
         true
     }
@@ -421,6 +424,8 @@ impl<R: Copy> HttpServer<R> {
         }
         match (cx.writable_bytes(conn), session.stalled) {
             (0, since) => session.stalled = since.or(Some(cx.now())),
+            // The producer of a stream continues only after `on_writable`, which needs more than a little room.
+            (_, Some(_)) if session.streams > 0 => {}
             (_, _) => session.stalled = None,
         }
         if session.is_paused && session.may_read(&self.config.limits, cx) {

@@ -106,7 +106,7 @@ pub(crate) struct Session {
     pub(crate) is_closing: bool,
     /// Whether the client has closed its sending side.
     pub(crate) is_read_closed: bool,
-    /// The number of unfinished [`OpenStream`](crate::OpenStream)s, other than a WebSocket.
+    /// The number of unfinished [`OpenStream`](crate::OpenStream)s.
     pub(crate) streams: u32,
     /// An upper estimate of the received bytes of an incomplete WebSocket message.
     pub(crate) message_bytes: usize,

@@ -1,7 +1,7 @@
 //! Responses that the service produces over time, each for one client: streamed bodies, event streams and WebSockets. Unlike the rest of
 //! the server, these methods work only on the core that accepted the connection.
 //!
-//! If the connection of any [`OpenStream`] ends, [`HttpServer::ended`] reports [`Ended::Socket`].
+//! If the connection of any [`OpenStream`] ends, [`HttpServer::ended`] reports [`Ended::Socket`], possibly twice.
 
 use crate::origin::is_of_another_site;
 use crate::request::{Request, RequestId};
@@ -151,7 +151,7 @@ impl<R: Copy> HttpServer<R> {
         }
         let mut session = self.sessions.take(id.conn)?;
         let kind = write_head(self, &mut session, response, cx);
-        if kind.is_some_and(|kind| kind != Kind::Socket) {
+        if kind.is_some() {
             session.streams += 1;
             session.heartbeat_at = cx.now();
         }
@@ -195,7 +195,7 @@ impl<R: Copy> HttpServer<R> {
         cx: &mut impl Context,
     ) {
         let Some(mut session) = self.sessions.take(id.conn) else { return };
-        session.streams -= u32::from(kind != Kind::Socket);
+        session.streams -= 1;
         match (kind, is_complete) {
             (Kind::Sized | Kind::Unsized, true) => {
                 if kind == Kind::Unsized && !id.form.is_http10 {
