@@ -34,6 +34,7 @@ fn serve() {
         App::new().listen("localhost:0").get("/token", token_after_thread).get("/table", async |_, core| {
             Ok(Response::json(&Table::new("table").insert(&core, "key", &1).await?))
         });
+    let app = app.files("/files", env!("CARGO_MANIFEST_DIR"));
     ringwise::Runtime::new(app).with(|settings| settings.seed = 1).serve().unwrap();
 }
 
@@ -68,6 +69,10 @@ fn run_until(signal: &str) -> String {
     };
     assert_eq!(get("/table"), "internal server error\n");
     let token = get("/token");
+    // The second lookup uses only the kernel's caches.
+    for _ in 0..2 {
+        assert_eq!(get("/files/Cargo.toml"), include_str!("../../../Cargo.toml"));
+    }
     Command::new("kill").args([signal, &server.0.id().to_string()]).status().unwrap();
     assert!(server.0.wait().unwrap().success(), "an earlier thread has received the signal");
     assert!(log.any(|line| line.contains("`Runtime::data`")));
