@@ -5,6 +5,7 @@
 
 use crate::context::{CoreContext, PendingEvent};
 use crate::lifecycle::commands::CoreCommand;
+use crate::lifecycle::signals::with_signals_unblocked;
 use crate::thread_pool::ThreadPool;
 use crate::timers::RuntimeTimer;
 use machine::{Parcel, Ticket, WORK_PENDING_MAX, WORK_THREADS_MAX, Work};
@@ -50,7 +51,7 @@ impl<M> CoreContext<M> {
             // Skip the work if its core has exited. That can happen if the program continues after `reactor::run` has
             // returned, because the pool outlives the cores.
             let run = || (!cores.has_exited(core)).then(|| work.run());
-            if let Some(result) = catch_unwind(AssertUnwindSafe(run)).transpose() {
+            if let Some(result) = with_signals_unblocked(|| catch_unwind(AssertUnwindSafe(run))).transpose() {
                 cores.command(core, CoreCommand::WorkDone(ticket, result));
             }
         });

@@ -1,10 +1,13 @@
-//! Signal handling. Signals are blocked in every thread, and a dedicated thread waits for them.
+//! Signal handling. The runtime's threads block the signals, and a dedicated thread waits for them.
+//!
+//! Blocking work runs with the signals unblocked, because the programs that it starts inherit its signal mask. If a signal reaches a
+//! thread that has not blocked it, a handler forwards it to the signal thread.
 
 use super::fatal::ExitError;
 use flume::Receiver;
 use std::os::unix::thread::JoinHandleExt as _;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::sync::{Mutex, Once, OnceLock, PoisonError};
 use std::thread::JoinHandle;
 
 /// Receives SIGTERM and SIGINT, and SIGHUP and SIGUSR2 if the program handles them. The first [`run`](crate::run())
@@ -14,6 +17,10 @@ static ARRIVED: Mutex<Option<Receiver<i32>>> = Mutex::new(None);
 static IS_SHUTDOWN_REQUESTED: AtomicBool = AtomicBool::new(false);
 /// The handle of the signal thread. To stop the thread, take this handle and then send [`WAKE_UP`] to the thread.
 static THREAD: Mutex<Option<JoinHandle<()>>> = Mutex::new(None);
+/// The kernel's ID of the signal thread, or 0 while that thread does not wait for signals.
+static THREAD_ID: AtomicI32 = AtomicI32::new(0);
+/// The signals that the signal thread waits for.
+static HANDLED: OnceLock<libc::sigset_t> = OnceLock::new();
 /// The signal that wakes the signal thread. A SIGURG from another process has no effect here. That matches the default
 /// behaviour, which is to ignore SIGURG.
 const WAKE_UP: i32 = libc::SIGURG;
@@ -49,8 +56,11 @@ pub(crate) fn block(with_reload: bool, with_upgrade: bool) -> Result<Receiver<i3
         libc::signal(libc::SIGPIPE, libc::SIG_IGN);
         set
     };
+    HANDLED.get_or_init(|| set);
     let (sender, arrived) = flume::unbounded();
     let wait = move || {
+        // SAFETY: `gettid` has no preconditions.
+        THREAD_ID.store(unsafe { libc::gettid() }, Ordering::Relaxed);
         let mut signal = 0;
         // SAFETY: `set` is initialised, and `signal` is valid for writes.
         while unsafe { libc::sigwait(&raw const set, &raw mut signal) } == 0 {
@@ -81,28 +91,17 @@ pub(crate) fn block(with_reload: bool, with_upgrade: bool) -> Result<Receiver<i3
 /// alone.
 #[doc(hidden)]
 pub fn reclaim_signals() {
-    /// Blocks the signal in the interrupted thread, and sends the signal to the process again. This repeats in each
-    /// thread that has not blocked the signal, until the signal thread receives it.
-    extern "C" fn resend(signal: i32, _: *mut libc::siginfo_t, context: *mut libc::c_void) {
-        // SAFETY: with SA_SIGINFO, `context` is the thread's saved context, whose mask the kernel restores on return.
-        // The three functions are async-signal-safe, and cannot fail here.
-        unsafe {
-            libc::sigaddset(&raw mut (*context.cast::<libc::ucontext_t>()).uc_sigmask, signal);
-            libc::kill(libc::getpid(), signal);
-        }
-    }
+    let Some(handled) = HANDLED.get() else { return };
     for signal in [libc::SIGTERM, libc::SIGINT, libc::SIGHUP, libc::SIGUSR2] {
-        // SAFETY: both structures are valid when zeroed, and `resend` has the signature that SA_SIGINFO requires.
+        // SAFETY: the structure is valid when zeroed, and `forward` has the signature that SA_SIGINFO requires.
         unsafe {
-            let mut blocked: libc::sigset_t = std::mem::zeroed();
             let mut action: libc::sigaction = std::mem::zeroed();
-            libc::pthread_sigmask(libc::SIG_BLOCK, std::ptr::null(), &raw mut blocked);
             libc::sigaction(signal, std::ptr::null(), &raw mut action);
             // `SIG_IGN` does not count as the program's own handler, because a shell script starts its background
             // programs with SIGINT ignored.
             let has_handler = !matches!(action.sa_sigaction, libc::SIG_DFL | libc::SIG_IGN);
-            if libc::sigismember(&raw const blocked, signal) == 1 && !has_handler {
-                action.sa_sigaction = resend as *const () as usize;
+            if libc::sigismember(handled, signal) == 1 && !has_handler {
+                action.sa_sigaction = forward as *const () as usize;
                 action.sa_flags = libc::SA_SIGINFO | libc::SA_RESTART;
                 libc::sigaction(signal, &raw const action, std::ptr::null_mut());
             }
@@ -110,9 +109,42 @@ pub fn reclaim_signals() {
     }
 }
 
+/// The signal handler, which sends the signal to the signal thread.
+///
+/// Without a signal thread, as during a restart, the signal must stay pending. The handler then blocks the signal in the interrupted
+/// thread, and sends it to the process again. This repeats in each thread that has not blocked the signal.
+extern "C" fn forward(signal: i32, _: *mut libc::siginfo_t, context: *mut libc::c_void) {
+    let thread = THREAD_ID.load(Ordering::Relaxed);
+    // SAFETY: with SA_SIGINFO, `context` is the thread's saved context, whose mask the kernel restores on return. All calls are
+    // async-signal-safe, and `errno` is restored for the interrupted code.
+    unsafe {
+        let errno = *libc::__errno_location();
+        if thread == 0 || libc::syscall(libc::SYS_tgkill, libc::getpid(), thread, signal) != 0 {
+            libc::sigaddset(&raw mut (*context.cast::<libc::ucontext_t>()).uc_sigmask, signal);
+            libc::kill(libc::getpid(), signal);
+        }
+        *libc::__errno_location() = errno;
+    }
+}
+
+/// Calls `work` with the runtime's signals unblocked in this thread, so that the programs and threads that it starts do not inherit them
+/// as blocked. Signals that the program has blocked for its own use stay blocked. `work` must not panic.
+pub(crate) fn with_signals_unblocked<T>(work: impl FnOnce() -> T) -> T {
+    static INSTALL_HANDLER: Once = Once::new();
+    let Some(handled) = HANDLED.get() else { return work() };
+    INSTALL_HANDLER.call_once(reclaim_signals);
+    // SAFETY: the set is initialised, and the call changes only this thread's signal mask.
+    let change_mask = |how| unsafe { libc::pthread_sigmask(how, handled, std::ptr::null_mut()) };
+    change_mask(libc::SIG_UNBLOCK);
+    let result = work();
+    change_mask(libc::SIG_BLOCK);
+    result
+}
+
 /// Ends the signal thread. Later signals stay pending, and [`shutdown_requested`] no longer changes.
 pub(super) fn stop_thread() {
     let Some(thread) = THREAD.lock().unwrap_or_else(PoisonError::into_inner).take() else { return };
+    THREAD_ID.store(0, Ordering::Relaxed);
     // SAFETY: the thread has not been joined or detached, so its id is valid.
     unsafe { libc::pthread_kill(thread.as_pthread_t(), WAKE_UP) };
     let _ = thread.join();
@@ -138,6 +170,6 @@ pub fn terminate() {
     if shutdown_requested() || HAS_BEGUN.swap(true, Ordering::Relaxed) {
         return;
     }
-    // SAFETY: both calls take only integers. SIGTERM is blocked in every thread, and the signal thread receives it.
+    // SAFETY: both calls take only integers.
     unsafe { libc::kill(libc::getpid(), libc::SIGTERM) };
 }

@@ -6,6 +6,7 @@ mod locked_memory;
 mod restart;
 mod start;
 mod supervisor;
+mod work_signals;
 
 use libtest_mimic::{Arguments, Trial};
 
@@ -21,6 +22,7 @@ fn main() {
         }
         ["--restart", waits_for_shutdown, data] => restart::run(*waits_for_shutdown == "true", data.into()),
         ["--start", what, data] => start::run(what, data.into()),
+        ["--work-signals"] => work_signals::run(),
         _ => {
             let trials = [
                 cluster::trials(),
@@ -28,6 +30,7 @@ fn main() {
                 restart::trials(),
                 start::trials(),
                 supervisor::trials(),
+                work_signals::trials(),
             ];
             // The cluster tests share one directory, and the nodes need the CPUs.
             let arguments = Arguments { test_threads: Some(1), ..Arguments::from_args() };
