@@ -4,6 +4,7 @@
 
 mod accept;
 pub(crate) mod addresses;
+mod in_use;
 pub(crate) mod policy;
 mod socket;
 mod unix_socket;

@@ -1,6 +1,7 @@
 //! The addresses on which a process listens. They are reserved before the cores start. A hot upgrade passes the same
 //! sockets to the new process, so connections that are queued in them are not lost.
 
+use super::in_use::{has_live_listener, retry_while_in_use};
 use super::policy::{PortPolicy, TlsMode};
 use super::socket::{bind_shared, claim, listen_shared, release_claim, set_keepalive};
 use super::unix_socket::UnixSocket;
@@ -8,19 +9,14 @@ use crate::lifecycle::fatal::ExitError;
 use crate::tls::Provider;
 use machine::{Address, CoreId};
 use socket2::Socket;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// How long to retry a port that is in use. Retrying helps in two cases. A killed process's io_uring keeps its
-/// listening sockets open for a short while after the process exits. And if two processes claim a port at the same
-/// moment, both may fail at first.
-const RETRY_FOR: Duration = Duration::from_secs(2);
-const RETRY_EVERY: Duration = Duration::from_millis(20);
 /// An upper bound on the number of cores.
 const CORES_MAX: usize = 1024;
 
@@ -29,6 +25,8 @@ const CORES_MAX: usize = 1024;
 pub struct ListenAddresses {
     reserved: Arc<Mutex<BTreeMap<SocketAddr, Reserved>>>,
     inherited: Arc<Mutex<Vec<Inherited>>>,
+    /// The addresses that could not be claimed. The cores claim an address one after another, and only the first of them waits for it.
+    refused: Arc<Mutex<BTreeSet<SocketAddr>>>,
     /// The Unix sockets. Each is attached to a TCP address, which is its key here. The service's listener for that
     /// address also receives the Unix socket's connections.
     unix: Arc<Mutex<BTreeMap<SocketAddr, (UnixSocket, Arc<SharedBy>)>>>,
@@ -118,9 +116,20 @@ impl ListenAddresses {
             reserved.insert(found, Reserved::new(number, at, holder, sockets));
             return Ok(found);
         }
-        let (found, holder) = retry_while_in_use(|| claim(at)).map_err(|error| refusal(at, &error))?;
+        let (found, holder) = self.wait_once(at, || claim(at)).map_err(|error| refusal(at, &error))?;
         reserved.insert(found, Reserved::new(number, at, holder, Vec::new()));
         Ok(found)
+    }
+
+    /// Calls `bind`, and retries while the address is in use, unless an earlier call has already failed for this address.
+    fn wait_once<T>(&self, at: SocketAddr, mut bind: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        let mut refused = self.refused.lock().expect("the lock is not poisoned");
+        if refused.contains(&at) {
+            return bind();
+        }
+        retry_while_in_use(bind, || has_live_listener(at.port())).inspect_err(|_| {
+            refused.insert(at);
+        })
     }
 
     /// Sets the rules for the connections of an address. Call it before the cores start.
@@ -175,7 +184,7 @@ impl ListenAddresses {
     /// # Errors
     /// Returns exit status 4 if another program listens at `path`, the path is not a socket, or the file cannot be created.
     pub fn reserve_unix(&self, path: &str, mode: Option<u32>, at: SocketAddr) -> Result<(), ExitError> {
-        let socket = retry_while_in_use(|| UnixSocket::listen(path, mode));
+        let socket = retry_while_in_use(|| UnixSocket::listen(path, mode), || false);
         self.unix().insert(at, (socket.map_err(|error| unix_refusal(path, &error))?, SharedBy::no_cores()));
         Ok(())
     }
@@ -357,19 +366,6 @@ impl Reserved {
     }
 }
 
-/// Calls `bind` until the address is free, for at most [`RETRY_FOR`].
-fn retry_while_in_use<T>(bind: impl Fn() -> io::Result<T>) -> io::Result<T> {
-    let until = Instant::now() + RETRY_FOR;
-    loop {
-        match bind() {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < until => {
-                std::thread::sleep(RETRY_EVERY);
-            }
-            result => return result,
-        }
-    }
-}
-
 fn unix_refusal(path: &str, error: &io::Error) -> ExitError {
     let why = match error.kind() {
         io::ErrorKind::AddrInUse => "another program listens there; choose another path or stop it".into(),
@@ -409,6 +405,22 @@ mod tests {
             io::ErrorKind::AddrInUse
         );
         assert_eq!(addresses.reserve(at).expect("our own reservation should be usable"), at);
+    }
+
+    #[test]
+    fn only_the_first_core_waits_for_a_port_in_use() {
+        let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let at = other.local_addr().unwrap();
+        let addresses = ListenAddresses::default();
+        assert!(
+            addresses.clone().reserve(at).unwrap_err().sentence.contains("another program listens there")
+        );
+        let mut attempts = 0;
+        let second = addresses.wait_once(at, || {
+            attempts += 1;
+            claim(at)
+        });
+        assert_eq!((second.unwrap_err().kind(), attempts), (io::ErrorKind::AddrInUse, 1));
     }
 
     #[test]
