@@ -24,7 +24,8 @@ impl Group {
 
     /// Returns the length of a lease. If a leader calls [`read_index`](Self::read_index) and gets `ReadReady` in the same term, no other
     /// node becomes the leader within this time after the call. This guarantee holds if the speeds of the nodes' clocks differ by at most
-    /// 25 %.
+    /// 25 %. It does not hold if the leader's machine is suspended, because the monotonic clock stops meanwhile. Reads that each wait for
+    /// their own `ReadReady` do not depend on clocks.
     ///
     /// A [transfer](Self::transfer_leadership) ignores leases. Stop using the lease before a transfer, and [step
     /// down](Self::step_down) if the transfer fails. Resuming the lease would be unsafe, because the message that makes
