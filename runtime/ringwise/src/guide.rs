@@ -13,14 +13,9 @@ pub mod web {}
 #[cfg(feature = "http")]
 #[doc = include_str!("../guide/live.md")]
 pub mod live {}
-#[cfg(all(feature = "http", feature = "raft"))]
+#[cfg(feature = "http")]
 #[doc = include_str!("../guide/data.md")]
-///
-/// # A complete example
-///
-/// ```no_run
-#[doc = include_str!("../examples/bank.rs")]
-/// ```
+#[cfg_attr(feature = "raft", doc = concat!("\n# A complete example\n\n```no_run\n", include_str!("../examples/bank.rs"), "```"))]
 pub mod data {}
 #[doc = include_str!("../guide/service.md")]
 pub mod service {}
