@@ -135,3 +135,11 @@ def test_directory_of_one_node_is_refused_by_a_cluster(tmp_path):
     process = bank.start(0)
     assert process.wait(WAIT_SECONDS_MAX) == 5
     assert "make a backup and restore it" in process.logged()
+
+
+def test_link_address_in_use_is_reported_in_one_sentence(tmp_path):
+    bank = Bank(tmp_path, 3)
+    command = [EXAMPLES / "bank", "127.0.0.1:0", tmp_path / "other", 2, tmp_path / "key", *bank.links]
+    second = Process(command)
+    assert second.wait(WAIT_SECONDS_MAX) == 3
+    assert "cannot accept links from other nodes" in second.logged()

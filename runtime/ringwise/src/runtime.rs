@@ -169,6 +169,9 @@ impl<C: Clone + Send> Runtime<C> {
     /// Sets up everything that must exist before the cores start. `name` identifies the service in its files and links.
     fn prepare(mut self, name: &'static str) -> std::result::Result<RuntimeConfig<C>, ExitError> {
         logger::install();
+        if let Some(directory) = self.settings.data.as_ref().filter(|directory| !directory.exists()) {
+            log::info!("{} does not exist, so {name} starts without data", directory.display());
+        }
         let cores = core_count(&self.settings.cores);
         let mut handover = if self.settings.hot_upgrade { UpgradeHandover::take(cores)? } else { None };
         if let Some(handover) = &mut handover {

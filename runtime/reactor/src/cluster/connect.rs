@@ -34,13 +34,16 @@ impl<M: Message> CoreContext<M> {
         matches!(opened, Opened::Accepted { listener, .. } if Some(*listener) == self.links.listener)
     }
 
-    /// Whether `listener` is the cluster listener, whose events are not delivered to the service.
-    pub(crate) fn is_link_listener(&self, listener: ListenerId, event: &Listening) -> bool {
+    /// Whether `listener` is the cluster listener, whose events are not delivered to the service. The program exits if
+    /// that listener has failed.
+    pub(crate) fn is_link_listener(&mut self, listener: ListenerId, event: &Listening) -> bool {
         if Some(listener) != self.links.listener {
             return false;
         }
         if let Listening::Failed(why) = event {
-            panic!("cannot accept links from other nodes: {why}");
+            self.lifecycle
+                .failure
+                .get_or_insert_with(|| format!("cannot accept links from other nodes: {why}"));
         }
         true
     }

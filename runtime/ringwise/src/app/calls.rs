@@ -4,7 +4,7 @@
 use super::error::HttpError;
 use super::handle::{Core, Job};
 use super::oneshot::Sender;
-use super::storage::{Caller, Outcome, Storage};
+use super::storage::{Access, Caller, Outcome, Storage};
 use machine::id::Key;
 use machine::{Context, CoreId, Parcel, Slab, catch_panic};
 
@@ -17,22 +17,29 @@ enum Envelope<S> {
     Result(Key, Outcome),
 }
 
+struct Pending {
+    result: Sender<Outcome>,
+    is_watch: bool,
+}
+
 pub(super) struct Calls<S, T> {
     core: Core<S>,
     /// This core's entries. In a cluster, only core 0 has any.
     pub(super) storage: Option<T>,
     has_disk: bool,
     /// The jobs that this core has requested and that have no result yet.
-    pending: Slab<Sender<Outcome>>,
+    pending: Slab<Pending>,
+    /// The number of pending jobs that are watches. A shutdown does not wait for them.
+    watches: usize,
 }
 
 impl<S: 'static, T: Storage> Calls<S, T> {
     pub(super) fn new(core: Core<S>, storage: Option<T>, has_disk: bool) -> Self {
-        Self { core, storage, has_disk, pending: Slab::new() }
+        Self { core, storage, has_disk, pending: Slab::new(), watches: 0 }
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.pending.is_empty()
+        self.pending.len() == self.watches
     }
 
     pub(super) fn start(
@@ -42,7 +49,9 @@ impl<S: 'static, T: Storage> Calls<S, T> {
         result: Sender<Outcome>,
         cx: &mut impl Context,
     ) {
-        let call = self.pending.insert(result);
+        let is_watch = matches!(job, Job::Data(Access::Watch(..)));
+        self.watches += usize::from(is_watch);
+        let call = self.pending.insert(Pending { result, is_watch });
         self.send(owner, Envelope::Job(call, job), cx);
     }
 
@@ -73,7 +82,10 @@ impl<S: 'static, T: Storage> Calls<S, T> {
                 }
             }
             Envelope::Result(call, outcome) => {
-                self.pending.remove(call).expect("a call has only one result").send(outcome);
+                let Pending { result, is_watch } =
+                    self.pending.remove(call).expect("a call has only one result");
+                self.watches -= usize::from(is_watch);
+                result.send(outcome);
             }
         }
     }

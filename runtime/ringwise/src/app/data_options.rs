@@ -50,7 +50,7 @@ impl<S: 'static> App<S> {
 
     /// Like [`background`](Self::background), but in a cluster only the leader runs the task. The task is cancelled at its current `await`
     /// when its node loses the leadership, and the next leader starts it again. A leader that is cut off needs up to a second to notice,
-    /// so two nodes can briefly run the task. Only one of them can commit transactions.
+    /// and a transaction that it has started may commit later. A transaction must therefore check that its work is still due.
     pub fn background_on_leader(
         self,
         task: impl AsyncFn(Core<S>) -> Result<(), HttpError> + Send + Sync + 'static,
@@ -87,7 +87,11 @@ impl<S: 'static> App<S> {
 
     pub(super) fn data_info(&self) -> DataInfo {
         let schema_version = self.settings.preparation.migrations.len() as u32;
-        DataInfo { is_replicated: self.is_replicated(), schema_version }
+        DataInfo {
+            is_replicated: self.is_replicated(),
+            schema_version,
+            is_restored: self.settings.preparation.backup.is_some(),
+        }
     }
 
     pub(super) fn new_storage<M: Mode>(&self, cx: &mut impl Context) -> Option<M::Storage> {

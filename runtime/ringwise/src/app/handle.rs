@@ -33,6 +33,8 @@ pub(super) struct DataInfo {
     pub(super) is_replicated: bool,
     /// The number of the app's last migration.
     pub(super) schema_version: u32,
+    /// Whether the data must come from a backup.
+    pub(super) is_restored: bool,
 }
 
 pub(super) enum Operation<S> {
@@ -63,8 +65,9 @@ struct Shared<S> {
     data: DataInfo,
     /// The accesses that wait until the data has been restored and migrated. `None` means that the tables are open.
     held: RefCell<Option<Vec<Operation<S>>>>,
-    /// Whether this is core 0 of the leader.
-    is_leader: Cell<bool>,
+    /// On core 0 of the leader, the term of its leadership.
+    led_term: Cell<Option<u64>>,
+    leadership_waiters: RefCell<Vec<Sender<()>>>,
 }
 
 impl<S: 'static> Core<S> {
@@ -225,8 +228,13 @@ impl<S: 'static> Core<S> {
         self.0.data
     }
 
-    pub(super) fn is_leader(&self) -> bool {
-        self.0.is_leader.get()
+    /// Returns whether this is core 0 of the leader, and a future that completes when that leadership begins or ends.
+    pub(super) fn leadership(&self) -> (bool, impl Future<Output = ()> + Unpin + use<S>) {
+        let (sender, changed) = oneshot::channel();
+        let mut waiters = self.0.leadership_waiters.borrow_mut();
+        waiters.retain(Sender::is_awaited);
+        waiters.push(sender);
+        (self.0.led_term.get().is_some(), changed)
     }
 
     /// Returns a number that is unique on this core.
@@ -254,7 +262,8 @@ impl<S> Core<S> {
             last_serial: Cell::new(0),
             data,
             held: RefCell::new(Some(Vec::new())),
-            is_leader: Cell::new(false),
+            led_term: Cell::new(None),
+            leadership_waiters: RefCell::default(),
         }))
     }
 
@@ -266,8 +275,20 @@ impl<S> Core<S> {
         self.0.operations.borrow_mut().extend(self.0.held.take().into_iter().flatten());
     }
 
-    pub(super) fn set_leader(&self, is_leader: bool) {
-        self.0.is_leader.set(is_leader);
+    /// Fails the accesses that wait for the tables to open.
+    pub(super) fn refuse_held(&self) {
+        let held = self.0.held.borrow_mut().as_mut().map(std::mem::take);
+        for operation in held.into_iter().flatten() {
+            if let Operation::Call(_, _, result) = operation {
+                result.send(Err(HttpError::new(503, "the server is shutting down")));
+            }
+        }
+    }
+
+    pub(super) fn set_led_term(&self, term: Option<u64>) {
+        if self.0.led_term.replace(term) != term {
+            self.0.leadership_waiters.take().into_iter().for_each(|waiter| waiter.send(()));
+        }
     }
 
     pub(super) fn set_time(&self, now: Now) {

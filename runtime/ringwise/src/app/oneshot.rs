@@ -27,6 +27,10 @@ pub(super) fn channel<T>() -> (Sender<T>, impl Future<Output = T> + Unpin) {
 }
 
 impl<T> Sender<T> {
+    pub(super) fn is_awaited(&self) -> bool {
+        Rc::strong_count(&self.0) > 1
+    }
+
     pub(super) fn send(self, value: T) {
         self.0.value.set(Some(value));
         if let Some(waker) = self.0.waker.take() {

@@ -237,7 +237,10 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
     }
 
     fn on_ready(&mut self, cx: &mut impl Context<Message = M>) {
-        self.with_storage(|storage| storage.on_ready(cx));
+        match &mut self.calls.storage {
+            Some(storage) => storage.on_ready(cx),
+            None => M::Storage::on_ready_without_entries(cx),
+        }
         if cx.core() == CoreId(0) {
             (0..self.app.background.len()).for_each(|index| self.start_background(index, Duration::ZERO));
         }
@@ -336,7 +339,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
             && let Some(storage) = &mut self.calls.storage
         {
             storage.on_turn_end(cx);
-            self.core.set_leader(storage.is_leader());
+            self.core.set_led_term(storage.led_term());
             self.advance(cx);
         }
     }
@@ -373,6 +376,7 @@ impl<S: 'static, M: Mode> Service for AppService<S, M> {
         self.is_draining = true;
         cx.set_timer_at(SHUTDOWN_TIMER, by);
         self.tasks.cancel_if(|origin| matches!(origin, Origin::Background(_)));
+        self.core.refuse_held();
         self.server.drain(cx);
         self.advance(cx);
     }

@@ -12,7 +12,7 @@ mod watchers;
 
 #[cfg(feature = "raft")]
 pub use cluster::NodeMessage;
-pub(super) use draft::{Draft, TRANSACTION_BYTES_MAX};
+pub(super) use draft::{Draft, PREPARATION_BYTES_MAX, TABLE_BYTES_MAX, TRANSACTION_BYTES_MAX};
 
 use super::error::HttpError;
 use machine::id::Key;
@@ -79,8 +79,12 @@ pub(super) trait Storage: Sized {
     fn on_message(&mut self, _: Peer, _: &Archived<Self::Message>, _: &mut impl Context) {}
     fn on_turn_end(&mut self, _: &mut impl Context<Message = Self::Message>) {}
 
-    fn is_leader(&self) -> bool {
-        true
+    /// Replaces `on_ready` on a core that stores nothing.
+    fn on_ready_without_entries(_: &mut impl Context) {}
+
+    /// Returns the current term, if this node is the leader of a cluster.
+    fn led_term(&self) -> Option<u64> {
+        None
     }
 
     /// Passes the leadership to the node that has changed the data last.

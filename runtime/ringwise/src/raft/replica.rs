@@ -396,15 +396,18 @@ impl<M: StateMachine, R> Replica<M, R> {
         &mut self.state
     }
 
-    /// Returns whether this node is the leader and has applied every command of earlier leaders.
-    pub(crate) fn is_leading(&self) -> bool {
-        self.stage == Stage::Running
-            && self.group.role() == consensus::Role::Leader
-            && self.led_term == Some(self.group.term())
+    /// Returns the current term, if this node is the leader and has applied every command of earlier leaders.
+    pub(crate) fn led_term(&self) -> Option<u64> {
+        let is_leader = self.stage == Stage::Running && self.group.role() == consensus::Role::Leader;
+        self.led_term.filter(|term| is_leader && *term == self.group.term())
+    }
+
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.stage == Stage::DiskFull
     }
 
     pub(crate) fn transfer_leadership(&mut self, to: NodeId, cx: &mut impl Context) {
-        if self.is_leading() {
+        if self.led_term().is_some() {
             self.group.transfer_leadership(cx.now(), Some(to));
             wake(cx);
         }

@@ -3,7 +3,9 @@
 use super::schema::Schema;
 use crate::app::error::HttpError;
 use crate::app::handle::{Core, Job};
-use crate::app::storage::{Access, AnyValue, Body, Draft, Scope, TRANSACTION_BYTES_MAX};
+use crate::app::storage::{
+    Access, AnyValue, Body, Draft, PREPARATION_BYTES_MAX, Scope, TABLE_BYTES_MAX, TRANSACTION_BYTES_MAX,
+};
 use crate::durable_map::PINNED;
 use machine::CoreId;
 
@@ -34,11 +36,16 @@ where
     let checked = move |draft: &mut Draft<'_>| {
         // In a cluster, another node can migrate the data at any time.
         if data.is_replicated {
-            Schema::load(draft)?.admit(data.schema_version)?;
+            Schema::load(draft)?.admit(data)?;
         }
-        body(draft)
+        let result = body(draft)?;
+        if draft.grows_full_tables() {
+            let message = format!("the tables have reached their limit of {} MiB", TABLE_BYTES_MAX >> 20);
+            return Err(HttpError::new(507, message));
+        }
+        Ok(result)
     };
-    core.access(owner, access(core, kind, scope, checked))
+    core.access(owner, access(core, kind, scope, TRANSACTION_BYTES_MAX, checked))
 }
 
 /// Runs a closure that prepares the data, and therefore cannot wait for the preparation.
@@ -53,20 +60,21 @@ where
     F: FnOnce(&mut Draft<'_>) -> Result<R, HttpError> + Send + 'static,
     R: Send + 'static,
 {
-    core.submit(owner, Job::Data(access(core, kind, scope, body)))
+    core.submit(owner, Job::Data(access(core, kind, scope, PREPARATION_BYTES_MAX, body)))
 }
 
 fn access<S: 'static, R: Send + 'static>(
     core: &Core<S>,
     kind: Kind,
     scope: Scope,
+    bytes_max: usize,
     body: impl FnOnce(&mut Draft<'_>) -> Result<R, HttpError> + Send + 'static,
 ) -> Access {
     let (Scope::Key(key) | Scope::Prefix(key)) = &scope;
     let is_limited = core.data().is_replicated || key.first() == Some(&PINNED);
     let body: Body = Box::new(move |mut draft| {
         let result = body(&mut draft)?;
-        if is_limited && draft.bytes() > TRANSACTION_BYTES_MAX {
+        if is_limited && draft.bytes() > bytes_max {
             let message = format!("a transaction can write at most {} MiB", TRANSACTION_BYTES_MAX >> 20);
             return Err(HttpError::new(413, message));
         }

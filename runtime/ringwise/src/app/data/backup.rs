@@ -4,7 +4,7 @@ use super::access::{Kind, pinned_keys, request, request_early};
 use super::schema::{self, Schema, Unfinished};
 use crate::app::error::HttpError;
 use crate::app::handle::{Core, await_each};
-use crate::app::storage::{Draft, Scope};
+use crate::app::storage::{Draft, Scope, TABLE_BYTES_MAX, TRANSACTION_BYTES_MAX};
 use crate::durable_map::{Operation, PINNED, read_record, write_record};
 use machine::CoreId;
 
@@ -80,12 +80,33 @@ impl<'a> Backup<'a> {
         Ok(Self { checksum, schema_version: schema.version, entries })
     }
 
+    /// Fails if a cluster could not hold the entries. A cluster's own backup may exceed the limit of its tables by one batch.
+    pub(super) fn check_cluster_limits(&self) -> Result<(), String> {
+        let sizes = self.entries.iter().map(|&(key, value)| Operation::Insert { key, value }.size());
+        if sizes.clone().any(|size| size > TRANSACTION_BYTES_MAX) {
+            Err(format!(
+                "the backup has a value of more than {} MiB, which a cluster cannot store",
+                TRANSACTION_BYTES_MAX >> 20
+            ))
+        } else if sizes.sum::<usize>() > TABLE_BYTES_MAX + 2 * TRANSACTION_BYTES_MAX {
+            Err(format!(
+                "the backup has more than the {} MiB that a cluster can store",
+                TABLE_BYTES_MAX >> 20
+            ))
+        } else {
+            Ok(())
+        }
+    }
+
     /// Fills empty tables, or continues to. Does nothing if the tables have been restored from this backup before. Several nodes may run
     /// this at once, because each step checks the stored progress.
     pub(super) async fn restore<S: 'static>(&self, core: &Core<S>) -> Result<(), HttpError> {
         let mut schema = self.begin(core).await?;
         while let Some(Unfinished::Restore { entries_done }) = schema.unfinished {
             schema = self.step(core, entries_done).await?;
+            if schema.unfinished.is_none() {
+                log::info!("restored {} entries from the backup", self.entries.len());
+            }
         }
         Ok(())
     }

@@ -23,27 +23,53 @@ pub(in crate::app) struct Preparation {
 
 impl Preparation {
     pub(in crate::app) async fn run<S: 'static>(self, core: Core<S>) {
-        let is_replicated = core.data().is_replicated;
-        while let Err(error) = self.attempt(&core).await {
-            if !matches!(error.status, 503 | 504 | 507) {
-                return drop(core.submit::<()>(CoreId(0), Job::Fail(error.to_string())));
-            }
-            // Without a majority, requests should fail instead of waiting for ever. In a cluster, every access checks the schema.
-            if is_replicated {
-                open(&core);
-            }
-            core.sleep(RETRY_DELAY).await;
+        if let Err(error) = self.prepare(&core).await {
+            return drop(core.submit::<()>(CoreId(0), Job::Fail(error.to_string())));
         }
         open(&core);
-        if is_replicated {
+        if core.data().is_replicated {
             resign_when_outdated(&core).await;
         }
     }
 
-    async fn attempt<S: 'static>(&self, core: &Core<S>) -> Result<(), HttpError> {
-        if let Some(bytes) = &self.backup {
-            let backup = Backup::parse(bytes)?;
+    /// Retries until the data is ready, or until an error needs the operator.
+    async fn prepare<S: 'static>(&self, core: &Core<S>) -> Result<(), HttpError> {
+        let is_replicated = core.data().is_replicated;
+        let backup = self.backup.as_ref().map(|bytes| Backup::parse(bytes)).transpose()?;
+        if let Some(backup) = &backup {
             self.check_version("the backup", backup.schema_version)?;
+            if is_replicated {
+                backup.check_cluster_limits()?;
+            }
+        }
+        if is_replicated && backup.is_none() && self.migrations.is_empty() {
+            open(core);
+        }
+        let mut logged = String::new();
+        loop {
+            match self.attempt(core, backup.as_ref()).await {
+                Err(error) if matches!(error.status, 503 | 504 | 507) => {
+                    if error.message != logged {
+                        log::warn!("the tables are not ready yet: {error}");
+                        logged = error.message;
+                    }
+                }
+                result => return result,
+            }
+            // Without a majority, requests should fail instead of waiting for ever. In a cluster, every access checks the schema.
+            if is_replicated {
+                open(core);
+            }
+            core.sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn attempt<S: 'static>(
+        &self,
+        core: &Core<S>,
+        backup: Option<&Backup<'_>>,
+    ) -> Result<(), HttpError> {
+        if let Some(backup) = backup {
             backup.restore(core).await?;
         }
         let mut schema = load_schema(core).await?;

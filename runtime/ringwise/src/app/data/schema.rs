@@ -1,6 +1,7 @@
 //! The stored record of which migrations have run, and of how far a migration or a restore has come.
 
 use crate::app::error::HttpError;
+use crate::app::handle::DataInfo;
 use crate::app::storage::Draft;
 use crate::durable_map::PINNED;
 use serde::{Deserialize, Serialize};
@@ -34,11 +35,12 @@ impl Schema {
         Ok(())
     }
 
-    /// Fails unless a program with this last migration may use the data.
-    pub(super) fn admit(&self, program_version: u32) -> Result<(), HttpError> {
-        if self.version > program_version {
+    /// Fails unless the handlers of this program may use the data.
+    pub(super) fn admit(&self, program: DataInfo) -> Result<(), HttpError> {
+        let lacks_backup = program.is_restored && self.backup.is_none();
+        if self.version > program.schema_version {
             Err(HttpError::new(503, "this node must be upgraded, because the data has a newer schema"))
-        } else if self.version < program_version || self.unfinished.is_some() {
+        } else if self.version < program.schema_version || self.unfinished.is_some() || lacks_backup {
             Err(HttpError::new(503, "the data is being migrated or restored"))
         } else {
             Ok(())

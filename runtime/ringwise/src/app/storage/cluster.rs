@@ -13,10 +13,11 @@ mod turns;
 
 pub use message::NodeMessage;
 
-use super::draft::{Changes, TRANSACTION_BYTES_MAX};
+use super::draft::{Changes, PREPARATION_BYTES_MAX};
 use super::watchers::Watchers;
 use super::{Access, Caller, Mode, Outcome, Storage, StorageSettings};
 use crate::app::error::HttpError;
+use crate::durable_map::StoreError;
 use crate::raft::{self, Replica, Sizes};
 use machine::{
     Archived, Context, CoreId, LinkEvent, Metrics, NodeId, Peer, Recovered, StorageEvent, TimerId,
@@ -34,6 +35,9 @@ const TIMER: TimerId = TimerId(u64::from_be_bytes(*b"app data"));
 const TICK: Duration = Duration::from_millis(20);
 /// A proposal or a read that Raft has not confirmed after this time is tried again.
 const RAFT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The only record and the only snapshot part of the cores other than core 0.
+const NO_ENTRIES: &[u8] = b"no entries";
 
 impl Mode for NodeMessage {
     type Storage = Cluster;
@@ -56,6 +60,7 @@ pub(in crate::app) struct Cluster {
     /// The steps that nodes, including this one, have sent to this node.
     inbox: VecDeque<(NodeId, Step)>,
     watchers: Watchers,
+    was_connected: bool,
     finished: VecDeque<(Caller, Outcome)>,
 }
 
@@ -77,6 +82,11 @@ impl Cluster {
     }
 
     fn wake_watchers(&mut self) {
+        // A node that is cut off sees no changes. Its watchers read again, and so either outlast the election or get an error.
+        let is_connected = self.replica.leader().is_some() && !self.replica.is_disk_full();
+        if std::mem::replace(&mut self.was_connected, is_connected) && !is_connected {
+            self.watchers.wake_all();
+        }
         match self.replica.state_mut().take_changed_keys() {
             Some(keys) => keys.iter().for_each(|key| self.watchers.on_change(key)),
             None => self.watchers.wake_all(),
@@ -99,7 +109,7 @@ impl Cluster {
             }
             let (leader, state) = (self.replica.leader(), self.replica.state());
             let submitted = self.submitter.advance(leader, state, cx.now(), &mut self.finished);
-            let granted = if self.replica.is_leading() { self.turns.grant(cx.now()) } else { None };
+            let granted = self.led_term().and_then(|_| self.turns.grant(cx.now()));
             let granted = granted.map(|node| (node, Step::Turn { version: state.version }));
             for (to, step) in submitted.into_iter().chain(granted) {
                 self.send(to, step, cx);
@@ -115,7 +125,7 @@ impl Cluster {
 
     fn on_step(&mut self, from: NodeId, step: Step, cx: &mut impl Context<Message = NodeMessage>) {
         match step {
-            Step::Ask => self.turns.on_ask(from),
+            Step::Ask { has_lost } => self.turns.on_ask(from, has_lost),
             Step::Pass => self.turns.end(from),
             Step::Turn { version } => {
                 if !self.submitter.on_turn(version, cx.now()) {
@@ -154,7 +164,7 @@ impl Storage for Cluster {
         let (tail, slack_bytes) = if settings.is_simulated { (4, 1 << 10) } else { (256, 16 << 20) };
         config.snapshot_every = tail;
         let sizes =
-            Sizes { command_max: BATCH_BYTES + TRANSACTION_BYTES_MAX, slack_bytes: Some(slack_bytes) };
+            Sizes { command_max: BATCH_BYTES + PREPARATION_BYTES_MAX, slack_bytes: Some(slack_bytes) };
         let me = cx.shard().node;
         // The time keeps the IDs of batches distinct across restarts, even if the seed is fixed.
         let first_id = cx.seed().stream("batches").next_u64() ^ (cx.wall_time().millis() << 20) as u64;
@@ -166,12 +176,16 @@ impl Storage for Cluster {
             reads: Vec::new(),
             inbox: VecDeque::new(),
             watchers: Watchers::default(),
+            was_connected: false,
             finished: VecDeque::new(),
         })
     }
 
     fn start(&mut self, caller: Caller, access: Access, cx: &mut impl Context) {
         match access {
+            Access::Read(..) | Access::Write(..) if self.replica.is_disk_full() => {
+                return self.finished.push_back((caller, Err(StoreError::DiskFull.into())));
+            }
             Access::Read(_, body) => self.reads.push(Waiting::new(caller, body, cx.now())),
             Access::Write(_, body) => self.submitter.push(Waiting::new(caller, body, cx.now())),
             Access::Watch(prefix, id) => return self.watchers.add(prefix, id, caller),
@@ -188,7 +202,7 @@ impl Storage for Cluster {
         let state = self.replica.state();
         into.gauge("store_keys", "Keys in the store.", state.entries.len() as i64);
         into.gauge("store_bytes", "Encoded size of all keys and values.", state.bytes as i64);
-        into.gauge("cluster_is_leader", "1 if this node is the leader.", self.is_leader().into());
+        into.gauge("cluster_is_leader", "1 if this node is the leader.", self.led_term().is_some().into());
         into.gauge(
             "cluster_has_leader",
             "1 if this node knows a leader.",
@@ -198,7 +212,9 @@ impl Storage for Cluster {
     }
 
     fn on_recover(&mut self, stored: Recovered<'_>) {
-        self.replica.on_recover(stored);
+        if !matches!(stored, Recovered::Record(NO_ENTRIES) | Recovered::SnapshotPart(NO_ENTRIES)) {
+            self.replica.on_recover(stored);
+        }
     }
 
     fn on_ready(&mut self, cx: &mut impl Context) {
@@ -211,6 +227,9 @@ impl Storage for Cluster {
 
     fn on_link(&mut self, node: NodeId, link: LinkEvent, cx: &mut impl Context) {
         self.replica.on_link(node, link, cx);
+        if let LinkEvent::Down(_) = link {
+            self.turns.end(node);
+        }
     }
 
     fn on_message(&mut self, from: Peer, message: &Archived<NodeMessage>, cx: &mut impl Context) {
@@ -232,8 +251,15 @@ impl Storage for Cluster {
         cx.set_timer_at(TIMER, (!is_idle).then(|| cx.now() + TICK));
     }
 
-    fn is_leader(&self) -> bool {
-        self.replica.is_leading()
+    /// Writes an empty snapshot, because the logs of an earlier number of cores are removed only when every core has one.
+    fn on_ready_without_entries(cx: &mut impl Context) {
+        let upto = cx.append_record(NO_ENTRIES);
+        cx.write_snapshot(NO_ENTRIES);
+        cx.commit_snapshot(upto);
+    }
+
+    fn led_term(&self) -> Option<u64> {
+        self.replica.led_term()
     }
 
     fn resign(&mut self, cx: &mut impl Context) {

@@ -10,6 +10,10 @@ use std::ops::Bound;
 /// The maximum size of one transaction's changes. A batch of transactions must fit into one message between nodes, which has at most 4 MiB.
 /// A single node has the same limit, so that the same handlers work on both.
 pub(in crate::app) const TRANSACTION_BYTES_MAX: usize = 3 << 20;
+/// A step of a migration or a restore may be a little larger, so that it can hold the largest value together with other changes.
+pub(in crate::app) const PREPARATION_BYTES_MAX: usize = TRANSACTION_BYTES_MAX + (384 << 10);
+/// Handlers cannot grow the tables of a cluster beyond this size, because a snapshot is one buffer that must stay below 1 GiB.
+pub(in crate::app) const TABLE_BYTES_MAX: usize = 512 << 20;
 
 /// The new value of a key, or `None` if the key is removed.
 type Change = Option<Box<[u8]>>;
@@ -23,12 +27,20 @@ pub(super) struct Changes {
     earlier_bytes: usize,
     /// The changes of earlier transactions that the running transaction has replaced. It stays empty for the first transaction.
     undo: Vec<(Box<[u8]>, Option<Change>)>,
+    /// The number of bytes by which the running transaction grows the tables. It is counted only if they are full.
+    growth: Option<isize>,
 }
 
 impl Changes {
+    #[cfg(feature = "raft")]
+    pub(super) fn in_cluster(table_bytes: usize) -> Self {
+        Self { growth: (table_bytes >= TABLE_BYTES_MAX).then_some(0), ..Self::default() }
+    }
+
     /// Runs a transaction. If it fails or panics, its changes are undone, and those of earlier transactions remain.
     pub(super) fn run(&mut self, entries: &Entries, body: Body) -> Outcome {
         self.earlier_bytes = self.bytes;
+        self.growth = self.growth.and(Some(0));
         let outcome = catch_panic(|| body(Draft { entries, changes: self }));
         let outcome = outcome.unwrap_or_else(|panic| Err(panic.into()));
         if outcome.is_err() {
@@ -84,6 +96,10 @@ impl Draft<'_> {
 
     /// Sets or removes a key.
     pub(in crate::app) fn set(&mut self, key: &[u8], value: Option<Vec<u8>>) {
+        if let Some(growth) = self.changes.growth {
+            let size = |value: Option<&[u8]>| value.map_or(0, |value| (key.len() + value.len()) as isize);
+            self.changes.growth = Some(growth + size(value.as_deref()) - size(self.get(key)));
+        }
         let changes = &mut *self.changes;
         let change = value.map(Vec::into_boxed_slice);
         changes.bytes += operation(key, &change).size();
@@ -92,6 +108,10 @@ impl Draft<'_> {
         if changes.earlier_bytes > 0 {
             changes.undo.push((key.into(), replaced));
         }
+    }
+
+    pub(in crate::app) fn grows_full_tables(&self) -> bool {
+        self.changes.growth.is_some_and(|growth| growth > 0)
     }
 
     /// Returns the number of bytes that this transaction has added to the changes.

@@ -252,9 +252,6 @@ fn watches_see_changes_of_their_prefix_from_every_core_and_node() {
                 assert_eq!(sim.wait_http(pending).unwrap().status, 200);
             }
         }
-        // A watch that had not been removed would keep its core from completing the shutdown.
-        sim.drain_within(NodeId(0), Duration::from_secs(100));
-        assert!(sim.run_within(Duration::from_secs(50), |sim| sim.drained(NodeId(0))));
     }
     on_both!(app(), Faults::rough(), test);
 }

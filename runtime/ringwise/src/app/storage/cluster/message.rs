@@ -16,8 +16,8 @@ pub(super) enum Kind {
 /// A step of the protocol with which a node submits a batch.
 #[derive(rkyv::Archive, rkyv::Serialize, Debug)]
 pub(super) enum Step {
-    /// A node asks the leader for a turn.
-    Ask,
+    /// A node asks the leader for a turn. If another node has overtaken its last batch, it gets a longer turn.
+    Ask { has_lost: bool },
     /// The leader lets a node run its transactions, as soon as the node has this version of the data.
     Turn { version: u64 },
     /// A node ends its turn without a batch.
@@ -29,7 +29,7 @@ pub(super) enum Step {
 impl From<&ArchivedStep> for Step {
     fn from(step: &ArchivedStep) -> Self {
         match step {
-            ArchivedStep::Ask => Self::Ask,
+            ArchivedStep::Ask { has_lost } => Self::Ask { has_lost: *has_lost },
             ArchivedStep::Turn { version } => Self::Turn { version: version.to_native() },
             ArchivedStep::Pass => Self::Pass,
             ArchivedStep::Batch(command) => Self::Batch(command.to_vec()),

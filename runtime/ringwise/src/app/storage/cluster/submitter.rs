@@ -6,7 +6,7 @@ use super::turns::TURN_TIMEOUT;
 use crate::app::error::HttpError;
 use crate::app::storage::draft::Changes;
 use crate::app::storage::{Body, Caller, Outcome};
-use crate::durable_map::{Operation, write_record};
+use crate::durable_map::write_record;
 use machine::{Instant, NodeId};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,8 +17,6 @@ pub(super) const BATCH_BYTES: usize = 512 << 10;
 const HEADER_BYTES: usize = 2 * Stamp::BYTES;
 /// Limits the time for which a batch keeps the core busy.
 const BATCH_TRANSACTIONS_MAX: usize = 1024;
-/// The tables cannot grow beyond this size, because a snapshot is one buffer that must stay below 1 GiB.
-const TABLE_BYTES_MAX: usize = 512 << 20;
 /// A request waits this long for its turn or for a leader, and a batch waits this long for its outcome.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// A step is sent again after this time, because messages are lost while a link is down.
@@ -52,6 +50,10 @@ enum Stage {
         version: u64,
         until: Instant,
     },
+    /// This node has missed a turn because it lacked `version`. Asking again would only delay the other nodes.
+    Lagging {
+        version: u64,
+    },
     Submitted(Batch),
 }
 
@@ -69,11 +71,13 @@ pub(super) struct Submitter {
     stage: Stage,
     /// The leader that was sent this stage's step, and the time at which the step is sent again.
     sent: Option<(NodeId, Instant)>,
+    /// Whether another node has overtaken the last batch.
+    has_lost: bool,
 }
 
 impl Submitter {
     pub(super) fn new(me: NodeId, last_id: u64) -> Self {
-        Self { me, last_id, waiting: VecDeque::new(), stage: Stage::Idle, sent: None }
+        Self { me, last_id, waiting: VecDeque::new(), stage: Stage::Idle, sent: None, has_lost: false }
     }
 
     pub(super) fn push(&mut self, transaction: Waiting) {
@@ -109,18 +113,21 @@ impl Submitter {
             Stage::Submitted(_) => {}
             _ if self.waiting.is_empty() => self.enter(Stage::Idle),
             Stage::Idle => self.enter(Stage::Asking),
-            Stage::Granted { until, .. } if until <= now => self.enter(Stage::Asking),
+            Stage::Lagging { version } if version <= state.version => self.enter(Stage::Asking),
+            Stage::Granted { version, until } if until <= now => {
+                self.enter(if version <= state.version { Stage::Asking } else { Stage::Lagging { version } });
+            }
             Stage::Granted { version, .. } if version <= state.version => {
                 let batch = self.run_batch(state, now);
                 self.enter(Stage::Submitted(batch));
             }
-            Stage::Asking | Stage::Granted { .. } => {}
+            Stage::Asking | Stage::Granted { .. } | Stage::Lagging { .. } => {}
         }
         let leader =
             leader.filter(|leader| self.sent.is_none_or(|(to, again)| to != *leader || again <= now))?;
         let step = match &self.stage {
-            Stage::Idle | Stage::Granted { .. } => return None,
-            Stage::Asking => Step::Ask,
+            Stage::Idle | Stage::Granted { .. } | Stage::Lagging { .. } => return None,
+            Stage::Asking => Step::Ask { has_lost: self.has_lost },
             Stage::Submitted(batch) => Step::Batch(batch.command.clone()),
         };
         self.sent = Some((leader, now + RESEND_DELAY));
@@ -135,7 +142,9 @@ impl Submitter {
     /// Releases the results of the submitted batch, if its outcome is known or overdue.
     fn settle(&mut self, state: &State, now: Instant, finished: &mut Results) {
         let Stage::Submitted(batch) = &mut self.stage else { return };
-        let error = match state.outcome(batch.stamp) {
+        let outcome = state.outcome(batch.stamp);
+        self.has_lost = outcome == Some(false);
+        let error = match outcome {
             Some(true) => None,
             Some(false) => Some(HttpError::new(503, "another node wrote first, so nothing was changed")),
             None if batch.deadline <= now => {
@@ -150,22 +159,13 @@ impl Submitter {
 
     /// Runs waiting transactions. A batch without changes is submitted too, because only its commit shows that it has read current data.
     fn run_batch(&mut self, state: &State, now: Instant) -> Batch {
-        let mut changes = Changes::default();
+        let mut changes = Changes::in_cluster(state.bytes);
         let mut results = Results::new();
         while HEADER_BYTES + changes.bytes() < BATCH_BYTES
             && results.len() < BATCH_TRANSACTIONS_MAX
             && let Some(Waiting { caller, body, .. }) = self.waiting.pop_front()
         {
             results.push_back((caller, changes.run(&state.entries, body)));
-            if state.bytes >= TABLE_BYTES_MAX {
-                if grows(&changes, state) {
-                    let message =
-                        format!("the tables have reached their limit of {} MiB", TABLE_BYTES_MAX >> 20);
-                    results[0].1 = Err(HttpError::new(507, message));
-                    changes = Changes::default();
-                }
-                break;
-            }
         }
         self.last_id = self.last_id.wrapping_add(1);
         let stamp = Stamp { node: self.me, id: self.last_id, base: state.version };
@@ -174,11 +174,4 @@ impl Submitter {
         write_record(changes.operations(), &mut command);
         Batch { stamp, command, results, deadline: now + TIMEOUT }
     }
-}
-
-fn grows(changes: &Changes, state: &State) -> bool {
-    let inserts = changes.operations().filter(|operation| matches!(operation, Operation::Insert { .. }));
-    let replaced = changes.operations().filter_map(|operation| state.entries.get_key_value(operation.key()?));
-    let freed: usize = replaced.map(|(key, value)| Operation::Insert { key, value }.size()).sum();
-    inserts.map(Operation::size).sum::<usize>() > freed
 }

@@ -6,20 +6,23 @@ use std::time::Duration;
 
 /// The time after which the leader gives up on a node that has its turn.
 pub(super) const TURN_TIMEOUT: Duration = Duration::from_millis(300);
+/// The timeout for a node whose last batch was overtaken. Without it, a slow transaction could lose every time.
+const LONG_TURN_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Default)]
 pub(super) struct Turns {
-    queue: VecDeque<NodeId>,
+    /// The waiting nodes, each with the timeout of its turn.
+    queue: VecDeque<(NodeId, Duration)>,
     /// The node that has its turn, and the turn's deadline.
     holder: Option<(NodeId, Instant)>,
     is_proposing: bool,
 }
 
 impl Turns {
-    pub(super) fn on_ask(&mut self, node: NodeId) {
+    pub(super) fn on_ask(&mut self, node: NodeId, has_lost: bool) {
         self.end(node);
-        if !self.queue.contains(&node) {
-            self.queue.push_back(node);
+        if self.queue.iter().all(|(waiting, _)| *waiting != node) {
+            self.queue.push_back((node, if has_lost { LONG_TURN_TIMEOUT } else { TURN_TIMEOUT }));
         }
     }
 
@@ -29,8 +32,8 @@ impl Turns {
         if self.holder.is_some() || self.is_proposing {
             return None;
         }
-        let node = self.queue.pop_front()?;
-        self.holder = Some((node, now + TURN_TIMEOUT));
+        let (node, timeout) = self.queue.pop_front()?;
+        self.holder = Some((node, now + timeout));
         Some(node)
     }
 

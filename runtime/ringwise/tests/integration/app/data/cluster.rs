@@ -145,3 +145,31 @@ fn old_nodes_refuse_migrated_data_but_keep_the_cluster_alive() {
         assert_eq!(ask(sim, old_leader, increment()), (200, "12".into()));
     });
 }
+
+#[test]
+fn watch_on_an_isolated_node_ends_with_an_error() {
+    simulate(app(), |sim| {
+        let [leader, other, isolated] = settle(sim);
+        let waiting = sim.start_http_at(isolated, 0, ClientRequest::get("/numbers/a?value=1"));
+        settle(sim);
+        sim.cut_link(isolated, leader, true);
+        sim.cut_link(isolated, other, true);
+        assert_eq!(sim.wait_http(waiting).unwrap().status, 503);
+    });
+}
+
+#[test]
+fn follower_with_a_full_disk_refuses_writes_and_delays_no_other_node() {
+    simulate(app(), |sim| {
+        let [leader, _, full] = settle(sim);
+        sim.fill_disk(full);
+        let early = sim.start_http_at(full, 0, ClientRequest::post("/numbers/early"));
+        sim.run_for(Duration::from_millis(10));
+        let start = sim.now();
+        (0..50).for_each(|_| assert_eq!(ask(sim, leader, increment()).0, 200));
+        assert!(sim.now().since(start) < Duration::from_secs(1));
+        assert_eq!(ask(sim, full, increment()).0, 507);
+        sim.free_disk(full);
+        assert_eq!(sim.wait_http(early).unwrap().status, 200);
+    });
+}

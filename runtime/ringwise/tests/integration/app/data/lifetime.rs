@@ -117,3 +117,21 @@ fn mistakes_stop_the_program_and_leave_the_data_alone() {
         assert_eq!((sum(sim, "/numbers"), sum(sim, "/sharded")), (ENTRIES, 0));
     });
 }
+
+#[test]
+fn cluster_that_forms_late_accepts_no_write_before_its_restore() {
+    let mut backup = Vec::new();
+    sim::seeds(1).run::<AppService>(app(), |sim| {
+        send(sim, ClientRequest::post("/numbers/a"));
+        backup = sim.http(ClientRequest::get("/backup")).unwrap().body.to_vec();
+    });
+    sim::seeds(5).nodes(3).run::<ReplicatedService>(app().restore(backup).replicated(3), |sim| {
+        sim.kill(NodeId(2));
+        sim.run_for(Duration::from_secs(9));
+        let early = sim.start_http(ClientRequest::post("/numbers/a"));
+        sim.run_for(Duration::from_secs(2));
+        sim.restart(NodeId(2));
+        assert_eq!(sim.wait_http(early).unwrap().status, 503);
+        assert_eq!(sum(sim, "/numbers"), 1);
+    });
+}
