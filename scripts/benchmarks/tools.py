@@ -3,6 +3,7 @@
 Everything is installed under target/.
 """
 
+import glob
 import os
 import re
 import shutil
@@ -31,6 +32,7 @@ PROGRAMS = {
     "redis-benchmark": ("redis-benchmark", None, "redis-tools"),
     "beanstalkd": ("beanstalkd", None, "beanstalkd"),
     "etcd": ("etcd", None, "etcd-server"),
+    "PostgreSQL": ("postgres", None, "postgresql"),
     "HAProxy": ("haproxy", None, "haproxy"),
     "nginx": ("nginx", "nginx", "nginx-light"),
     "Caddy": ("caddy", "caddy", "caddy"),
@@ -65,7 +67,7 @@ def build(names: set[str]) -> Path:
 def find_program(name: str, may_install: bool) -> str:
     """Returns the path of a tool's executable. The pinned version from conda-forge is preferred to one in PATH."""
     program, conda, debian = PROGRAMS[name]
-    folders = [os.environ["PATH"], "/usr/sbin"]
+    folders = [os.environ["PATH"], "/usr/sbin", *sorted(glob.glob("/usr/lib/postgresql/*/bin"), reverse=True)]
     advice = [f"run `sudo apt-get install {debian}`"] if debian else []
     if conda:
         version = CONDA_VERSIONS[conda]

@@ -2,11 +2,11 @@
 
 import dataclasses
 
-from benchmarks.rows import balancer, dht, dht_cluster, dht_commands, faas, library, loadgen, scheduler
+from benchmarks.rows import balancer, dht, dht_cluster, dht_commands, faas, library, library_bank, loadgen, scheduler
 from benchmarks.setups import Setup, Tier, tool_of
 from benchmarks.tools import Unusable
 
-TOPICS = dht, dht_cluster, dht_commands, balancer, faas, scheduler, library, loadgen
+TOPICS = dht, dht_cluster, dht_commands, balancer, faas, scheduler, library, library_bank, loadgen
 SETUPS = [setup for topic in TOPICS for setup in topic.SETUPS]
 NAMES = [row.name for setup in SETUPS for row in setup.rows]
 PEERS = sorted({tool_of(peer).lower() for setup in SETUPS for peer in setup.contestants[1:]})

@@ -1,5 +1,7 @@
-//! The parts that the benchmark's three servers (actix-web, axum and Ringwise) share. `PUT /items/{id}` stores an item in memory, and
-//! `GET /items/{id}` returns it.
+//! The parts that the benchmarks' servers share. In the JSON service, `PUT /items/{id}` stores an item in memory, and `GET /items/{id}`
+//! returns it.
+
+pub mod bank;
 
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
