@@ -214,8 +214,11 @@ impl Controller {
                         .on_failing(ReplicaInstance::new(index.to_native(), id.to_native()), cx.now());
                 }
             }
-            ArchivedMessage::ControlRequest { conn, app, action, is_json, body } => {
+            ArchivedMessage::ControlRequest { conn, app, action, is_json, body, authorization } => {
                 let requester = Requester { core, conn: ConnId::from_bits(conn.to_native()) };
+                if matches!(self.phase, Phase::Upgrading | Phase::Exported | Phase::Replaced) {
+                    self.forwarding.keep_authorization(requester, authorization.as_deref());
+                }
                 let request = ControlRequest {
                     requester,
                     action: action.into(),

@@ -20,8 +20,15 @@ pub enum Message {
     ReplicaIdle { pool: u32, index: u16, id: u32 },
     /// To core 0: the replica has reached the limit of consecutive failures on the sending core.
     ReplicaFailing { pool: u32, index: u16, id: u32 },
-    /// To core 0: a client's request that only the registry can answer.
-    ControlRequest { conn: u64, app: Option<String>, action: ControlAction, is_json: bool, body: Vec<u8> },
+    /// To core 0: a client's request that only the registry can answer. `authorization` is the value of the client's header.
+    ControlRequest {
+        conn: u64,
+        app: Option<String>,
+        action: ControlAction,
+        is_json: bool,
+        body: Vec<u8>,
+        authorization: Option<String>,
+    },
     /// From core 0: the response to a control request.
     ControlResponse { conn: u64, status: u16, body: String },
     /// To core 0: the sending core is shutting down and has no clients left.

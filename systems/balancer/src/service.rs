@@ -419,9 +419,10 @@ impl<C> Balancer<C> {
     fn on_own_request(&mut self, received: ReceivedRequest, cx: &mut impl Context) {
         let ReceivedRequest { conn, request, body } = received;
         match request {
-            OwnRequest::Control { app, action, is_json } => {
+            OwnRequest::Control { app, action, is_json, authorization } => {
                 let conn = conn.to_bits();
-                cx.send_to_core(CONTROL_CORE, Message::ControlRequest { conn, app, action, is_json, body });
+                let request = Message::ControlRequest { conn, app, action, is_json, body, authorization };
+                cx.send_to_core(CONTROL_CORE, request);
             }
             OwnRequest::Admin(request) => {
                 self.is_controller_changed = true;

@@ -6,9 +6,9 @@
 //! the new process.
 
 use super::{ControlRequest, Requester, error_body};
-use crate::config::Config;
+use crate::config::Settings;
 use crate::message::{Context, ControlAction};
-use machine::{Address, ConnId, Dial, Input};
+use machine::{Address, ConnId, CoreId, Dial, Input};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use web::client::{ClientRequest, ResponseDecoder};
@@ -20,25 +20,51 @@ const RESPONSE_MAX: usize = 1 << 20;
 #[derive(Debug)]
 pub(crate) struct Forwarding {
     by_conn: BTreeMap<ConnId, (Requester, ResponseDecoder)>,
+    /// The `Authorization` header of each client's latest request since the upgrade began.
+    authorizations: BTreeMap<(CoreId, ConnId), String>,
     admin_requires_tls: bool,
 }
 
 impl Forwarding {
     pub(crate) fn new(admin_requires_tls: bool) -> Self {
-        Self { by_conn: BTreeMap::new(), admin_requires_tls }
+        Self { by_conn: BTreeMap::new(), authorizations: BTreeMap::new(), admin_requires_tls }
     }
 
     pub(crate) fn has(&self, conn: ConnId) -> bool {
         self.by_conn.contains_key(&conn)
     }
 
+    /// Keeps the `Authorization` header of a request that may have to be forwarded.
+    pub(crate) fn keep_authorization(&mut self, requester: Requester, authorization: Option<&str>) {
+        let client = (requester.core, requester.conn);
+        match authorization {
+            Some(value) => self.authorizations.insert(client, value.to_owned()),
+            None => self.authorizations.remove(&client),
+        };
+    }
+
+    pub(crate) fn forget_authorizations(&mut self) {
+        self.authorizations.clear();
+    }
+
+    /// Returns the `Authorization` header for a forwarded request. It has the first of `Config::tokens`, so that the request also
+    /// succeeds for a local operator who has sent no token. If `Settings::tokens` has replaced that token, the client's header is used.
+    fn take_authorization(&mut self, settings: &Settings, requester: Requester) -> Option<String> {
+        let of_client = self.authorizations.remove(&(requester.core, requester.conn));
+        let own =
+            settings.config.tokens.first().filter(|own| settings.effective_tokens().know(own.as_bytes()));
+        own.map(|token| format!("Bearer {token}")).or(of_client)
+    }
+
     pub(crate) fn send(
         &mut self,
-        config: &Config,
+        settings: &Settings,
         app: &str,
         request: &ControlRequest,
         cx: &mut impl Context,
     ) {
+        let config = &settings.config;
+        let authorization = self.take_authorization(settings, request.requester);
         if self.admin_requires_tls {
             return request.requester.respond(
                 307,
@@ -55,8 +81,8 @@ impl Forwarding {
         if request.is_json {
             outgoing = outgoing.header("Content-Type", web::JSON);
         }
-        if let Some(token) = config.tokens.first() {
-            outgoing = outgoing.header("Authorization", format!("Bearer {token}"));
+        if let Some(authorization) = authorization {
+            outgoing = outgoing.header("Authorization", authorization);
         }
         let bytes = match outgoing.header("Connection", "close").body(&*request.body).to_bytes() {
             Ok(bytes) => bytes,

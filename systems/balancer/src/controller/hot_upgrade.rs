@@ -42,6 +42,7 @@ impl Controller {
 
     pub(crate) fn abort_upgrade(&mut self, cx: &mut impl Context) {
         self.registries_mut().for_each(|registry| registry.abort_upgrade(cx.clocks()));
+        self.forwarding.forget_authorizations();
         if matches!(self.phase, Phase::Upgrading | Phase::Exported) {
             self.phase = Phase::Running;
             self.update_applications(false, cx);

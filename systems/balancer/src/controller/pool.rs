@@ -164,7 +164,7 @@ impl Controller {
         }
         if self.phase == Phase::Replaced {
             for request in pool.registry.take_deferred() {
-                self.forwarding.send(&self.settings.config, &pool.app, &request, cx);
+                self.forwarding.send(&self.settings, &pool.app, &request, cx);
             }
         }
         self.index_probes(id, &mut pool);

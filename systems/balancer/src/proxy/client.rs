@@ -55,7 +55,7 @@ pub(super) enum Phase {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum OwnRequest {
     /// A request to list, add or remove replicas (`/rep`, `/add` or `/rm`).
-    Control { app: Option<String>, action: ControlAction, is_json: bool },
+    Control { app: Option<String>, action: ControlAction, is_json: bool, authorization: Option<String> },
     /// Any other request on the admin port.
     Admin(Box<AdminRequest>),
 }

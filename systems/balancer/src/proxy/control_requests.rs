@@ -45,7 +45,9 @@ impl Proxy {
             Some(action) => {
                 let is_json = control::is_json_type(head.fields.get("content-type"));
                 let app = Query::new(head.query().unwrap_or_default()).get("app").map(Into::into);
-                OwnRequest::Control { app, action, is_json }
+                let authorization =
+                    head.fields.get("authorization").and_then(|value| str::from_utf8(value).ok());
+                OwnRequest::Control { app, action, is_json, authorization: authorization.map(Into::into) }
             }
             None => OwnRequest::Admin(Box::new(AdminRequest {
                 method: head.method.as_str().into(),

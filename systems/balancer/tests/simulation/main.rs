@@ -1,6 +1,7 @@
 //! Simulation tests of the balancer. They share one binary, because separate binaries would each compile the simulator's generic code
 //! again.
 
+mod after_upgrade;
 mod applications;
 #[path = "../../../../fuzz/src/corpus_files.rs"]
 mod corpus_files;
