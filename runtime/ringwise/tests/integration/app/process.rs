@@ -1,7 +1,7 @@
 //! Behaviour that exists only on real cores. The test runs its own binary as the server.
 
 use ringwise::app::{App, Core, Request, Response, Result, Table};
-use ringwise::{ConnId, Context, Input, Runtime, Service};
+use ringwise::{ConnId, Context, Input, Recovered, Runtime, Service, StorageEvent};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
@@ -100,7 +100,13 @@ macro_rules! finishing_service {
                 Self
             }
 
+            fn on_recover(&mut self, _: Recovered<'_>) {}
+
             fn on_ready(&mut self, cx: &mut impl Context<Message = ()>) {
+                cx.append_record(b"record");
+            }
+
+            fn on_storage(&mut self, _: StorageEvent, cx: &mut impl Context<Message = ()>) {
                 cx.shutdown_complete();
             }
 
