@@ -33,7 +33,7 @@ def executor(request, service):
 
 
 def test_map_consumes_its_iterable_before_it_returns(executor):
-    count = 4200 if isinstance(executor, ringwise.Client) else 50
+    count = 4000 if isinstance(executor, ringwise.Client) else 50
     items = (number for number in range(-count, 0))
     results = executor.map(abs, items)
     assert next(items, None) is None
@@ -43,8 +43,7 @@ def test_map_consumes_its_iterable_before_it_returns(executor):
 
 @pytest.mark.parametrize("kind", [list, iter])
 def test_map_runs_every_call_even_if_nobody_reads_it(ours, monkeypatch, kind):
-    monkeypatch.setattr(mapping, "AHEAD_MAX", 10)
-    monkeypatch.setattr(mapping, "CHUNKS_AHEAD_MIN", 1)
+    monkeypatch.setattr(mapping, "AHEAD_MAX" if kind is list else "UNSIZED_AHEAD_MAX", 10)
     before = ours.service()["tasks"]["completed"]
     ours.map(abs, kind(range(50)))
     ours.shutdown()
@@ -52,15 +51,28 @@ def test_map_runs_every_call_even_if_nobody_reads_it(ours, monkeypatch, kind):
 
 
 def test_map_takes_an_endless_iterable(ours, monkeypatch):
-    monkeypatch.setattr(mapping, "AHEAD_MAX", 10)
-    monkeypatch.setattr(mapping, "CHUNKS_AHEAD_MIN", 1)
+    monkeypatch.setattr(mapping, "UNSIZED_AHEAD_MAX", 10)
     results = ours.map(abs, itertools.count())
     assert list(itertools.islice(results, 30)) == list(range(30))
 
 
-def test_an_exception_in_a_with_block_stops_an_unread_endless_map(service, monkeypatch):
+def test_map_takes_a_huge_range(ours, monkeypatch):
     monkeypatch.setattr(mapping, "AHEAD_MAX", 10)
-    monkeypatch.setattr(mapping, "CHUNKS_AHEAD_MIN", 1)
+    assert list(itertools.islice(ours.map(abs, range(10**12)), 30)) == list(range(30))
+
+
+def test_an_unread_endless_map_lets_its_with_block_end(service, monkeypatch, caplog):
+    monkeypatch.setattr(mapping, "AHEAD_MAX", 10)
+    monkeypatch.setattr(mapping, "UNSIZED_AHEAD_MAX", 5)
+    with ringwise.Client(service.url) as client:
+        results = client.map(abs, itertools.count())
+    assert "stopped after 15 tasks" in caplog.text
+    assert list(itertools.islice(results, 30)) == list(range(30))
+    results.close()
+
+
+def test_an_exception_in_a_with_block_stops_an_unread_endless_map(service, monkeypatch):
+    monkeypatch.setattr(mapping, "UNSIZED_AHEAD_MAX", 10)
     items = (number for number in range(100_000))
     with pytest.raises(ZeroDivisionError), ringwise.Client(service.url) as client:
         results = client.map(abs, items)
@@ -81,7 +93,7 @@ def test_buffersize_counts_chunks_and_is_checked(ours):
     assert next(items) == 10
     assert list(results) == [number for number in range(100) if number != 10]
     for error, options in [
-        (ValueError, {"buffersize": 0}),
+        (ValueError, {"buffersize": -1}),
         (TypeError, {"buffersize": 2.0}),
         (ValueError, {"chunksize": 0}),
     ]:
@@ -131,7 +143,7 @@ def test_waits_time_out_while_a_future_is_running(executor, gate):
 
 
 @pytest.mark.skipif(sys.version_info < (3, 9), reason="ProcessPoolExecutor has no cancel_futures")
-def test_cancel_futures_does_not_cancel_running_calls(executor, gate):
+def test_cancel_futures_can_spare_running_calls(executor, gate):
     futures = []
     for _ in range(2):
         futures.append(executor.submit(wait_for, gate.name))
@@ -139,7 +151,8 @@ def test_cancel_futures_does_not_cancel_running_calls(executor, gate):
     futures += [executor.submit(wait_for, gate.name) for _ in range(10)]
     assert not futures[-1].running()
     futures[-1].add_done_callback(lambda _: gate.close())
-    executor.shutdown(cancel_futures=True)
+    options = {"cancel_running": False} if isinstance(executor, ringwise.Client) else {}
+    executor.shutdown(cancel_futures=True, **options)
     assert [future.result(0) for future in futures[:2]] == ["ended", "ended"]
     assert futures[-1].cancelled() and all(future.done() for future in futures)
 
@@ -150,11 +163,36 @@ def test_cancel_futures_cancels_accepted_tasks_in_the_service(client, gate):
     delayed = client.function(abs, delay=3600).submit(1)
     client.flush()
     assert not delayed.running()
-    client.shutdown(wait=False, cancel_futures=True)
+    client.shutdown(wait=False, cancel_futures=True, cancel_running=False)
     assert delayed.cancelled() and not running.done()
     eventually(lambda: client.service()["tasks"]["queued"] == 0)
     gate.close()
     assert running.result(60) == "ended"
+
+
+def test_cancel_futures_cancels_running_calls_by_default(ours, gate):
+    running = ours.submit(wait_for, gate.name)
+    eventually(running.running)
+    ours.shutdown(cancel_futures=True)
+    assert running.cancelled()
+    eventually(lambda: ours.service()["tasks"]["running"] == 0)
+
+
+def test_a_task_that_another_client_cancels_fails(ours):
+    future = ours.function(abs, delay=3600).submit(1)
+    assert ringwise.Client(ours.url).future(future.task_id).cancel()
+    assert "cancelled" in str(future.exception(60))
+
+
+def test_exit_does_not_wait_for_results_by_default(ours, run_script):
+    program = """
+        future = client.function(abs, delay=3600).submit(1)
+        future.add_done_callback(print)
+        client.shutdown(wait=False)
+        print(future.task_id)
+    """
+    future = ours.future(run_script(ours.url, program))
+    assert future.status()["status"] == "QUEUED" and future.cancel()
 
 
 def test_shutdown_waits_for_callbacks_and_refuses_calls(executor, gate):
@@ -178,9 +216,10 @@ def test_shutdown_waits_for_callbacks_and_refuses_calls(executor, gate):
         "client.shutdown(wait=False); check = lambda: print(future.result(0))",
     ],
 )
-def test_exit_waits_for_results_if_there_is_a_callback_or_shutdown_was_called(service, run_script, text):
+def test_wait_at_exit_waits_if_there_is_a_callback_or_shutdown_was_called(service, run_script, text):
     program = f"""
         import atexit
+        client = ringwise.Client(client.url, wait_at_exit=True)
         check = lambda: None
         # Exit handlers run in reverse order.
         atexit.unregister(ringwise.client._at_exit)

@@ -7,7 +7,7 @@ import types
 
 import pytest
 import ringwise
-from ringwise import connection, data
+from ringwise import data
 
 
 def test_futures_are_replaced_at_any_depth(ours):
@@ -34,33 +34,6 @@ def test_a_future_of_another_client_is_an_input(ours):
         assert ours.submit(operator.neg, other.submit(abs, -2)).result(60) == -2
 
 
-@pytest.mark.parametrize("unit", [b"x", "x"])
-def test_a_large_intermediate_result_is_downloaded_only_if_it_is_read(ours, monkeypatch, unit):
-    sizes = []
-    exchange = connection.Connection.exchange
-
-    def measured(self, method, path, body=None, **how):
-        status, answer = exchange(self, method, path, body, **how)
-        sizes.append(len(body or b"") + len(answer))
-        return status, answer
-
-    monkeypatch.setattr(connection.Connection, "exchange", measured)
-    large = ours.submit(operator.mul, unit, 2_000_000)
-    assert large.exception(60) is None
-    assert ours.submit(len, large).result(60) == 2_000_000
-    ours.shutdown()
-    assert sum(sizes) < 100_000
-    assert large.result() == unit * 2_000_000 and large.result() is large.result()
-
-
-def test_a_large_final_result_is_readable_after_shutdown_without_the_service(start):
-    service = start()
-    with ringwise.Client(service.url) as client:
-        large = client.submit(bytes, 2_000_000)
-    service.stop()
-    assert len(large.result()) == 2_000_000
-
-
 def test_a_failure_propagates_with_its_cause(ours):
     def parse(text):
         return int(text)
@@ -76,7 +49,7 @@ def test_a_failure_propagates_with_its_cause(ours):
 def test_a_refused_or_cancelled_input_fails_its_dependents(ours):
     refused = ours.function(abs, priority=11).submit(1)
     last = ours.submit(abs, ours.submit(abs, refused))
-    assert last.exception(60) is refused.exception() and last.cause == refused.task_id
+    assert last.exception(60) is refused.exception() and refused.task_id is None
     delayed = ours.function(abs, delay=3600).submit(1)
     last = ours.submit(abs, delayed)
     waiting_for = last.status()["waiting_for"]

@@ -1,11 +1,13 @@
 """Failover and outages: the client behind a proxy that hangs or cannot reach the service."""
 
+import asyncio
 import concurrent.futures
 import contextlib
 import json
 import socket
 import threading
 import time
+import urllib.request
 from http.server import ThreadingHTTPServer
 
 import older_service
@@ -17,12 +19,14 @@ FAULTS = [502, 503, 504, "hang"]
 
 
 class Handler(older_service.Handler):
-    """Relays a request, unless the server's `fault` callback returns an error status or "hang" for it."""
+    """Relays a request, unless the server's `fault` callback returns an error status, "hang" or "close" for it."""
 
     hidden_routes = ()
 
     def relay(self, body):
         fault = self.server.fault(self.path, body)
+        if fault == "close":
+            raise ConnectionAbortedError()
         if fault == "hang":
             self.server.is_over.wait()
             fault = 504
@@ -139,7 +143,46 @@ def test_futures_and_maps_outlast_a_long_outage(proxy, monkeypatch):
     assert list(results) == [2, 3]
 
 
-def test_an_id_can_be_used_before_its_call_has_arrived(proxy):
+@pytest.mark.parametrize("outlasts", [False, True])
+def test_futures_fail_if_nothing_responds_unless_they_outlast_outages(proxy, monkeypatch, outlasts):
+    client = ringwise.Client(proxy.url, outlast_outages=outlasts)
+    client.submit(abs, 0).result(60)
+    monkeypatch.setattr(connection, "AWAY_SECONDS_MAX", 0)
+    monkeypatch.setattr(connection, "PAUSE_SECONDS_MAX", 0.02)
+    proxy.fault = lambda path, _: "close" if path == "/results" else None
+    accepted = client.submit(abs, -1)
+    client.flush()
+    proxy.fault = lambda *_: "close"
+    futures = [accepted, client.submit(abs, -2)]
+    for future in futures:
+        with pytest.raises(ringwise.NoServiceError):
+            future.result()
+    assert [future.done() for future in futures] == [not outlasts] * 2
+    proxy.fault = lambda *_: None
+    if outlasts:
+        assert [future.result(60) for future in futures] == [1, 2]
+
+
+def test_an_id_can_be_looked_up_as_soon_as_the_program_has_it(proxy, service):
+    faults = [503] * 4
+    proxy.fault = lambda path, _: faults.pop() if path == "/execute_function" and faults else None
+    with ringwise.Client(proxy.url) as client:
+        task_id = client.submit(abs, -1).task_id
+        with urllib.request.urlopen(f"{service.url}/status/{task_id}") as response:
+            assert json.load(response)["task_id"] == task_id
+
+
+def test_the_id_is_none_while_submissions_are_stalled(proxy, monkeypatch):
+    monkeypatch.setattr(tasks, "STALL_SECONDS_MAX", 0.1)
+    proxy.fault = lambda path, _: 503 if path.startswith("/execute") else None
+    with ringwise.Client(proxy.url) as client:
+        futures = [client.submit(abs, number) for number in range(100)]
+        assert {future.task_id for future in futures} == {None}
+        proxy.fault = lambda *_: None
+    assert len({future.task_id for future in futures}) == 100
+
+
+def test_a_future_of_another_client_can_be_passed_on_before_its_call_has_arrived(proxy):
     lookups = []
 
     def fault(path, _):
@@ -149,4 +192,30 @@ def test_an_id_can_be_used_before_its_call_has_arrived(proxy):
 
     proxy.fault = fault
     with ringwise.Client(proxy.url) as client:
-        assert ringwise.Client(proxy.url).future(client.submit(abs, -1).task_id).result(60) == 1
+        assert ringwise.Client(proxy.url).submit(str, client.submit(abs, -1)).result(60) == "1"
+
+
+@pytest.mark.parametrize("fault", [503, "hang"])
+def test_every_wait_honours_its_timeout(proxy, fault, monkeypatch):
+    client = ringwise.Client(proxy.url, lazy_results=True)
+    large = client.submit(bytes, 2_000_000)
+    assert large.exception(60) is None
+    client.map(abs, [1], name="timed")
+    group = client.group("timed")
+    monkeypatch.setattr(connection, "DEADLINE_SECONDS_MIN", 0)
+    proxy.fault = lambda *_: fault
+    # A wait that ignored its timeout would end with NoServiceError instead.
+    for wait in (
+        large.result,
+        group.results,
+        lambda seconds: list(ringwise.Client(proxy.url).map(abs, [1], timeout=seconds)),
+        lambda seconds: list(client.map(len, [bytes(2 << 20)], timeout=seconds)),
+        lambda seconds: client.map(abs, [1], name="timed", timeout=seconds),
+    ):
+        with pytest.raises(concurrent.futures.TimeoutError):
+            wait(0.05)
+    with pytest.raises(asyncio.TimeoutError):
+        asyncio.run(asyncio.wait_for(large, 0.05))
+    proxy.fault = lambda *_: None
+    proxy.is_over.set()
+    assert large.result(60) == bytes(2_000_000) and list(group) == [1]

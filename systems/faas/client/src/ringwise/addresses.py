@@ -54,6 +54,8 @@ class Service:
         self.current = self.addresses[0]
         self.url = ",".join(address.url for address in self.addresses)
         self.features: frozenset[str] = frozenset()
+        # Whether background requests are retried for as long as it takes, even if no address responds at all.
+        self.outlasts_outages = False
         self.retried_at: dict[str, float] = {}
         self.headers = {"Content-Type": "application/json", "User-Agent": f"ringwise/{__version__}"}
         if token:

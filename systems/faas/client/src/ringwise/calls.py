@@ -33,10 +33,10 @@ class Call:
             "data": [each.sha256 for each in self.pickled.data],
             **self.fields,
         }
-        if self.future.task_id:
-            task["task_id"] = self.future.task_id
+        if self.future._id:
+            task["task_id"] = self.future._id
         if self.pickled.inputs:
-            task["inputs"] = [each.task_id for each in self.pickled.inputs]
+            task["inputs"] = [each._id for each in self.pickled.inputs]
         return task
 
     def fail(self, error: BaseException) -> None:
@@ -51,6 +51,6 @@ class Call:
         """
         for each in self.future._inputs:
             if each.done() and not each._is_accepted:
-                self.future.cause = each.cause or each.task_id
+                self.future.cause = each.cause or each._accepted_id
                 error = None if each.cancelled() else each.exception()
-                return self.fail(error or RemoteError(f"the input task {each.task_id} was cancelled"))
+                return self.fail(error or RemoteError("an input task was cancelled before it was sent"))

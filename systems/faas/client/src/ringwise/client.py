@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 from . import children, inspection, nested, task_ids
 from .addresses import Service
 from .calls import Call
-from .connection import AWAY_SECONDS_MAX, Connection, sentence
+from .connection import AWAY_SECONDS_MAX, Connection, deadline, request_deadline, sentence
 from .data import DataStore
 from .errors import NoServiceError, ServiceError
 from .function import Function, TaskOptions, unwrapped
@@ -53,6 +53,10 @@ class Client(concurrent.futures.Executor, Tracker):
     `tls_client_cert` and `tls_client_key` are the PEM files of a client certificate. `tls_server_name` is the name to
     verify instead of the URL's host. Each of these arguments defaults to an environment variable, such as
     RINGWISE_TLS_CA for `tls_ca`. An unusable file raises TlsError.
+
+    With `lazy_results`, a result above 256 KiB stays in the service until the program reads it or calls `shutdown`.
+    With `outlast_outages`, futures stay pending instead of failing when the service has not responded for a minute.
+    With `wait_at_exit`, the program's exit waits for futures with callbacks, and for all futures after `shutdown`.
     """
 
     def __init__(
@@ -64,12 +68,19 @@ class Client(concurrent.futures.Executor, Tracker):
         tls_client_cert: str | os.PathLike[str] | None = None,
         tls_client_key: str | os.PathLike[str] | None = None,
         tls_server_name: str | None = None,
+        lazy_results: bool = False,
+        outlast_outages: bool = False,
+        wait_at_exit: bool = False,
     ) -> None:
         tls = TlsSettings(tls_ca, tls_client_cert, tls_client_key, tls_server_name)
         self._is_relayed = nested.uses_relay(url)
         url, token = url or os.environ.get("RINGWISE_URL") or URL, token or os.environ.get("RINGWISE_TOKEN")
         self._service = nested.RelayedService() if self._is_relayed else Service(url, token, tls)
         self.url = self._service.url
+        self._has_lazy_results = lazy_results
+        # The waits of a task are bounded by its timeout, and the task must survive a restart of the service.
+        self._service.outlasts_outages = outlast_outages or self._is_relayed
+        self._waits_at_exit = wait_at_exit or self._is_relayed
         self._start()
 
     def _start(self) -> None:
@@ -134,10 +145,9 @@ class Client(concurrent.futures.Executor, Tracker):
     ) -> Iterator[T]:
         """Submits a call for each item, and returns an iterator over the results in the order of the items.
 
-        `chunksize` combines that many calls into one task, which helps if a call takes less than a millisecond. With
-        `buffersize`, at most that many tasks are submitted ahead of the results that have been read. Without
-        `buffersize`, all items are submitted at once. The exception is an iterable without a length, which may be
-        infinite. For such an iterable, `map` reads ahead by only 100,000 items or 4,096 chunks, whichever is more.
+        `chunksize` combines that many calls into one task, which helps if a call takes less than a millisecond. At
+        most `buffersize` tasks are submitted ahead of the results that have been read. The default is 100,000, or 4,096
+        for iterables without a length, which may be infinite.
         `timeout` is in seconds from this call. `progress` shows a progress line on standard error.
 
         With `name`, the tasks form a group, which any process can look up with `Client.group`. The group replaces any
@@ -147,21 +157,31 @@ class Client(concurrent.futures.Executor, Tracker):
         until = None if timeout is None else time.monotonic() + timeout
         ahead = tasks_ahead(iterables, chunksize, buffersize)
         plain, options = unwrapped(function)
-        prepared = self._prepare(in_chunks(plain) if chunksize > 1 else plain, options)
+        requests_until = request_deadline(timeout)
+        with deadline(requests_until):
+            prepared = self._prepare(in_chunks(plain) if chunksize > 1 else plain, options)
         fields: Iterator[dict[str, Any]] = itertools.repeat(options.fields())
         if name is not None:
-            if buffersize is not None:
+            if buffersize:
                 raise ValueError("a named map submits all of its items at once, so it cannot have a buffersize")
             group = Group(name, self._service, self._attach)
             items = list(zip(*iterables))
             iterables, ahead = tuple(zip(*items)), sys.maxsize
             fields = member_fields(name, len(items), chunksize, options.fields())
-            group.forget()
+            with deadline(requests_until):
+                group.forget()
+        is_mapped = name is None or not self._has_lazy_results
 
         def submit(*args: Any) -> TaskFuture[Any] | None:
             try:
-                has_room = self._submissions.wait_for_room(until)
-                return self._submit(prepared, next(fields), args, {}, is_mapped=name is None) if has_room else None
+                if not self._submissions.wait_for_room(until):
+                    return None
+                if until is None:
+                    return self._submit(prepared, next(fields), args, {}, is_mapped)
+                with deadline(requests_until):
+                    return self._submit(prepared, next(fields), args, {}, is_mapped)
+            except concurrent.futures.TimeoutError:
+                return None
             except KeyboardInterrupt:
                 self._on_interrupt()
                 raise
@@ -178,9 +198,12 @@ class Client(concurrent.futures.Executor, Tracker):
         except BaseException:
             calls.cancel()
             raise
-        if buffersize is None and len(calls.futures) == ahead:
+        if not buffersize and len(calls.futures) == ahead:
             self._unread.add(calls)
-        return calls.results(self._unread.discard)
+        results = calls.results(self._unread.discard)
+        if name is not None:  # A program that drops the iterator leaves the results to other tasks or processes.
+            weakref.finalize(results, calls.leave_results_in_service)
+        return results
 
     def future(self, task_id: str | uuid.UUID) -> TaskFuture[Any]:
         """Returns a future for a task that any process has submitted. Raises NotFoundError if there is no such task.
@@ -211,16 +234,18 @@ class Client(concurrent.futures.Executor, Tracker):
         with contextlib.closing(Connection(self._service)) as connection:
             return [group["name"] for group in inspection.get(connection, "/groups")["groups"]]
 
-    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
-        """Stops accepting new calls. With `cancel_futures`, also cancels the tasks that have not started.
+    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False, cancel_running: bool = True) -> None:
+        """Stops accepting new calls. With `cancel_futures`, also cancels the unfinished tasks.
 
-        With `wait`, this method blocks until all futures are done and their callbacks have run. Without `wait`, it
-        returns earlier, and the program waits for the futures when it exits. If the service is unavailable for a minute
-        during either wait, the unfinished futures fail with NoServiceError.
+        With `cancel_running=False`, `cancel_futures` spares the tasks that have started, as a process pool does.
+        With `wait`, this method blocks until all futures are done and their callbacks have run. If the service is
+        unavailable for a minute during that wait, the unfinished futures fail with NoServiceError.
         """
         self._is_shut = True
         try:
-            if cancel_futures:
+            if cancel_futures and cancel_running:
+                self.cancel_all()
+            elif cancel_futures:
                 self._cancel_pending()
             self._submit_unread()
             if wait:
@@ -289,9 +314,9 @@ class Client(concurrent.futures.Executor, Tracker):
         for each in pickled.inputs:
             self._use_as_input(each)
         if "task_id" in self._service.features:
-            future.task_id = task_ids.new()
+            future._id = task_ids.new()
             if self._is_relayed:
-                nested.RELAY.add_child(future.task_id)
+                nested.RELAY.add_child(future._id)
         call = self._unfinished[future] = Call(future, function.registered, pickled, fields)
         self._submissions.submit(call)
         return future
@@ -305,7 +330,7 @@ class Client(concurrent.futures.Executor, Tracker):
         future._is_input = True
         if not future._is_accepted and future not in self._unfinished and not future.done():
             with contextlib.closing(Connection(self._service)) as connection:
-                inspection.find(connection, str(future.task_id))
+                inspection.find(connection, str(future._id))
 
     def _hand_over(self, calls: Calls) -> None:
         """Waits until the service has accepted all tasks of a group.

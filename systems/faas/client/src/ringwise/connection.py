@@ -6,6 +6,9 @@ of its servers. Requests that must not run twice carry task IDs or an idempotenc
 
 from __future__ import annotations
 
+import concurrent.futures
+import contextlib
+import contextvars
 import http.client
 import json
 import logging
@@ -13,7 +16,7 @@ import math
 import socket
 import ssl
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from .addresses import Service
@@ -39,6 +42,37 @@ PAUSE_SECONDS_FIRST, PAUSE_SECONDS_MAX = 0.02, 1.0
 
 # These statuses mean that the service is shutting down, that its disk is full, or that a proxy cannot reach it.
 UNAVAILABLE = {502, 503, 504}
+
+# A call with a shorter timeout still has this long for its requests, so that it can reach a healthy service.
+DEADLINE_SECONDS_MIN = 1.0
+
+_deadline = contextvars.ContextVar("deadline", default=math.inf)
+
+
+@contextlib.contextmanager
+def deadline(until: float | None) -> Iterator[None]:
+    """Makes the calling thread's requests raise TimeoutError once `time.monotonic()` has passed `until`."""
+    token = _deadline.set(math.inf if until is None else until)
+    try:
+        yield
+    finally:
+        _deadline.reset(token)
+
+
+def request_deadline(timeout: float | None) -> float | None:
+    """Returns the `deadline` for the requests of a call with this timeout."""
+    return None if timeout is None else time.monotonic() + max(timeout, DEADLINE_SECONDS_MIN)
+
+
+def sleep(seconds: float) -> None:
+    """Pauses between two requests, but not beyond the `deadline`."""
+    time.sleep(min(seconds, _seconds_left()))
+
+
+def _seconds_left() -> float:
+    if (seconds := _deadline.get() - time.monotonic()) <= 0:
+        raise concurrent.futures.TimeoutError()
+    return seconds
 
 
 class Outage:
@@ -66,7 +100,8 @@ class Connection:
     """One connection, for one thread at a time.
 
     If `outage` is given, requests are retried for as long as `is_wanted()` returns true. A long outage is then recorded
-    in `outage` instead of raising an error.
+    in `outage` instead of raising an error. If the service does not respond at all, that applies only with
+    `Service.outlasts_outages`.
     """
 
     def __init__(self, service: Service, outage: Outage | None = None) -> None:
@@ -111,7 +146,7 @@ class Connection:
         Raises NoServiceError once every address has been tried, and the service has been unreachable, silent or
         `UNAVAILABLE` for `away_max`. If `reconnects` is false, network errors are not retried at the same address.
         Raises ServiceError instead of retrying if `is_wanted()` returns false. Raises TlsError at once if the TLS
-        settings are wrong.
+        settings are wrong, and TimeoutError at the `deadline`.
         """
         outage = self.outage if away_max is None else None
         away_max = AWAY_SECONDS_MAX if away_max is None else away_max
@@ -122,19 +157,21 @@ class Connection:
         give_up_at = began_at + away_max
         addresses, failures, timeouts = len(self.service.addresses), 0, 0
         while True:
-            failure = None
+            failure, seconds_left = None, _seconds_left()
             try:
                 timeout = self._timeout(max(answer_min, give_up_at - time.monotonic()), timeouts, body)
-                status, answer = self._once(method, path, body, headers, wait + timeout)
+                status, answer = self._once(method, path, body, headers, min(wait + timeout, seconds_left))
             except (OSError, http.client.HTTPException) as error:
                 self.close()
+                _seconds_left()  # An attempt that the deadline cut short is no reason to fail over.
                 failure, is_final = self._no_service(error), not reconnects
+                may_outlast = self.service.outlasts_outages
                 timeouts += isinstance(error, socket.timeout)
             else:
                 if status in UNAVAILABLE:
                     why = f"status {status}: {sentence(status, answer)}"
                     failure = NoServiceError(f"the faas service at {self.address.url} is unavailable ({why})")
-                    is_final = False
+                    is_final, may_outlast = False, True
                 else:
                     self._on_response(status, answer)
                     if status != 429 or time.monotonic() - began_at >= room_max:
@@ -149,10 +186,10 @@ class Connection:
                 if failures % addresses:
                     continue
                 if is_final or time.monotonic() >= give_up_at:
-                    if outage is None:
+                    if outage is None or not may_outlast:
                         raise failure
                     outage.record(failure)
-            time.sleep(pause)
+            sleep(pause)
             pause = min(2 * pause, PAUSE_SECONDS_MAX)
             if not self.is_wanted():
                 raise ServiceError("the request was abandoned because its futures are done")

@@ -136,7 +136,7 @@ class _BytesPickler(_Pickler):
     def persistent_id(self, value: Any) -> Any:
         """Returns a persistent ID for a large `bytes` object or a future, and None for anything else."""
         if type(value) is TaskFuture:
-            first = self.futures.setdefault(value.task_id, value)  # A task can have several futures.
+            first = self.futures.setdefault(value._id, value)  # A task can have several futures.
             return INPUT_ID, self.inputs.setdefault(first, len(self.inputs))
         if type(value) is not bytes or len(value) < DATA_BYTES_MIN:
             return None

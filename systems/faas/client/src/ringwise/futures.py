@@ -29,6 +29,8 @@ else:  # Before Python 3.9 `Future` was not generic.
 class Owner:
     """The interface that a future needs from its client."""
 
+    _has_lazy_results = False
+
     def cancel_task(self, future: TaskFuture[Any]) -> None:
         """Cancels the future's task, whether it is queued or running."""
         raise NotImplementedError
@@ -51,6 +53,9 @@ class Owner:
     def _check_outage(self, future: TaskFuture[Any], since: float) -> None:
         """Raises NoServiceError if the future is held up by a long outage that was still going on after `since`."""
 
+    def _wait_for_id(self, future: TaskFuture[Any]) -> None:
+        """Waits until the service has accepted or refused the future's call, unless the service is stalled."""
+
     def _status(self, future: TaskFuture[Any]) -> dict[str, Any]:
         raise NotImplementedError
 
@@ -59,20 +64,38 @@ class Owner:
 
 
 class Deferred:
-    """A large result that is downloaded when it is first read. A download that fails can be repeated."""
+    """A large result that is downloaded when it is first read. A download that fails can be repeated.
+
+    The download has its own thread, so a reader can time out, and a later reader gets the result of the same download.
+    """
 
     def __init__(self, download: Callable[[], Any]) -> None:
-        self.download: Callable[[], Any] | None = download
+        self.download = download
         self.lock = threading.Lock()
-        self.value: Any = None
+        self.attempt: concurrent.futures.Future[Any] | None = None
+        self.process = os.getpid()
 
-    def get(self) -> Any:
-        """Returns the result."""
+    def start(self) -> concurrent.futures.Future[Any]:
+        """Returns the future of the download, which it starts unless one has succeeded or is in progress."""
         with self.lock:
-            if self.download:
-                self.value = self.download()
-                self.download = None
-            return self.value
+            last = self.attempt
+            # A forked child does not have the thread of a download that its parent started.
+            if last and (last.exception() is None if last.done() else self.process == os.getpid()):
+                return last
+            attempt: concurrent.futures.Future[Any] = concurrent.futures.Future()
+            attempt.set_running_or_notify_cancel()
+            self.attempt, self.process = attempt, os.getpid()
+        try:
+            threading.Thread(target=self._run, args=(attempt,), name="ringwise download", daemon=True).start()
+        except RuntimeError:  # The interpreter is exiting.
+            self._run(attempt)
+        return attempt
+
+    def _run(self, attempt: concurrent.futures.Future[Any]) -> None:
+        try:
+            attempt.set_result(self.download())
+        except BaseException as error:  # noqa: BLE001 (it is passed on to the readers)
+            attempt.set_exception(error)
 
 
 class TaskFuture(_Future[T]):
@@ -81,12 +104,18 @@ class TaskFuture(_Future[T]):
     cause: str | None = None
     """If the task failed because a future among its arguments did, the ID of the task in which the failure began."""
 
+    # The client chooses `_id` at submission, unless the service is too old for that. The program sees only
+    # `_accepted_id`, which is set once the service knows the task.
+    _id: str | None = None
+    _accepted_id: str | None = None
     _is_accepted = False
     # `_has_waited` is set once the program has waited for the result. `_is_mapped` is set if a `map` will read it.
     _has_waited = _is_mapped = False
     _is_input = False
     # Set if another process may collect the result. Only an explicit cancellation then stops the task.
     _is_detached = False
+    # Set if `shutdown` has asked the service to cancel the task unless it has started.
+    _is_withdrawn = False
     _inputs: Sequence[TaskFuture[Any]] = ()
     _deferred: Deferred | None = None
 
@@ -96,15 +125,28 @@ class TaskFuture(_Future[T]):
         self._process = os.getpid()
         self._has_callbacks = False
         self._cancel_once = threading.Lock()  # Acquired once and never released, so that only one `cancel` notifies.
-        self.task_id: str | None = None
-        """The task's ID, for `Client.future`. With an older service, it is None until the task is accepted."""
         self.output = ""
         """The beginning and end of the function's printed output, available once the task has ended."""
         self.traceback_text = ""
         """The traceback on the worker, if the task failed."""
 
+    @property
+    def task_id(self) -> str | None:
+        """The task's ID, which any process can look up at once. Reading it waits until the service has the task.
+
+        It is None if the call was refused, or cancelled before it was sent. It is also None while the service has kept
+        the client's submissions waiting for 10 seconds or more; `Client.flush` waits longer.
+        """
+        if self._accepted_id is None:
+            self._owner._wait_for_id(self)
+        return self._accepted_id
+
+    @task_id.setter
+    def task_id(self, task_id: str | None) -> None:
+        self._id = self._accepted_id = task_id
+
     def __repr__(self) -> str:
-        return f"{super().__repr__()[:-1]} task_id={self.task_id}>"
+        return f"{super().__repr__()[:-1]} task_id={self._accepted_id}>"
 
     def __reduce__(self) -> tuple[Any, ...]:
         raise TypeError("a future can be pickled only as an argument of a task: use its task_id or result() instead")
@@ -131,7 +173,7 @@ class TaskFuture(_Future[T]):
         return self._is_accepted and not self.done() and self._owner.is_task_running(self) and not self.done()
 
     def add_done_callback(self, fn: Callable[[concurrent.futures.Future[T]], object]) -> None:
-        """Calls `fn` with the future when it is done. At exit, the program waits until the callback has run."""
+        """Calls `fn` with the future when it is done. With `wait_at_exit`, the program's exit waits for the call."""
         self._has_callbacks = True
         super().add_done_callback(fn)
 
@@ -155,13 +197,17 @@ class TaskFuture(_Future[T]):
         """Returns the function's result or raises its exception.
 
         Pressing Ctrl-C during the wait cancels all of the client's tasks, except for those of a `map(..., name=...)`.
-        Without a timeout, this method raises NoServiceError once the service has been unavailable for a minute. The
-        future then stays pending, and still gets its result when the service is back.
+        Without a timeout, this method raises NoServiceError once the service has been unavailable for a minute. If the
+        future is then still pending, it gets its result when the service is back. The timeout includes the download of
+        a result that was left in the service.
         """
+        until = None if timeout is None else time.monotonic() + timeout
         if not self.done():
             self._wait(timeout)
         value = super().result(0)
-        return self._deferred.get() if self._deferred else value
+        if self._deferred:
+            value = self._deferred.start().result(None if until is None else until - time.monotonic())
+        return value
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
         """Returns the function's exception, or None. It waits like `result`."""
@@ -178,7 +224,11 @@ class TaskFuture(_Future[T]):
 
     def _will_be_read(self) -> bool:
         """Whether a large result should be downloaded as soon as it is ready."""
-        return self._is_mapped or (self._has_callbacks and not self._is_input)
+        if self._is_mapped:
+            return True
+        if self._owner._has_lazy_results:
+            return self._has_callbacks and not self._is_input
+        return self._has_callbacks or self._is_awaited() or not (self._is_input or self._is_detached)
 
     def _detach(self) -> None:
         """Keeps Ctrl-C or the end of a `map` from cancelling this task and the unfinished tasks that it depends on."""
@@ -198,10 +248,8 @@ class TaskFuture(_Future[T]):
     def _wait(self, timeout: float | None) -> None:
         """Blocks until the future is done or the timeout expires."""
         began_at = self._begin_wait()
-        while not self._is_done_within(OUTAGE_CHECK_SECONDS if timeout is None else timeout):
+        while not self._is_done_within(OUTAGE_CHECK_SECONDS if timeout is None else timeout) and timeout is None:
             self._owner._check_outage(self, began_at)
-            if timeout is not None:
-                return
 
     def _is_done_within(self, seconds: float) -> bool:
         try:
@@ -231,4 +279,4 @@ class TaskFuture(_Future[T]):
                 await asyncio.wait([ended], timeout=ASYNC_OUTAGE_CHECK_SECONDS)
         if self.cancelled():
             raise asyncio.CancelledError()
-        return await loop.run_in_executor(None, self.result) if self._deferred else self.result()
+        return await asyncio.wrap_future(self._deferred.start()) if self._deferred else self.result()

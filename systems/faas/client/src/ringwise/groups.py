@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from .addresses import Service
-from .connection import Connection, sentence
+from .connection import Connection, deadline, request_deadline, sentence, sleep
 from .errors import NotFoundError, ServiceError
 from .futures import TaskFuture
 from .inspection import get
@@ -54,8 +54,8 @@ class Group:
     def futures(self) -> list[TaskFuture[Any]]:
         """The futures of the tasks that the service has, in order. With `chunksize`, each result is a list."""
         if self._futures is None or len(self._futures) < (self._summary.get("size") or 0):
-            self._summary = self._wait_for_submitter()
-            self._futures = self._attach(self._task_ids())
+            summary = self._wait_for_submitter()
+            self._futures, self._summary = self._attach(self._task_ids()), summary
         return list(self._futures)
 
     def results(self, timeout: float | None = None, *, progress: bool = False) -> Iterator[Any]:
@@ -64,7 +64,8 @@ class Group:
         Raises ServiceError if tasks are missing, because the results would not line up with the items.
         """
         until = None if timeout is None else time.monotonic() + timeout
-        futures = self.futures
+        with deadline(request_deadline(timeout)):
+            futures = self.futures
         if len(futures) < (size := self._summary.get("size") or 0):
             raise ServiceError(
                 f"the group {self.name!r} has only {len(futures)} of its {size} tasks: its submission was interrupted, "
@@ -123,7 +124,7 @@ class Group:
                 count, until = page["count"], time.monotonic() + GROWTH_SECONDS_MAX
             if count >= (page.get("size") or 0) or time.monotonic() >= until:
                 return page
-            time.sleep(GROWTH_PAUSE_SECONDS)
+            sleep(GROWTH_PAUSE_SECONDS)
 
 
 def member_fields(name: str, items: int, chunksize: int, fields: dict[str, Any]) -> Iterator[dict[str, Any]]:

@@ -14,10 +14,9 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
+from .kinds import UNSHOWN, finisher
 from .modules import is_under, roots
 
-# Workers omit frames with this file name from tracebacks.
-UNSHOWN = "<ringwise_slot/call>"
 # The number of files whose source is cached, so that each `submit` need not read and compile them again.
 FILES_MAX = 2000
 
@@ -102,6 +101,7 @@ def _files(name: str) -> Iterator[tuple[str, Path]]:
 def with_sources(function: Callable[..., Any], sources: dict[str, tuple[str, str]]) -> Callable[..., Any]:
     """Wraps the function so that it can import these modules. The worker restores `sys.meta_path` afterwards."""
     imported: dict[str, types.ModuleType] = {}
+    finish = finisher()
 
     def call(*args: Any, **kwargs: Any) -> Any:
         import importlib.abc
@@ -126,7 +126,7 @@ def with_sources(function: Callable[..., Any], sources: dict[str, tuple[str, str
         sys.meta_path.insert(0, Finder())
         sys.modules.update(imported)
         try:
-            return function(*args, **kwargs)
+            return finish(function(*args, **kwargs))
         finally:
             imported.update({name: sys.modules[name] for name in sources if name in sys.modules})
 

@@ -9,7 +9,7 @@ from typing import Any
 
 from . import task_ids
 from .addresses import Service
-from .connection import LOG, PAUSE_SECONDS_FIRST, PAUSE_SECONDS_MAX, Connection, sentence
+from .connection import LOG, PAUSE_SECONDS_FIRST, PAUSE_SECONDS_MAX, Connection, sentence, sleep
 from .errors import NotFoundError, ServiceError
 from .futures import TaskFuture
 from .outcomes import ENDED, INLINE_BYTES_MAX
@@ -45,7 +45,7 @@ def find(connection: Connection, task_id: str) -> dict[str, Any] | None:
             return report
         if seconds_left <= 0:
             raise NotFoundError(f"there is no task {task_id}: it was never submitted, or its result has expired")
-        time.sleep(pause)
+        sleep(pause)
         seconds_left -= pause
         pause = min(2 * pause, PAUSE_SECONDS_MAX)
 
@@ -78,7 +78,7 @@ class StallWarnings:
         if awaited is None:
             return
         self.check_at = now + CHECK_SECONDS_MIN
-        task_id = awaited.task_id
+        task_id = awaited._id
         for _ in range(STAGES_MAX):
             try:
                 status = get(connection, f"/status/{task_id}", away_max=0.0, room_max=0.0)

@@ -12,15 +12,15 @@ import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Sized
 from typing import Any, NamedTuple
 
+from .connection import LOG
 from .errors import NoServiceError
 from .futures import TaskFuture
+from .kinds import UNSHOWN, finisher
 from .progress import DRAW_SECONDS, Progress
 
-# How many items are read ahead from iterables without a length, which may be infinite.
-AHEAD_MAX = 100_000
-# The minimum number of chunks that are read ahead. Even with large chunks, there must be enough tasks to keep several
-# hundred slots busy.
-CHUNKS_AHEAD_MIN = 4096
+# How many tasks are submitted ahead of the results that have been read. The lower limit, which keeps several hundred
+# slots busy, is for iterables without a length, because they may be slow or infinite.
+AHEAD_MAX, UNSIZED_AHEAD_MAX = 100_000, 4096
 
 
 def in_chunks(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -28,10 +28,15 @@ def in_chunks(function: Callable[..., Any]) -> Callable[..., Any]:
 
     The wrapper is a closure, which is pickled by value, so workers do not need ringwise installed.
     """
+    finish = finisher()
 
     def call_each(*calls: tuple[Any, ...]) -> list[Any]:
-        return [function(*args) for args in calls]
+        results = []
+        for args in calls:
+            results.append(finish(function(*args)))
+        return results
 
+    call_each.__code__ = call_each.__code__.replace(co_filename=UNSHOWN)
     call_each.__name__ = str(getattr(function, "__name__", "function"))
     return call_each
 
@@ -40,9 +45,8 @@ def tasks_ahead(iterables: tuple[Iterable[Any], ...], chunksize: int, buffersize
     """Checks the arguments of `map`, and returns how many tasks `map` submits before it returns its iterator."""
     if chunksize < 1:
         raise ValueError("chunksize must be at least 1")
-    if buffersize is None:
-        is_finite = any(isinstance(iterable, Sized) for iterable in iterables)
-        return sys.maxsize if is_finite else max(AHEAD_MAX // chunksize, CHUNKS_AHEAD_MIN)
+    if not buffersize:
+        return AHEAD_MAX if _is_finite(iterables) else UNSIZED_AHEAD_MAX
     if not isinstance(buffersize, int):
         raise TypeError("buffersize must be an integer or None")
     if buffersize < 1:
@@ -50,10 +54,14 @@ def tasks_ahead(iterables: tuple[Iterable[Any], ...], chunksize: int, buffersize
     return buffersize
 
 
+def _is_finite(iterables: tuple[Iterable[Any], ...]) -> bool:
+    return any(isinstance(iterable, Sized) for iterable in iterables)
+
+
 class Calls:
     """The pending calls of a `map`.
 
-    The `submit` callback submits one task. It returns None if the send queue is still full at the deadline `until`.
+    The `submit` callback submits one task. It returns None if the deadline `until` passes while it has to wait.
     """
 
     def __init__(
@@ -67,7 +75,7 @@ class Calls:
         self.submit, self.progress, self.size, self.until = submit, progress, chunksize, until
         self.futures: collections.deque[TaskFuture[Any]] = collections.deque()
         self.items: Iterator[tuple[Any, ...]] = zip(*iterables)
-        self.is_late = False
+        self.is_late, self.is_finite = False, _is_finite(iterables)
         if chunksize > 1:
             self.items = _chunks(self.items, chunksize)
 
@@ -83,6 +91,18 @@ class Calls:
                 self.is_late = True
                 return
             self.add(future, len(args) if self.size > 1 else 1)
+
+    def submit_rest(self) -> None:
+        """Submits the remaining items, but at most `AHEAD_MAX` tasks if the items may be infinite."""
+        before = len(self.futures)
+        self.submit_next(sys.maxsize if self.is_finite else AHEAD_MAX)
+        if not self.is_finite and len(self.futures) - before == AHEAD_MAX:
+            LOG.warning("a map was stopped after %d tasks, and continues if its results are read", len(self.futures))
+
+    def leave_results_in_service(self) -> None:
+        """Stops downloading large results as they become ready."""
+        for future in self.futures:
+            future._is_mapped = False
 
     def add(self, future: TaskFuture[Any], items: int) -> None:
         """Appends a task, which counts as this many items in the progress line."""

@@ -16,8 +16,8 @@ from .pickling import loaded, remote_exception, with_source
 
 CANCELLED = "the task was cancelled"
 ENDED = {"COMPLETED", "COMPLETE", "FAILED", "UNKNOWN"}
-# A result above this size stays in the service until the program reads it. The program may never do so, for example if
-# the result serves only as the input of another task.
+# A poll reports a result above this size without its value, because the program may never read it. That is the case if
+# the future has become the input of another task since the poll began.
 INLINE_BYTES_MAX = 256 << 10
 
 
@@ -53,9 +53,14 @@ def deliver(future: TaskFuture[Any], report: dict[str, Any], connection: Connect
     Raises NoServiceError if the service is unavailable while a large result is being downloaded.
     """
     if report["status"] == "UNKNOWN":
-        return fail(future, forgotten(future.task_id, report.get("error")))
-    if report.get("error") == CANCELLED and not report.get("traceback"):
-        future.cancel()  # `shutdown` or another client has cancelled the task.
+        return fail(future, forgotten(future._id, report.get("error")))
+    # If another client cancels a task, the submitter's future fails, because its program expects an outcome.
+    if (
+        report.get("error") == CANCELLED
+        and not report.get("traceback")
+        and (future._is_detached or future._is_withdrawn)
+    ):
+        future.cancel()
     if future.done():
         return
     future.output = report.get("output") or ""

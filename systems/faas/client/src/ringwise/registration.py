@@ -15,7 +15,8 @@ from typing import Any, NamedTuple
 
 from .data import DATA_BYTES_MIN, Data, DataStore, dumps_with_buffers
 from .futures import TaskFuture
-from .inner_imports import UNSHOWN, sources_of, with_sources
+from .inner_imports import sources_of, with_sources
+from .kinds import UNSHOWN, finisher
 from .pickler import dumps
 from .pickling import PickledCall, PickledFunction, guarded
 from .unchanged import is_same, used_by
@@ -35,6 +36,7 @@ def _caller() -> Callable[..., Any]:
     # The function is unpickled for each call, which resets its random number generators. Their states are saved here,
     # so that the next call does not draw the same numbers again.
     states: dict[bytes, list[Any]] = {}
+    finish = finisher()
 
     def call(parts: tuple[Any, ...], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         import hashlib
@@ -51,7 +53,7 @@ def _caller() -> Callable[..., Any]:
         for each, state in zip(generators, states.pop(key, ())):
             each.__setstate__(state)
         try:
-            return function(*args, **kwargs)
+            return finish(function(*args, **kwargs))
         finally:
             states[key] = [each.__getstate__() for each in generators]
             if len(states) > GENERATOR_STATES_MAX:

@@ -40,7 +40,7 @@ class States:
             if time.monotonic() < self.paused_until:
                 return False
             try:
-                path = f"/status/{future.task_id}"
+                path = f"/status/{future._id}"
                 status, answer = self.connection.ask(
                     "GET", path, away_max=0.0, answer_min=STATUS_SECONDS_MAX, room_max=0.0
                 )
@@ -57,10 +57,12 @@ class States:
 
         The service checks and cancels in one step, so a task that starts in the meantime is not interrupted.
         """
+        for future in futures:
+            future._is_withdrawn = True
         step = Cancellations.ids_max
         with contextlib.closing(Connection(self.service)) as connection:
             for start in range(0, len(futures), step):
-                by_id = {future.task_id: future for future in futures[start : start + step]}
+                by_id = {future._id: future for future in futures[start : start + step]}
                 document = {"task_ids": list(by_id)}
                 away_max = CANCEL_AWAY_SECONDS_MAX
                 status, answer = connection.ask(

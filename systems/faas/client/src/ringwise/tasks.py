@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import sys
 import threading
 import time
@@ -34,6 +35,9 @@ SENDS_MAX = 4
 # The maximum number of times that a call's large arguments are uploaded. The service may evict them before the call
 # arrives.
 UPLOADS_MAX = 5
+# Reading `task_id` waits for the call to be accepted, unless a batch has been in flight for this long. The limit is
+# per batch, so that reading the IDs of many futures waits only once while the service is full or unavailable.
+STALL_SECONDS_MAX = 10.0
 
 
 class Submissions(BackgroundQueue[Call]):
@@ -49,6 +53,7 @@ class Submissions(BackgroundQueue[Call]):
         self.bytes_waiting = 0
         self.batch_ended = threading.Condition()
         self.calls_max = BATCH_CALLS_MAX
+        self.stalled_at = math.inf
 
     def submit(self, call: Call) -> None:
         """Queues a call to be sent."""
@@ -65,6 +70,10 @@ class Submissions(BackgroundQueue[Call]):
     def wait_until_sent(self, future: TaskFuture[Any], until: float | None = None) -> bool:
         """Waits until the service has accepted the call, or the future has failed."""
         return self._wait_for(lambda: future._is_accepted or future.done(), until)
+
+    def wait_unless_stalled(self, future: TaskFuture[Any]) -> None:
+        """Like `wait_until_sent`, but returns early if a batch takes longer than `STALL_SECONDS_MAX`."""
+        self._wait_for(lambda: future._is_accepted or future.done() or time.monotonic() >= self.stalled_at, math.inf)
 
     def _wait_for(self, condition: Callable[[], bool], until: float | None) -> bool:
         """Waits until `condition` holds. Returns False if the deadline `until` passes first.
@@ -100,16 +109,17 @@ class Submissions(BackgroundQueue[Call]):
 
     def handle(self, items: list[Call], connection: Connection) -> None:
         connection.is_wanted = lambda: not all(call.future.done() for call in items)
+        self.stalled_at = time.monotonic() + STALL_SECONDS_MAX
         try:
             self._send(items, connection)
         except NoServiceError as error:
-            # The TLS settings are wrong, or the program is exiting. Fail the queued calls too. Otherwise, each further
-            # batch could wait for the whole timeout before it fails.
+            # Fail the queued calls too. Otherwise, each further batch could wait for the whole timeout before it fails.
             unsent = [call for call in items if not call.future._is_accepted] + self.drain()
             LOG.error("%d calls could not be sent: %s", len(unsent), error)
             for call in unsent:
                 call.fail(error)
         finally:
+            self.stalled_at = math.inf
             with self.batch_ended:
                 self.batch_ended.notify_all()
 
@@ -159,7 +169,7 @@ class Submissions(BackgroundQueue[Call]):
         if status in (200, 201):
             ids = [answer["task_id"]] if len(tasks) == 1 else answer["task_ids"]
             for call, task_id in zip(calls, ids):
-                call.future.task_id = task_id
+                call.future._id = call.future._accepted_id = task_id
                 call.future._is_accepted = True
                 call.sends += 1
                 if call.size > KEPT_BYTES_MAX:
@@ -234,7 +244,7 @@ class Results(BackgroundQueue[TaskFuture[Any]]):
         pending = [future for future in items if not future.done()]
         # `Client.future` and `Client.group` can create several futures for one task. The poll asks for each task only
         # once.
-        futures = {str(future.task_id): future for future in pending}
+        futures = {str(future._id): future for future in pending}
         connection.is_wanted = lambda: not all(future.done() for future in items)
         ended: list[dict[str, Any]] = []
         try:
@@ -249,8 +259,8 @@ class Results(BackgroundQueue[TaskFuture[Any]]):
             with self.changed:
                 self.polls -= 1
         reports = {result["task_id"]: result for result in ended}
-        found = [(future, reports[future.task_id]) for future in pending if future.task_id in reports]
-        if unfinished := [future for future in pending if future.task_id not in reports]:
+        found = [(future, reports[future._id]) for future in pending if future._id in reports]
+        if unfinished := [future for future in pending if future._id not in reports]:
             self.partial_poll_at = time.monotonic()
             # Tasks end roughly in the order of submission. If some tasks of this batch have ended, the rest are likely
             # to end next, so put them at the front of the queue.
@@ -287,7 +297,7 @@ class Results(BackgroundQueue[TaskFuture[Any]]):
     ) -> list[dict[str, Any]]:
         if self.has_batches:
             document = {"task_ids": list(futures), "wait_s": min(wait, 0.5) if self.waiting else wait}
-            if not all(future._is_mapped for future in futures.values()):
+            if not all(future._is_mapped and not future._is_detached for future in futures.values()):
                 document["inline_max"] = INLINE_BYTES_MAX
             status, answer = connection.ask("POST", "/results", document, wait=wait, away_max=away_max)
             if status == 200:

@@ -31,6 +31,7 @@ class Tracker(Owner):
     """The part of `Client` that owns the futures and the background queues."""
 
     _service: Service
+    _waits_at_exit: bool
 
     def _start(self) -> None:
         self._all_finished = threading.Condition()
@@ -74,7 +75,7 @@ class Tracker(Owner):
     def cancel_task(self, future: TaskFuture[Any]) -> None:
         """Asks the service to cancel the task of a cancelled future."""
         if future._is_accepted:
-            self._cancellations.put([str(future.task_id)])
+            self._cancellations.put([str(future._id)])
 
     def _cancel(self, futures: list[TaskFuture[Any]]) -> None:
         self._unread.clear()
@@ -99,16 +100,20 @@ class Tracker(Owner):
     def _check_outage(self, future: TaskFuture[Any], since: float) -> None:
         (self._results if future._is_accepted else self._submissions).outage.check(since)
 
+    def _wait_for_id(self, future: TaskFuture[Any]) -> None:
+        if future in self._unfinished:
+            self._submissions.wait_unless_stalled(future)
+
     def _status(self, future: TaskFuture[Any]) -> dict[str, Any]:
         self._wait_until_accepted(future)
         with contextlib.closing(Connection(self._service)) as connection:
-            return inspection.get(connection, f"/status/{future.task_id}")
+            return inspection.get(connection, f"/status/{future._id}")
 
     def _follow(self, future: TaskFuture[Any]) -> Iterator[str]:
         self._service.require("output", "following output")
         self._wait_until_accepted(future)
         future._has_waited = True
-        return inspection.follow_output(self._service, str(future.task_id))
+        return inspection.follow_output(self._service, str(future._id))
 
     def _wait_until_accepted(self, future: TaskFuture[Any], until: float | None = None) -> None:
         """Waits until the service has the task. Raises the future's error if the call was refused or cancelled."""
@@ -132,7 +137,7 @@ class Tracker(Owner):
 
     def _on_accepted(self, calls: list[Call]) -> None:
         # If a future was cancelled before its task was accepted, the cancellation could not be sent. Send it now.
-        cancelled = [str(call.future.task_id) for call in calls if call.future.cancelled()]
+        cancelled = [str(call.future._id) for call in calls if call.future.cancelled()]
         if cancelled:
             self._cancellations.put(cancelled)
         self._results.put([call.future for call in calls if not call.future.done()])
@@ -148,7 +153,7 @@ class Tracker(Owner):
     def _submit_unread(self) -> None:
         """Submits the remaining items of unread maps, because every call must run even if its result is never read."""
         while self._unread:
-            self._unread.pop().submit_next(sys.maxsize)
+            self._unread.pop().submit_rest()
 
     def _cancel_pending(self) -> None:
         self._unread.clear()
@@ -210,14 +215,14 @@ class Tracker(Owner):
     def _finish(self) -> None:
         """Sends all pending calls when the program exits.
 
-        It waits for a result only if `shutdown` was called or the future has a callback.
+        With `wait_at_exit`, it also waits for the futures that have a callback, or for all of them after `shutdown`.
         """
         if hasattr(sys, "last_type"):
             self._unread.clear()  # The program has failed. Submit no more items, because a map may be endless.
         try:
             self._submit_unread()
             # Callbacks may submit further calls.
-            while awaited := self._awaited_at_exit():
+            while self._waits_at_exit and (awaited := self._awaited_at_exit()):
                 self._wait_for(awaited)
             self.flush()
         except NoServiceError as error:
