@@ -26,7 +26,6 @@ pub(crate) use reserve::Reserve;
 pub(crate) use worker_registry::{Worker, WorkerInfo};
 
 use crate::config::Config;
-use crate::live_output::OutputWindows;
 use crate::persistence::Store;
 use acknowledgements::Confirmations;
 use leases::HeldResult;
@@ -49,8 +48,6 @@ pub(crate) struct Dispatcher {
     logins: Logins,
     lending: Lending,
     urgent: UrgentTasks,
-    /// The live output of the tasks that this core owns.
-    pub output: OutputWindows,
     offers: Offers,
     resuming: Resuming,
     confirmations: Confirmations,
@@ -83,7 +80,6 @@ impl Dispatcher {
             workers: BTreeMap::new(),
             logins: Logins::default(),
             urgent: UrgentTasks::default(),
-            output: OutputWindows::default(),
             lending: Lending::new(cx.shard().cores),
             offers: Offers::default(),
             resuming: Resuming::default(),

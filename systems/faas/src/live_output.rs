@@ -21,8 +21,8 @@ const WINDOW_OVERHEAD: usize = 256;
 /// The text before and after the byte count in the note that replaces skipped output. See `python/output.py`.
 const GAP: (&str, &str) = ("\n[... ", " bytes left out ...]\n");
 
-/// The number of bytes that a worker keeps from the beginning of a long output.
-const HEAD_BYTES: usize = 8 * 1024;
+/// The number of bytes that a worker keeps from the beginning of a long output, and also from its end.
+pub(crate) const HEAD_BYTES: usize = 8 * 1024;
 
 /// New output of a running attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +50,18 @@ impl OutputWindow {
         let excess = self.text.ceil_char_boundary(self.text.len().saturating_sub(WINDOW_BYTES));
         self.text.drain(..excess);
         self.start = self.start.saturating_add(excess as u64);
+    }
+
+    /// Returns the output for a result that the service writes itself, shortened as a worker would. See also `with_output` in the Lua script.
+    pub(crate) fn shortened(&self) -> String {
+        let text = &self.text;
+        if self.start == 0 && text.len() <= 2 * HEAD_BYTES {
+            return text.clone();
+        }
+        let head = if self.start == 0 { text.floor_char_boundary(HEAD_BYTES) } else { 0 };
+        let tail = text.ceil_char_boundary(text.len().saturating_sub(HEAD_BYTES));
+        let omitted = self.start.saturating_add((tail - head) as u64);
+        [&text[..head], GAP.0, &omitted.to_string(), GAP.1, &text[tail..]].concat()
     }
 
     fn memory(&self) -> usize {

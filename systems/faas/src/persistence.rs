@@ -23,6 +23,7 @@ pub(crate) use submissions::{Part, PartCall, SubmissionId};
 use crate::config::{Config, Workers};
 use crate::data::{DataId, DataStore};
 use crate::functions::Functions;
+use crate::live_output::OutputWindows;
 use crate::ownership::Ownership;
 use crate::tasks::{
     Attempt, AttemptResult, LeaseHolder, LeasedTask, Outcome, Task, TaskOutput, TaskResult, TaskState, Tasks,
@@ -72,6 +73,8 @@ pub(crate) struct Store {
     stalled: BTreeSet<Uuid>,
     /// The tasks that this core owns. Only the store's methods may change their logged state.
     pub tasks: Tasks,
+    /// The live output of these tasks. It is not logged.
+    pub output: OutputWindows,
     pub staged: Staged,
     watches: Watches,
     permits: Permits,
@@ -93,6 +96,7 @@ impl Store {
     pub(crate) fn new(config: Arc<Config>, cx: &impl Context) -> Self {
         Self {
             core: cx.core(),
+            output: OutputWindows::default(),
             ownership: Ownership::new(cx.shard()),
             ids: cx.seed().stream("ids"),
             functions: Functions::default(),
@@ -278,7 +282,13 @@ impl Store {
         message: &str,
         cx: &mut impl Context,
     ) -> Option<State<LeaseHolder>> {
-        let state = self.tasks.end(id, self.failure(outcome, class, message, cx))?;
+        let mut result = self.failure(outcome, class, message, cx);
+        if let Some(window) = self.output.get(id)
+            && self.tasks.find(id).is_some_and(|(task, _)| task.attempts == window.attempt)
+        {
+            result.output.output = window.shortened().into();
+        }
+        let state = self.tasks.end(id, result)?;
         self.log_end(id, cx);
         Some(state)
     }

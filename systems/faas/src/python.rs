@@ -22,7 +22,11 @@ pub const SOURCE: &str = concat!(
     module!("inputs"),
     module!("nested"),
     module!("libraries"),
+    module!("environment"),
+    module!("resources"),
     module!("state"),
+    module!("set_up"),
+    module!("initializer"),
     module!("sandbox"),
     module!("slot"),
     module!("zygote"),
@@ -41,8 +45,8 @@ macro_rules! client {
 /// The client package, which tasks import to submit tasks. The worker sends the package to the zygote together with the zygote's settings.
 pub(crate) const CLIENT: &[(&str, &str)] = client! {
     __init__ _version addresses background calls children client connection data errors function futures
-    generators groups inner_imports inspection kinds mapping modules nested notebook outcomes pickler pickling
-    progress registration states task_ids tasks tls tracking unchanged
+    generators groups initializer inner_imports inspection kinds mapping modules nested notebook outcomes pickler
+    pickling progress registration states task_ids tasks tls tracking unchanged
 };
 
 /// The environment variable that passes the source to Python. A command-line argument would clutter the process list.

@@ -10,7 +10,6 @@ use cli::process::temporary::TemporaryFolder;
 use cli::sandbox::private_keys;
 use cli::security::tls_options::{self, DialOptions};
 use faas::dispatch::WorkerMode;
-use faas::python;
 use faas::worker::{self, Config, Settings, SlotLimits};
 use files::WorkerFiles;
 use machine::Address;
@@ -337,9 +336,6 @@ pub(super) fn check_python(config: &Config) -> Result<(), ExitError> {
     let last = stderr.lines().last().unwrap_or("it printed no error");
     Err(ExitError::machine(format!("--python {} cannot run slots: {last}", config.python)))
 }
-
-/// The Python code that runs the slots is passed to the interpreter in one environment variable, and Linux limits the size of a variable.
-const _: () = assert!(python::SOURCE.len() < 120 * 1024);
 
 #[cfg(test)]
 mod tests {

@@ -51,7 +51,7 @@ impl Api {
         let compatibility = &self.config.compatibility;
         let (response, has_news) = match dispatcher.store.tasks.find(id) {
             Some((task, state)) => {
-                response(compatibility, query, state, task.attempts, dispatcher.output.get(id))
+                response(compatibility, query, state, task.attempts, dispatcher.store.output.get(id))
             }
             None => (responses::unknown_task(compatibility, id), true),
         };
@@ -70,7 +70,7 @@ impl Api {
         dispatcher: &mut Dispatcher,
         cx: &mut impl Cx,
     ) -> Option<Instant> {
-        for id in dispatcher.output.changed.drain(..) {
+        for id in dispatcher.store.output.changed.drain(..) {
             self.followers.expire(id, cx.now());
         }
         if self.answer_by.is_some() {

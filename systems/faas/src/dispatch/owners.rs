@@ -39,7 +39,7 @@ impl Dispatcher {
             LeaseEvent::Lost(attempt, reason) => self.store.lose_attempt(attempt, holder, &reason, cx),
             LeaseEvent::Returned(attempt) => self.store.give_back(attempt, holder, cx),
             LeaseEvent::Detached(attempt) => self.store.tasks.detach(attempt, holder, cx.clocks()),
-            LeaseEvent::Output(piece) => self.output.append(&piece),
+            LeaseEvent::Output(piece) => self.store.output.append(&piece),
             LeaseEvent::Resume(attempt) => {
                 let is_granted = self.store.resume(attempt, holder, cx);
                 self.on_resume_answer(attempt, is_granted, cx);
@@ -106,7 +106,7 @@ impl Dispatcher {
             }
             ArchivedDispatchMessage::Output { task, attempt: number, offset, text } => {
                 let attempt = attempt(*task, *number);
-                self.output.append(&OutputPiece {
+                self.store.output.append(&OutputPiece {
                     attempt,
                     offset: offset.to_native(),
                     text: text.to_string(),

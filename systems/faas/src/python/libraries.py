@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio.events
+import contextlib
 import logging
 import os
 import sys
@@ -32,13 +33,14 @@ class Main(types.ModuleType):
 class Libraries:
     def __init__(self) -> None:
         self.policy: Any = getattr(events, "_event_loop_policy", None)
-        self.start_method = getattr(start_methods(), "_actual_context", None)
+        self.start_method = self.method()
         tracker = resource_tracker()
         if tracker is not None:
             tracker._fd = tracker._pid = None  # Do not share the tracker of the process that forked this slot.
-        self.root_handlers = logging.root.handlers[:]
+        self.keeps_helpers = False  # Whether an import has started a helper process of `multiprocessing`.
         self.references = logs._handlerList[:]
-        self.handlers = [reference() for reference in self.references]
+        self.saved_handlers = self.handlers()
+        self.lasting_handlers = [reference() for reference in self.references]
 
     def restore(self) -> None:
         """Undoes a task's changes to the standard library's state.
@@ -49,23 +51,12 @@ class Libraries:
         if getattr(events, "_event_loop_policy", None) is not None:
             self.forget_loop()
         if "multiprocessing" in sys.modules:
-            methods, tracker = start_methods(), resource_tracker()
-            if methods is not None:
-                methods._actual_context = self.start_method
-            # Stop the fork server first, because it keeps the resource tracker alive. From Python 3.14 on, the fork
-            # server is the default start method.
-            server = getattr(sys.modules.get("multiprocessing.forkserver"), "_forkserver", None)
-            if server is not None and server._forkserver_pid is not None:
-                end_helper(server._forkserver_alive_fd, server._forkserver_pid)
-                server.__init__()
-            # Forget the directory that holds the sockets of `multiprocessing`. That directory is deleted with the
-            # task's other files.
-            sys.modules["multiprocessing"].current_process()._config.pop("tempdir", None)
-            if tracker is not None and tracker._fd is not None:
-                end_helper(tracker._fd, tracker._pid)
-                tracker._fd = tracker._pid = None
-        if logs._handlerList != self.references:
-            self.remove_handlers()
+            self.set_method(self.start_method)
+            if not self.keeps_helpers:
+                end_helpers()
+        if logs._handlerList != self.references or logs.root.handlers != self.saved_handlers.get(logs.root, []):
+            self.set_handlers(self.saved_handlers)
+            self.references = logs._handlerList[:]
 
     def forget_loop(self) -> None:
         """Resets the event loop policy.
@@ -78,20 +69,48 @@ class Libraries:
         if local is not None:
             self.policy._local = type(local)()
 
-    def remove_handlers(self) -> None:
-        """Removes the log handlers that a task added, except for the `NullHandler`s that libraries install."""
-        root = logging.root
-        for logger in [root, *root.manager.loggerDict.values()]:
-            for handler in getattr(logger, "handlers", [])[:]:
-                if handler in self.handlers or isinstance(handler, logging.NullHandler):
-                    continue
-                logger.removeHandler(handler)  # type: ignore[union-attr]
-                try:
-                    handler.close()
-                except Exception:
-                    pass
-        root.handlers[:] = self.root_handlers
-        self.references = logs._handlerList[:]
+    def loop(self) -> tuple[Any, Any]:
+        policy = getattr(events, "_event_loop_policy", None)
+        return policy, getattr(getattr(policy, "_local", None), "_loop", None)
+
+    def set_loop(self, both: tuple[Any, Any]) -> None:
+        policy, loop = both
+        events._event_loop_policy = policy
+        if hasattr(policy, "_local"):
+            policy._local = type(policy._local)()
+        if policy is not None and loop is not None and not loop.is_closed():
+            policy.set_event_loop(loop)
+
+    def method(self) -> Any:
+        return getattr(start_methods(), "_actual_context", None)
+
+    def set_method(self, context: Any) -> None:
+        if start_methods() is not None:
+            start_methods()._actual_context = context
+
+    def helpers(self) -> tuple[Any, Any]:
+        return getattr(fork_server(), "_forkserver_pid", None), getattr(resource_tracker(), "_pid", None)
+
+    def handlers(self) -> dict[Any, list[Any]]:
+        """Returns the handlers of each logger that has any."""
+        loggers: list[Any] = [logging.root, *logging.root.manager.loggerDict.values()]
+        return {logger: logger.handlers[:] for logger in loggers if getattr(logger, "handlers", None)}
+
+    def keep_handlers(self, handlers: dict[Any, list[Any]]) -> None:
+        self.lasting_handlers += [handler for each in handlers.values() for handler in each]
+
+    def set_handlers(self, wanted: dict[Any, list[Any]]) -> None:
+        """Sets the loggers' handlers, and closes those of a task. The `NullHandler`s that libraries install stay."""
+        for logger in {*self.handlers(), *wanted}:
+            handlers = wanted.get(logger, [])[:]
+            for handler in [each for each in logger.handlers if each not in handlers]:
+                if isinstance(handler, logging.NullHandler) and logger is not logging.root:
+                    handlers.append(handler)
+                elif handler not in self.lasting_handlers:
+                    with contextlib.suppress(Exception):
+                        handler.close()
+            logger.handlers = handlers
+        self.references = [None]  # The next `restore` must not rely on a handler having been created.
 
 
 def start_methods() -> Any:
@@ -100,6 +119,24 @@ def start_methods() -> Any:
 
 def resource_tracker() -> Any:
     return getattr(sys.modules.get("multiprocessing.resource_tracker"), "_resource_tracker", None)
+
+
+def fork_server() -> Any:
+    return getattr(sys.modules.get("multiprocessing.forkserver"), "_forkserver", None)
+
+
+def end_helpers() -> None:
+    # Stop the fork server first, because it keeps the resource tracker alive. From Python 3.14 on, the fork server is
+    # the default start method.
+    server, tracker = fork_server(), resource_tracker()
+    if server is not None and server._forkserver_pid is not None:
+        end_helper(server._forkserver_alive_fd, server._forkserver_pid)
+        server.__init__()
+    # Forget the directory that holds the sockets of `multiprocessing`. It is deleted with the task's other files.
+    sys.modules["multiprocessing"].current_process()._config.pop("tempdir", None)
+    if tracker is not None and tracker._fd is not None:
+        end_helper(tracker._fd, tracker._pid)
+        tracker._fd = tracker._pid = None
 
 
 def end_helper(pipe: int, pid: int) -> None:

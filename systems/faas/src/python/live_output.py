@@ -14,6 +14,7 @@ from .restrictions import call
 MFD_CLOEXEC = 1
 # One read returns at most this many bytes. If there is more unread output, the oldest part of it is skipped.
 READ_MAX = 256 * 1024
+HEAD = TAIL = 8 * 1024
 ID = 16
 
 
@@ -33,6 +34,9 @@ class OutputFile:
     def begin(self, task: bytes) -> None:
         self.ids[:ID] = task
 
+    def task(self) -> bytes:
+        return self.ids[:ID]
+
     def is_followed(self, task: bytes) -> bool:
         return self.ids[ID:] == task
 
@@ -47,3 +51,19 @@ class OutputFile:
         end = os.fstat(self.fd).st_size
         start = max(offset, end - READ_MAX)
         return start, os.pread(self.fd, end - start, start) if end > start else b""
+
+    def shortened(self) -> bytes:
+        """Returns the output for a task's result: all of it, or its beginning and end."""
+        end = os.fstat(self.fd).st_size
+        if end <= HEAD + TAIL:
+            return os.pread(self.fd, end, 0)
+        head, tail = whole(os.pread(self.fd, HEAD, 0)), whole(os.pread(self.fd, TAIL, end - TAIL))
+        return head + left_out(end - len(head) - len(tail)) + tail
+
+
+def left_out(count: int) -> bytes:
+    return f"\n[... {count:,} bytes left out ...]\n".encode()
+
+
+def whole(text: bytes) -> bytes:
+    return text.decode("utf-8", "ignore").encode()

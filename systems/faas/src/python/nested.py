@@ -41,7 +41,7 @@ class Relay:
         self.path = ""
         self.has_network = self.is_used = False
         self.pid = 0
-        self.hello = b""
+        self.hello = self.initializer = b""
         self.task: records.Task | None = None
         self.children: socket.socket | None = None
         self.shared_client: Any = None

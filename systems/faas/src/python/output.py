@@ -8,13 +8,13 @@ import os
 import sys
 import traceback
 import types
+from typing import Any
 
-from .live_output import OutputFile
+from .live_output import OutputFile, left_out, whole
 from .pickling import install_hint
 
 PRINTED = 501  # High enough to avoid the descriptors that user code expects.
 NOTHING = 499
-HEAD = TAIL = 8 * 1024
 TRACEBACK_MAX = 16 * 1024
 OURS = "<ringwise_slot/"
 LOOP = os.path.dirname(os.__file__) + "/asyncio/"
@@ -23,13 +23,13 @@ LOOP = os.path.dirname(os.__file__) + "/asyncio/"
 class Print(io.FileIO):
     """A standard stream that raises once its output limit is exceeded."""
 
-    left = 0
+    left = 0  # All streams share this allowance, because a log handler may hold a stream that has been replaced.
 
     def write(self, data: object) -> int:
         size = len(data)  # type: ignore[arg-type]
-        if self.left >= 0:
-            self.left -= size
-            if self.left < 0:
+        if Print.left >= 0:
+            Print.left -= size
+            if Print.left < 0:
                 raise OSError(errno.EFBIG, "the task exceeded its output limit")
             return super().write(data)  # type: ignore[arg-type]
         return size
@@ -39,7 +39,7 @@ class Output:
     """Captures a slot's standard output and standard error, including those of its subprocesses."""
 
     def __init__(self, most: int, file: OutputFile) -> None:
-        self.most = most or sys.maxsize  # 0 means no limit.
+        self.most = Print.left = most or sys.maxsize  # 0 means no limit.
         if file.fd != PRINTED:
             os.dup2(file.fd, PRINTED, inheritable=False)
             os.close(file.fd)
@@ -56,29 +56,37 @@ class Output:
         os.dup2(PRINTED, 2)
 
     def open(self) -> None:
-        self.raw = Print(1, "wb", closefd=False), Print(2, "wb", closefd=False)
-        self.raw[0].left = self.raw[1].left = self.most
-        out, error = io.BufferedWriter(self.raw[0]), io.BufferedWriter(self.raw[1])
+        out, error = (io.BufferedWriter(Print(end, "wb", closefd=False)) for end in (1, 2))
         # Line buffering keeps both streams, and the output of subprocesses, in order.
         self.out = io.TextIOWrapper(out, "utf-8", "backslashreplace", line_buffering=True)
         self.error = io.TextIOWrapper(error, "utf-8", "backslashreplace", line_buffering=True)
         sys.stdout = sys.__stdout__ = self.out  # type: ignore[misc]
         sys.stderr = sys.__stderr__ = self.error  # type: ignore[misc]
 
+    def replacements(self) -> dict[str, Any]:
+        """Returns the streams that user code has installed, each with the slot's stream that it may wrap."""
+        streams = {"stdout": (sys.stdout, self.out), "stderr": (sys.stderr, self.error)}
+        return {name: pair for name, pair in streams.items() if pair[0] is not pair[1]}
+
+    def replace(self, replacements: dict[str, Any]) -> None:
+        for name, (stream, _) in replacements.items():
+            if not getattr(stream, "closed", False):
+                setattr(sys, name, stream)
+
     def flush(self) -> int:
         """Flushes the streams, and returns the number of bytes printed since the last task."""
-        is_whole, raws = sys.stdout is self.out and sys.stderr is self.error, self.raw
+        is_whole = sys.stdout is self.out and sys.stderr is self.error
         if not is_whole:
             for theirs in (sys.stdout, sys.stderr):
                 try:
                     theirs.flush()
                 except BaseException:
                     pass
-        for file, raw in ((self.out, raws[0]), (self.error, raws[1])):
+        for file in (self.out, self.error):
             try:
                 file.flush()
             except OSError:
-                raw.left = -1  # Discard the rest.
+                Print.left = -1  # Discard the rest.
                 file.flush()
             except ValueError:  # The stream was closed or detached.
                 is_whole = False
@@ -86,28 +94,13 @@ class Output:
             # The task's own streams may wrap the slot's streams, and would close them when garbage-collected.
             self.open()
         size = os.lseek(PRINTED, 0, os.SEEK_END)  # Code that reopened /dev/stderr has its own file offset.
-        is_over = raws[0].left < 0 or raws[1].left < 0
-        return max(size, self.most + 1) if is_over else size
+        return max(size, self.most + 1) if Print.left < 0 else size
 
     def take(self) -> bytes:
-        self.raw[0].left = self.raw[1].left = self.most
-        end = os.fstat(PRINTED).st_size
-        if end <= HEAD + TAIL:
-            text = os.pread(PRINTED, end, 0)
-        else:
-            head, tail = os.pread(PRINTED, HEAD, 0), os.pread(PRINTED, TAIL, end - TAIL)
-            head, tail = whole(head), whole(tail)
-            text = head + left_out(end - len(head) - len(tail)) + tail
+        Print.left = self.most
+        text = self.file.shortened()
         os.ftruncate(PRINTED, 0)
         return text
-
-
-def left_out(count: int) -> bytes:
-    return f"\n[... {count:,} bytes left out ...]\n".encode()
-
-
-def whole(text: bytes) -> bytes:
-    return text.decode("utf-8", "ignore").encode()
 
 
 def traceback_of(error: BaseException) -> bytes:

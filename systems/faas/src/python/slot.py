@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import builtins
 import contextlib
-import decimal
 import math
 import os
 import pickle
@@ -18,15 +17,17 @@ import types
 from contextvars import copy_context
 from typing import Any, Callable
 
-from . import data, inputs, limits, records
+from . import data, initializer, inputs, limits, records
 from .libraries import Main
-from .live_output import OutputFile
+from .live_output import HEAD, OutputFile
 from .nested import RELAY
-from .output import HEAD, Output, traceback_of
+from .output import Output, traceback_of
 from .pickling import PROTOCOL, Unloadable, dumps, load_arguments, load_function, loads, message_of, pickled_error
 from .processes import PR_SET_NO_NEW_PRIVS, PR_SET_PDEATHSIG, become, drop_capabilities, show_name
 from .records import ARGUMENTS, COMPLETED, FAILED, FUNCTION, OUTPUT, RAISED, RESULT, Ended, Task
+from .resources import descriptors
 from .restrictions import call, confine, isolate, landlock_version
+from .set_up import SetUp
 from .state import FORKS, UMASK, State
 
 CONN = 500  # The connection to the worker. output.py reserves the neighbouring descriptors.
@@ -77,6 +78,9 @@ class Slot:
         self.place, self.user = place, user
         self.functions: dict[bytes, tuple[Callable[..., Any], Any, Main]] = {}
         self.is_child = self.retires = False
+        self.env = b""
+        self.globals: initializer.SharedGlobals | None = None
+        self.preloaded = config["preloaded"]
         self.main = sys.modules["__main__"]
         self.data = os.path.join(config["directory"], "data")
 
@@ -86,11 +90,10 @@ class Slot:
         self.open()
         self.enter_sandbox()
         os.register_at_fork(after_in_child=self.after_fork)
-        signal.signal(signal.SIGINT, interrupt)
+        if "interrupt" not in self.preloaded:
+            signal.signal(signal.SIGINT, interrupt)
         self.state, self.writer = State(self.place, self.output), data.Writer(self.place, self.config["result"])
-        # Keep the decimal context only if a preloaded module has set one. Otherwise each task creates its own.
-        is_set = any(each.name == "decimal_context" for each in copy_context())
-        self.decimal = decimal.getcontext().copy() if is_set else None
+        self.set_up = SetUp(self.state)
         os.close(LOG)
         RELAY.hello, RELAY.pid = records.hello(launch, secret), os.getpid()
         self.conn.sendall(RELAY.hello)
@@ -110,14 +113,15 @@ class Slot:
         conn.connect(self.config["socket"])
         os.dup2(conn.fileno(), CONN, inheritable=False)
         conn.detach()
-        os.closerange(3, 499)
+        for end in descriptors() - self.config["descriptors"]:
+            os.close(end)
         os.closerange(502, LOG)
         os.closerange(LOG + 1, 1024)
         self.conn = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM, fileno=CONN)
 
     def enter_sandbox(self) -> None:
-        os.chdir(self.place)
-        os.umask(UMASK)
+        os.chdir(self.preloaded.get("directory", self.place))
+        os.umask(self.preloaded.get("umask", UMASK))
         for name, which, times in (
             ("memory", resource.RLIMIT_DATA, 1),
             ("memory", resource.RLIMIT_AS, MAPPED_TIMES),
@@ -143,7 +147,7 @@ class Slot:
             isolate(self.config["token"])
         # The kernel clears the parent-death signal when the user changes, so set it again.
         call("prctl", PR_SET_PDEATHSIG, signal.SIGKILL)
-        os.environ["HOME"] = os.environ["TMPDIR"] = self.place
+        os.environ.update((name, self.place) for name in ("HOME", "TMPDIR") if name not in self.preloaded)
         self.cpu = self.config["cpu"] if "cpu" in self.restrictions else 0
         self.cpu_until = self.cpu_check_at = 0.0
         self.cores = os.cpu_count() or 1
@@ -160,8 +164,10 @@ class Slot:
             self.functions.clear()
         if self.cpu:
             self.renew_cpu_limit()
-        if task.env:
-            self.state.environment.add(task.env)
+        if task.env != self.env:  # The worker sends a process only tasks that have the same variables.
+            self.env = task.env
+            with self.set_up.owned_by(self.state):
+                self.state.environment.add(task.env)
         self.output.file.begin(task.id)
         RELAY.task = task
         try:
@@ -171,6 +177,8 @@ class Slot:
         if self.is_child:
             os._exit(0)
         printed, written = b"", ended.data
+        if self.globals:
+            self.globals.end_task()
         self.state.libraries.restore()
         size = self.output.flush()
         if size:
@@ -200,12 +208,19 @@ class Slot:
                 os.kill(os.getpid(), signal.SIGKILL)
 
     def call(self, task: Task) -> Ended:
-        if self.decimal is not None:
-            decimal.setcontext(self.decimal.copy())
+        name = task.id.hex()
+        task_id = f"{name[:8]}-{name[8:12]}-{name[12:16]}-{name[16:20]}-{name[20:]}"
+        self.state.environment.set_task(task_id, task.attempt)
+        if self.state.setters:
+            for put in list(self.state.setters.values()):
+                put()
         try:
             known = self.functions.get(task.function)
             if known is None:
-                function, pickler = load_function(task.code)
+                pickled, code = initializer.split(task.code)
+                if pickled and not self.globals and (failed := self.initialize(pickled)):
+                    return failed
+                function, pickler = load_function(code)
                 known = self.functions[task.function] = function, pickler, Main(function)
         except Unloadable as error:
             message = f"the function cannot be loaded by Python {sys.version.split()[0]}: {error}"
@@ -218,9 +233,6 @@ class Slot:
                 args, kwargs = load_arguments(task.payload, loads)
         except Unloadable as error:
             return failure(ARGUMENTS, self.with_limit(f"the arguments cannot be loaded: {error}", error))
-        name = task.id.hex()
-        task_id = f"{name[:8]}-{name[8:12]}-{name[12:16]}-{name[16:20]}-{name[20:]}"
-        self.state.environment.set_task(task_id, task.attempt)
         names = {"__name__": "__main__", "__builtins__": builtins}
         sys.modules["__main__"] = main
         begun = time.perf_counter_ns()
@@ -251,6 +263,19 @@ class Slot:
             self.retires = isinstance(error, MemoryError)
             message = f"the result, of type {type(value).__name__}, cannot be pickled: {message_of(error)}"
             return failure(RESULT, self.with_limit(message, error), ran)
+
+    def initialize(self, pickled: bytes) -> Ended | None:
+        """Runs the client's initializer. If it fails, returns the task's outcome and retires the slot."""
+        RELAY.initializer, self.state.resources.is_private = pickled, True
+        self.globals = initializer.SharedGlobals()
+        try:
+            with self.set_up.owned_by(self.state):
+                self.globals.run(*loads(pickled))
+        except BaseException as error:
+            self.retires = True
+            broken = initializer.broken(self.with_limit(message_of(error), error))
+            return Ended(FAILED, RAISED, message_of(broken), pickled_error(broken), 0, traceback_of(error))
+        return None
 
     def raised(self, error: BaseException, pickler: Any, ran: int) -> Ended:
         self.retires |= isinstance(error, MemoryError)

@@ -1,9 +1,13 @@
-"""Restores the process state that a task changed, because the next task may belong to another user."""
+"""Restores the process state that a task changed, because the next task may belong to another user.
+
+The state that is restored includes the effects of imports and of the initializer. See set_up.py.
+"""
 
 from __future__ import annotations
 
 import _posixsubprocess
 import _thread
+import contextlib
 import ctypes
 import decimal
 import gc
@@ -11,27 +15,26 @@ import locale
 import logging
 import os
 import random
+import re
 import resource
 import signal
 import socket
 import subprocess
 import sys
 import tempfile
-import time
 import warnings
 from collections.abc import Collection, Iterator
+from contextvars import copy_context
 from functools import partial, wraps
 from operator import attrgetter
 from typing import Any, Callable, Tuple
 
 from .data import OUT
+from .environment import Environment
 from .libraries import Libraries
 from .output import Output
-from .restrictions import libc
+from .resources import CLOSED, Resources
 
-# After each task, the slot checks that this many descriptors, starting at descriptor 3, are closed. The kernel assigns
-# the lowest free number, so a descriptor that a task leaked shows up in this range.
-CLOSED = 16
 SIGNALS = range(1, 65)
 TIMERS = signal.ITIMER_REAL, signal.ITIMER_VIRTUAL, signal.ITIMER_PROF
 LIMITS = resource.RLIMIT_AS, resource.RLIMIT_DATA, resource.RLIMIT_NOFILE
@@ -39,67 +42,42 @@ UMASK = 0o077
 # The public `signal.getsignal` is slower, because it converts its result to an enum.
 get_handler = signal._signal.getsignal  # type: ignore[attr-defined]
 DECIMAL = ("prec", "rounding", "Emin", "Emax", "capitals", "clamp", "traps")
+PER_THREAD = {"trace", "profile", "pthread_sigmask", "variables", "decimal", "loop"}
+JOURNAL = re.compile("-(wal|shm|journal)$")
+plain_umask = os.umask
 
 
-class Descriptor(ctypes.Structure):
-    _fields_ = [("end", ctypes.c_int), ("events", ctypes.c_short), ("found", ctypes.c_short)]
-
-
-class Environment:
-    """The process environment, as both Python and C code see it.
-
-    The strings that C code reads are kept in buffers that this object owns, so the variables that describe a task can
-    be overwritten in place.
-    """
-
-    def __init__(self) -> None:
-        self.python, self.pointer = os.environ, ctypes.c_void_p.in_dll(libc, "environ")
-        self.python.update(FAAS_TASK_ID=" " * 36, FAAS_ATTEMPT=" " * 10)
-        self.values: Any = self.python._data  # type: ignore[attr-defined]
-        self.saved = dict(self.values)
-        lines = [ctypes.create_string_buffer(key + b"=" + value) for key, value in self.saved.items()]
-        self.lines = dict(zip(self.saved, lines))
-        self.task, self.attempt = self.lines[b"FAAS_TASK_ID"], self.lines[b"FAAS_ATTEMPT"]
-        self.array = (ctypes.c_void_p * (len(lines) + 1))(*map(ctypes.addressof, lines), None)
-        self.raw = (ctypes.c_char * ctypes.sizeof(self.array)).from_buffer(self.array)
-        self.addresses = self.raw.raw
-        self.address = self.pointer.value = ctypes.addressof(self.array)
-
-    def set_task(self, task: str, attempt: int) -> None:
-        name, count = task.encode(), b"%d" % attempt
-        self.task.value, self.attempt.value = b"FAAS_TASK_ID=" + name, b"FAAS_ATTEMPT=" + count
-        self.values[b"FAAS_TASK_ID"], self.values[b"FAAS_ATTEMPT"] = name, count
-
-    def add(self, variables: bytes) -> None:
-        """Sets a function's environment variables. They stay set until the next `restore`."""
-        for line in variables.split(b"\0")[:-1]:
-            name, _, value = line.partition(b"=")
-            if name not in (b"FAAS_TASK_ID", b"FAAS_ATTEMPT"):
-                os.environb[name] = value
-        time.tzset()
-
-    def restore(self) -> None:
-        if self.pointer.value == self.address and self.raw.raw == self.addresses and os.environ is self.python:
-            return
-        for key, line in self.lines.items():
-            line.value = key + b"=" + self.saved[key]
-        self.raw.raw, self.pointer.value = self.addresses, self.address
-        os.environ = self.python
-        self.values.clear()
-        self.values.update(self.saved)
-        time.tzset()
-
-
-def set_decimal(values: tuple[Any, ...]) -> None:
+def set_decimal(values: tuple[Any, ...], context: Any = decimal.DefaultContext) -> None:
     for name, value in zip(DECIMAL, values):
-        setattr(decimal.DefaultContext, name, value)
+        setattr(context, name, value)
 
 
-def handlers() -> list[Any]:
-    return list(map(get_handler, SIGNALS))
+def decimal_context() -> tuple[Any, ...]:
+    """Returns the settings of the current context. Unlike `decimal.getcontext`, this does not create a context."""
+    contexts = [value for variable, value in copy_context().items() if variable.name == "decimal_context"]
+    return attrgetter(*DECIMAL)(contexts[0] if contexts else decimal.DefaultContext)
 
 
-def set_handlers(wanted: list[Any]) -> None:
+def variables() -> dict[Any, Any]:
+    return {variable: value for variable, value in copy_context().items() if variable.name != "decimal_context"}
+
+
+def set_variables(values: dict[Any, Any]) -> None:
+    for variable, value in values.items():
+        variable.set(value)
+
+
+def umask() -> int:
+    mask = plain_umask(UMASK)
+    plain_umask(mask)
+    return mask
+
+
+def handlers() -> tuple[Any, ...]:
+    return tuple(map(get_handler, SIGNALS))
+
+
+def set_handlers(wanted: tuple[Any, ...]) -> None:
     for number, handler in zip(SIGNALS, wanted):
         if handler is not None and get_handler(number) != handler:
             signal.signal(number, handler)
@@ -114,15 +92,17 @@ def set_lists(both: tuple[list[str], list[str]]) -> None:
     sys.path, sys.argv = map(copied, both)
 
 
-def set_finders(finders: list[Any]) -> None:
+def set_finders(lasting_modules: set[str], finders: list[Any]) -> None:
     """Restores `sys.meta_path`, and removes the modules that were sent with a function.
 
     A finder that an imported module has installed, as `six` does, is kept.
     """
     added = [finder for finder in sys.meta_path if finder not in finders]
     for finder in added:
-        for name in getattr(finder, "modules", ()):
-            sys.modules.pop(name, None)
+        for name in set(getattr(finder, "modules", ())) - lasting_modules:
+            loader = getattr(getattr(sys.modules.get(name), "__spec__", None), "loader", None)
+            if loader is None or hasattr(loader, "modules"):  # An installed module of the same name stays.
+                sys.modules.pop(name, None)
     finders += filter(is_of_module, added)
     sys.meta_path[:] = finders
 
@@ -138,43 +118,48 @@ def set_levels(both: tuple[int, int]) -> None:
     logging.disable(both[1])
 
 
-def restore_settings(settings: list[Setting], values: list[Any]) -> None:
-    for (get, put), value in zip(settings, values):
-        if get() != value:
-            put(value)
-
-
 Setting = Tuple[Callable[[], Any], Callable[[Any], Any]]
 
 
-def settings() -> Iterator[Setting]:
-    """Yields the getter and setter of each setting that is cheap to read."""
-    yield sys.getrecursionlimit, sys.setrecursionlimit
-    yield sys.gettrace, sys.settrace
-    yield sys.getprofile, sys.setprofile
-    yield gc.isenabled, lambda is_on: gc.enable() if is_on else gc.disable()
-    yield gc.get_threshold, lambda counts: gc.set_threshold(*counts)
-    yield socket.getdefaulttimeout, socket.setdefaulttimeout
-    yield partial(attrgetter(*DECIMAL), decimal.DefaultContext), set_decimal
-    yield partial(attrgetter("path", "argv"), sys), set_lists
-    yield partial(attrgetter("meta_path"), sys), set_finders
-    yield partial(attrgetter("filters"), warnings), set_filters
-    yield partial(attrgetter("level", "manager.disable"), logging.root), set_levels
+def cheap_settings(lasting_modules: set[str]) -> Iterator[tuple[str, Setting]]:
+    """Yields the name, getter and setter of each setting that is cheap enough to read after every task."""
+    yield "recursion", (sys.getrecursionlimit, sys.setrecursionlimit)
+    yield "trace", (sys.gettrace, sys.settrace)
+    yield "profile", (sys.getprofile, sys.setprofile)
+    yield "gc", (gc.isenabled, lambda is_on: gc.enable() if is_on else gc.disable())
+    yield "threshold", (gc.get_threshold, lambda counts: gc.set_threshold(*counts))
+    yield "timeout", (socket.getdefaulttimeout, socket.setdefaulttimeout)
+    yield "default decimal", (partial(attrgetter(*DECIMAL), decimal.DefaultContext), set_decimal)
+    yield "lists", (partial(attrgetter("path", "argv"), sys), set_lists)
+    yield "finders", (partial(attrgetter("meta_path"), sys), partial(set_finders, lasting_modules))
+    yield "filters", (partial(attrgetter("filters"), warnings), set_filters)
+    yield "levels", (partial(attrgetter("level", "manager.disable"), logging.root), set_levels)
     if sys.version_info >= (3, 11):
-        yield sys.get_int_max_str_digits, sys.set_int_max_str_digits
+        yield "digits", (sys.get_int_max_str_digits, sys.set_int_max_str_digits)
 
 
 def noted_settings() -> Iterator[tuple[str, Setting]]:
     """Yields the settings that are slow to read, such as those that the kernel or libc holds.
 
-    Each setting comes with the name of the function that changes it, so that the slot can skip reading the setting
-    unless the task called that function.
+    Each setting has the name of the function that changes it, so that the slot can skip reading the setting unless the
+    task called that function.
     """
     place = partial(locale._setlocale, locale.LC_ALL)  # type: ignore[attr-defined]
     yield "_setlocale", (place, place)
     yield "signal", (handlers, set_handlers)
-    mask = signal.pthread_sigmask
-    yield "pthread_sigmask", (partial(mask, signal.SIG_BLOCK, ()), partial(mask, signal.SIG_SETMASK))
+    blocked = partial(signal.pthread_sigmask, signal.SIG_BLOCK, ())
+    yield "pthread_sigmask", (blocked, lambda to: signal.pthread_sigmask(signal.SIG_SETMASK, to))
+    yield "umask", (umask, lambda to: os.umask(to))  # The lambdas call the wrappers that `State.note` installs.
+
+
+def reset_settings(libraries: Libraries, output: Output) -> Iterator[tuple[str, Setting]]:
+    """Yields the settings that are reset without being read. A value that must last is set again before each task."""
+    yield "variables", (variables, set_variables)
+    yield "decimal", (decimal_context, lambda values: set_decimal(values, decimal.getcontext()))
+    yield "tempdir", (partial(getattr, tempfile, "tempdir"), partial(setattr, tempfile, "tempdir"))
+    yield "streams", (output.replacements, output.replace)
+    yield "loop", (libraries.loop, libraries.set_loop)
+    yield "start method", (libraries.method, libraries.set_method)
 
 
 CHANGERS: dict[Any, str] = {
@@ -191,80 +176,110 @@ RIGID = {"nice", "setpriority", "sched_setaffinity", "setrlimit", "prlimit"}
 
 
 class State:
-    """The initial state of a slot, which is restored after each task."""
+    """The state in which a slot begins each task."""
 
     def __init__(self, place: str, output: Output) -> None:
         self.place, self.output = place, output
+        self.is_spoiled = False  # Whether the slot must be retired.
         tempfile.tempdir = None
-        self.environment = Environment()
-        self.settings, self.noted_settings = list(settings()), list(noted_settings())
-        self.getters = [get for get, _ in self.settings]
-        # Copy the values, because a getter may return the very object that a task mutates.
-        self.values = [copied(get()) for get in self.getters]
-        self.noted_values = [get() for _, (get, _) in self.noted_settings]
+        self.environment, self.libraries, self.resources = Environment(), Libraries(), Resources(place)
+        self.lasting_modules: set[str] = set()  # The modules that were sent with the initializer.
+        self.cheap, self.slow = dict(cheap_settings(self.lasting_modules)), dict(noted_settings())
+        self.reset = dict(reset_settings(self.libraries, output))
+        self.settings = {**self.cheap, **self.slow, **self.reset}
+        self.settings["environment"] = self.environment.read, self.environment.write
+        self.settings["handlers"] = self.libraries.handlers, self.libraries.set_handlers
+        self.settings["directory"] = os.getcwd, os.chdir
+        self.saved = self.read()
+        self.getters = [get for get, _ in self.cheap.values()]
+        self.values = [self.saved[name] for name in self.cheap]
+        self.setters: dict[str, Callable[[], Any]] = {}  # These set the lasting values of `reset`.
+        for name in ("variables", "decimal") if copy_context() else ():  # A preloaded module has set them.
+            self.save(name, self.saved[name])
         self.noted: set[str] = set()  # The names of the state-changing functions that the task called.
-        self.libraries = Libraries()
         self.random = peek(id(random._inst) + object.__basicsize__ + 4)
         self.seeded = self.random.raw
         self.numpy: Any = None
         self.numpy_seeded = b""
+        self.reseeds_random = self.reseeds_numpy = True
         self.reseed_numpy()
-        self.rigid = rigid()
         for module, names in CHANGERS.items():
             for name in names.split():
                 if hasattr(module, name):
                     self.note(module, name)
         os.register_at_fork(before=partial(self.noted.add, "fork"))
-        ends = (Descriptor * (3 + CLOSED))()
-        for end, each in enumerate(ends):
-            each.end = end
-        self.closed = partial(libc.poll, ends, len(ends), 0)
-        self.children = partial(libc.waitid, os.P_ALL, 0, None, os.WEXITED | os.WNOHANG | os.WNOWAIT)
         os.utime(place, (0, 0))
-        self.stat = directory_stat()
+        self.stat = directory_stat() if self.saved["directory"] == place else None
+
+    def read(self) -> dict[str, Any]:
+        """Returns all settings, and some state that cannot be set again and therefore applies to the whole process."""
+        # Copy the values, because a getter may return the very object that a task mutates.
+        values = {name: copied(get()) for name, (get, _) in self.settings.items()}
+        timers = tuple(signal.getitimer(timer)[0] > 0 for timer in TIMERS)
+        return {**values, "rigid": rigid(), "timers": timers, "seeds": seeds(), "helpers": self.libraries.helpers()}
+
+    def save(self, name: str, value: Any) -> None:
+        """Changes a value of `read` for all later tasks."""
+        self.saved[name] = value
+        if name in self.cheap:
+            self.values = [self.saved[each] for each in self.cheap]
+        elif name in self.reset:
+            self.setters[name] = partial(self.reset[name][1], value)
+        elif name == "environment":
+            self.environment.save(value)
+        elif name == "handlers":
+            self.libraries.saved_handlers = value
+        elif name == "directory":
+            self.stat = None
+        elif name == "helpers":
+            self.libraries.keeps_helpers = True
+        elif name == "seeds":
+            self.reseeds_random &= not value[0]
+            self.reseeds_numpy &= not value[1]
 
     def restore(self, kept: set[str]) -> None:
-        """Restores the initial state. `kept` names the files of large results that the worker has yet to read."""
+        """Restores the state. `kept` names the files of large results that the worker has yet to read."""
         self.environment.restore()
         if [get() for get in self.getters] != self.values:
-            restore_settings(self.settings, self.values)
+            for name, (get, put) in self.cheap.items():
+                if get() != self.saved[name]:
+                    put(self.saved[name])
         if self.noted:
-            for (name, (get, put)), value in zip(self.noted_settings, self.noted_values):
-                if name in self.noted and get() != value:
-                    put(value)
-            if "umask" in self.noted:
-                os.umask(UMASK)
+            for name, (get, put) in self.slow.items():
+                if name in self.noted and get() != self.saved[name]:
+                    put(self.saved[name])
             if "dup2" in self.noted:
                 self.output.connect()
             self.noted.clear()  # Clear last, because the calls above add their own names to `noted`.
-        if self.random.raw != self.seeded:
+        if self.random.raw != self.seeded and self.reseeds_random:
             random.seed()
             self.seeded = self.random.raw
         self.reseed_numpy()
         tempfile.tempdir = None
         if directory_stat() != self.stat:
             os.chmod(self.place, 0o700)
-            os.chdir(self.place)
-            empty(self.place, kept=kept)
+            empty(self.place, kept=kept, lasting=self.resources.files)
             os.utime(self.place, (0, 0))
-            self.stat = (0, 0, 0) if kept else directory_stat()
+            os.chdir(self.saved["directory"])
+            self.stat = None if kept or self.saved["directory"] != self.place else directory_stat()
 
     def is_alone(self) -> bool:
         """Whether the slot can be reused: the task left no threads, processes, open files or changed limits behind."""
-        if _thread._count() > 0:
+        resources = self.resources
+        if self.is_spoiled or _thread._count() and resources.has_stray_threads():
             return False
         if self.noted:
             if not self.noted.isdisjoint(("alarm", "setitimer")):
-                for timer in TIMERS:
-                    signal.setitimer(timer, 0)
-            if not self.noted.isdisjoint(RIGID) and rigid() != self.rigid:
+                for timer, is_lasting in zip(TIMERS, self.saved["timers"]):
+                    if not is_lasting:
+                        signal.setitimer(timer, 0)
+            if not self.noted.isdisjoint(RIGID) and rigid() != self.saved["rigid"]:
                 return False
-        if self.closed() != CLOSED:
+        if resources.count_closed() != CLOSED:
             self.output.connect()
-            gc.collect()  # This closes unreachable file objects.
-            if self.closed() != CLOSED:
+            if resources.has_stray_descriptors():
                 return False
-        return self.noted.isdisjoint(FORKS) or bool(self.children() < 0)
+        return self.noted.isdisjoint(FORKS) or not resources.has_stray_children()
 
     def note(self, module: Any, name: str) -> None:
         plain = getattr(module, name)
@@ -283,7 +298,7 @@ class State:
             if module is None or not hasattr(module, "_rand"):
                 return
             self.numpy = peek(module._rand._bit_generator.ctypes.state_address)
-        if self.numpy.raw != self.numpy_seeded:
+        if self.numpy.raw != self.numpy_seeded and self.reseeds_numpy:
             sys.modules["numpy.random.mtrand"].seed()
             self.numpy_seeded = self.numpy.raw
 
@@ -296,6 +311,15 @@ def peek(address: int) -> Any:
     return (ctypes.c_char * 16).from_address(address)
 
 
+def seeds() -> tuple[Any, ...]:
+    """Identifies the state of the global generators of `random` and numpy if nothing was drawn since it was seeded."""
+    *words, position = random.getstate()[1]
+    found = [(words, position), ((), 0)]
+    with contextlib.suppress(KeyError, AttributeError):
+        found[1] = sys.modules["numpy.random.mtrand"]._rand.get_state()[1:3]
+    return tuple(int(words[1]) if position == len(words) > 0 else None for words, position in found)
+
+
 def copied(value: Any) -> Any:
     if isinstance(value, tuple):
         return tuple(map(copied, value))
@@ -303,7 +327,7 @@ def copied(value: Any) -> Any:
 
 
 def rigid() -> tuple[Any, ...]:
-    return os.nice(0), os.sched_getaffinity(0), *map(resource.getrlimit, LIMITS)
+    return os.getpriority(os.PRIO_PROCESS, 0), os.sched_getaffinity(0), *map(resource.getrlimit, LIMITS)
 
 
 def directory_stat() -> tuple[int, int, int]:
@@ -311,10 +335,13 @@ def directory_stat() -> tuple[int, int, int]:
     return found.st_ino, found.st_dev, found.st_mtime_ns
 
 
-def empty(place: str, is_whole: bool = False, kept: Collection[str] = ()) -> None:
-    """Empties a directory except for `kept`, without following links. With `is_whole`, removes the directory too."""
+def empty(place: str, is_whole: bool = False, kept: Collection[str] = (), lasting: Collection[str] = ()) -> None:
+    """Empties a directory, without following links. With `is_whole`, removes the directory too.
+
+    The files `kept` stay at any depth, and the entries `lasting` stay at the top, with their SQLite journals.
+    """
     try:
-        entries = list(os.scandir(place))
+        entries = [entry for entry in os.scandir(place) if JOURNAL.sub("", entry.name) not in lasting]
     except OSError:
         return
     for entry in entries:

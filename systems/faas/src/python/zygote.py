@@ -14,6 +14,7 @@ The zygote writes these events to the worker, one per line:
     gone LAUNCH
     unstarted LAUNCH MESSAGE
     output LAUNCH TASK POSITION BASE64     (an answer ends with a line whose BASE64 is empty)
+    printed LAUNCH TASK POSITION BASE64    (the output for the result of a task whose slot has ended)
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ import resource
 import select
 import signal
 import sys
+import threading
 import types
 from typing import Any
 
@@ -36,16 +38,21 @@ from .live_output import OutputFile
 from .nested import RELAY
 from .pickling import message_of
 from .processes import CLONE_NEWPID, PR_SET_CHILD_SUBREAPER, PR_SET_PDEATHSIG, describe_status, end_group
+from .resources import descriptors, is_connection
 from .restrictions import call
 from .sandbox import Sandbox
 from .slot import LOG, Slot
-from .state import empty
+from .state import empty, umask
 
 LINE_MAX = 4000  # Event lines are cut to this length, so that writing a line to the pipe is atomic.
 # The original stdin and stdout are moved to these descriptors, so that preloaded modules do not use them.
 COMMANDS, EVENTS = 502, 503
 READ = 64 * 1024
 OUTPUT_PER_LINE = 2880  # The bytes of output per event line. In base64, they still fit into `LINE_MAX`.
+UNSAFE_TO_FORK = (
+    "a module of --preload has started a thread, which slots do not inherit, or opened a connection, which all slots "
+    "share: remove it from --preload, so that each slot imports it"
+)
 
 
 class Zygote:
@@ -63,7 +70,7 @@ class Zygote:
         wake, waker = os.pipe()
         for end in (wake, waker):
             os.set_blocking(end, False)
-        signal.signal(signal.SIGCHLD, lambda *_: None)
+        self.child_handler = signal.signal(signal.SIGCHLD, lambda *_: None) or signal.SIG_DFL
         signal.set_wakeup_fd(waker, warn_on_full_buffer=False)
         poll = select.poll()
         poll.register(COMMANDS, select.POLLIN)
@@ -107,10 +114,15 @@ class Zygote:
     def send_output(self, launch: int, task: str, position: int) -> None:
         if launch not in self.outputs:
             return
-        position, output = self.outputs[launch].follow(bytes.fromhex(task), position)
-        for at in (*range(0, len(output), OUTPUT_PER_LINE), len(output)):
-            text = base64.b64encode(output[at : at + OUTPUT_PER_LINE]).decode()
-            send_event(f"output {launch} {task} {position + at} {text}")
+        send_bytes(f"output {launch} {task}", *self.outputs[launch].follow(bytes.fromhex(task), position))
+
+    def send_last_output(self, launch: int) -> None:
+        """Sends the output of the task that was running when its slot ended."""
+        file = self.outputs.pop(launch)
+        if printed := file.shortened():
+            send_bytes(f"output {launch} {file.task().hex()}", *file.read(0))
+            send_bytes(f"printed {launch} {file.task().hex()}", 0, printed)
+        file.close()
 
     def fork(self, launch: int, secret: bytes) -> int:
         place = os.path.join(self.config["directory"], str(launch))
@@ -141,6 +153,7 @@ class Zygote:
             if is_alone:
                 processes.show_name(f"first of slot {launch}")
                 processes.run_as_init(lambda status: send_event(f"ended {launch} {describe_status(status)}"))
+            signal.signal(signal.SIGCHLD, self.child_handler)
             Slot(self.config, self.restrictions, self.sandbox.open_places, place, user).serve(launch, secret, printed)
         except BaseException as error:
             os.write(LOG, f"slot {launch}: {message_of(error)}\n".encode(errors="replace"))
@@ -159,11 +172,11 @@ class Zygote:
             if launch is None:
                 continue
             del self.pids[launch]
-            self.outputs.pop(launch).close()
             if "own-processes" not in self.restrictions:
                 end_group(pid)
                 processes.end_strays(self.launches)
                 send_event(f"ended {launch} {describe_status(status)}")
+            self.send_last_output(launch)
             empty(os.path.join(self.config["directory"], str(launch)), is_whole=True)
             send_event(f"gone {launch}")
 
@@ -182,6 +195,11 @@ def read_some(end: int) -> bytes:
 
 def send_event(line: str) -> None:
     os.write(EVENTS, line.replace("\n", " ").encode(errors="replace")[:LINE_MAX] + b"\n")
+
+
+def send_bytes(event: str, position: int, output: bytes) -> None:
+    for at in (*range(0, len(output), OUTPUT_PER_LINE), len(output)):
+        send_event(f"{event} {position + at} {base64.b64encode(output[at : at + OUTPUT_PER_LINE]).decode()}")
 
 
 def first_line() -> dict[str, Any]:
@@ -206,12 +224,23 @@ def prepare(config: dict[str, Any]) -> str | None:
     sys.modules["__main__"] = main
     pickling.prepare()
     RELAY.install(config)
+    before = inheritable()
     for name in config["preload"]:
         try:
             __import__(name)
         except BaseException as error:
             return f"--preload {name}: {message_of(error)}"
+    config["preloaded"] = {name: value for name, value in inheritable().items() if value != before[name]}
+    config["descriptors"] = config["preloaded"].pop("descriptors", set()) - before["descriptors"]
+    if threading.active_count() > 1 or any(map(is_connection, config["descriptors"])):
+        print(UNSAFE_TO_FORK, file=sys.stderr)
     return None
+
+
+def inheritable() -> dict[str, Any]:
+    """Returns the settings that a slot replaces with its own, unless a preloaded module has changed them."""
+    settings = {"directory": os.getcwd(), "umask": umask(), "interrupt": signal.getsignal(signal.SIGINT)}
+    return {**settings, "descriptors": descriptors(), **{name: os.environ.get(name) for name in ("HOME", "TMPDIR")}}
 
 
 def main() -> None:

@@ -1,7 +1,7 @@
 //! The Lua script that implements the store, the arguments of its operations, and their replies.
 
 use crate::config::Limits;
-use crate::live_output::WINDOW_BYTES;
+use crate::live_output::{HEAD_BYTES, WINDOW_BYTES};
 use crate::redis::Value;
 use crate::tasks::RESUME_GRACE;
 use crate::uuid::Uuid;
@@ -54,6 +54,7 @@ pub(super) fn limits(limits: &Limits) -> String {
         "pause_max": micros(limits.retries.pause_max),
         "resume_grace": micros(RESUME_GRACE),
         "output_max": WINDOW_BYTES,
+        "output_head": HEAD_BYTES,
     });
     limits.to_string()
 }

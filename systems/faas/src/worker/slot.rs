@@ -142,6 +142,8 @@ pub(super) struct Slot {
     pub env: Option<Environment>,
     /// The output of the running task.
     pub output: OutputStream,
+    /// Once the process has ended, the beginning and end of the output of the task that it was running.
+    pub printed: Vec<u8>,
     /// Whether the running task is waiting for other tasks.
     pub is_blocked: bool,
     /// Whether the process will exit after the tasks in `sent`, and must therefore not be sent more.

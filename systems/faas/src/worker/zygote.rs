@@ -64,6 +64,8 @@ pub(super) struct OutputRead {
     pub task: Uuid,
     pub position: u64,
     pub bytes: Vec<u8>,
+    /// Whether the bytes belong to the shortened output for the task's result. The zygote sends that output unasked when a slot has ended.
+    pub is_for_result: bool,
 }
 
 #[derive(Debug, Default)]
@@ -228,8 +230,10 @@ pub fn parse_event(line: &str) -> Option<ZygoteEvent> {
 }
 
 fn parse_output(line: &str) -> Option<OutputRead> {
-    let mut words = line.strip_prefix("output ")?.split(' ');
+    let mut words = line.split(' ');
+    let verb = words.next().filter(|verb| ["output", "printed"].contains(verb))?;
     Some(OutputRead {
+        is_for_result: verb == "printed",
         launch: words.next()?.parse().ok()?,
         task: Uuid::parse(words.next()?)?,
         position: words.next()?.parse().ok()?,

@@ -23,6 +23,7 @@ from .errors import NoServiceError, ServiceError
 from .function import Function, TaskOptions, unwrapped
 from .futures import TaskFuture
 from .groups import Group, member_fields
+from .initializer import Initializer
 from .mapping import Calls, in_chunks, tasks_ahead
 from .outcomes import deliver
 from .progress import Progress
@@ -57,6 +58,9 @@ class Client(concurrent.futures.Executor, Tracker):
     With `lazy_results`, a result above 256 KiB stays in the service until the program reads it or calls `shutdown`.
     With `outlast_outages`, futures stay pending instead of failing when the service has not responded for a minute.
     With `wait_at_exit`, the program's exit waits for futures with callbacks, and for all futures after `shutdown`.
+
+    `initializer(*initargs)` runs once in each worker process before the process loads a function of this client. If it
+    raises an exception, the unfinished futures and all later calls raise BrokenProcessPool.
     """
 
     def __init__(
@@ -71,6 +75,8 @@ class Client(concurrent.futures.Executor, Tracker):
         lazy_results: bool = False,
         outlast_outages: bool = False,
         wait_at_exit: bool = False,
+        initializer: Callable[..., object] | None = None,
+        initargs: Iterable[Any] = (),
     ) -> None:
         tls = TlsSettings(tls_ca, tls_client_cert, tls_client_key, tls_server_name)
         self._is_relayed = nested.uses_relay(url)
@@ -81,6 +87,7 @@ class Client(concurrent.futures.Executor, Tracker):
         # The waits of a task are bounded by its timeout, and the task must survive a restart of the service.
         self._service.outlasts_outages = outlast_outages or self._is_relayed
         self._waits_at_exit = wait_at_exit or self._is_relayed
+        self._initializer = Initializer(initializer, initargs, self._is_relayed)
         self._start()
 
     def _start(self) -> None:
@@ -293,9 +300,17 @@ class Client(concurrent.futures.Executor, Tracker):
         if self._is_shut:
             raise RuntimeError("cannot schedule new futures after shutdown")
         self._connect()
-        if settings := options.settings():
+        if settings := self._initializer.added_to(options.settings()):
             self._service.require("routing", "the options queue, env and concurrency")
-        return self._functions.prepare(function, settings)
+        return self._functions.prepare(function, settings, self._initializer.prefix)
+
+    def _on_broken(self, error: BaseException, culprit: TaskFuture[Any]) -> None:
+        if self._initializer.failure is None and self._unfinished.get(culprit):
+            self._initializer.failure = error
+            for future, call in self._unfinished.copy().items():
+                if call and future is not culprit and not future.done():
+                    call.fail(error)
+                    self.cancel_task(future)
 
     def _submit(
         self,

@@ -50,6 +50,9 @@ class Owner:
         """Called when Ctrl-C interrupts a wait."""
         self.cancel_all()
 
+    def _on_broken(self, error: BaseException, culprit: TaskFuture[Any]) -> None:
+        """Called before a future fails because the initializer has failed."""
+
     def _check_outage(self, future: TaskFuture[Any], since: float) -> None:
         """Raises NoServiceError if the future is held up by a long outage that was still going on after `since`."""
 
@@ -58,6 +61,9 @@ class Owner:
 
     def _status(self, future: TaskFuture[Any]) -> dict[str, Any]:
         raise NotImplementedError
+
+    def _output_so_far(self, future: TaskFuture[Any]) -> str:
+        return ""
 
     def _follow(self, future: TaskFuture[Any]) -> Iterator[str]:
         raise NotImplementedError
@@ -125,8 +131,7 @@ class TaskFuture(_Future[T]):
         self._process = os.getpid()
         self._has_callbacks = False
         self._cancel_once = threading.Lock()  # Acquired once and never released, so that only one `cancel` notifies.
-        self.output = ""
-        """The beginning and end of the function's printed output, available once the task has ended."""
+        self._output = ""
         self.traceback_text = ""
         """The traceback on the worker, if the task failed."""
 
@@ -154,6 +159,20 @@ class TaskFuture(_Future[T]):
     def __await__(self) -> Generator[Any, None, T]:
         """Waits for the result without blocking the event loop. Cancelling the coroutine does not cancel the task."""
         return self._result_async().__await__()
+
+    @property
+    def output(self) -> str:
+        """The beginning and end of the function's printed output, available once the task has ended.
+
+        A cancelled future is done before its task has stopped, so it asks the service, if that is available.
+        """
+        if self._is_accepted and self.cancelled():
+            self._output = self._owner._output_so_far(self) or self._output
+        return self._output
+
+    @output.setter
+    def output(self, text: str) -> None:
+        self._output = text
 
     def status(self) -> dict[str, Any]:
         """Asks the service for the task's status. Its keys "missing" and "waiting_for" explain why a task waits."""

@@ -125,6 +125,8 @@ def with_sources(function: Callable[..., Any], sources: dict[str, tuple[str, str
 
         sys.meta_path.insert(0, Finder())
         sys.modules.update(imported)
+        if resume := getattr(sys, "_ringwise_resume", None):  # The worker restores what these modules have set up.
+            resume(sources)
         try:
             return finish(function(*args, **kwargs))
         finally:

@@ -27,6 +27,8 @@ def resolve(future: TaskFuture[Any], value: Any = None, error: BaseException | N
         if error is None:
             future.set_result(value)
         else:
+            if "_is_of_initializer" in vars(error) and not future.cause:
+                future._owner._on_broken(error, future)
             future.set_exception(error)
     except concurrent.futures.InvalidStateError as late:
         if not future.cancelled():
@@ -60,6 +62,7 @@ def deliver(future: TaskFuture[Any], report: dict[str, Any], connection: Connect
         and not report.get("traceback")
         and (future._is_detached or future._is_withdrawn)
     ):
+        future.output = report.get("output") or ""
         future.cancel()
     if future.done():
         return

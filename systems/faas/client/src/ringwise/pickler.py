@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import io
+import operator
 import types
 import weakref
 from typing import Any
@@ -44,6 +45,9 @@ class Pickler(cloudpickle.CloudPickler):  # type: ignore[misc]
             size = {"maxsize": value.cache_info().maxsize}  # Python 3.8 has no `cache_parameters`.
             parameters = value.cache_parameters() if hasattr(value, "cache_parameters") else size
             return functools.lru_cache(**parameters), (value.__wrapped__,)
+        if kind.__module__ == "django.db.models.base" and isinstance(value, type) and "<" not in value.__qualname__:
+            # Django registers each model when its module is imported, so a model cannot be pickled by value.
+            return operator.attrgetter(value.__qualname__), (generators.NamedModule(value.__module__),)
         if kind is functools.cached_property:  # Before Python 3.12, it holds a lock that cannot be pickled.
             return kind, (value.func,), {"attrname": value.attrname}
         reduced = super().reducer_override(value)

@@ -87,8 +87,10 @@ class Functions:
         self.registered: dict[bytes, PickledFunction] = {}
         self.last: tuple[list[Any], Prepared | None] = ([], None)
 
-    def prepare(self, function: Callable[..., Any], settings: dict[str, Any] | None = None) -> Prepared:
-        """Pickles the function, unless it is unchanged since the last call."""
+    def prepare(
+        self, function: Callable[..., Any], settings: dict[str, Any] | None = None, prefix: bytes = b""
+    ) -> Prepared:
+        """Pickles the function, unless it is unchanged since the last call. `prefix` is put before the pickle."""
         used = used_by(function)
         last_used, last = self.last
         if used and last and is_same(used, last_used) and last.registered.settings == (settings or {}):
@@ -111,6 +113,8 @@ class Functions:
             if buffers:
                 pickled = PickledFunction(name, guarded(dumps, function, f"the function {name}"), settings)
         with self.lock:
+            if pickled.digest not in self.registered:
+                pickled.code = prefix + pickled.code
             prepared = Prepared(self.registered.setdefault(pickled.digest, pickled), parts)
             # Do not cache a function that has source files attached, because they may change.
             self.last = ([] if sources else used or [], prepared)

@@ -54,7 +54,7 @@ function reports.lost(task, attempt)
     task.extra.lost = lost
     add(totals, 'all_lost', 1)
     if lost >= limits.attempts_max then
-      finish(task, 'dead', result)
+      finish(task, 'dead', with_output(task, result))
     else
       enqueue(task, now + backoff(limits.pause, lost - 1, limits.pause_max))
     end
@@ -110,7 +110,9 @@ end
 
 function reports.output(task, attempt)
   local offset, text = next_number(), next_text()
-  if not is_held(task, attempt) then
+  -- The last output of a cancelled task arrives after the task has ended, once the worker has killed it.
+  local is_cancelled = task and task.state == 'cancelled' and task.attempts == attempt
+  if not is_held(task, attempt) and not is_cancelled then
     return
   end
   local key, window = 'output:' .. task.id, task.extra.output
@@ -121,6 +123,9 @@ function reports.output(task, attempt)
   text = string.sub(text, window.stop - offset + 1)
   if call('APPEND', key, text) > 2 * limits.output_max then
     call('SET', key, call('GETRANGE', key, -limits.output_max, -1))
+  end
+  if is_cancelled then
+    call('EXPIRE', key, OUTPUT_TTL_S)
   end
   window.stop = window.stop + #text
   task.extra.output = window

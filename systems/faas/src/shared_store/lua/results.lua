@@ -45,6 +45,39 @@ end
 -- How many seconds the live output is kept after the end of its task, for clients that are still following it.
 local OUTPUT_TTL_S = 300
 
+-- Moves `length` in the direction of `step`, until that many bytes of `text` end between two UTF-8 characters.
+local function char_boundary(text, length, step)
+  while length > 0 and length < #text and math.floor(string.byte(text, length + 1) / 64) == 2 do
+    length = length + step
+  end
+  return length
+end
+
+-- Adds the task's live output to a result that a service wrote without any. See `OutputWindow::shortened`.
+local function with_output(task, result)
+  local window = task.extra.output
+  if not window or window.attempt ~= task.attempts then
+    return result
+  end
+  local text = call('GETRANGE', 'output:' .. task.id, -limits.output_max, -1)
+  local start = window.stop - #text
+  if start > 0 or #text > 2 * limits.output_head then
+    local head = start == 0 and char_boundary(text, limits.output_head, -1) or 0
+    local tail = char_boundary(text, math.max(#text - limits.output_head, 0), 1)
+    local note = string.format('\n[... %.0f bytes left out ...]\n', start + tail - head)
+    text = string.sub(text, 1, head) .. note .. string.sub(text, tail + 1)
+  end
+  -- The record begins with two times of 8 bytes. The error, the traceback and the output follow, each after its length.
+  local before = 16
+  for _ = 1, 2 do
+    local a, b, c = string.byte(result.encoded, before + 1, before + 3)
+    before = before + 4 + a + 256 * b + 65536 * c
+  end
+  local field = string.char(#text % 256, math.floor(#text / 256), 0, 0) .. text
+  local encoded = string.sub(result.encoded, 1, before) .. field .. string.sub(result.encoded, before + 5)
+  return { encoded = encoded, value_bytes = result.value_bytes, data = result.data }
+end
+
 -- Commits the result of a task that has not ended. No other function writes a result.
 local function finish(task, state, result)
   dequeue(task)
@@ -196,7 +229,7 @@ function operations.cancel()
       if task.state == 'running' then
         notify('revoked', id)
       end
-      finish(task, 'cancelled', result)
+      finish(task, 'cancelled', with_output(task, result))
       cancelled[#cancelled + 1] = id
       remind(now)
     end

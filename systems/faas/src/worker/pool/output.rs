@@ -1,5 +1,6 @@
 //! Sends the output of running tasks to the service. The zygote, which is the process that forks the slots, reads the output from the
-//! slots' files, so the tasks do no extra work. Nothing is read for a task that ends quickly.
+//! slots' files, so the tasks do no extra work. Nothing is read for a task that ends quickly. When a slot ends in the middle of a task, the
+//! zygote sends the rest of the output unasked.
 
 use super::SlotPool;
 use crate::worker::output_stream::OutputStream;
@@ -42,8 +43,12 @@ impl SlotPool {
     pub(super) fn on_output_read(&mut self, read: &OutputRead, cx: &mut impl Context) {
         let Some(at) = self.slots.iter().position(|slot| slot.launch == read.launch) else { return };
         let slot = &mut self.slots[at];
-        if !slot.output.is_requested || slot.sent.front().is_none_or(|task| task.id != read.task) {
+        let is_expected = slot.output.is_requested || slot.stage == Stage::Ending;
+        if !is_expected || slot.sent.front().is_none_or(|task| task.id != read.task) {
             return;
+        }
+        if read.is_for_result {
+            return slot.printed.extend_from_slice(&read.bytes);
         }
         slot.output.add(read.position, &read.bytes);
         if read.bytes.is_empty() {

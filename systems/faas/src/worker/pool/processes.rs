@@ -1,7 +1,7 @@
 //! Starts and kills slot processes through the zygote, which is the Python process that forks them.
 
 use super::SlotPool;
-use crate::dispatch::protocol::{AttemptEnd, ReturnReason};
+use crate::dispatch::protocol::{AttemptEnd, Report, ReturnReason};
 use crate::pickle;
 use crate::worker::slot::{AssignedTask, KillReason, Slot, Stage, TaskEnd};
 use crate::worker::zygote::ZygoteEvent;
@@ -188,6 +188,7 @@ impl SlotPool {
         let end = slot.task_end(&self.config.slot_limits);
         let run_us = now.nanos_since(slot.since) / 1000;
         let mut left = core::mem::take(&mut slot.sent);
+        let printed = &core::mem::take(&mut slot.printed);
         slot.restart(now);
         if let Some(end) = end
             && let Some(task) = left.pop_front()
@@ -198,7 +199,7 @@ impl SlotPool {
                 TaskEnd::Failed(kind, class, message) => {
                     let exception = &pickle::exception(class, &message);
                     let end = AttemptEnd::Failed { kind, message: &message, exception };
-                    self.report(&task, &task.report(times, end), cx);
+                    self.report(&task, &Report { printed, ..task.report(times, end) }, cx);
                 }
                 TaskEnd::Returned(reason, message) => {
                     let end = AttemptEnd::Returned { reason, message: &message };
