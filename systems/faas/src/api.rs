@@ -177,9 +177,7 @@ impl Api {
         cx: &mut impl Cx,
     ) -> Result<(), Response> {
         match request.to {
-            Endpoint::Readiness => {
-                self.respond(Requester::new(request.id, cx), responses::readiness(true), cx)
-            }
+            Endpoint::Readiness => self.query_cores(request.id, broadcast_query::READINESS, cx),
             Endpoint::RegisterFunction => self.register_function(request, &mut dispatcher.store, cx)?,
             Endpoint::Execute => self.execute(request, &mut dispatcher.store, cx)?,
             Endpoint::ExecuteBatch => self.execute_batch(request, &mut dispatcher.store, cx)?,

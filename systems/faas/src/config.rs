@@ -81,13 +81,16 @@ pub struct SharedStore {
     pub lease: Duration,
     /// Each core calls this once: when it first connects to the store, or when it has found every host of the store unreachable.
     pub on_first_attempt: fn(),
+    /// Each core calls this before it connects to the store. If it returns a password, that password replaces the previous one.
+    #[doc(hidden)]
+    pub reread_password: fn() -> Option<String>,
 }
 
 impl SharedStore {
     /// Returns the settings for `url`, with a lease of 3 seconds.
     #[must_use]
     pub fn new(url: RedisUrl) -> Self {
-        Self { url, lease: Duration::from_secs(3), on_first_attempt: || () }
+        Self { url, lease: Duration::from_secs(3), on_first_attempt: || (), reread_password: || None }
     }
 }
 

@@ -7,14 +7,17 @@
 //! Almost every failure has the same remedy: close all sockets, fail the unanswered commands, and connect to the next host. Reconnecting
 //! also fixes a `NOSCRIPT` error, because each handshake loads the scripts. This module never retries a command.
 
+mod cluster;
 mod diagnosis;
 mod handshake;
 mod socket;
 mod value;
 
-use crate::config::RedisUrl;
+use crate::config::{RedisUrl, SharedStore};
+use cluster::{Migration, Redirection};
 use core::time::Duration;
 use diagnosis::Failure;
+pub(crate) use diagnosis::public_reason;
 use machine::{Address, ConnId, Context, CoreId, DisconnectReason, Input, Instant};
 use socket::Socket;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -51,6 +54,8 @@ enum Link {
     Commands,
     Subscriptions,
     Sentinel,
+    /// The node of a Redis Cluster from which the hash slot is migrating.
+    Source,
 }
 
 /// The purpose of a request, which determines how its reply is handled.
@@ -65,12 +70,15 @@ enum Request {
     Info,
     TrialWrite,
     LoadScript,
+    /// `CLUSTER NODES`, to find the node of a redirection whose host is unknown.
+    Nodes(Redirection),
+    KeysLeft,
 }
 
 #[derive(Debug)]
 enum State {
-    /// Waiting to connect. If a server has redirected the client, the next attempt goes to `target`. Otherwise it goes to the next host in
-    /// the URL.
+    /// Waiting to connect. If a server has redirected the client, the next attempt goes to `target`. Otherwise it goes to the next
+    /// host.
     Waiting {
         until: Instant,
         target: Option<Address>,
@@ -84,13 +92,17 @@ enum State {
 #[derive(Debug)]
 pub(crate) struct Redis {
     url: RedisUrl,
+    reread_password: fn() -> Option<String>,
     scripts: Vec<Box<str>>,
     /// The SHA-1 digests of the scripts that this session has loaded.
     digests: Vec<String>,
     channels: Vec<Box<str>>,
     state: State,
     sockets: BTreeMap<Link, Socket<Request>>,
-    /// The index of the host in `url` that is dialled next.
+    migration: Option<Migration>,
+    /// The hosts of the URL, followed by the latest nodes to which the client was redirected.
+    hosts: Vec<Address>,
+    /// The index of the host that is dialled next.
     next_host: usize,
     events: VecDeque<Event>,
     has_connected: bool,
@@ -110,14 +122,22 @@ struct Outage {
 
 impl Redis {
     /// Creates a client that connects at the first [`poll`](Self::poll). Only core 0 calls `log`.
-    pub(crate) fn new(url: RedisUrl, scripts: Vec<Box<str>>, channels: Vec<Box<str>>, log: fn(&str)) -> Self {
+    pub(crate) fn new(
+        store: &SharedStore,
+        scripts: Vec<Box<str>>,
+        channels: Vec<Box<str>>,
+        log: fn(&str),
+    ) -> Self {
         Self {
-            url,
+            url: store.url.clone(),
+            reread_password: store.reread_password,
             scripts,
             digests: Vec::new(),
             channels,
             state: State::Waiting { until: Instant::from_nanos(0), target: None },
             sockets: BTreeMap::new(),
+            migration: None,
+            hosts: store.url.hosts.clone(),
             next_host: 0,
             events: VecDeque::new(),
             has_connected: false,
@@ -144,7 +164,8 @@ impl Redis {
 
     /// Returns the total size of the unanswered commands. The client does not limit this size, so the caller must.
     pub(crate) fn pending_bytes(&self) -> usize {
-        self.sockets.get(&Link::Commands).map_or(0, Socket::pending_bytes)
+        let held = self.migration.as_ref().map_or(0, |migration| migration.held_bytes);
+        held + self.sockets.get(&Link::Commands).map_or(0, Socket::pending_bytes)
     }
 
     pub(crate) fn next_event(&mut self) -> Option<Event> {
@@ -153,11 +174,15 @@ impl Redis {
 
     /// Sends a command. The command fails if the client is not connected.
     pub(crate) fn send(&mut self, command: &[impl AsRef<[u8]>], cx: &mut impl Context) {
-        if self.is_connected() {
-            let command: Vec<&[u8]> = command.iter().map(AsRef::as_ref).collect();
-            self.socket(Link::Commands).send(Request::Command, &command, cx);
-        } else {
+        let words = command.iter().map(AsRef::as_ref);
+        if !self.is_connected() {
             self.events.push_back(Event::Failed);
+        } else if let Some(migration) = &mut self.migration {
+            migration.held_bytes += words.clone().map(<[u8]>::len).sum::<usize>();
+            migration.held.push_back(words.map(<[u8]>::to_vec).collect());
+            self.ask_source(cx);
+        } else {
+            self.socket(Link::Commands).send(Request::Command, &words.collect::<Vec<_>>(), cx);
         }
     }
 
@@ -273,15 +298,26 @@ impl Redis {
             self.events.push_back(Event::Message(core::mem::take(payload)));
             return Ok(());
         }
-        if link == Link::Commands
-            && let Value::Error(error) = &reply
-            && diagnosis::is_unavailable(error)
-        {
-            return Err(Failure::from_error(error));
+        // The socket is missing if an earlier reply of the same read has ended a migration.
+        let Some(socket) = self.sockets.get_mut(&link) else { return Ok(()) };
+        if let Value::Error(error) = &reply {
+            if let Some((redirection, target)) = Redirection::parse(error, &socket.address) {
+                if let Some(Request::TrialWrite) = socket.next_request() {
+                    socket.pop_request();
+                    return self.on_redirection(link, redirection, target, cx);
+                }
+                // Later commands are already on their way, so start over. Unless the slot's owner is known, the handshake with the same
+                // node finds out where to go.
+                let owner = target.filter(|_| !redirection.is_ask);
+                return Err(Failure::Moved(owner.unwrap_or_else(|| socket.address.clone())));
+            }
+            if link == Link::Commands && diagnosis::is_unavailable(error) {
+                return Err(Failure::from_error(error));
+            }
         }
-        match self.socket(link).pop_request() {
+        match socket.pop_request() {
             Some(Request::Command) => self.events.push_back(Event::Reply(reply)),
-            Some(request) => self.on_handshake_reply(request, &reply, cx)?,
+            Some(request) => self.on_handshake_reply(link, request, &reply, cx)?,
             None => return Err(Failure::Transient("sent a reply without a request".into())),
         }
         Ok(())
@@ -291,6 +327,9 @@ impl Redis {
         let is_misconfigured = matches!(failure, Failure::Misconfigured(_));
         let (reason, target) = match failure {
             Failure::Transient(reason) | Failure::Misconfigured(reason) => (reason, None),
+            Failure::Moved(target) if target == self.socket(link).address => {
+                ("is moving the hash slot, or has moved it".into(), Some(target))
+            }
             Failure::Moved(target) => (format!("reports that the master is {target}"), Some(target)),
         };
         // If only the Sentinel socket failed, keep the session, because the master is still usable. The next ping dials a Sentinel.
@@ -303,11 +342,15 @@ impl Redis {
         if self.is_connected() {
             self.events.push_back(Event::Disconnected);
         }
-        for link in [Link::Commands, Link::Subscriptions, Link::Sentinel] {
+        for link in [Link::Commands, Link::Subscriptions, Link::Sentinel, Link::Source] {
             self.close(link, cx);
         }
-        let rounds = u32::try_from(self.outage.failures / self.url.hosts.len() + 1).unwrap_or(u32::MAX);
-        self.state = State::Waiting { until: cx.now() + (RETRY_STEP * rounds).min(RETRY_PAUSE_MAX), target };
+        let held = self.migration.take().into_iter().flat_map(|migration| migration.held);
+        self.events.extend(held.map(|_| Event::Failed));
+        let rounds = u32::try_from(self.outage.failures / self.hosts.len() + 1).unwrap_or(u32::MAX);
+        // A redirection is followed quickly even in a long outage, so that the reported problem is usually that of the master.
+        let pause = if target.is_some() { RETRY_STEP } else { (RETRY_STEP * rounds).min(RETRY_PAUSE_MAX) };
+        self.state = State::Waiting { until: cx.now() + pause, target };
         self.report(problem, is_misconfigured, cx);
     }
 

@@ -17,6 +17,7 @@ mod exchange;
 mod loading;
 mod offers;
 mod queries;
+mod readiness;
 mod records;
 mod script;
 mod session;
@@ -43,6 +44,7 @@ use exchange::Exchange;
 use loading::Loader;
 use machine::{Blob, Context, CoreId, Instant};
 use offers::Offers;
+use readiness::Readiness;
 use session::Session;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -66,6 +68,8 @@ pub(crate) enum Event {
     Output(Vec<Uuid>),
     /// The store was flushed or the connection was lost, so any task may have changed without a notice.
     Unknown,
+    /// The outcome of `check_readiness`. The reason may be shown to anyone.
+    Readiness(Result<(), &'static str>),
 }
 
 #[derive(Debug)]
@@ -83,6 +87,7 @@ pub(crate) struct SharedStore {
     missing_worker: Option<String>,
     /// The error of the latest exchange. A repeated error is logged once.
     error: Option<String>,
+    readiness: Readiness,
     log_warning: fn(&str),
     /// A callback that runs once, when the initial attempt to connect is over. It is `None` afterwards.
     on_first_attempt: Option<fn()>,
@@ -98,7 +103,7 @@ impl SharedStore {
         id: u64,
     ) -> Self {
         Self {
-            session: Session::new(&store.url, &config.limits, log_warning, id),
+            session: Session::new(store, &config.limits, log_warning, id),
             transfers: Transfers::default(),
             attempts: Attempts::default(),
             loader: Loader::default(),
@@ -106,6 +111,7 @@ impl SharedStore {
             revoked: Vec::new(),
             missing_worker: None,
             error: None,
+            readiness: Readiness::default(),
             log_warning,
             on_first_attempt: Some(store.on_first_attempt),
             is_shutting_down: false,
@@ -282,6 +288,8 @@ impl SharedStore {
                 Ok(reply) => self.on_exchanged(reply, dispatcher, cx),
                 Err(Unavailable(error)) => self.on_exchange_failed(error, cx),
             }
+        } else if self.readiness.probe == Some(ticket) {
+            self.on_probed(answer.err());
         } else if self.transfers.awaits(ticket) {
             for (ticket, outcome) in self.transfers.on_answer(ticket, answer, &mut self.session) {
                 self.on_transferred(ticket, outcome, dispatcher, cx);

@@ -32,7 +32,7 @@ use crate::config::Limits;
 use crate::data::DataUses;
 use crate::uuid::{Uuid, UuidMap};
 use machine::id::Key;
-use machine::{Instant, Slab};
+use machine::{Instant, Now, Slab};
 use state::queue::{Counts as QueueCounts, Queue, State};
 use std::collections::BTreeSet;
 
@@ -169,6 +169,13 @@ impl Tasks {
             Stage::Ending(_) => TaskState::Running,
             Stage::Ended(result) => TaskState::Ended(result),
         }
+    }
+
+    /// Returns the end of a delayed task's delay or backoff, in Unix microseconds.
+    pub(crate) fn delayed_until(&self, task: &Task, now: Now) -> Option<u64> {
+        let Stage::Queued(item) = task.stage else { return None };
+        let State::Delayed(until) = self.queue.state(item)? else { return None };
+        Some(now.wall.micros() + until.nanos().saturating_sub(now.at.nanos()) / 1000)
     }
 
     fn get(&self, id: Uuid) -> Option<&Task> {

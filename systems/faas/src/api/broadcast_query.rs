@@ -1,4 +1,4 @@
-//! Queries that need an answer from every core: the task list, the worker list and the summary. Each core formats its
+//! Queries that need an answer from every core: the task list, the worker list, the summary and readiness. Each core formats its
 //! own part, and the core that received the request joins the parts.
 
 use super::responses::{self, TaskView};
@@ -16,12 +16,15 @@ use web::{Request, RequestId};
 /// The topics of `Message::Query`.
 pub(super) const SUMMARY: u8 = 100;
 pub(super) const WORKERS: u8 = 101;
+pub(super) const READINESS: u8 = 102;
 
 /// The kind of a query, which determines how the cores' parts are joined into a response.
 #[derive(Debug)]
 pub(super) enum Topic {
     Summary,
     Workers,
+    /// Each core has its own log, and answers with `DISK_FULL` if it cannot write to it.
+    Readiness,
     /// A list of at most this many tasks.
     Tasks(u32),
     /// A bulk cancellation. Each core answers with the number of tasks that it cancelled.
@@ -64,7 +67,11 @@ impl Api {
     }
 
     pub(super) fn query_cores(&mut self, request: RequestId, topic: u8, cx: &mut impl Cx) {
-        let joined = if topic == SUMMARY { Topic::Summary } else { Topic::Workers };
+        let joined = match topic {
+            SUMMARY => Topic::Summary,
+            READINESS => Topic::Readiness,
+            _ => Topic::Workers,
+        };
         let number = self.begin_query(request, joined, cx.shard().cores);
         cx.send_to_all_cores(Message::Query { number, topic });
     }
@@ -84,7 +91,12 @@ impl Api {
         dispatcher: &Dispatcher,
         cx: &mut impl Cx,
     ) {
-        let text = if topic == SUMMARY { summary(dispatcher) } else { self.workers(cx.core(), dispatcher) };
+        let text = match topic {
+            SUMMARY => summary(dispatcher),
+            READINESS if dispatcher.store.log.takes_records() => String::new(),
+            READINESS => responses::DISK_FULL.to_owned(),
+            _ => self.workers(cx.core(), dispatcher),
+        };
         cx.send_to_core(from, Message::QueryPart { number, count: 0, text });
     }
 
@@ -117,7 +129,7 @@ impl Api {
         for (task, state) in found {
             // The core that joins the parts sorts by this prefix.
             let _ = write!(text, "{:0TIME_DIGITS$}", task.times.accepted);
-            let view = TaskView::new(task, state, &store.functions);
+            let view = TaskView::new(task, state, store, cx.clocks());
             responses::write_task(&self.config.compatibility, &view, &mut text);
             text.push(SEPARATOR);
         }
@@ -163,6 +175,7 @@ impl Api {
             Topic::Cancelled => responses::cancelled(query.count, None),
             Topic::CancelledQueued => responses::cancelled(query.count, Some(&query.parts)),
             Topic::Summary => self.joined_summary(&query.parts, store, cx),
+            Topic::Readiness => responses::READY.to_owned(),
             Topic::Workers => joined_workers(&query.parts),
             Topic::Tasks(limit) => joined_tasks(&query, *limit),
             Topic::ForgottenGroup(name) => responses::group_forgotten(name, query.count),

@@ -13,10 +13,11 @@ use crate::data::DataId;
 use crate::dispatch::{Worker, WorkerInfo, WorkerMode, restrictions_of};
 use crate::functions::{Function, Functions};
 use crate::message::Response;
+use crate::persistence::Store;
 use crate::tasks::{Outcome, Task, TaskOutput, TaskResult, TaskState, Times};
 use crate::uuid::Uuid;
 use core::fmt::Write as _;
-use machine::CoreId;
+use machine::{CoreId, Now};
 use std::collections::BTreeSet;
 use std::io::Write as _;
 
@@ -36,14 +37,17 @@ pub(super) struct TaskView<'a> {
     pub state: TaskState<'a>,
     pub attempts: u32,
     pub times: Times,
+    /// The current time and the end of a delayed task's delay, in Unix microseconds by the same clock as `times`.
+    pub now: u64,
+    pub delayed_until: Option<u64>,
     pub group: Option<&'a str>,
     pub inputs: &'a [Uuid],
 }
 
 impl<'a> TaskView<'a> {
-    pub(super) fn new(task: &'a Task, state: TaskState<'a>, functions: &'a Functions) -> Self {
+    pub(super) fn new(task: &'a Task, state: TaskState<'a>, store: &'a Store, now: Now) -> Self {
         let Task { id, ref call, attempts, times, .. } = *task;
-        let function = functions.name(call.function);
+        let function = store.functions.name(call.function);
         let group = call.group().map(|group| &*group.name);
         Self {
             id,
@@ -52,6 +56,8 @@ impl<'a> TaskView<'a> {
             state,
             attempts,
             times,
+            now: now.wall.micros(),
+            delayed_until: store.tasks.delayed_until(task, now),
             group,
             inputs: call.inputs(),
         }
@@ -71,6 +77,13 @@ impl<'a> TaskView<'a> {
         );
         if let Some(group) = self.group {
             let _ = write!(into, ",\"group\":{}", quoted(group));
+        }
+        if let Some(until) = self.delayed_until {
+            let _ = write!(into, ",\"starts_at\":{:.6}", until as f64 / 1e6);
+        }
+        if state == TaskState::Running && self.times.sent > 0 {
+            let _ =
+                write!(into, ",\"elapsed_s\":{:.6}", self.now.saturating_sub(self.times.sent) as f64 / 1e6);
         }
         let Some(result) = state.result() else { return };
         if !result.output.error.is_empty() {
@@ -312,7 +325,7 @@ pub(super) fn write_worker(mode: Mode, core: CoreId, worker: &Worker, info: &Wor
     let _ = write!(
         into,
         "{{\"worker_id\":\"{}\",\"mode\":\"{mode}\",\"core\":{},\"pid\":{},\"slots\":{},\"window\":{},\"tasks\":{},\
-         \"done\":{},\"failed\":{},{}",
+         \"done\":{},\"failed\":{},\"cancelled\":{},\"task_ids\":{},{}",
         info.id,
         core.0,
         info.pid,
@@ -321,6 +334,8 @@ pub(super) fn write_worker(mode: Mode, core: CoreId, worker: &Worker, info: &Wor
         worker.tasks(),
         worker.done,
         worker.failed,
+        worker.cancelled,
+        id_list(worker.oldest_tasks()),
         &texts.to_string()[1..]
     );
 }
@@ -398,11 +413,12 @@ pub(super) fn summary(mode: Mode, cores: u16, functions: usize, sums: [u64; 10])
     )
 }
 
-/// The response to `GET /readyz`. Anyone can call that route without a token, so the response reveals no details about the store.
-pub(super) fn readiness(is_ready: bool) -> Response {
-    if is_ready {
-        Response { status: 200, body: br#"{"ready":true}"#.into() }
-    } else {
-        refusal(503, "the store is unavailable; the service's log has the reason")
+pub(super) const READY: &str = r#"{"ready":true}"#;
+
+/// The response to `GET /readyz` with a shared store.
+pub(super) fn readiness(outcome: Result<(), &'static str>) -> Response {
+    match outcome {
+        Ok(()) => ok(READY),
+        Err(reason) => refusal(503, &format!("{reason}; the service's log has the details")),
     }
 }

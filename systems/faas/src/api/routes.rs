@@ -39,6 +39,7 @@ const PAGES: &[Asset] = &[
     Asset::js("/ui/faas.js", include_str!("ui/faas.js")),
     Asset::js("/ui/details.js", include_str!("ui/details.js")),
     Asset::js("/ui/tables.js", include_str!("ui/tables.js")),
+    Asset::js("/ui/terminal.js", include_str!("ui/terminal.js")),
     Asset::js("/ui/view.js", include_str!("ui/view.js")),
     Asset::new("/ui/icon.svg", "image/svg+xml", include_bytes!("ui/icon.svg")),
 ];

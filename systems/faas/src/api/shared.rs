@@ -53,6 +53,7 @@ enum Step {
     Await(Ticket, Pending),
     Wait(Subject, Duration),
     ReadBody,
+    CheckReadiness,
     Respond(Outgoing),
 }
 
@@ -75,6 +76,8 @@ pub(crate) struct SharedApi {
     ids: Rng,
     pending: BTreeMap<Ticket, (RequestId, Pending)>,
     waits: Waits,
+    /// The requests for `/readyz` that wait for the store's answer.
+    readiness_checks: Vec<RequestId>,
     outgoing: Vec<(RequestId, Outgoing)>,
 }
 
@@ -96,6 +99,7 @@ impl SharedApi {
             ids,
             pending: BTreeMap::new(),
             waits: Waits::default(),
+            readiness_checks: Vec::new(),
             outgoing: Vec::new(),
         })
     }
@@ -136,7 +140,7 @@ impl SharedApi {
         let task_id = || validation::path_id(&request.parameters.get("id"), "task_id");
         let change = |(operation, change)| Step::Run(operation, Pending::Change(change));
         Ok(match request.to {
-            Endpoint::Readiness => responses::readiness(self.store.redis().is_connected()).into(),
+            Endpoint::Readiness => Step::CheckReadiness,
             Endpoint::RegisterFunction => {
                 change(changes::register(request, &self.config, &mut self.ids, now)?)
             }
@@ -204,6 +208,10 @@ impl SharedApi {
             Step::Await(ticket, pending) => drop(self.pending.insert(ticket, (request, pending))),
             Step::Wait(subject, duration) => self.waits.add(request, subject, now + duration),
             Step::ReadBody => {}
+            Step::CheckReadiness => {
+                self.readiness_checks.push(request);
+                self.store.check_readiness();
+            }
             Step::Respond(outgoing) => self.outgoing.push((request, outgoing)),
         }
     }
@@ -226,6 +234,10 @@ impl SharedApi {
             Event::Ended(tasks) => self.waits.wake(&tasks, |_| true),
             Event::Output(tasks) => self.waits.wake(&tasks, |subject| matches!(subject, Subject::Output(..))),
             Event::Unknown => self.waits.wake_all(),
+            Event::Readiness(outcome) => {
+                let respond = |request| (request, Outgoing::Json(responses::readiness(outcome)));
+                self.outgoing.extend(self.readiness_checks.drain(..).map(respond));
+            }
         }
     }
 

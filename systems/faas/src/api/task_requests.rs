@@ -56,7 +56,7 @@ impl Api {
         let response = match wanted {
             TaskRequest::Status => {
                 let missing = dispatcher.missing_worker().or_else(|| dispatcher.store.missing_kind(task));
-                let view = TaskView::new(task, state, &dispatcher.store.functions);
+                let view = TaskView::new(task, state, &dispatcher.store, cx.clocks());
                 let missing = missing.or_else(|| dispatcher.store.missing_permit(task));
                 let inputs = dispatcher.store.tasks.inputs.waiting_for(id);
                 let waiting_for: Vec<Uuid> = inputs.take(responses::LISTED_INPUTS_MAX).collect();

@@ -213,8 +213,9 @@ impl Dispatcher {
         worker.done += 1;
         let (outcome, value, error) = match report.end {
             AttemptEnd::Completed(value) => (Outcome::Completed, value.to_vec(), ""),
-            AttemptEnd::Failed { message, exception, .. } => {
+            AttemptEnd::Failed { kind, message, exception } => {
                 worker.failed += 1;
+                worker.cancelled += u64::from(kind == protocol::FailureKind::Cancelled);
                 let is_text = self.config.compatibility.failure_format == FailureFormat::Text;
                 let value =
                     if is_text || exception.is_empty() { pickle::text(message) } else { exception.to_vec() };

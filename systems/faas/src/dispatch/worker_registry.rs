@@ -60,8 +60,9 @@ pub(crate) struct Worker {
     pub(super) unread_bytes: usize,
     /// The number of tasks that the worker has finished.
     pub done: u64,
-    /// The number of finished tasks that failed.
+    /// The number of finished tasks that failed, including the cancelled ones.
     pub failed: u64,
+    pub cancelled: u64,
     /// Tasks that are assigned but not sent yet. They are sent at the end of this event, except that a task stays here until its large
     /// arguments and its inputs (the results of other tasks) have been sent.
     pub(super) batch: Vec<LeasedTask>,
@@ -148,6 +149,7 @@ impl Worker {
             unread_bytes: 0,
             done: 0,
             failed: 0,
+            cancelled: 0,
             batch: Vec::new(),
             inputs_sent: None,
         }
@@ -260,6 +262,15 @@ impl Worker {
 
     pub(crate) fn has(&self, attempt: Attempt) -> bool {
         self.owner_of(attempt).is_some()
+    }
+
+    /// Returns the tasks that the worker may have started. Its other tasks wait behind these.
+    pub(crate) fn oldest_tasks(&self) -> impl Iterator<Item = Uuid> {
+        let mut tasks: Vec<_> =
+            self.leases.iter().map(|(attempt, lease)| (lease.order, attempt.task)).collect();
+        tasks.sort_unstable();
+        let count = self.info.as_ref().map_or(0, |info| 2 * info.slots + self.blocked);
+        tasks.into_iter().take(count as usize).map(|(_, task)| task)
     }
 
     /// Returns a lost worker's leases in the order of assignment, and how many tasks at the front of that list the

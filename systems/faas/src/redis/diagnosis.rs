@@ -1,23 +1,31 @@
 //! Interprets a server's errors and its `INFO`, and turns the findings into messages for the operator.
 
-use crate::config::redis_url::address;
 use machine::{Address, DisconnectReason};
 
 /// The oldest supported version of Redis.
 const VERSION_MIN: [u32; 2] = [6, 2];
 
 /// The codes of the errors that concern the server's state, and not a particular command.
-const UNAVAILABLE: &[&str] = &[
-    "ASK",
-    "BUSY",
-    "CLUSTERDOWN",
-    "LOADING",
-    "MASTERDOWN",
-    "MOVED",
-    "NOAUTH",
-    "NOSCRIPT",
-    "READONLY",
-    "TRYAGAIN",
+const UNAVAILABLE: &[&str] =
+    &["BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "NOAUTH", "NOSCRIPT", "READONLY", "TRYAGAIN"];
+
+/// The summaries of problems, each after the texts that identify it in a server's error or in one of our messages. The first match applies.
+const PUBLIC_REASONS: &[(&[&str], &str)] = &[
+    (&["NOREPLICAS"], "the store has too few replicas to accept writes"),
+    (&["OOM ", "the store is full"], "the store is out of memory"),
+    (&["MISCONF"], "the store cannot write to its disk"),
+    (&["READONLY", "read-only replica", "is not the master"], "the store is a read-only replica"),
+    (&["LOADING"], "the store is loading its data"),
+    (&["BUSY"], "the store is busy with a script"),
+    (
+        &["NOPERM", "ACL ", "user executing the script"],
+        "the store's ACL denies a permission that the service needs",
+    ),
+    (&["WRONGPASS", "requires a password"], "the store rejects the password"),
+    (&["CLUSTERDOWN", "MASTERDOWN"], "the store's cluster is down"),
+    (&["TRYAGAIN", "moving the hash slot"], "the store is moving the hash slot to another node"),
+    (&["FORMAT"], "the store's data has the format of another version"),
+    (&["cannot keep up"], "the store cannot keep up with the requests"),
 ];
 
 /// The reason for abandoning a server. Each string completes a sentence whose subject is the server. For example, "the store at ADDRESS" is
@@ -53,9 +61,6 @@ impl Failure {
     pub(super) fn from_error(error: &str) -> Self {
         // The error for an unknown command repeats the arguments, which may include a password.
         let error = error.split(", with args").next().unwrap_or_default();
-        if let Some(target) = redirection(error) {
-            return Self::Moved(target);
-        }
         match code(error) {
             "WRONGPASS" => Self::Misconfigured("rejected the user name or password (WRONGPASS)".into()),
             "NOAUTH" => Self::Misconfigured("requires a password; set it with --store-password-file".into()),
@@ -72,10 +77,10 @@ fn code(error: &str) -> &str {
     error.split(' ').next().unwrap_or_default()
 }
 
-fn redirection(error: &str) -> Option<Address> {
-    let (_slot, target) = error.strip_prefix("MOVED ")?.split_once(' ')?;
-    let (host, port) = target.rsplit_once(':')?;
-    Some(address(host, port.parse().ok()?))
+/// Summarizes a problem with the store for clients without a token, who must not see addresses, user names or keys.
+pub(crate) fn public_reason(problem: &str) -> &'static str {
+    let known = PUBLIC_REASONS.iter().find(|(marks, _)| marks.iter().any(|mark| problem.contains(mark)));
+    known.map_or("the store is unavailable", |(_, reason)| reason)
 }
 
 /// Returns whether this error calls for a new connection.
@@ -139,7 +144,6 @@ mod tests {
     fn errors_are_classified_and_lose_their_arguments() {
         let unknown = Failure::from_error("ERR unknown command 'AUTH', with args beginning with: 'secret'");
         assert_eq!(unknown, Failure::Misconfigured("replied: ERR unknown command 'AUTH'".into()));
-        assert_eq!(Failure::from_error("MOVED 12 ::1:7000"), Failure::Moved(address("::1", 7000)));
         for error in ["ERR max number of clients reached", "LOADING Redis is loading the dataset in memory"] {
             assert!(matches!(Failure::from_error(error), Failure::Transient(_)), "{error}");
         }

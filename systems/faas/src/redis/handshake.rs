@@ -9,6 +9,9 @@ use machine::{Address, Context};
 
 impl Redis {
     pub(super) fn connect(&mut self, target: Option<Address>, cx: &mut impl Context) {
+        if let Some(password) = (self.reread_password)() {
+            self.url.set_password(&password);
+        }
         if target.is_none() && self.url.master_name.is_some() {
             return self.dial_sentinel(cx);
         }
@@ -17,8 +20,8 @@ impl Redis {
     }
 
     fn take_host(&mut self) -> Address {
-        let host = self.url.hosts[self.next_host].clone();
-        self.next_host = (self.next_host + 1) % self.url.hosts.len();
+        let host = self.hosts[self.next_host].clone();
+        self.next_host = (self.next_host + 1) % self.hosts.len();
         host
     }
 
@@ -38,21 +41,25 @@ impl Redis {
         self.sockets.insert(Link::Sentinel, socket);
     }
 
-    fn dial_server(&mut self, server: Address, cx: &mut impl Context) {
+    pub(super) fn dial_server(&mut self, server: Address, cx: &mut impl Context) {
         let mut socket = Socket::dial(server, self.url.is_tls(), cx);
         log_in(&mut socket, &self.url.login, Request::Required, cx);
         socket.send(Request::Info, &[b"INFO"], cx);
         if self.url.database != 0 {
             socket.send(Request::Required, &[b"SELECT", self.url.database.to_string().as_bytes()], cx);
         }
-        // Test whether the server accepts writes by deleting a key that never exists. Checking the server's role would
-        // not be enough, because a `dht` follower accepts writes and forwards them.
-        socket.send(
-            Request::TrialWrite,
-            &[b"DEL", format!("{}trial-write", self.url.key_prefix()).as_bytes()],
-            cx,
-        );
+        if self.migration.is_some() {
+            socket.send(Request::Required, &[b"ASKING"], cx);
+        }
         self.sockets.insert(Link::Commands, socket);
+        self.send_trial_write(Link::Commands, cx);
+    }
+
+    /// Tests whether the server accepts writes by deleting a key that never exists. Checking the server's role would not be enough,
+    /// because a `dht` follower accepts writes and forwards them.
+    pub(super) fn send_trial_write(&mut self, link: Link, cx: &mut impl Context) {
+        let key = format!("{}trial-write", self.url.key_prefix());
+        self.socket(link).send(Request::TrialWrite, &[b"DEL", key.as_bytes()], cx);
     }
 
     fn load_and_subscribe(&mut self, cx: &mut impl Context) {
@@ -71,6 +78,7 @@ impl Redis {
 
     pub(super) fn on_handshake_reply(
         &mut self,
+        link: Link,
         request: Request,
         reply: &Value,
         cx: &mut impl Context,
@@ -78,6 +86,13 @@ impl Redis {
         match (request, reply) {
             (Request::Optional, _) => {}
             (Request::MasterAddress, _) => self.on_master_address(reply, cx)?,
+            (Request::Nodes(redirection), _) => self.on_nodes(link, redirection, reply.as_str(), cx)?,
+            (Request::KeysLeft, _) => self.on_keys_left(link, reply, cx)?,
+            (Request::TrialWrite, _) if link == Link::Source => {
+                return Err(Failure::Transient(
+                    "no longer redirects to the node that was importing the hash slot".into(),
+                ));
+            }
             (Request::Info, Value::Error(error))
                 if error.starts_with("DENIED") || error.contains("max number") =>
             {
@@ -105,10 +120,11 @@ impl Redis {
     }
 
     fn on_connected(&mut self, cx: &mut impl Context) {
+        let server = self.socket(Link::Commands).address.clone();
         if core::mem::take(&mut self.outage).failures > 0 {
-            let line = format!("connected to the store at {}", self.socket(Link::Commands).address);
-            self.log_once(line, cx);
+            self.log_once(format!("connected to the store at {server}"), cx);
         }
+        self.learn_host(server);
         self.has_connected = true;
         self.events.push_back(Event::Connected);
         self.ping(cx);
@@ -148,7 +164,7 @@ impl Redis {
             None => self.dial_server(master, cx),
             Some(socket) if socket.address != master => {
                 // Use the same Sentinel the next time, because the other Sentinels may not know of the failover yet.
-                self.next_host = self.next_host.checked_sub(1).unwrap_or(self.url.hosts.len() - 1);
+                self.next_host = self.next_host.checked_sub(1).unwrap_or(self.hosts.len() - 1);
                 return Err(Failure::Moved(master));
             }
             Some(_) => {}

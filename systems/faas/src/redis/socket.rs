@@ -79,6 +79,11 @@ impl<T> Socket<T> {
         Ok(replies)
     }
 
+    /// Returns the tag of the oldest unanswered request.
+    pub(super) fn next_request(&self) -> Option<&T> {
+        self.pending.front().map(|(tag, _)| tag)
+    }
+
     /// Removes the oldest unanswered request, and returns its tag.
     pub(super) fn pop_request(&mut self) -> Option<T> {
         let (tag, size) = self.pending.pop_front()?;

@@ -94,6 +94,9 @@ pub(crate) struct Description {
     pub function: String,
     pub attempts: u32,
     pub group: Option<String>,
+    /// The store's time and the end of a delayed task's delay, in Unix microseconds.
+    pub now: u64,
+    pub delayed_until: Option<u64>,
 }
 
 impl From<Reply> for Description {
@@ -105,7 +108,16 @@ impl From<Reply> for Description {
         task.times =
             Times { accepted: row.number(), sent: row.number(), returned: row.number(), ..task.times };
         let group = row.text();
-        Self { task, function_id, function, attempts, group: (!group.is_empty()).then_some(group) }
+        let group = (!group.is_empty()).then_some(group);
+        Self {
+            task,
+            function_id,
+            function,
+            attempts,
+            group,
+            now: row.number(),
+            delayed_until: row.optional_number(),
+        }
     }
 }
 

@@ -24,6 +24,7 @@ pub(super) const SOURCE: &str = concat!(
     include_str!("lua/claims.lua"),
     include_str!("lua/exchange.lua"),
     include_str!("lua/queries.lua"),
+    include_str!("lua/probe.lua"),
     include_str!("lua/main.lua"),
 );
 

@@ -2,7 +2,7 @@
 //! recurring operation in which a core reports results and claims tasks.
 
 use super::script::{self, Operation, Reply, split_ids};
-use crate::config::{Limits, RedisUrl};
+use crate::config::{self, Limits};
 use crate::redis::{self, Redis, Value};
 use crate::uuid::Uuid;
 use core::time::Duration;
@@ -85,10 +85,11 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn new(url: &RedisUrl, limits: &Limits, log: fn(&str), caller: u64) -> Self {
+    pub(super) fn new(store: &config::SharedStore, limits: &Limits, log: fn(&str), caller: u64) -> Self {
+        let url = &store.url;
         let channel = format!("{}notices", url.channel_prefix());
         Self {
-            redis: Redis::new(url.clone(), vec![script::SOURCE.into()], vec![channel.as_str().into()], log),
+            redis: Redis::new(store, vec![script::SOURCE.into()], vec![channel.as_str().into()], log),
             prefix: url.key_prefix().to_string(),
             channel,
             caller: format!("{caller:016x}"),

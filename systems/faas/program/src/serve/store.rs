@@ -10,6 +10,7 @@ use faas::config::{RedisUrl, SharedStore};
 use reactor::ExitError;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 use tls::DialConfig;
 
@@ -19,6 +20,9 @@ const PASSWORD_VARIABLE: &str = "RINGWISE_STORE_PASSWORD";
 
 const LEASES: RangeInclusive<Duration> = Duration::from_millis(500)..=Duration::from_secs(3600);
 
+/// The value of `--store-password-file`.
+static PASSWORD_FILE: OnceLock<PathBuf> = OnceLock::new();
+
 #[derive(Args)]
 pub(super) struct StoreOptions {
     /// Storage: memory (nothing is persisted), log (a write-ahead log in --data), log:DIR, or the URL of a Redis, Valkey or dht
@@ -26,8 +30,8 @@ pub(super) struct StoreOptions {
     /// redis+sentinel://HOST:PORT,HOST:PORT/NAME/DB
     #[arg(long, env = "RINGWISE_STORE", hide_env_values = true, default_value = "log", value_parser = store)]
     store: Store,
-    /// File whose only line is the password of the shared store. It takes precedence over the variable RINGWISE_STORE_PASSWORD,
-    /// which takes precedence over a password in the URL
+    /// File whose only line is the password of the shared store. It is read again for each new connection. It takes precedence over
+    /// the variable RINGWISE_STORE_PASSWORD, which takes precedence over a password in the URL
     #[arg(long, env = "RINGWISE_STORE_PASSWORD_FILE", value_name = "FILE")]
     store_password_file: Option<PathBuf>,
     /// How long a dispatcher may be out of contact with the shared store before other dispatchers take over its tasks
@@ -79,11 +83,13 @@ impl StoreOptions {
         if let Some(path) = &self.store_password_file {
             let refused = |why| ExitError::misuse(format!("--store-password-file {}: {why}", path.display()));
             url.set_password(&read_password(path).map_err(refused)?);
+            PASSWORD_FILE.get_or_init(|| path.clone());
         } else if let Some(password) = std::env::var(PASSWORD_VARIABLE).ok().filter(|text| !text.is_empty()) {
             url.set_password(&password);
         }
         let mut shared = SharedStore::new(url);
         shared.lease = self.store_lease;
+        shared.reread_password = reread_password;
         Ok(Some(shared))
     }
 
@@ -127,6 +133,12 @@ impl StoreOptions {
             .map_err(|error| ExitError::unreadable(format!("cannot use {}: {error}", dir.display())))?;
         Ok(Some(dir))
     }
+}
+
+/// Returns the current password, or `None` if the file is missing or invalid, as it may be while it is being replaced. A pipe is not read
+/// again, because that could block.
+fn reread_password() -> Option<String> {
+    read_password(PASSWORD_FILE.get().filter(|path| path.is_file())?).ok()
 }
 
 fn read_password(path: &Path) -> Result<String, String> {

@@ -12,7 +12,8 @@ use machine::CoreId;
 use std::collections::BTreeMap;
 
 fn view<'a>(description: &'a Description, inputs: &'a [Uuid]) -> Option<TaskView<'a>> {
-    let Description { ref task, function_id, ref function, attempts, ref group } = *description;
+    let Description { ref task, function_id, ref function, attempts, ref group, now, delayed_until } =
+        *description;
     let group = group.as_deref();
     Some(TaskView {
         id: task.id,
@@ -21,6 +22,8 @@ fn view<'a>(description: &'a Description, inputs: &'a [Uuid]) -> Option<TaskView
         state: task.state()?,
         attempts,
         times: task.times,
+        now,
+        delayed_until,
         group,
         inputs,
     })

@@ -1,16 +1,16 @@
 // The dialog for one task: its state, why it waits, its inputs, its traceback and its live output.
 /* global kit */
-import { find, link_to, list_link, selection, short_id, show_message, state_kind, state_name } from "./view.js";
+import { Terminal } from "./terminal.js";
+import { duration, find, link_to, list_link, selection, short_id, show_message, state_kind, state_name, time, workers_by_task } from "./view.js";
 
-/** @import { Status } from "./types.d.ts" */
-/** @typedef {{id: string, attempt: number, offset: number, shown: string}} Watch */
+/** @import { Status, Worker } from "./types.d.ts" */
+/** @typedef {{id: string, attempt: number, offset: number, shown: string, terminal: Terminal, worker?: Worker}} Watch */
 
 const REFRESH_MS = 500;
-/** Older output is dropped from the dialog. */
-const OUTPUT_CHARACTERS_MAX = 256 * 1024;
 const TASK_ID = /^[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}$/i;
 
 const dialog = /** @type {HTMLDialogElement} */ (find("details"));
+const elapsed = kit.element("span");
 
 /**
  * The task that the dialog shows. A response for any earlier watch is ignored.
@@ -34,12 +34,16 @@ function fact(name, value, kind = "") {
 /**
  * @param {Status} task
  * @param {{error?: string, traceback?: string}} failure
+ * @param {Worker | undefined} worker
  */
-function show_status(task, failure) {
-  const { group, cause, breakdown } = task;
+function show_status(task, failure, worker) {
+  const { group, cause, breakdown, starts_at } = task;
   kit.say("details-title", task.function || "Task");
   find("facts").replaceChildren(
     ...fact("State", state_name(task.state), state_kind(task.state)),
+    ...fact("Worker", worker && `${short_id(worker.worker_id)} (PID ${worker.pid})`),
+    ...fact("Running for", task.elapsed_s === undefined ? "" : [elapsed]),
+    ...fact("Starts at", starts_at === undefined ? "" : time(starts_at)),
     ...fact("Reason", task.missing, "warn"),
     ...fact("Waiting for", task.waiting_for?.map(task_link)),
     ...fact("Error", failure.error, "bad"),
@@ -57,12 +61,20 @@ function show_status(task, failure) {
 }
 
 /** Appends output, and scrolls to its end unless the reader has scrolled up. */
-function append_output(/** @type {string} */ text) {
+function append_output(/** @type {Terminal} */ terminal, /** @type {string} */ text) {
   const output = find("output");
   const is_at_end = output.scrollHeight - output.scrollTop - output.clientHeight < 8;
-  output.append(text);
-  kit.say(output, (output.textContent ?? "").slice(-OUTPUT_CHARACTERS_MAX));
+  terminal.write(text);
   if (is_at_end) output.scrollTop = output.scrollHeight;
+}
+
+/** Returns the worker of a running task. The list of workers is requested only until the worker of this attempt is known. */
+async function find_worker(/** @type {Watch} */ watch, /** @type {Status} */ task) {
+  if (task.state !== "running") return undefined;
+  if (watch.worker && task.attempts === watch.attempt) return watch.worker;
+  /** @type {{workers: Worker[]}} */
+  const { workers } = await kit.ask("GET", "/workers");
+  return workers_by_task(workers).get(task.task_id);
 }
 
 /** Updates the dialog once. Returns whether there is nothing more to watch. */
@@ -73,17 +85,19 @@ async function update(/** @type {Watch} */ watch) {
   const piece = await kit.ask("GET", `/output/${watch.id}?offset=${watch.offset}&attempt=${watch.attempt}`);
   // The result of a completed task is not requested, because it may be large and would count as fetched.
   const failure = state_kind(task.state) === "bad" ? await kit.ask("GET", `/result/${watch.id}`) : {};
+  const worker = await find_worker(watch, task);
   if (watch !== current) return true;
 
   // Unchanged elements are kept, so that the focus and selected text survive.
-  const shown = JSON.stringify(task);
+  const shown = JSON.stringify([{ ...task, elapsed_s: 0 }, worker]);
+  kit.say(elapsed, duration(task.elapsed_s ?? 0));
   if (shown !== watch.shown) {
-    show_status(task, failure);
+    show_status(task, failure, worker);
     show_message("details-trouble", "");
   }
-  if (piece.attempt !== watch.attempt) kit.say("output", "");
-  if (piece.output) append_output(piece.output);
-  Object.assign(watch, { shown, attempt: piece.attempt, offset: piece.offset });
+  if (piece.attempt !== watch.attempt) watch.terminal = new Terminal(find("output"));
+  if (piece.output) append_output(watch.terminal, piece.output);
+  Object.assign(watch, { shown, worker, attempt: piece.attempt, offset: piece.offset });
   return has_ended(task);
 }
 
@@ -102,10 +116,11 @@ async function follow(/** @type {Watch} */ watch) {
 /** Opens the dialog for the selected task, or closes it if no task is selected. */
 export function show_details() {
   const id = selection().get("task");
-  current = id && TASK_ID.test(id) ? { id, attempt: 0, offset: 0, shown: "" } : null;
+  const terminal = new Terminal(find("output"));
+  current = id && TASK_ID.test(id) ? { id, attempt: 0, offset: 0, shown: "", terminal } : null;
   if (!id) return dialog.close();
   kit.say("details-title", "Task");
-  for (const part of ["facts", "output"]) find(part).replaceChildren();
+  find("facts").replaceChildren();
   for (const part of ["cancel", "retry", "traceback"]) find(part).hidden = true;
   show_message("details-trouble", current ? "" : `"${id}" is not a task ID, which is a UUID.`);
   if (!dialog.open) dialog.showModal();

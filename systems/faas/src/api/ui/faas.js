@@ -2,7 +2,7 @@
 /* global kit */
 import { show_details } from "./details.js";
 import * as tables from "./tables.js";
-import { find, link_to, selection, show_message } from "./view.js";
+import { find, link_to, selection, show_message, workers_by_task } from "./view.js";
 
 /** @import { Group, Registration, Summary, TaskRow, Worker } from "./types.d.ts" */
 
@@ -47,12 +47,15 @@ function tasks_address() {
   return `/tasks?limit=${listed}${filters.map(([name, value]) => `&${name}=${encodeURIComponent(value)}`).join("")}`;
 }
 
-async function refresh_tasks() {
+/** @typedef {Promise<{workers: Worker[], missing?: string[]}>} WorkerList */
+
+async function refresh_tasks(/** @type {WorkerList} */ worker_list) {
   const address = tasks_address();
   /** @type {{count: number, tasks: TaskRow[]}} */
   const { count, tasks } = await kit.ask("GET", address);
+  const workers = workers_by_task((await worker_list).workers);
   if (address !== tasks_address()) return;
-  tables.tasks.tell(tasks);
+  tables.tasks.tell(tasks.map((task) => ({ ...task, worker: workers.get(task.task_id) })));
   listed_ids = tasks.map((task) => task.task_id);
   const has_more = count > tasks.length;
   kit.say("tasks-count", `${has_more ? `The newest ${kit.whole(tasks.length)} of ` : ""}${counted(count, "task")}`);
@@ -87,9 +90,8 @@ async function refresh_groups() {
 }
 
 /** Returns the reasons why local workers are not running. */
-async function refresh_workers() {
-  /** @type {{workers: Worker[], missing?: string[]}} */
-  const { workers, missing = [] } = await kit.ask("GET", "/workers");
+async function refresh_workers(/** @type {WorkerList} */ worker_list) {
+  const { workers, missing = [] } = await worker_list;
   tables.workers.tell(workers.sort((one, other) => one.worker_id.localeCompare(other.worker_id)));
   const remarks = [...new Set(workers.map((worker) => worker.remarks).filter(Boolean))].join(" ");
   kit.say("jails", workers.length ? remarks || "All sandbox restrictions are active." : "No worker is connected.");
@@ -98,7 +100,10 @@ async function refresh_workers() {
 
 async function refresh() {
   try {
-    const [missing] = await Promise.all([refresh_workers(), refresh_tasks(), refresh_summary(), refresh_functions(), refresh_groups()]);
+    /** @type {WorkerList} */
+    const worker_list = kit.ask("GET", "/workers");
+    const others = [refresh_tasks(worker_list), refresh_summary(), refresh_functions(), refresh_groups()];
+    const [missing] = await Promise.all([refresh_workers(worker_list), ...others]);
     show_message("trouble", missing);
   } catch (error) {
     show_message("trouble", error instanceof TypeError ? "The service is not responding." : error);

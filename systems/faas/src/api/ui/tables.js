@@ -1,17 +1,13 @@
 // The columns of the tables of tasks, groups, functions and workers.
 /* global kit */
-import { find, link_to, list_link, short_id, state_kind, state_name } from "./view.js";
+import { duration, find, link_to, list_link, short_id, state_kind, state_name, time } from "./view.js";
 
 /** @import { Counts, Group, Registration, TaskRow, Worker } from "./types.d.ts" */
 
-/** Formats a Unix time. The date is omitted if it is today's. */
-function time(/** @type {number} */ seconds) {
-  const date = new Date(seconds * 1000);
-  return date.toDateString() === new Date().toDateString() ? date.toLocaleTimeString() : date.toLocaleString();
-}
-
-/** Returns a task's error. The ID of its cause is shortened, so that more of the message fits into the row. */
-function short_error(/** @type {TaskRow} */ { state, error = "", cause = "" }) {
+/** Returns the most useful fact about a task's state. The ID in an error is shortened, so that more of the message fits into the row. */
+function task_details(/** @type {TaskRow} */ { state, error = "", cause = "", elapsed_s, starts_at, worker }) {
+  if (starts_at !== undefined) return `starts at ${time(starts_at)}`;
+  if (elapsed_s !== undefined) return `for ${duration(elapsed_s)}${worker ? ` on worker ${short_id(worker.worker_id)}` : ""}`;
   return state === "cancelled" ? "" : error.replace(cause, short_id(cause));
 }
 
@@ -19,7 +15,7 @@ function short_error(/** @type {TaskRow} */ { state, error = "", cause = "" }) {
 const TASKS = [
   { name: "Function", of: (row) => row.function || "unknown", href: (row) => link_to({ task: row.task_id }) },
   { name: "State", of: (row) => state_name(row.state), kind: (row) => state_kind(row.state) },
-  { name: "Error", of: short_error, kind: () => "error" },
+  { name: "Details", of: task_details, kind: () => "details" },
   { name: "Group", of: (row) => row.group ?? "" },
   { name: "Attempts", of: (row) => row.attempts, number: true },
   { name: "Accepted", of: (row) => row.accepted_at, show: time },
@@ -58,6 +54,8 @@ const FUNCTIONS = [
   { name: "ID", of: (row) => row.function_id, kind: () => "id wrapped" },
 ];
 
+const failures = (/** @type {Worker} */ { failed, cancelled = 0 }) => failed - cancelled;
+
 /** @type {KitColumn<Worker>[]} */
 const WORKERS = [
   { name: "Worker", of: (row) => short_id(row.worker_id), kind: () => "id" },
@@ -65,7 +63,8 @@ const WORKERS = [
   { name: "Slots", of: (row) => row.slots, number: true },
   { name: "Tasks", of: (row) => row.tasks, number: true },
   { name: "Done", of: (row) => row.done, show: kit.whole, number: true },
-  { name: "Failed", of: (row) => row.failed, show: kit.whole, number: true, kind: (row) => (row.failed ? "bad" : "") },
+  { name: "Failed", of: failures, show: kit.whole, number: true, kind: (row) => (failures(row) ? "bad" : "") },
+  { name: "Cancelled", of: (row) => row.cancelled ?? 0, show: kit.whole, number: true },
   { name: "Mode", of: (row) => row.mode },
   { name: "PID", of: (row) => row.pid, number: true },
   { name: "Python", of: (row) => row.python },

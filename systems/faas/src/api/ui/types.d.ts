@@ -22,10 +22,14 @@ interface Task {
   group?: string;
   error?: string;
   cause?: string;
+  elapsed_s?: number;
+  starts_at?: number;
 }
 
 export interface TaskRow extends Task {
   accepted_at: number;
+  /** The page adds this field from the list of workers. */
+  worker?: Worker;
 }
 
 export interface Status extends Task {
@@ -60,6 +64,9 @@ export interface Worker {
   tasks: number;
   done: number;
   failed: number;
+  /** Dispatchers of an earlier version omit these two fields. */
+  cancelled?: number;
+  task_ids?: string[];
   python: string;
   dill: string;
   jails: string[];

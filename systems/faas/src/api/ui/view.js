@@ -1,6 +1,8 @@
 // Navigation and formatting that all parts of the page share.
 /* global kit */
 
+/** @import { Worker } from "./types.d.ts" */
+
 /** @type {Record<string, string>} */
 const STATE_NAMES = { dead: "out of attempts", waiting: "waiting for inputs" };
 /** @type {Record<string, string>} */
@@ -11,6 +13,23 @@ export const state_name = (/** @type {string} */ state) => STATE_NAMES[state] ??
 export const state_kind = (/** @type {string} */ state) => STATE_KINDS[state] ?? "";
 
 export const short_id = (/** @type {string} */ id) => id.slice(0, 8);
+
+/** Formats a Unix time. The date is omitted if it is today's. */
+export function time(/** @type {number} */ seconds) {
+  const date = new Date(seconds * 1000);
+  return date.toDateString() === new Date().toDateString() ? date.toLocaleTimeString() : date.toLocaleString();
+}
+
+/** Formats a duration, such as "7 s", "2 min 7 s" or "3 h 2 min". */
+export function duration(/** @type {number} */ seconds) {
+  const [hours, minutes, rest] = [seconds / 3600, (seconds / 60) % 60, seconds % 60].map(Math.floor);
+  if (hours) return `${hours} h ${minutes} min`;
+  return minutes ? `${minutes} min ${rest} s` : `${rest} s`;
+}
+
+/** Maps the IDs of running tasks to their workers. */
+export const workers_by_task = (/** @type {Worker[]} */ workers) =>
+  new Map(workers.flatMap((worker) => (worker.task_ids ?? []).map((id) => [id, worker])));
 
 export const find = (/** @type {string} */ id) => /** @type {HTMLElement} */ (document.getElementById(id));
 

@@ -131,9 +131,25 @@ local function get_string(kind, id)
   return value
 end
 
-local function call_in_parts(command, arguments, count)
+-- Runs a command on the keys in `arguments[first .. last]`, which has `width` arguments for each key. A cluster node
+-- that is importing the hash slot refuses a command on several keys unless all of them exist (TRYAGAIN), so a refused
+-- command is repeated for one key at a time. Any other error occurs again, and ends the script.
+local function call_on_keys(command, width, arguments, first, last)
+  local reply = redis.pcall(command, unpack(arguments, first, last))
+  if type(reply) ~= 'table' or not reply.err then
+    return reply
+  end
+  local values = {}
+  for index = first, last, width do
+    reply = redis.call(command, unpack(arguments, index, index + width - 1))
+    values[#values + 1] = command == 'MGET' and reply[1]
+  end
+  return values
+end
+
+local function call_in_parts(command, width, arguments, count)
   for first = 1, count, ARGUMENTS_MAX do
-    redis.call(command, unpack(arguments, first, math.min(count, first + ARGUMENTS_MAX - 1)))
+    call_on_keys(command, width, arguments, first, math.min(count, first + ARGUMENTS_MAX - 1))
   end
 end
 
@@ -149,8 +165,8 @@ local function flush_strings()
       deleted[deleted_count] = key
     end
   end
-  call_in_parts('MSET', written, written_count)
-  call_in_parts('DEL', deleted, deleted_count)
+  call_in_parts('MSET', 2, written, written_count)
+  call_in_parts('DEL', 1, deleted, deleted_count)
 end
 
 -- Returns the strings at `kind .. id` for all `ids`, as they were before this run, with `false` for a missing key.
@@ -161,7 +177,7 @@ local function get_all(kind, ids)
     for index = first, math.min(#ids, first + ARGUMENTS_MAX - 1) do
       keys[index - first + 1] = prefix .. kind .. ids[index]
     end
-    for index, value in ipairs(redis.call('MGET', unpack(keys))) do
+    for index, value in ipairs(call_on_keys('MGET', 1, keys, 1, #keys)) do
       values[first + index - 1] = value and #value == PART_BYTES and get_string(kind, ids[first + index - 1]) or value
     end
   end

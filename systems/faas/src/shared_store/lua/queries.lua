@@ -9,6 +9,7 @@ local function describe_task(task)
   return {
     task.id, task.state, head or false, task.extra.cause or false, task.function_id, function_name(task.function_id),
     task.attempts, task.accepted, task.sent, task.ended, group_of(task) and task.extra.group_name or false,
+    now, task.state == 'delayed' and tonumber(call('ZSCORE', 'delayed', task.id)) or false,
   }
 end
 
