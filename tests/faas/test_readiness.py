@@ -11,6 +11,7 @@ from support.waiting import until
 from faas.calls import Call, post
 from faas.deployment import check_works
 from faas.server import Faas
+from faas.stores import Stores
 
 DISK_BYTES = 128 << 20
 RIGHTS = ["~{faas}:*", "resetchannels", "&{faas}:*", "+@all", "-@dangerous", "+info"]
@@ -104,6 +105,26 @@ def test_a_changed_password_file_is_used_without_a_restart(site):
     assert "second" not in service.process.logged()
 
 
+def test_a_replaced_password_file_stays_hidden_with_its_directory(site):
+    server, folder = site.redis(), site.folder / "secret"
+    server.ask("ACL", "SETUSER", "app", "on", ">first", *RIGHTS)
+    folder.mkdir()
+    (folder / "password").write_text("first")
+    options = ["--store-password-file", folder / "password", "--mount", site.folder, f"--worker-args=--hide {folder}"]
+    service = site.serve("--store", f"redis://app@{server.at}", "-w", 1, *options)
+    check_works(service)
+    for file in (folder / "new", site.folder / "visible"):
+        file.write_text(f"{file.name}-text")
+    (folder / "new").rename(folder / "password")
+    _, seen = service.call(service.register(subprocess.getoutput), f"cat {site.folder}/visible {folder}/password")
+    assert "visible-text" in seen and "new-text" not in seen, seen
+
+
+def test_dht_accepts_the_probe():
+    with Stores("dht") as stores, Faas(store=stores.new()) as service:
+        assert service.get("/readyz").json() == {"ready": True}
+
+
 @pytest.mark.root
 def test_a_full_disk_of_the_log_is_reported(public_path):
     service = Faas(store=f"log:{public_path}/log")
@@ -115,7 +136,7 @@ def test_a_full_disk_of_the_log_is_reported(public_path):
         filler = Path(f"/proc/{service.process.pid}/root{public_path}/filler")
         with pytest.raises(OSError, match="No space"):
             filler.write_bytes(bytes(DISK_BYTES))
-        until(lambda: post(service, Call(function, bytes(1 << 20))).status_code == 503, "the log to fill the disk")
+        until(lambda: post(service, Call(function, bytes(8 << 20))).status_code == 503, "the log to fill the disk")
         # Perhaps only one core's log is full, and any core may accept a new connection.
         for _ in range(10):
             service.http.close()
