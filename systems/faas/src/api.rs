@@ -25,7 +25,7 @@ use crate::dispatch::Dispatcher;
 use crate::message::{Cx, DispatchMessage, Message, OutputQuery, Requester, Response, TaskRequest, Verdict};
 use crate::persistence::{AfterCommit, Store};
 use crate::shared_store::SharedStore;
-use crate::tasks::{TaskState, Waiters};
+use crate::tasks::Waiters;
 use crate::uuid::Uuid;
 use broadcast_query::BroadcastQuery;
 use machine::blob::BLOB_MIN;
@@ -290,9 +290,7 @@ impl Api {
     pub(crate) fn end_waits(&mut self, store: &mut Store, cx: &mut impl Cx) {
         self.poll_questions(store, cx);
         if let Some(latest) = self.answer_by {
-            let runs = |id| {
-                matches!(store.tasks.find(id), Some((_, TaskState::Running))) && !store.tasks.is_absent(id)
-            };
+            let runs = |id| store.tasks.is_dispatched(id) && !store.tasks.is_absent(id);
             self.waiters.wait_at_most(cx.now(), latest, runs);
         }
         while let Some((id, requester)) = self.waiters.take_due(cx.now()) {

@@ -15,6 +15,7 @@ pub mod protocol;
 mod reserve;
 mod resuming;
 mod sending;
+mod starts;
 mod urgent_tasks;
 mod worker_frames;
 mod worker_registry;
@@ -65,6 +66,8 @@ pub(crate) struct Dispatcher {
     requests: Vec<ConnId>,
     /// When to look for silent workers.
     check_at: Option<Instant>,
+    /// When to look for prefetched tasks that have started.
+    starts_at: Option<Instant>,
     /// Results that are held back until their large values, which are stored separately, are durable.
     held_results: Vec<HeldResult>,
     scratch: Vec<u8>,
@@ -92,6 +95,7 @@ impl Dispatcher {
             workers_changed: false,
             requests: Vec::new(),
             check_at: None,
+            starts_at: None,
             held_results: Vec::new(),
             scratch: Vec::new(),
             shutdown_by: None,

@@ -149,10 +149,28 @@ pub enum DispatchMessage {
     Offer { tasks: u32, kinds: Vec<WorkerKind>, priority_min: i8 },
     /// The reply to `Offer`. It is sent after all tasks that are lent in response to the offer.
     OfferAnswered,
-    /// The priority of the sender's next task, or 0 if it has no task with a positive priority.
-    NextPriority { priority: i8 },
+    /// The priority of the sender's next task has changed.
+    NextPriority(NextPriority),
+    /// This attempt of the receiver's task is running.
+    Started { task: u128, attempt: u32 },
     /// New output of an attempt of the receiver's task.
     Output { task: u128, attempt: u32, offset: u64, text: String },
+}
+
+/// The priority of a core's next task. See `dispatch/urgent_tasks.rs`.
+#[derive(Archive, Serialize, Clone, Debug, Default, PartialEq, Eq)]
+pub struct NextPriority {
+    /// The highest priority among the ready tasks, or `None` if no task can outrank those of another core.
+    pub highest: Option<i8>,
+    /// The kinds of workers that can run no task of that priority, each with the highest priority that it can run.
+    pub exceptions: Vec<(WorkerKind, Option<i8>)>,
+}
+
+impl From<&ArchivedNextPriority> for NextPriority {
+    fn from(it: &ArchivedNextPriority) -> Self {
+        let exceptions = it.exceptions.iter().map(|entry| ((&entry.0).into(), entry.1.as_ref().copied()));
+        Self { highest: it.highest.as_ref().copied(), exceptions: exceptions.collect() }
+    }
 }
 
 /// The properties that determine which tasks a worker can run.

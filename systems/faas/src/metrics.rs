@@ -26,7 +26,7 @@ struct Sizes {
 
 impl From<&Store> for Sizes {
     fn from(store: &Store) -> Self {
-        let queued = store.tasks.queued();
+        let queued = store.tasks.queued_by_state();
         Self {
             ready: queued.ready,
             delayed: queued.delayed,
@@ -71,7 +71,7 @@ pub(crate) fn write(core: CoreId, api: &Api, dispatcher: &Dispatcher, into: &mut
     into.gauge("faas_tasks_ready", "tasks waiting for a slot", sizes.ready as i64);
     into.gauge("faas_tasks_delayed", "tasks waiting for their start time or a retry", sizes.delayed as i64);
     into.gauge("faas_tasks_held", "tasks waiting for an input or a concurrency limit", sizes.held as i64);
-    into.gauge("faas_tasks_running", "tasks assigned to a worker", sizes.running as i64);
+    into.gauge("faas_tasks_running", "tasks running in a slot", sizes.running as i64);
     into.gauge("faas_tasks", "stored tasks, including ended ones", sizes.tasks as i64);
     into.gauge("faas_bytes", "bytes of payloads and results", (sizes.task_bytes + sizes.result_bytes) as i64);
     into.gauge("faas_task_bytes", "bytes used by queued and running tasks", sizes.task_bytes as i64);

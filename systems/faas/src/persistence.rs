@@ -30,7 +30,7 @@ use crate::tasks::{
     failure, given_up,
 };
 use crate::uuid::Uuid;
-use crate::worker_kinds::{Needs, WorkerKinds};
+use crate::worker_kinds::{Needs, WorkerKind, WorkerKinds};
 use core::time::Duration;
 use data_files::{DataFiles, Loads};
 use functions::Removal;
@@ -202,14 +202,23 @@ impl Store {
 
     /// Skips the tasks that the free workers of `core` cannot run, and returns the priority of the next task.
     pub(crate) fn next_priority_for(&mut self, core: CoreId) -> Option<i8> {
-        self.tasks.end_passes();
-        loop {
-            let call = &self.tasks.front()?.call;
-            if self.worker_kinds.have_room(core, Needs::new(self.functions.get(call.function), call)) {
-                return Some(call.options.priority);
+        let Self { tasks, functions, worker_kinds, .. } = self;
+        tasks.skip_to(|call| worker_kinds.have_room(core, Needs::new(functions.get(call.function), call)))
+    }
+
+    /// Returns the kinds of workers that can run no ready task of this priority, each with the highest priority that it can run.
+    pub(crate) fn kinds_below(&mut self, priority: i8) -> Vec<(WorkerKind, Option<i8>)> {
+        let Self { tasks, functions, worker_kinds, .. } = self;
+        let mut below: Vec<(WorkerKind, _)> = Vec::new();
+        for kind in worker_kinds.connected() {
+            if below.iter().all(|(listed, _)| listed != kind) {
+                let next =
+                    tasks.skip_to(|call| Needs::new(functions.get(call.function), call).are_met_by(kind));
+                below.extend((next < Some(priority)).then(|| (kind.clone(), next)));
             }
-            self.tasks.pass_next();
         }
+        tasks.end_passes();
+        below
     }
 
     /// Lets `holder` continue an attempt that a worker began before it reconnected. Returns `false` if the attempt is no longer wanted.

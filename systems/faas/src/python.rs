@@ -16,6 +16,7 @@ pub const SOURCE: &str = concat!(
     module!("versions"),
     module!("limits"),
     module!("pickling"),
+    module!("recalls"),
     module!("live_output"),
     module!("output"),
     module!("data"),

@@ -340,8 +340,12 @@ impl SharedStore {
         }
         let calls = reply.list();
         self.exchange.on_reply(reply.list(), !calls.is_empty(), cx.now());
-        for (attempt, call) in attempts.zip(calls.each(Reply::bytes)) {
+        let running: Vec<u64> = reply.list().each(Reply::number).collect();
+        for (position, (attempt, call)) in (1..).zip(attempts.zip(calls.each(Reply::bytes))) {
             self.loader.add(attempt, &call.into(), &mut self.attempts, dispatcher);
+            if running.binary_search(&position).is_ok() {
+                self.attempts.mark_running(attempt);
+            }
         }
         if let Some((route, why)) = worker_list::explain_route(reply.list()) {
             self.run(Operation::new("refuse").text(route).failure("RuntimeError", &why, &self.config));

@@ -97,6 +97,8 @@ pub(crate) struct Tasks {
     /// unrelated to the named groups in `groups`.
     queue_groups: UuidMap<u32>,
     last_queue_group: u32,
+    /// The leased tasks that are not known to have started. Clients see them as queued.
+    prefetched: UuidMap<()>,
     groups: Groups,
     /// The tasks that wait for their worker to reconnect (`LeaseHolder::Absent`), and the time at which they stop waiting.
     absent: BTreeSet<Uuid>,
@@ -135,6 +137,19 @@ impl Tasks {
         self.queue.counts()
     }
 
+    /// Like `queued`, but counts prefetched tasks as ready, as clients see them.
+    pub(crate) fn queued_by_state(&self) -> QueueCounts {
+        let mut counts = self.queue.counts();
+        counts.ready += self.prefetched.len();
+        counts.leased -= self.prefetched.len();
+        counts
+    }
+
+    /// Whether the task may have started and its result is not durable yet. Unlike `TaskState::Running`, this includes prefetched tasks.
+    pub(crate) fn is_dispatched(&self, id: Uuid) -> bool {
+        self.prefetched.contains_key(&id) || matches!(self.find(id), Some((_, TaskState::Running)))
+    }
+
     pub(crate) fn counts(&self) -> Counts {
         self.counts
     }
@@ -161,6 +176,7 @@ impl Tasks {
     fn state<'a>(&self, task: &'a Task) -> TaskState<'a> {
         match &task.stage {
             Stage::Queued(item) => match self.queue.state(*item) {
+                Some(State::Leased(_)) if self.prefetched.contains_key(&task.id) => TaskState::Queued,
                 Some(State::Leased(_)) => TaskState::Running,
                 Some(State::Delayed(_)) => TaskState::Delayed,
                 Some(State::Dead) if self.inputs.is_waiting(task.id) => TaskState::Waiting,

@@ -142,6 +142,11 @@ impl WorkerKinds {
         needs == Needs::default() || needs.are_met_by_any(&self.with_room[core.index()])
     }
 
+    /// Returns the kinds of the workers of all cores. A kind may appear once for each core.
+    pub(crate) fn connected(&self) -> impl Iterator<Item = &WorkerKind> {
+        self.by_core.iter().flatten()
+    }
+
     /// Whether `core` has a worker of this kind.
     pub(crate) fn is_on(&self, core: CoreId, kind: &WorkerKind) -> bool {
         self.by_core[core.index()].contains(kind)

@@ -197,7 +197,7 @@ impl Api {
 /// Formats this core's counts for the summary.
 fn summary(dispatcher: &Dispatcher) -> String {
     let store = &dispatcher.store;
-    let queued = store.tasks.queued();
+    let queued = store.tasks.queued_by_state();
     let total =
         |count: fn(Counts) -> u64| count(store.tasks.recovered_counts()) + count(store.tasks.counts());
     format!(

@@ -331,7 +331,7 @@ pub(super) fn write_worker(mode: Mode, core: CoreId, worker: &Worker, info: &Wor
         info.pid,
         info.slots,
         info.window,
-        worker.tasks(),
+        worker.running_tasks(),
         worker.done,
         worker.failed,
         worker.cancelled,

@@ -113,8 +113,7 @@ impl Api {
     ) {
         let mut cancelled = Vec::new();
         for id in tasks {
-            let is_running = matches!(dispatcher.store.tasks.find(id), Some((_, TaskState::Running)));
-            let is_spared = only_queued && is_running;
+            let is_spared = only_queued && dispatcher.store.tasks.is_dispatched(id);
             if !is_spared && dispatcher.cancel_task(id, cx) {
                 cancelled.push(format!("\"{id}\""));
             }

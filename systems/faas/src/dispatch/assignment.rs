@@ -1,12 +1,14 @@
-//! Assigns each task to the least loaded worker that has room for it. Tasks borrowed from other cores go first.
+//! Assigns each task to the least loaded worker that has room for it. Tasks go in order of priority. Among tasks of equal
+//! priority, those borrowed from other cores go first.
 
-use super::Dispatcher;
 use super::protocol::write_no_task;
 use super::sending::FRAME_BYTES;
 use super::worker_registry::least_loaded;
+use super::{Dispatcher, LeaseEvent};
 use crate::message::Cx;
-use crate::tasks::LeaseHolder;
+use crate::tasks::{LeaseHolder, LeasedTask};
 use crate::worker_kinds::Needs;
+use machine::ConnId;
 
 impl Dispatcher {
     /// Runs after each event. Assigns tasks to this core's workers, and lends tasks to cores whose workers have room.
@@ -29,41 +31,72 @@ impl Dispatcher {
     }
 
     fn assign(&mut self, cx: &mut impl Cx) {
+        // The highest priority among the skipped tasks that wait for a free slot. Tasks with a lower priority are not prefetched, because
+        // no slot would ever become free.
+        let mut skipped = None;
         loop {
-            let Self { store, lending, workers, .. } = self;
+            let Self { store, lending, workers, urgent, .. } = self;
+            let own = store.tasks.front().map(|task| &task.call);
             let borrowed = lending.next_call();
+            let borrowed =
+                borrowed.filter(|call| own.is_none_or(|own| own.options.priority <= call.options.priority));
             let is_borrowed = borrowed.is_some();
-            let Some(call) = borrowed.or_else(|| store.tasks.front().map(|task| &task.call)) else { return };
+            let Some(call) = borrowed.or(own) else { return };
             let priority = call.options.priority;
             let function = store.functions.get(call.function);
             let run_us = function.and_then(|function| function.run_us);
+            // A prefetched task would count towards its function's concurrency limit without running.
+            let is_limited = function.is_some_and(|function| function.settings.concurrency.is_some());
+            let may_prefetch = !is_limited && skipped <= Some(priority);
             let needs = Needs::new(function, call);
-            let Some(conn) = least_loaded(workers, needs, run_us) else {
-                if is_borrowed {
-                    self.return_borrowed(cx);
+            let conn = least_loaded(workers, needs, run_us.filter(|_| may_prefetch));
+            let can_wait = conn.is_some() || workers.values().any(|worker| needs.are_met_by(worker.kind()));
+            match conn.map(|conn| (conn, urgent.outranking(workers[&conn].kind(), priority))) {
+                Some((conn, None)) => {
+                    if self.urgent.is_offering || (!is_borrowed && self.offer_room(priority, cx)) {
+                        return;
+                    }
+                    let task = if is_borrowed {
+                        self.lending.next()
+                    } else {
+                        self.store.lease_next(LeaseHolder::Worker(conn), cx)
+                    };
+                    if let Some(task) = task {
+                        self.assign_to(conn, task, run_us, cx);
+                    }
                     continue;
                 }
-                let (has_room, can_wait) = (
-                    workers.values().any(|worker| worker.room(None) > 0),
-                    workers.values().any(|worker| needs.are_met_by(worker.kind())),
-                );
-                // If all workers are busy and one of them could run the task, stop until a worker has room. Otherwise
-                // the task needs a different kind of worker. `pass_next` then skips or fails the task, so that it does
-                // not block the tasks of other functions.
-                if (can_wait && !has_room) || !store.pass_next(has_room, cx) {
-                    return;
-                }
-                continue;
-            };
-            if self.offer_to_urgent(conn, priority, cx) || (!is_borrowed && self.offer_room(priority, cx)) {
+                Some((conn, Some(core))) if self.offer_to_urgent(core, conn, priority, cx) => return,
+                Some((_, Some(_))) | None => {}
+            }
+            if is_borrowed {
+                self.return_borrowed(cx);
+            } else if self.skip_next(can_wait, cx) {
+                skipped = skipped.max(can_wait.then_some(priority));
+            } else {
+                // A borrowed task with a lower priority must not wait here, because another core may have room for it.
+                while self.return_borrowed(cx) {}
                 return;
             }
-            let lease = || self.store.lease_next(LeaseHolder::Worker(conn), cx);
-            let Some(task) = self.lending.next().or_else(lease) else { continue };
-            let worker = self.workers.get_mut(&conn).expect("the worker was just selected");
-            // A large payload may occupy the connection for a long time, so assign nothing more to this worker until the payload is sent.
-            worker.is_congested |= task.call.payload.len() > FRAME_BYTES;
-            worker.assign(task, run_us, cx.now());
+        }
+    }
+
+    /// Handles this core's next task when no worker can take it now. `can_wait` means that one of the workers could run it. Returns whether
+    /// to continue with another task.
+    fn skip_next(&mut self, can_wait: bool, cx: &mut impl Cx) -> bool {
+        let has_room = self.workers.values().any(|worker| worker.room(None) > 0);
+        // If all workers are busy and one of them could run the task, stop until a worker has room. Otherwise the task needs a different
+        // kind of worker. `pass_next` then skips or fails the task, so that it does not block the tasks of other functions.
+        (has_room || !can_wait) && self.store.pass_next(has_room, cx)
+    }
+
+    fn assign_to(&mut self, conn: ConnId, task: LeasedTask, run_us: Option<u64>, cx: &mut impl Cx) {
+        let worker = self.workers.get_mut(&conn).expect("the worker was just selected");
+        // A large payload may occupy the connection for a long time, so assign nothing more to this worker until the payload is sent.
+        worker.is_congested |= task.call.payload.len() > FRAME_BYTES;
+        let (attempt, owner) = (task.attempt, task.owner);
+        if worker.assign(task, run_us, cx.now()) {
+            self.notify_owner(owner, conn, LeaseEvent::Started(attempt), cx);
         }
     }
 }

@@ -108,6 +108,7 @@ impl Dispatcher {
             self.check_heartbeats(cx),
             self.lose_interrupted(cx),
             self.hand_off(cx),
+            self.report_starts(cx),
             self.confirmations.poll(cx),
         ];
         // If a worker has left, request another event immediately, during which the other cores are notified of the change.

@@ -75,6 +75,16 @@ impl Lending {
         announced.left > 0 && announced.kinds.contains(kind)
     }
 
+    /// Whether only free slots may be offered to `core`. See `Announced::is_refused`.
+    pub(super) fn is_refused(&self, core: CoreId) -> bool {
+        self.announced[core.index()].is_refused
+    }
+
+    /// Like `forget_announcement`, but also forgets that a task was returned to `core`.
+    pub(super) fn reset_announcement(&mut self, core: CoreId) {
+        self.announced[core.index()] = Announced::default();
+    }
+
     pub(super) fn forget_announcement(&mut self, core: CoreId) {
         self.announced[core.index()].left = 0;
     }
@@ -164,7 +174,6 @@ impl Dispatcher {
             if self.store.next_priority_for(core) < Some(priority_min) || !self.lend_next(core, cx) {
                 break;
             }
-            self.urgent.on_offer_used();
         }
         self.lending.room[core.index()] = 0;
         self.publish_priority(cx);

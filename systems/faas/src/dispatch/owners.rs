@@ -13,6 +13,8 @@ use rkyv::primitive::{ArchivedU32, ArchivedU128};
 /// A change of a lease.
 #[derive(Debug)]
 pub(crate) enum LeaseEvent {
+    /// The attempt is running.
+    Started(Attempt),
     /// The attempt has a result. Its worker keeps the result until [`Dispatcher::acknowledge`] is called.
     Result(AttemptResult),
     /// The attempt was lost with its worker or process, for this reason. It may have started.
@@ -35,6 +37,7 @@ impl Dispatcher {
         }
         let holder = LeaseHolder::Worker(conn);
         match event {
+            LeaseEvent::Started(attempt) => self.store.tasks.mark_running(attempt, holder),
             LeaseEvent::Result(result) => self.store.complete(&result, holder, cx),
             LeaseEvent::Lost(attempt, reason) => self.store.lose_attempt(attempt, holder, &reason, cx),
             LeaseEvent::Returned(attempt) => self.store.give_back(attempt, holder, cx),
@@ -51,6 +54,10 @@ impl Dispatcher {
     pub(super) fn notify_lender(&mut self, owner: Owner, event: LeaseEvent, cx: &mut impl Cx) {
         let Owner::Core(core) = owner else { return self.shared_events.push(event) };
         match event {
+            LeaseEvent::Started(Attempt { task, number }) => {
+                let started = DispatchMessage::Started { task: task.0, attempt: number };
+                cx.send_to_core(core, Message::Dispatch(started));
+            }
             LeaseEvent::Result(result) => {
                 let (message, blob) = result.pack();
                 cx.send_with_blob(Peer::Core(core), message, blob);
@@ -112,8 +119,9 @@ impl Dispatcher {
                     text: text.to_string(),
                 });
             }
-            ArchivedDispatchMessage::NextPriority { priority } => {
-                self.urgent.priorities.insert(from, *priority);
+            ArchivedDispatchMessage::NextPriority(next) => self.urgent.on_published(from, next.into()),
+            ArchivedDispatchMessage::Started { task, attempt: number } => {
+                self.store.tasks.mark_running(attempt(*task, *number), LeaseHolder::Core(from));
             }
             ArchivedDispatchMessage::OfferAnswered if self.urgent.is_offering => {
                 self.urgent.is_offering = false

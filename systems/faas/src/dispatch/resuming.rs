@@ -140,7 +140,7 @@ impl Dispatcher {
         let Some(worker) = self.workers.get_mut(&conn) else { return };
         worker.resuming.remove(&attempt);
         if is_granted {
-            worker.add_lease(attempt, owner, None, None, cx.now());
+            worker.add_lease(attempt, owner, None, None, true, cx.now());
         }
         cx.write(
             conn,

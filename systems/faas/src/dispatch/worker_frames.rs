@@ -86,7 +86,7 @@ impl Dispatcher {
             _ if !is_registered => return Err("a worker's first frame must be its registration".to_owned()),
             Frame::RequestTask { more } => {
                 worker.requested = worker.requested.saturating_add(more);
-                worker.is_unavailable = false;
+                (worker.is_leaving, worker.is_full) = (false, false);
                 self.requests.push(conn);
             }
             Frame::ResultReady { session, reports } => {
@@ -103,8 +103,9 @@ impl Dispatcher {
                 }
             }
             Frame::Heartbeat(heartbeat) => {
-                worker.is_unavailable =
-                    heartbeat.is_leaving || (worker.is_unavailable && worker.active_tasks() > 0);
+                let is_busy = worker.active_tasks() > 0;
+                worker.is_leaving = heartbeat.is_leaving || (worker.is_leaving && is_busy);
+                worker.is_full &= is_busy;
                 self.scratch.clear();
                 protocol::write_heartbeat(&mut self.scratch, heartbeat);
                 cx.write(conn, &self.scratch);
@@ -142,7 +143,7 @@ impl Dispatcher {
             Extension::Held(attempts) => worker.add_held(&attempts)?,
             Extension::Join { labels } => self.join(conn, &labels, cx),
             Extension::Blocked(count) => {
-                worker.is_unavailable &= count <= worker.blocked;
+                worker.is_full &= count <= worker.blocked;
                 worker.blocked = count;
             }
             Extension::Output { attempt: (task, number), offset, text } => {
@@ -241,7 +242,8 @@ impl Dispatcher {
                         worker.known_functions.retain(|id| Some(*id) != lease.function)
                     }
                     ReturnReason::NeedsData => {}
-                    ReturnReason::NoRoom | ReturnReason::ShuttingDown => worker.is_unavailable = true,
+                    ReturnReason::NoRoom => worker.is_full = true,
+                    ReturnReason::ShuttingDown => worker.is_leaving = true,
                 }
                 return self.notify_owner(lease.owner, conn, LeaseEvent::Returned(attempt), cx);
             }

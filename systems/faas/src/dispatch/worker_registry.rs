@@ -35,9 +35,10 @@ pub(crate) struct Worker {
     pub(super) has_opened: bool,
     /// In pull mode, the number of tasks that the worker has requested but not received.
     pub(super) requested: u32,
-    /// The worker has no room or is shutting down. It gets no tasks until it requests more or has finished all of its
-    /// tasks.
-    pub(super) is_unavailable: bool,
+    /// The worker is shutting down. It gets no tasks until it requests more or has finished all of its tasks.
+    pub(super) is_leaving: bool,
+    /// The worker has returned a task for lack of room. It gets no tasks until it requests more, or one of its tasks ends or blocks.
+    pub(super) is_full: bool,
     /// The number of the worker's tasks that wait for other tasks, and therefore occupy no slot.
     pub(super) blocked: u32,
     /// The connection's output buffer is full.
@@ -54,6 +55,8 @@ pub(crate) struct Worker {
     pub(super) reserve: Reserve,
     load_us: u64,
     assigned: u64,
+    /// The number of leases with `is_running` set.
+    running: u32,
     /// When the worker last sent something, or last went from idle to busy.
     pub(super) last_seen: Instant,
     /// How many bytes of an incomplete frame were buffered at the last heartbeat check.
@@ -117,6 +120,8 @@ pub(super) struct Lease {
     /// How long the task is expected to take.
     cost_us: u64,
     order: u64,
+    /// Whether the task's owner counts the task as running.
+    is_running: bool,
 }
 
 impl Worker {
@@ -133,7 +138,8 @@ impl Worker {
             unacked: UnackedResults::default(),
             has_opened: false,
             requested: 0,
-            is_unavailable: false,
+            is_leaving: false,
+            is_full: false,
             blocked: 0,
             is_congested: false,
             sender: FrameSender::default(),
@@ -145,6 +151,7 @@ impl Worker {
             reserve: Reserve::default(),
             load_us: 0,
             assigned: 0,
+            running: 0,
             last_seen: now,
             unread_bytes: 0,
             done: 0,
@@ -190,7 +197,8 @@ impl Worker {
     /// Returns how many more tasks the worker can take if each task runs for `run_us` microseconds. If the run time is
     /// unknown, only free slots count.
     pub(crate) fn room(&self, run_us: Option<u64>) -> u32 {
-        let is_ready = !self.is_unavailable
+        let is_ready = !self.is_leaving
+            && !self.is_full
             && !self.is_congested
             && !self.sender.is_waiting()
             && self.resuming.is_empty()
@@ -212,11 +220,13 @@ impl Worker {
         }
     }
 
-    /// Leases a task to the worker. `run_us` is the function's mean run time, if it is known.
-    pub(super) fn assign(&mut self, task: LeasedTask, run_us: Option<u64>, now: Instant) {
+    /// Leases a task to the worker. `run_us` is the function's mean run time, if it is known. Returns whether the task gets a free slot.
+    pub(super) fn assign(&mut self, task: LeasedTask, run_us: Option<u64>, now: Instant) -> bool {
+        let is_running = self.tasks() < self.places();
         self.requested = self.requested.saturating_sub(1);
-        self.add_lease(task.attempt, task.owner, Some(task.call.function), run_us, now);
+        self.add_lease(task.attempt, task.owner, Some(task.call.function), run_us, is_running, now);
         self.batch.push(task);
+        is_running
     }
 
     pub(super) fn add_lease(
@@ -225,6 +235,7 @@ impl Worker {
         owner: Owner,
         function: Option<Uuid>,
         run_us: Option<u64>,
+        is_running: bool,
         now: Instant,
     ) {
         if self.leases.is_empty() {
@@ -235,8 +246,40 @@ impl Worker {
         let cost_us =
             run_us.map_or(self.reserve.load_max_us(self.reserve.short_us()), |run_us| run_us + OVERHEAD_US);
         self.load_us += cost_us;
-        let lease = Lease { owner, function, since: now, cost_us, order: self.assigned };
-        self.load_us -= self.leases.insert(attempt, lease).map_or(0, |old| old.cost_us);
+        let lease = Lease { owner, function, since: now, cost_us, order: self.assigned, is_running };
+        self.running += u32::from(is_running);
+        if let Some(old) = self.leases.insert(attempt, lease) {
+            self.load_us -= old.cost_us;
+            self.running -= u32::from(old.is_running);
+        }
+    }
+
+    /// Returns how many tasks the worker can have started at once.
+    fn places(&self) -> u32 {
+        self.info.as_ref().map_or(0, |info| info.slots).saturating_add(self.blocked)
+    }
+
+    /// Returns how many tasks are running, as opposed to prefetched.
+    pub(crate) fn running_tasks(&self) -> u32 {
+        self.tasks().min(self.places())
+    }
+
+    /// Returns how many prefetched tasks have started without the knowledge of their owners.
+    pub(super) fn unreported_starts(&self) -> u32 {
+        self.running_tasks().saturating_sub(self.running)
+    }
+
+    /// Marks the oldest prefetched tasks as running, one for each unreported start, and returns them.
+    pub(super) fn start_oldest(&mut self) -> Vec<(Attempt, Owner)> {
+        let count = self.unreported_starts();
+        self.running += count;
+        let mut prefetched: Vec<_> = self.leases.iter_mut().filter(|(_, lease)| !lease.is_running).collect();
+        prefetched.sort_unstable_by_key(|(_, lease)| lease.order);
+        let start = |(attempt, lease): (&Attempt, &mut Lease)| {
+            lease.is_running = true;
+            (*attempt, lease.owner)
+        };
+        prefetched.into_iter().take(count as usize).map(start).collect()
     }
 
     /// Takes back a task that has not been sent. In pull mode, the worker's count of requested tasks is restored, so that it gets another
@@ -251,8 +294,9 @@ impl Worker {
     pub(super) fn end_lease(&mut self, attempt: Attempt) -> Option<Lease> {
         let lease = self.leases.remove(&attempt)?;
         self.load_us -= lease.cost_us;
-        // A worker that had no room is available again once all of its tasks have ended, whatever their outcome.
-        self.is_unavailable &= self.active_tasks() > 0;
+        self.running -= u32::from(lease.is_running);
+        self.is_leaving &= self.active_tasks() > 0;
+        self.is_full = false;
         Some(lease)
     }
 

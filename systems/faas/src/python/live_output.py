@@ -9,6 +9,7 @@ import fcntl
 import mmap
 import os
 
+from .recalls import Recalls
 from .restrictions import call
 
 MFD_CLOEXEC = 1
@@ -23,12 +24,14 @@ class OutputFile:
 
     def __init__(self) -> None:
         self.ids = mmap.mmap(-1, 2 * ID)
+        self.recalls = Recalls()  # This memory is shared by the same two processes.
         # A Python built against an old C library, such as conda's, has no `os.memfd_create`.
         self.fd = call("memfd_create", b"printed", MFD_CLOEXEC)
         fcntl.fcntl(self.fd, fcntl.F_SETFL, os.O_RDWR | os.O_APPEND)
 
     def close(self) -> None:
         self.ids.close()
+        self.recalls.close()
         os.close(self.fd)
 
     def begin(self, task: bytes) -> None:

@@ -10,9 +10,10 @@ If HAS_ENV is set, a length (4) and the environment variables come next, each as
 HAS_INPUTS is set, the number of inputs (4) is the last field before the arguments. Each input follows the task as a
 record of its own, with a count (2) of hashes, the hashes, and a pickle.
 
-Report, from the slot: task ID (16), attempt (4), outcome (1), failure kind (1), whether the slot is about to exit (1),
+Report, from the slot: task ID (16), attempt (4), outcome (1), failure kind (1), flags (1),
 run time in microseconds (8), message length (2), output length (4), traceback length (4), number of hashes (2),
-hashes (32 each), message, output, traceback, and finally the pickled value or exception.
+hashes (32 each), message, output, traceback, and finally the pickled value or exception. The flag RETIRES means that
+the slot is about to exit, and SKIPS that it skips the tasks that the worker has recalled (see recalls.py).
 
 A report with the outcome PRINTED may precede the final report. Its value field holds the last part of the task's
 output, and its run time field holds the offset at which that part begins.
@@ -39,6 +40,7 @@ HELLO = struct.Struct("<Q16s")
 RELAY = struct.Struct("<16sBB")
 
 COMPLETED, FAILED, PRINTED = 0, 1, 2
+RETIRES, SKIPS = 1, 2
 RAISED, FUNCTION, ARGUMENTS, RESULT, OUTPUT = 1, 2, 3, 4, 8
 HAS_CODE, FORGET_OTHERS, HAS_DATA, READS_DATA, HAS_ENV, HAS_INPUTS = 1, 2, 4, 8, 16, 32
 
@@ -109,11 +111,11 @@ def send_output(conn: socket.socket, task: Task, position: int, output: bytes) -
     conn.sendall(LENGTH.pack(len(head) + len(output)) + head + output)
 
 
-def send_report(conn: socket.socket, task: Task, ended: Ended, retires: bool, output: bytes) -> None:
+def send_report(conn: socket.socket, task: Task, ended: Ended, flags: int, output: bytes) -> None:
     outcome, kind, text, value, ran_ns, traceback, data = ended
     message = text.encode("utf-8", "replace")[:MESSAGE_MAX] if text else b""
     lengths = len(message), len(output), len(traceback), len(data)
-    head = REPORT.pack(task.id, task.attempt, outcome, kind, retires, ran_ns // 1000, *lengths)
+    head = REPORT.pack(task.id, task.attempt, outcome, kind, flags, ran_ns // 1000, *lengths)
     if data:
         head += bytes.fromhex("".join(data))
     parts = head + message + output + traceback

@@ -81,6 +81,7 @@ class Slot:
         self.env = b""
         self.globals: initializer.SharedGlobals | None = None
         self.preloaded = config["preloaded"]
+        self.skips = 0  # How many of the next tasks the worker has recalled.
         self.main = sys.modules["__main__"]
         self.data = os.path.join(config["directory"], "data")
 
@@ -160,6 +161,9 @@ class Slot:
             pass
 
     def run(self, task: Task) -> None:
+        if self.skips:
+            self.skips -= 1
+            return
         if task.flags & records.FORGET_OTHERS:
             self.functions.clear()
         if self.cpu:
@@ -196,7 +200,8 @@ class Slot:
             self.writer.remove(written)
         RELAY.end_task()
         self.retires |= not self.state.is_alone() or RELAY.is_used
-        records.send_report(self.conn, task, ended, self.retires, printed)
+        self.skips = self.output.file.recalls.end_task()
+        records.send_report(self.conn, task, ended, self.retires | (self.skips and records.SKIPS), printed)
         if not self.retires:
             # Clean up while the worker reads the report.
             try:

@@ -5,6 +5,7 @@ number that identifies a slot's process:
     start LAUNCH SECRET
     kill LAUNCH
     output LAUNCH TASK POSITION
+    recall LAUNCH NUMBER COUNT     (see recalls.py)
     import MODULE
 
 The zygote writes these events to the worker, one per line:
@@ -13,6 +14,7 @@ The zygote writes these events to the worker, one per line:
     ended LAUNCH exit|signal NUMBER
     gone LAUNCH
     unstarted LAUNCH MESSAGE
+    recalled LAUNCH NUMBER
     output LAUNCH TASK POSITION BASE64     (an answer ends with a line whose BASE64 is empty)
     printed LAUNCH TASK POSITION BASE64    (the output for the result of a task whose slot has ended)
 """
@@ -98,6 +100,10 @@ class Zygote:
         launch = int(line[1])
         if line[0] == b"output":
             return self.send_output(launch, line[2].decode(), int(line[3]))
+        if line[0] == b"recall":
+            if launch in self.outputs and self.outputs[launch].recalls.request(int(line[2]), int(line[3])):
+                send_event(f"recalled {launch} {int(line[2])}")
+            return
         if line[0] == b"kill":
             if launch in self.pids:
                 end_group(self.pids[launch])

@@ -36,6 +36,8 @@ enum Report {
 struct Held {
     function: Option<Uuid>,
     data: Vec<DataId>,
+    /// Whether the store counts the attempt as running, as opposed to prefetched.
+    is_running: bool,
 }
 
 #[derive(Debug, Default)]
@@ -73,6 +75,11 @@ impl Attempts {
         self.held.entry(attempt).or_default().function = function;
     }
 
+    /// Records that the store counts the attempt as running. Returns `false` if that was known, or if the attempt is not held.
+    pub(super) fn mark_running(&mut self, attempt: Attempt) -> bool {
+        self.held.get_mut(&attempt).is_some_and(|held| !core::mem::replace(&mut held.is_running, true))
+    }
+
     /// Keeps data in the cache for as long as the attempt is held.
     pub(super) fn pin(&mut self, attempt: Attempt, data: &[DataId], cache: &mut Store) {
         if let Some(held) = self.held.get_mut(&attempt) {
@@ -99,6 +106,7 @@ impl Attempts {
                 self.held.entry(*attempt).or_default();
                 (*attempt, true)
             }
+            LeaseEvent::Started(attempt) => (*attempt, self.mark_running(*attempt)),
             LeaseEvent::Output(piece) => (piece.attempt, self.reports.len() < OUTPUT_BACKLOG_MAX),
             LeaseEvent::Result(result) => {
                 if !self.release(result.attempt, cache, now) {
@@ -196,6 +204,7 @@ impl Attempts {
                 Report::Event(LeaseEvent::Output(piece)) => {
                     begin("output").text(piece.offset).bytes(&piece.text)
                 }
+                Report::Event(LeaseEvent::Started(_)) => begin("started"),
                 Report::Event(LeaseEvent::Returned(_)) => begin("returned"),
                 Report::Event(LeaseEvent::Detached(_)) => begin("detached"),
                 Report::Event(LeaseEvent::Resume(_)) => begin("resumed"),

@@ -128,6 +128,19 @@ impl Tasks {
         self.queue.end_passes();
     }
 
+    /// Skips exactly the tasks that precede the first one whose call matches, and returns the priority of that task.
+    pub(crate) fn skip_to(&mut self, is_match: impl Fn(&Call) -> bool) -> Option<i8> {
+        self.end_passes();
+        loop {
+            let call = &self.front()?.call;
+            if is_match(call) {
+                return Some(call.options.priority);
+            }
+            self.pass_next();
+        }
+    }
+
+    /// Leases the next task. It counts as queued until [`mark_running`](Self::mark_running) is called.
     pub(crate) fn lease_next(
         &mut self,
         holder: LeaseHolder,
@@ -139,9 +152,18 @@ impl Tasks {
         task.attempts = lease.attempt;
         task.previous_attempt = core::mem::replace(&mut task.last_attempt, LastAttempt::Sent);
         task.times.sent = wall.micros();
+        self.prefetched.insert(task.id, ());
         let attempt = Attempt { task: task.id, number: lease.attempt };
         let call = task.call.clone().with_values(self.inputs.values(task.id));
         Some(LeasedTask { attempt, owner: Owner::Core(owner), call })
+    }
+
+    /// Marks a leased task as running, unless the lease has ended.
+    pub(crate) fn mark_running(&mut self, attempt: Attempt, holder: LeaseHolder) {
+        let is_latest = self.get(attempt.task).is_some_and(|task| task.attempts == attempt.number);
+        if is_latest && self.is_leased_to(attempt.task, holder) {
+            self.prefetched.remove(&attempt.task);
+        }
     }
 
     /// Accepts a result from the lease holder and moves the task to `Stage::Ending`, where it stays until the result is durable. Any other
@@ -168,6 +190,7 @@ impl Tasks {
         let item = self.queue_key(attempt.task);
         let was_held = item.is_some_and(|item| self.queue.give_back(item, attempt.number, holder));
         if was_held {
+            self.prefetched.remove(&attempt.task);
             self.release_number(attempt);
         }
         was_held

@@ -22,6 +22,7 @@ impl Tasks {
     }
 
     pub(super) fn set_ending(&mut self, id: Uuid, result: TaskResult) {
+        self.prefetched.remove(&id);
         self.data_uses.add(&result.data);
         let mut unused: Arc<[DataId]> = Arc::default();
         self.change(id, |task| {
@@ -101,6 +102,7 @@ impl Tasks {
             Stage::Queued(item) => {
                 uses.remove(arguments);
                 self.queue.remove(*item);
+                self.prefetched.remove(&id);
             }
             Stage::Ending(result) => {
                 uses.remove(arguments);

@@ -36,6 +36,7 @@ impl Tasks {
             task.times.sent = now.wall.micros();
         }
         self.queue.reassign(item, attempt.number, tried + u32::from(!is_counted), holder);
+        self.prefetched.remove(&attempt.task);
         if holder == LeaseHolder::Absent {
             self.absent.insert(attempt.task);
             self.absent_until = now.at + RESUME_GRACE;
@@ -88,7 +89,7 @@ impl Tasks {
         self.queued().leased > self.absent.iter().filter(|id| self.is_absent(**id)).count()
     }
 
-    fn is_leased_to(&self, id: Uuid, holder: LeaseHolder) -> bool {
+    pub(super) fn is_leased_to(&self, id: Uuid, holder: LeaseHolder) -> bool {
         self.queue_key(id).and_then(|item| self.queue.state(item)) == Some(State::Leased(holder))
     }
 }

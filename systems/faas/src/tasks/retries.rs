@@ -27,6 +27,7 @@ impl Tasks {
             return None;
         }
         self.counts.lost += 1;
+        self.prefetched.remove(&attempt.task);
         self.get_mut(attempt.task)?.last_attempt = LastAttempt::Lost;
         Some((lost, self.queue.tried(item)))
     }
@@ -56,6 +57,7 @@ impl Tasks {
         task.last_attempt = LastAttempt::Reported;
         task.not_before = (now.wall + doubled).micros();
         self.counts.retried += 1;
+        self.prefetched.remove(&attempt.task);
         Some((task.retried, task.not_before))
     }
 

@@ -149,13 +149,13 @@ pub(crate) enum Stage {
 /// A task's state as clients see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TaskState<'a> {
-    /// The task is waiting for a worker.
+    /// The task is waiting for a slot, here or on a worker.
     Queued,
     /// The task is waiting for its start time, or for the backoff after an attempt.
     Delayed,
     /// The task is waiting for its inputs.
     Waiting,
-    /// The task is leased to a worker.
+    /// The task has started on a worker.
     Running,
     /// The task has ended.
     Ended(&'a TaskResult),

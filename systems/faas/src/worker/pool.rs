@@ -2,12 +2,15 @@
 //!
 //! A slot is normally sent one task at a time, so that no task waits behind a long one. The exception is functions with short run times
 //! (*quick* functions): a slot is sent several of their tasks in advance, so that it can start the next task without waiting for the
-//! worker. Every task must be reported exactly once, even if a slot, its connection, the zygote (the process that forks the slots) or the
+//! worker. If one of them turns out to be long, `recalls` takes the others back.
+//!
+//! Every task must be reported exactly once, even if a slot, its connection, the zygote (the process that forks the slots) or the
 //! connection to the service fails.
 
 mod connections;
 mod output;
 mod processes;
+mod recalls;
 mod relay;
 mod resuming;
 mod sizing;
@@ -31,6 +34,10 @@ use std::collections::{BTreeSet, VecDeque};
 
 /// The maximum number of quick tasks that a slot holds, including the running one.
 const AHEAD_MAX: usize = 8;
+
+/// A task is sent in advance only if its inputs have at most this many bytes. They are then written at once, because a task that is only
+/// partly written could not be recalled.
+const AHEAD_INPUT_BYTES_MAX: usize = 64 * 1024;
 
 #[derive(Debug)]
 pub(super) struct SlotPool {
@@ -148,7 +155,7 @@ impl SlotPool {
         {
             return Some(at);
         }
-        if !self.run_times.is_quick_function(task.function) {
+        if !self.run_times.is_quick_function(task.function) || task.input_bytes() > AHEAD_INPUT_BYTES_MAX {
             return None;
         }
         let takes_more = |slot: &Slot| {
@@ -181,7 +188,7 @@ impl SlotPool {
         let slot = &mut self.slots[at];
         while slot.inputs_left > 0
             && let (Some(conn), Some(task)) = (slot.conn, slot.sent.back())
-            && cx.writable_bytes(conn) > 0
+            && (slot.sent.len() > 1 || cx.writable_bytes(conn) > 0)
         {
             let input = &task.inputs[task.inputs.len() - slot.inputs_left];
             slot.inputs_left -= 1;

@@ -71,6 +71,11 @@ impl AssignedTask {
         self.data.iter().chain(self.inputs.iter().flat_map(|input| &*input.data)).copied()
     }
 
+    /// Returns the approximate size of the inputs' records, in bytes.
+    pub(super) fn input_bytes(&self) -> usize {
+        self.inputs.iter().map(|input| input.value.len() + size_of_val(&*input.data)).sum()
+    }
+
     /// Builds a report with the given queue and run times, and without output or data.
     pub(super) fn report<'a>(&self, (queued_us, run_us): (u64, u64), end: AttemptEnd<'a>) -> Report<'a> {
         let (task, attempt) = (self.id, self.attempt);
@@ -136,6 +141,10 @@ pub(super) struct Slot {
     pub sent: VecDeque<AssignedTask>,
     /// When the running task started. If the slot is idle, this is when it last finished a task or was started.
     pub since: Instant,
+    /// How many tasks the process has reported.
+    pub reported: u64,
+    /// Whether the tasks behind the running one have been recalled.
+    pub is_recalling: bool,
     /// How many inputs of the last task in `sent` have yet to be written to the connection.
     pub inputs_left: usize,
     /// The environment variables of the process's first task, or `None` before that task. All later tasks must have the same variables.
@@ -203,6 +212,13 @@ impl Slot {
         }
         self.known_functions.insert(function);
         (true, forgets)
+    }
+
+    /// Removes the tasks from position `first` on, which the process skips. The process also skips their functions' code.
+    pub(super) fn take_skipped(&mut self, first: usize) -> VecDeque<AssignedTask> {
+        let skipped = self.sent.split_off(first.min(self.sent.len()));
+        self.known_functions.retain(|id| skipped.iter().all(|task| task.function != *id));
+        skipped
     }
 
     /// Records that the process is exiting voluntarily after its last report.

@@ -32,6 +32,10 @@ const READS_DATA: u8 = 8;
 const HAS_ENV: u8 = 16;
 const HAS_INPUTS: u8 = 32;
 
+/// The flags of a report. See `SlotReport::retires` and `SlotReport::skips`.
+const RETIRES: u8 = 1;
+const SKIPS: u8 = 2;
+
 /// The value of the outcome field in a report that carries only output, from a task that has not ended yet.
 const PRINTED: u8 = 2;
 
@@ -71,6 +75,8 @@ pub(super) struct SlotReport<'a> {
     pub failure: Option<FailureKind>,
     /// The slot is exiting, because the function left it in a state that is unfit for other tasks.
     pub retires: bool,
+    /// The slot skips the tasks that the worker has recalled.
+    pub skips: bool,
     /// How long the function ran, in microseconds.
     pub run_us: u64,
     /// A human-readable error message.
@@ -179,7 +185,7 @@ fn report(bytes: &[u8]) -> Result<SlotReport<'_>, InvalidBody> {
         (1, kind) => Some(FailureKind::from_byte(kind)?),
         _ => return Err("unknown attempt outcome"),
     };
-    let (retires, run_us) = (body.byte()? != 0, body.u64()?);
+    let (flags, run_us) = (body.byte()?, body.u64()?);
     let (message, output, traceback) = (body.u16()?, body.u32()?, body.u32()?);
     let data = body.hashes()?;
     let message =
@@ -193,7 +199,8 @@ fn report(bytes: &[u8]) -> Result<SlotReport<'_>, InvalidBody> {
         attempt,
         output_position: (outcome == PRINTED).then_some(run_us),
         failure,
-        retires,
+        retires: flags & RETIRES != 0,
+        skips: flags & SKIPS != 0,
         run_us,
         message,
         output,

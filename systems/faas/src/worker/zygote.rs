@@ -72,6 +72,8 @@ pub(super) struct OutputRead {
 pub(super) struct Zygote {
     /// The reads that `on_output` has parsed. The caller of `on_output` must remove and handle them.
     pub(super) reads: Vec<OutputRead>,
+    /// The recalls that the zygote has confirmed, as launch and task numbers. The caller of `on_output` must also handle these.
+    pub(super) recalls: Vec<(u64, u64)>,
     child: Option<ChildId>,
     input: Option<ConnId>,
     output: Option<ConnId>,
@@ -168,6 +170,13 @@ impl Zygote {
         }
     }
 
+    /// Asks the zygote to make a slot skip the `count` tasks that follow its task `number`.
+    pub(super) fn recall(&self, launch: u64, number: u64, count: usize, cx: &mut impl Context) {
+        if let Some(conn) = self.input {
+            cx.write(conn, format!("recall {launch} {number} {count}\n").as_bytes());
+        }
+    }
+
     /// Makes the zygote import the client package, so that slots that are forked later already have it imported.
     pub(super) fn import_client(&self, cx: &mut impl Context) {
         if let Some(conn) = self.input {
@@ -188,6 +197,8 @@ impl Zygote {
                 log_line(&format!("python: {line}"));
             } else if let Some(read) = parse_output(&line) {
                 self.reads.push(read);
+            } else if let Some(recall) = parse_recall(&line) {
+                self.recalls.push(recall);
             } else {
                 events.extend(parse_event(&line));
             }
@@ -227,6 +238,11 @@ pub fn parse_event(line: &str) -> Option<ZygoteEvent> {
         }
         _ => return None,
     })
+}
+
+fn parse_recall(line: &str) -> Option<(u64, u64)> {
+    let (launch, number) = line.strip_prefix("recalled ")?.split_once(' ')?;
+    Some((launch.parse().ok()?, number.parse().ok()?))
 }
 
 fn parse_output(line: &str) -> Option<OutputRead> {

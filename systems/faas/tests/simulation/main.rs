@@ -5,6 +5,7 @@
 mod between_cores;
 mod data;
 mod data_files;
+mod fairness;
 mod features;
 mod http;
 mod pipelines;

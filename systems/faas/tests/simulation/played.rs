@@ -154,7 +154,16 @@ impl Played {
         self.simulation.reset(self.workers[worker].client);
     }
 
+    /// Connects a worker that accepts tasks of short functions in advance.
+    pub(crate) fn worker_with_reserve(&mut self, slots: u16) -> usize {
+        self.worker_with_window(protocol::VERSION, "3.11.7", slots, 16)
+    }
+
     fn worker_of(&mut self, version: u16, python: &str, slots: u16) -> usize {
+        self.worker_with_window(version, python, slots, 0)
+    }
+
+    fn worker_with_window(&mut self, version: u16, python: &str, slots: u16, window: u16) -> usize {
         let client = self.simulation.connect(NODE, 1);
         let mut bytes = Vec::new();
         protocol::write_opening(&mut bytes);
@@ -163,7 +172,7 @@ impl Played {
             worker: Uuid(self.workers.len() as u128),
             mode: WorkerMode::Push,
             slots,
-            window: 0,
+            window,
             pid: 1,
             python,
             dill: "",

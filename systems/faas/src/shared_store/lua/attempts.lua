@@ -15,7 +15,7 @@ local function is_open(task, attempt)
 end
 
 local function is_held(task, attempt)
-  return task and task.state == 'running' and task.holder == caller and task.attempts == attempt
+  return task and is_leased(task) and task.holder == caller and task.attempts == attempt
 end
 
 local function backoff(first, count, longest)
@@ -25,6 +25,12 @@ end
 -- Each of these functions reads the rest of one report. It returns a reason if it refuses the report.
 local reports = {}
 
+function reports.started(task, attempt)
+  if is_held(task, attempt) and task.extra.prefetched then
+    hold(task, attempt, caller)
+  end
+end
+
 function reports.result(task, attempt)
   local state, result = next_text(), next_result()
   if not is_open(task, attempt) then
@@ -32,7 +38,7 @@ function reports.result(task, attempt)
   elseif result.data ~= '' and next(find_missing_data(result.data, {})) then
     return 'needs_data'
   end
-  if task.state == 'running' and not is_held(task, attempt) then
+  if is_leased(task) and not is_held(task, attempt) then
     notify('revoked', task.id)
   end
   task.attempts = attempt
@@ -89,7 +95,7 @@ end
 function reports.resumed(task, attempt)
   if not is_open(task, attempt) then
     return 'revoked'
-  elseif task.state ~= 'running' and concurrency_left(load_function(task.function_id)) <= 0 then
+  elseif not is_leased(task) and concurrency_left(load_function(task.function_id)) <= 0 then
     -- The number must not be reused, because the worker will report this attempt as cancelled.
     task.attempts, task.holder = attempt, caller
     save_task(task)
@@ -102,7 +108,7 @@ end
 
 -- The dispatcher checks that it still holds the attempt. Unlike a worker, it cannot take it from another dispatcher.
 function reports.kept(task, attempt)
-  if task and task.state == 'running' and task.holder ~= caller then
+  if task and is_leased(task) and task.holder ~= caller then
     return 'revoked'
   end
   return reports.resumed(task, attempt)

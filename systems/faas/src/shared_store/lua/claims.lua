@@ -49,16 +49,18 @@ local function next_lane(kind, routes)
   return best, best_route, count
 end
 
--- Claims up to `count` tasks of a lane, and ends the lane's turn. Returns the number of tasks that it took.
-local function claim_from(route, lane, count, claim)
+-- Claims up to `count` tasks of a lane, and ends the lane's turn. The first `free` tasks get a slot, and their
+-- positions are added to `claim.running`. The others are prefetched. Returns the number of tasks that it took.
+local function claim_from(route, lane, count, free, claim)
   local key, taken = 'lane:' .. lane, 0
   for _, id in ipairs(prefetch_tasks(call('ZRANGE', key, '0', count - 1))) do
     local task = load_task(id)
     taken = taken + 1
-    if task then
-      hold(task, task.attempts + 1, caller)
+    if task and task.state == 'queued' then
+      hold(task, task.attempts + 1, caller, taken > free)
       task.sent = now
       claim.ids[#claim.ids + 1], claim.attempts[#claim.attempts + 1] = id, task.attempts
+      claim.running[#claim.running + 1] = taken <= free and #claim.ids or nil
       claim.bytes = claim.bytes + task.call_bytes
       if claim.bytes >= CLAIM_BYTES then
         break
@@ -86,13 +88,16 @@ local function claim_for(kind, offer, is_short, routes, claim)
     end
     local function_id = parse_lane(lane)
     local called = load_function(function_id)
-    local room = math.min((is_short[function_id] and offer.reserve or offer.free) - taken, STEP - #claim.ids)
+    -- A prefetched task would escape its function's concurrency limit, which counts only running tasks.
+    local may_prefetch = is_short[function_id] and concurrency_left(called) == math.huge
+    local room = math.min((may_prefetch and offer.reserve or offer.free) - taken, STEP - #claim.ids)
     if concurrency_left(called) <= 0 then
       block_lane(route, lane, called.scope)
     elseif room <= 0 or claim.bytes >= CLAIM_BYTES then
       break
     else
-      taken = taken + claim_from(route, lane, math.min(math.ceil(room / lanes), concurrency_left(called)), claim)
+      local count = math.min(math.ceil(room / lanes), concurrency_left(called))
+      taken = taken + claim_from(route, lane, count, offer.free - taken, claim)
     end
   end
   return true

@@ -36,8 +36,9 @@ local function expire_lease(not_before)
   end
   local ids = prefetch_tasks(call('SPOP', 'held:' .. holder, STEP))
   for _, id in ipairs(ids) do
-    if load_task(id) then
-      enqueue(load_task(id))
+    local task = load_task(id)
+    if task and is_leased(task) and task.holder == holder then
+      enqueue(task)
     end
   end
   if #ids < STEP then
@@ -56,13 +57,13 @@ local function held_attempts()
 end
 
 local function claim_tasks(request, kinds)
-  local claim, backlog, routes = { ids = {}, attempts = {}, bytes = 0 }, {}, load_routes()
+  local claim, backlog, routes = { ids = {}, attempts = {}, running = {}, bytes = 0 }, {}, load_routes()
   for index, offer in ipairs(request.offers) do
     backlog[index] = claim_for(kinds[index], offer, request.short, routes, claim) and 1 or 0
   end
   local hopeless = #kinds > 0 and find_hopeless_route(routes)
   return {
-    table.concat(claim.ids), claim.attempts, get_all('call:', claim.ids), backlog,
+    table.concat(claim.ids), claim.attempts, get_all('call:', claim.ids), backlog, claim.running,
     hopeless and { hopeless.name, live_kinds() } or false,
   }
 end

@@ -9,7 +9,7 @@
 --   routes          set: the routes that may have lanes
 --   blocked:SCOPE   set: the lanes that were taken off their route by a concurrency limit
 --   delayed         sorted set: task IDs by the end of their delay
---   held:CORE       set: the IDs of the tasks that a dispatcher runs
+--   held:CORE       set: the IDs of the tasks that are leased to a dispatcher
 
 -- The distance between the scores of two priorities, which is larger than any turn.
 local TURNS = 2 ^ 48
@@ -86,15 +86,23 @@ local function unblock_lanes(scope)
   end
 end
 
+-- Whether a dispatcher holds the task. A *prefetched* task waits on a worker. Its state is 'queued', but it is in no
+-- lane. A service of an earlier release takes such a task for a ready one. Lanes and `held` sets may then list tasks
+-- that have left them, so their readers check each task's state.
+local function is_leased(task)
+  return task.state == 'running' or (task.state == 'queued' and task.extra.prefetched ~= nil)
+end
+
 -- Takes a task out of the lane or set that its state implies. The caller then gives it a new state.
 local function dequeue(task)
-  if task.state == 'queued' then
+  if is_leased(task) then
+    task.extra.prefetched = nil
+    write('SREM', 'held:' .. task.holder, task.id)
+    unblock_lanes(task.scope)
+  elseif task.state == 'queued' then
     write('ZREM', 'lane:' .. lane_of(task), task.id)
   elseif task.state == 'delayed' then
     write('ZREM', 'delayed', task.id)
-  elseif task.state == 'running' then
-    write('SREM', 'held:' .. task.holder, task.id)
-    unblock_lanes(task.scope)
   end
 end
 
@@ -113,10 +121,14 @@ local function enqueue(task, not_before)
 end
 
 -- Leases an attempt of a dequeued task.
-local function hold(task, attempt, holder)
-  task.attempts, task.holder = attempt, holder
+local function hold(task, attempt, holder, is_prefetched)
+  task.attempts, task.holder, task.extra.prefetched = attempt, holder, is_prefetched and 1 or nil
   write('SADD', 'held:' .. holder, task.id)
-  set_state(task, 'running')
+  if is_prefetched then
+    save_task(task)
+  else
+    set_state(task, 'running')
+  end
 end
 
 local function end_delays()

@@ -225,8 +225,8 @@ function operations.cancel()
   for _, id in ipairs(prefetch_tasks(ids)) do
     local task = load_task(id)
     known = known + (task and 1 or 0)
-    if task and not HAS_ENDED[task.state] and not (only_queued and task.state == 'running') then
-      if task.state == 'running' then
+    if task and not HAS_ENDED[task.state] and not (only_queued and is_leased(task)) then
+      if is_leased(task) then
         notify('revoked', id)
       end
       finish(task, 'cancelled', with_output(task, result))

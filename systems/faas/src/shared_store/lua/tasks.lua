@@ -21,6 +21,7 @@ local RECORD = '<sssssddddddd'
 -- `extra` holds the fields that most tasks lack:
 --
 --   priority, retries, retry_delay, not_before   the options of the call
+--   prefetched               set while the task is leased but has not started, see queue.lua
 --   level                    the abilities that the worker needs, see queue.lua
 --   data, result_data        the concatenated IDs of large data
 --   group, group_name        the scope and the name of the group

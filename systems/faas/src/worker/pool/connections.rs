@@ -83,6 +83,11 @@ impl SlotPool {
         if report.retires || slot.is_killed() {
             slot.retire();
         }
+        slot.reported += 1;
+        if core::mem::take(&mut slot.is_recalling) && report.skips {
+            let skipped = slot.take_skipped(0);
+            self.requeue(skipped, cx);
+        }
         self.run_times.record(task.function, report.run_us);
         let end = match report.failure {
             None => AttemptEnd::Completed(report.value),

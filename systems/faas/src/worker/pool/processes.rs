@@ -1,17 +1,12 @@
 //! Starts and kills slot processes through the zygote, which is the Python process that forks them.
 
 use super::SlotPool;
-use crate::dispatch::protocol::{AttemptEnd, Report, ReturnReason};
+use crate::dispatch::protocol::{AttemptEnd, Report};
 use crate::pickle;
 use crate::worker::slot::{AssignedTask, KillReason, Slot, Stage, TaskEnd};
 use crate::worker::zygote::ZygoteEvent;
-use core::time::Duration;
 use machine::{ChildEvent, ChildId, ConnId, Context, Input, Instant};
 use std::collections::VecDeque;
-
-/// If no slot finishes a task for this long, the waiting tasks are returned to the service, because another worker may
-/// have room for them.
-const STUCK: Duration = Duration::from_millis(50);
 
 impl SlotPool {
     /// Handles input from the zygote, a slot, or a connection that relays a task's requests to the service.
@@ -26,6 +21,9 @@ impl SlotPool {
         input.consume(input.bytes().len());
         for read in core::mem::take(&mut self.zygote.reads) {
             self.on_output_read(&read, cx);
+        }
+        for (launch, number) in core::mem::take(&mut self.zygote.recalls) {
+            self.on_recalled(launch, number, cx);
         }
         for event in events {
             self.on_zygote_event(event, cx.now());
@@ -119,16 +117,14 @@ impl SlotPool {
         self.count_blocked(cx);
         self.send_waiting(cx);
         self.grow(cx);
-        let upkeep = [self.shrink(cx), self.break_deadlock(cx), self.poll_output(cx)];
+        let upkeep = [
+            self.shrink(cx),
+            self.break_deadlock(cx),
+            self.poll_output(cx),
+            self.recall_from_slots(cx),
+            self.return_stuck(cx),
+        ];
         let now = cx.now();
-        let excess = self.excess();
-        let stuck = (excess > 0).then(|| self.last_progress + STUCK);
-        if stuck.is_some_and(|at| at <= now) {
-            self.run_times.on_stall();
-            for task in self.waiting.split_off(self.waiting.len() - excess) {
-                self.return_task(&task, ReturnReason::NoRoom, cx);
-            }
-        }
         let zygote = self.zygote.start_at.filter(|_| !self.is_shutting_down);
         if zygote.is_some_and(|at| at <= now) {
             self.zygote.start(&self.config, cx);
@@ -137,18 +133,12 @@ impl SlotPool {
         // `poll` runs again when the zygote reports that it is ready.
         let slots =
             self.slots.iter().filter(|slot| self.can_start() || !matches!(slot.stage, Stage::Absent(_)));
-        let others = [stuck, zygote].into_iter().chain(upkeep).flatten().filter(|at| *at > now);
+        let others = upkeep.into_iter().chain([zygote]).flatten().filter(|at| *at > now);
         slots.filter_map(Slot::due).chain(others).min()
     }
 
     pub(super) fn can_start(&self) -> bool {
         self.zygote.python().is_some() && !self.is_shutting_down
-    }
-
-    /// Returns how many tasks will still be waiting after each slot that is about to become ready has taken one.
-    fn excess(&self) -> usize {
-        let coming = self.slots.iter().filter(|slot| slot.stage != Stage::Ready && slot.is_reliable());
-        self.waiting.len().saturating_sub(coming.count())
     }
 
     fn poll_slot(&mut self, at: usize, cx: &mut impl Context) {
