@@ -18,13 +18,14 @@ from support.timeouts import WAIT_SECONDS_MAX
 
 FOLDER = pathlib.Path(__file__).parents[2] / "systems/faas/src/python"
 RUST = (FOLDER.parent / "python.rs").read_text()
-MODULES = re.findall(r'^    module!\("(\w+)"\)', RUST, re.M)
+NAMES = re.findall(r'^    module!\("(\w+)"\)', RUST, re.M)
 SOURCE = (FOLDER / "__init__.py").read_text()
-SOURCE += "".join(f"\f{name}\n" + (FOLDER / f"{name}.py").read_text() for name in MODULES)
+MODULES = "".join(f"\f{name}\n" + (FOLDER / f"{name}.py").read_text() for name in NAMES)
 BOOTSTRAP = re.search(r'BOOTSTRAP: &str =\s*r#"(.*)"#;', RUST)[1]
 MIB = 1024 * 1024
 
 CONFIG = {
+    "modules": MODULES,
     "pythonpath": [],
     "preload": [],
     "memory": 1024 * MIB,

@@ -7,9 +7,12 @@ macro_rules! module {
     };
 }
 
-/// The source of the zygote and its slots: the package loader, followed by the modules in dependency order.
-pub const SOURCE: &str = concat!(
-    include_str!("python/__init__.py"),
+/// The source that starts the zygote. It reads the zygote's settings from standard input, and loads the modules that they contain.
+pub const SOURCE: &str = include_str!("python/__init__.py");
+
+/// The modules of the zygote and its slots, in dependency order. They are sent with the settings, because Linux limits an environment
+/// variable to 128 KiB.
+pub(crate) const MODULES: &str = concat!(
     module!("restrictions"),
     module!("processes"),
     module!("records"),
@@ -52,10 +55,6 @@ pub(crate) const CLIENT: &[(&str, &str)] = client! {
 
 /// The environment variable that passes the source to Python. A command-line argument would clutter the process list.
 pub const SOURCE_VARIABLE: &str = "RINGWISE_SLOT";
-
-/// Linux refuses to start a program if one of its environment variables is longer than this (`MAX_ARG_STRLEN`).
-const VARIABLE_BYTES_MAX: usize = 128 * 1024;
-const _: () = assert!(SOURCE_VARIABLE.len() + "=\0".len() + SOURCE.len() <= VARIABLE_BYTES_MAX);
 
 /// The argument of `python -c` that runs the source.
 pub const BOOTSTRAP: &str =

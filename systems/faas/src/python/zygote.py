@@ -208,21 +208,6 @@ def send_bytes(event: str, position: int, output: bytes) -> None:
         send_event(f"{event} {position + at} {base64.b64encode(output[at : at + OUTPUT_PER_LINE]).decode()}")
 
 
-def first_line() -> dict[str, Any]:
-    line = b""
-    while not line.endswith(b"\n"):
-        more = os.read(COMMANDS, READ)  # No command follows until the zygote has reported that it is ready.
-        if not more:
-            os._exit(0)
-        line += more
-    config: dict[str, Any] = json.loads(line)
-    config["pid"] = os.getpid()
-    if not config["user_base"]:
-        # Derive the range of user IDs from the PID, so that no two slots on a machine share a user.
-        config["user_base"] = 1000000000 + os.getpid() % 16384 * 65536
-    return config
-
-
 def prepare(config: dict[str, Any]) -> str | None:
     sys.path[:] = config["pythonpath"] + [place for place in sys.path if place]
     main = types.ModuleType("__main__")
@@ -249,13 +234,16 @@ def inheritable() -> dict[str, Any]:
     return {**settings, "descriptors": descriptors(), **{name: os.environ.get(name) for name in ("HOME", "TMPDIR")}}
 
 
-def main() -> None:
+def main(config: dict[str, Any]) -> None:
     nothing = os.open("/dev/null", os.O_RDWR)
     for std, ours, instead in ((0, COMMANDS, nothing), (1, EVENTS, 2)):
         os.dup2(std, ours, inheritable=False)
         os.dup2(instead, std)
     os.dup2(2, LOG, inheritable=False)
-    config = first_line()
+    config["pid"] = os.getpid()
+    if not config["user_base"]:
+        # Derive the range of user IDs from the PID, so that no two slots on a machine share a user.
+        config["user_base"] = 1000000000 + os.getpid() % 16384 * 65536
     processes.show_name("zygote")
     sandbox = Sandbox(config)
     why = prepare(config)

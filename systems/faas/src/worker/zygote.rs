@@ -286,6 +286,7 @@ pub fn settings(config: &Config) -> String {
         "hidden": texts(&config.hidden),
         "token": !config.token.is_empty(),
         "unrestricted": config.is_unrestricted,
+        "modules": python::MODULES,
         "client": python::CLIENT,
         "user_base": config.user_base,
     });
