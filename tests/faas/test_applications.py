@@ -141,6 +141,53 @@ def test_a_child_task_has_the_initializer_of_its_parent(one_slot):
         assert client.submit(parent, client).result(WAIT_SECONDS_MAX) == 4321
 
 
+def test_a_task_that_the_initializer_submits_has_no_initializer(one_slot, tmp_path):
+    program = """
+        def set_up():
+            global inherited
+            inherited = Client().submit(os.getenv, "FAAS_INITIALIZER").result()
+
+        with Pool(initializer=set_up) as pool:
+            print(json.dumps(pool.submit(lambda: [inherited]).result()))
+    """
+    assert run(tmp_path, program, one_slot) == [None]
+
+
+def test_the_failed_initializer_of_a_child_task_does_not_break_the_client_of_its_parent(one_slot, tmp_path):
+    program = """
+        def parent():
+            return Client(initializer=int, initargs=["many"]).submit(abs, 1).result()
+
+        with Pool() as pool:
+            print(json.dumps([type(pool.submit(parent).exception()).__name__, pool.submit(abs, -1).result()]))
+    """
+    assert run(tmp_path, program, one_slot) == ["BrokenProcessPool", 1]
+
+
+def test_an_async_initializer_is_awaited(one_slot, tmp_path):
+    program = """
+        async def set_up():
+            global name
+            name = "set"
+
+        with Pool(initializer=set_up) as pool:
+            print(json.dumps(pool.submit(lambda: name).result()))
+    """
+    assert run(tmp_path, program, one_slot) == "set"
+
+
+def test_a_map_sends_no_more_calls_once_the_initializer_has_failed(one_slot):
+    with Client(one_slot, initializer=int, initargs=["many"]) as client:
+
+        def items():
+            client.submit(abs, 1).exception(WAIT_SECONDS_MAX)
+            yield 1
+
+        results = client.function(abs, delay=3600).map(items(), timeout=WAIT_SECONDS_MAX)
+        with pytest.raises(concurrent.futures.BrokenExecutor):
+            next(results)
+
+
 REPORT_TASK = """
 import os
 from django.conf import settings

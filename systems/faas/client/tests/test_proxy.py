@@ -70,6 +70,18 @@ def test_the_first_call_raises_if_the_proxy_fails(proxy, fault, monkeypatch):
         ringwise.Client(proxy.url).submit(abs, 1)
 
 
+def test_cancelled_futures_ask_a_hanging_service_for_their_output_only_once(proxy, monkeypatch):
+    monkeypatch.setattr(states, "STATUS_SECONDS_MAX", 0.5)
+    monkeypatch.setattr(states, "STATUS_PAUSE_SECONDS", 3600)
+    with ringwise.Client(proxy.url) as client:
+        futures = [client.function(abs, delay=3600).submit(number) for number in range(3)]
+        client.flush()
+        client.cancel_all()
+    asked = []
+    proxy.fault = lambda path, _: path.startswith("/output/") and (asked.append(path) or "hang")
+    assert [future.output for future in futures] == [""] * 3 and len(asked) <= 1
+
+
 @pytest.mark.parametrize("fault", FAULTS)
 def test_futures_fail_and_shutdown_returns(proxy, fault, monkeypatch):
     monkeypatch.setattr(tasks.Results, "wait_seconds_max", 0.1)

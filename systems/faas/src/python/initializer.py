@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import sys
 import types
 import weakref
@@ -60,7 +61,8 @@ class SharedGlobals:
         # Keep the owners alive, because the other copies learn of changes only after the initializer has returned.
         self.kept = list(self.owners)
         before = [(each, dict(each)) for each in self.copies()]
-        initializer(*args)
+        if isinstance(returned := initializer(*args), types.CoroutineType):
+            asyncio.run(returned)
         changed: list[tuple[Any, str, Any]] = []
         for copy, old in before:
             shared = self.shared.setdefault(copy.get("__name__"), {})

@@ -271,7 +271,7 @@ class Slot:
 
     def initialize(self, pickled: bytes) -> Ended | None:
         """Runs the client's initializer. If it fails, returns the task's outcome and retires the slot."""
-        RELAY.initializer, self.state.resources.is_private = pickled, True
+        self.state.resources.is_private = True
         self.globals = initializer.SharedGlobals()
         try:
             with self.set_up.owned_by(self.state):
@@ -280,6 +280,8 @@ class Slot:
             self.retires = True
             broken = initializer.broken(self.with_limit(message_of(error), error))
             return Ended(FAILED, RAISED, message_of(broken), pickled_error(broken), 0, traceback_of(error))
+        # The initializer's own tasks must not inherit it, or each of them would submit another one.
+        RELAY.initializer = pickled
         return None
 
     def raised(self, error: BaseException, pickler: Any, ran: int) -> Ended:

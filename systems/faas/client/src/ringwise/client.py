@@ -307,6 +307,7 @@ class Client(concurrent.futures.Executor, Tracker):
     def _on_broken(self, error: BaseException, culprit: TaskFuture[Any]) -> None:
         if self._initializer.failure is None and self._unfinished.get(culprit):
             self._initializer.failure = error
+            self._unread.clear()
             for future, call in self._unfinished.copy().items():
                 if call and future is not culprit and not future.done():
                     call.fail(error)
@@ -333,7 +334,10 @@ class Client(concurrent.futures.Executor, Tracker):
             if self._is_relayed:
                 nested.RELAY.add_child(future._id)
         call = self._unfinished[future] = Call(future, function.registered, pickled, fields)
-        self._submissions.submit(call)
+        if self._initializer.failure is None:
+            self._submissions.submit(call)
+        else:  # The initializer failed after the function was prepared, for example during a `map`.
+            call.fail(self._initializer.failure)
         return future
 
     def _use_as_input(self, future: TaskFuture[Any]) -> None:

@@ -27,7 +27,8 @@ def resolve(future: TaskFuture[Any], value: Any = None, error: BaseException | N
         if error is None:
             future.set_result(value)
         else:
-            if "_is_of_initializer" in vars(error) and not future.cause:
+            # Remove the worker's mark, because a task may raise this error again, and its client is not broken.
+            if vars(error).pop("_is_of_initializer", False) and not future.cause:
                 future._owner._on_broken(error, future)
             future.set_exception(error)
     except concurrent.futures.InvalidStateError as late:

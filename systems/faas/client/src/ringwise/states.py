@@ -1,4 +1,4 @@
-"""Requests that depend on whether a task has started: `Future.running` and `shutdown(cancel_futures=True)`."""
+"""Requests about a task's progress: `running()`, a cancelled future's `output`, and `shutdown(cancel_futures=True)`."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from .errors import ServiceError
 from .futures import TaskFuture
 from .tasks import Cancellations
 
-# The timeout of the request that `running()` sends, and the pause after such a request fails. During the pause,
-# `running()` returns False without asking the service.
+# The timeout of the request that `running()` or `output` sends, and the pause after such a request fails. During the
+# pause, they do not ask the service.
 STATUS_SECONDS_MAX, STATUS_PAUSE_SECONDS = 3.0, 3.0
 # How long `shutdown` retries a service that is unavailable.
 CANCEL_AWAY_SECONDS_MAX = 3.0
@@ -37,20 +37,27 @@ class States:
     def is_running(self, future: TaskFuture[Any]) -> bool:
         """Whether the task has left the queue. A future counts as running from then until its result arrives."""
         with self.lock:
-            if time.monotonic() < self.paused_until:
-                return False
-            try:
-                path = f"/status/{future._id}"
-                status, answer = self.connection.ask(
-                    "GET", path, away_max=0.0, answer_min=STATUS_SECONDS_MAX, room_max=0.0
-                )
-            except ServiceError:
-                self.paused_until = time.monotonic() + STATUS_PAUSE_SECONDS
-                return False
-            except BaseException:  # After Ctrl-C the response may be unread, so the connection cannot be reused.
-                self.connection.close()
-                raise
-        return status == 200 and answer["status"] != "QUEUED"
+            answer = self._get(self.connection, f"/status/{future._id}")
+        return bool(answer.get("status", "QUEUED") != "QUEUED")
+
+    def output(self, future: TaskFuture[Any]) -> str:
+        """Returns what the task has printed so far, or an empty string if the service does not answer."""
+        with contextlib.closing(Connection(self.service)) as connection:  # The client may have been shut down.
+            return str(self._get(connection, f"/output/{future._id}").get("output", ""))
+
+    def _get(self, connection: Connection, path: str) -> dict[str, Any]:
+        """Returns the JSON object at `path`, or an empty one if the request fails or is skipped during the pause."""
+        if time.monotonic() < self.paused_until:
+            return {}
+        try:
+            status, answer = connection.ask("GET", path, away_max=0.0, answer_min=STATUS_SECONDS_MAX, room_max=0.0)
+        except ServiceError:
+            self.paused_until = time.monotonic() + STATUS_PAUSE_SECONDS
+            return {}
+        except BaseException:  # After Ctrl-C the response may be unread, so the connection cannot be reused.
+            connection.close()
+            raise
+        return answer if status == 200 and isinstance(answer, dict) else {}
 
     def cancel_queued(self, futures: list[TaskFuture[Any]]) -> None:
         """Cancels the tasks that have not started. The service must already have accepted all of `futures`.

@@ -110,9 +110,7 @@ class Tracker(Owner):
             return inspection.get(connection, f"/status/{future._id}")
 
     def _output_so_far(self, future: TaskFuture[Any]) -> str:
-        with contextlib.closing(Connection(self._service)) as connection, contextlib.suppress(ServiceError):
-            return str(inspection.get(connection, f"/output/{future._id}", away_max=0.0, room_max=0.0)["output"])
-        return ""
+        return self._states.output(future)
 
     def _follow(self, future: TaskFuture[Any]) -> Iterator[str]:
         self._service.require("output", "following output")
