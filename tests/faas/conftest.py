@@ -21,10 +21,19 @@ def pytest_generate_tests(metafunc):
     if "stores" in metafunc.fixturenames:
         kinds = KINDS if metafunc.config.getoption("--full") else getattr(metafunc.module, "STORES", ["memory"])
         metafunc.parametrize("stores", kinds, indirect=True, scope="module")
+    if "shared_stores" in metafunc.fixturenames:
+        kinds = ["redis", "dht"] if metafunc.config.getoption("--full") else ["redis"]
+        metafunc.parametrize("shared_stores", kinds, indirect=True, scope="module")
 
 
 @pytest.fixture(scope="module")
 def stores(request):
+    with Stores(request.param) as stores:
+        yield stores
+
+
+@pytest.fixture(scope="module")
+def shared_stores(request):
     with Stores(request.param) as stores:
         yield stores
 

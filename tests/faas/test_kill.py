@@ -83,8 +83,8 @@ def began_again(faas):
 
 
 @pytest.fixture
-def faas(request, tmp_path):
-    with Faas("--workers", "2", *getattr(request, "param", ()), mode="local", store=f"log:{tmp_path}") as faas:
+def faas(request, stores):
+    with Faas("--workers", "2", *getattr(request, "param", ()), mode="local", store=stores.new_durable()) as faas:
         yield faas
 
 

@@ -20,10 +20,10 @@ from faas.server import Faas
 
 
 @contextlib.contextmanager
-def served(*options, bytes_per_second=None, slots=1):
+def served(stores, *options, bytes_per_second=None, slots=1):
     """Yields a service, and the relay that connects a worker to it."""
     with (
-        Faas(*options, mode="pull") as faas,
+        Faas(*options, mode="pull", store=stores.new()) as faas,
         Relay(faas.dispatch, bytes_per_second) as relay,
         Worker(relay.url, slots=slots),
     ):
@@ -45,8 +45,8 @@ def pickled_bytes(data):
     return base64.b64encode(data).decode()
 
 
-def test_a_long_task_over_a_slow_link_runs_once():
-    with served(bytes_per_second=5 * MB) as (faas, _):
+def test_a_long_task_over_a_slow_link_runs_once(stores):
+    with served(stores, bytes_per_second=5 * MB) as (faas, _):
         for called, argument, expected in ((len, bytes(16 * MB), 16 * MB), (bytes, 16 * MB, bytes(16 * MB))):
             task = faas.execute(faas.register(called), argument)
             assert faas.result(task) == ("COMPLETED", expected)
@@ -54,13 +54,13 @@ def test_a_long_task_over_a_slow_link_runs_once():
             assert attempts == 1, f"{called.__name__} was started {attempts} times"
 
 
-def test_an_array_travels_once_to_a_worker():
+def test_an_array_travels_once_to_a_worker(stores):
     def ends(data, number):
         return number, len(data), bytes(data[-4:])
 
     array = bytearray(100 * MB)
     array[-4:] = b"last"
-    with served(slots=2) as (faas, relay):
+    with served(stores, slots=2) as (faas, relay):
         function = faas.register(ends)
         name, status = put(faas, array)
         assert status == 201, status
@@ -78,8 +78,8 @@ def test_an_array_travels_once_to_a_worker():
         assert len(array) < relay.sent < 1.05 * len(array)
 
 
-def test_data_is_stored_once_by_its_hash():
-    with Faas(mode="pull") as faas:
+def test_data_is_stored_once_by_its_hash(stores):
+    with Faas(mode="pull", store=stores.new()) as faas:
         data = bytes(range(256)) * 10_000
         name = hashlib.sha256(data).hexdigest()
         url = f"{faas.base}/data/{name}"
@@ -114,8 +114,8 @@ def test_large_results_go_to_disk_and_outlive_a_kill(tmp_path):
             assert faas.result(tasks[number]) == ("COMPLETED", filled(number))
 
 
-def test_oversized_data_is_refused_before_it_is_sent():
-    with Faas(mode="pull") as faas:
+def test_oversized_data_is_refused_before_it_is_sent(stores):
+    with Faas(mode="pull", store=stores.new()) as faas:
         host = faas.base.removeprefix("http://")
         connection = http.client.HTTPConnection(host, timeout=WAIT_SECONDS_MAX)
         connection.putrequest("PUT", f"/data/{'0' * 64}")

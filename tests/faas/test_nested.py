@@ -27,10 +27,12 @@ from support.waiting import until
 from faas.pickling import by_value
 from faas.server import Faas
 
+STORES = ("memory", "redis")
+
 
 @pytest.fixture
-def faas():
-    with Faas("--workers", "1", mode="local") as faas:
+def faas(stores):
+    with Faas("--workers", "1", mode="local", store=stores.new()) as faas:
         yield faas
 
 
@@ -124,9 +126,9 @@ def test_every_way_of_waiting_works_with_one_slot(faas, client):
     until(lambda: slots_of(faas) == 1)
 
 
-def test_remote_workers_relay_with_tls_and_tokens():
+def test_remote_workers_relay_with_tls_and_tokens(stores):
     tls = {"tls_ca": AUTHORITY.cert, "tls_client_cert": CLIENT.cert, "tls_client_key": CLIENT.key}
-    serve = ["faas", "serve", "--port", 0, "--store", "memory", "--mode", "pull", *MUTUAL]
+    serve = ["faas", "serve", "--port", 0, "--store", stores.new(), "--mode", "pull", *MUTUAL]
     with Secrets() as secrets, Program(*serve, *secrets.auth) as faas, Client(faas.url("http"), TOKEN, **tls) as client:
         options = ["--python", sys.executable, 1, faas.url("dispatch", "tls"), *DIAL, *secrets.auth]
         for mode in ["--pull", "--push"]:

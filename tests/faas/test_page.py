@@ -92,8 +92,8 @@ def check_running_task(browser, gate):
     close(browser)
 
 
-def test_the_page_finds_and_explains_tasks():
-    service = Faas("--workers", "2", "--label", "ssd", mode="local")
+def test_the_page_finds_and_explains_tasks(stores):
+    service = Faas("--workers", "2", "--label", "ssd", mode="local", store=stores.new())
     with service as faas, Browser() as browser, tempfile.NamedTemporaryFile() as gate, ExitStack() as stack:
         client = stack.enter_context(Client(faas.base))
         stack.callback(client.cancel_all)

@@ -17,6 +17,7 @@ from faas.calls import Call, Json, post, result, submit, value, worker
 from faas.server import Faas, pickled, unpickled
 from faas.stores import Stores
 
+STORES = ("memory", "redis")
 HOUR = 3600
 
 

@@ -45,25 +45,26 @@ def text(content):
     return base64.b64encode(content).decode()
 
 
-def execute(python, pythonpath, code, argument):
+def execute(stores, python, pythonpath, code, argument):
     """Calls a pickled function on a new worker, and returns the service's response."""
-    with Faas("--workers", "1", "--python", python, "--pythonpath", pythonpath, mode="local") as faas:
+    options = ("--workers", "1", "--python", python, "--pythonpath", pythonpath)
+    with Faas(*options, mode="local", store=stores.new()) as faas:
         function = {"name": "task", "payload": text(code)}
         call = faas.post("/register_function", json=function).json()
         call["payload"] = text(pickle.dumps(((argument,), {}), 4))
         return faas.post(f"/execute_function?wait={WAIT_SECONDS_MAX}", json=call).json()
 
 
-def test_each_python_runs_its_own_functions(public_path):
+def test_each_python_runs_its_own_functions(stores, public_path):
     shutil.copytree(os.path.dirname(cloudpickle.__file__), public_path / "cloudpickle")
     for python in installed():
         code = subprocess.check_output([python, "-B", "-c", PICKLE_BY_VALUE], cwd=public_path, timeout=WAIT_SECONDS_MAX)
-        result = execute(python, public_path, code, 7)
+        result = execute(stores, python, public_path, code, 7)
         assert (result["status"], result.get("output")) == ("COMPLETED", "printed\n"), (python, result)
         assert pickle.loads(base64.b64decode(result["result"])) == 7
 
 
-def test_a_worker_with_the_cloudpickle_of_debian_12_loads_newer_pickles(public_path):
+def test_a_worker_with_the_cloudpickle_of_debian_12_loads_newer_pickles(stores, public_path):
     @dataclasses.dataclass
     class Point:
         x: int
@@ -73,7 +74,7 @@ def test_a_worker_with_the_cloudpickle_of_debian_12_loads_newer_pickles(public_p
 
     environment = python_with(TESTS / "faas/requirements-debian12.txt").parents[1]
     shutil.copytree(next(environment.glob("lib/*/site-packages/cloudpickle")), public_path / "cloudpickle")
-    result = execute(sys.executable, public_path, cloudpickle.dumps(by_value(task)), 7)
+    result = execute(stores, sys.executable, public_path, cloudpickle.dumps(by_value(task)), 7)
     assert result["status"] == "COMPLETED", result
     version, fields, closure = pickle.loads(base64.b64decode(result["result"]))
     assert (version, fields, dataclasses.asdict(closure())) == ("2.2.0", {"x": 7}, {"x": 7})

@@ -23,7 +23,7 @@ from support.waiting import until
 
 from faas.dispatcher import Worker
 from faas.pickling import by_value
-from faas.server import Faas, pickled, scratch
+from faas.server import Faas, pickled
 
 LARGE = 8_000_000
 
@@ -45,14 +45,14 @@ class Rig(contextlib.ExitStack):
         self.gate.settimeout(WAIT_SECONDS_MAX)
         self.port = self.gate.getsockname()[1]
 
-    def service(self, store=None):
+    def service(self, store):
         """Starts a service that keeps its ports when it restarts.
 
         The drain timeout is so long that the test fails if a shutdown waits for a running task.
         """
         http, dispatch = map(str, free_ports(2))
         limits = ["--max-attempts", "1", "--drain-timeout", "10m", "--task-timeout", "10m"]
-        faas = Faas("--dispatch-port", dispatch, *limits, store=store or f"log:{self.enter_context(scratch())}")
+        faas = Faas("--dispatch-port", dispatch, *limits, store=store)
         faas.command[faas.command.index("--port") + 1] = http
         self.callback(faas.start().kill)
         return faas
@@ -89,9 +89,9 @@ def finish(connection):
     assert connection.recv(1) == b""
 
 
-def test_tasks_and_results_survive_kill_and_sigterm(full):
+def test_tasks_and_results_survive_kill_and_sigterm(stores, full):
     with Rig() as rig:
-        faas = rig.service()
+        faas = rig.service(stores.new_durable())
         rig.worker(dispatch(faas), slots=4)
         client = Client(faas.base)
         with_data = client.function(timeout=600)(by_value(gated)).submit(rig.port, LARGE)
@@ -124,14 +124,16 @@ def test_tasks_and_results_survive_kill_and_sigterm(full):
         rig.assert_no_other_start()
 
 
-@pytest.mark.parametrize(("store", "status"), [(None, 200), ("memory", 404)], ids=["cancelled", "forgotten"])
-def test_worker_stops_tasks_that_were_cancelled_or_forgotten(store, status):
+@pytest.mark.parametrize(("is_kept", "status"), [(True, 200), (False, 404)], ids=["cancelled", "forgotten"])
+def test_worker_stops_tasks_that_were_cancelled_or_forgotten(stores, is_kept, status):
     with Rig() as rig:
-        faas = rig.service(store)
+        faas = rig.service(stores.new_durable())
         worker = rig.worker(dispatch(faas), slots=1, mode="--push")
         task, gate = rig.start_task(faas)
         freeze(worker.process)
         faas.kill()
+        if not is_kept:
+            faas.command[faas.command.index("--store") + 1] = stores.new()
         assert faas.start().delete(f"/task/{task}").status_code == status
         worker.process.send_signal(signal.SIGCONT)
         assert gate.recv(1) == b"", "the task's process should be killed"
@@ -175,9 +177,9 @@ def test_worker_leaves_a_service_that_has_lost_the_store():
         rig.assert_no_other_start()
 
 
-def test_task_waits_for_a_worker_with_its_label():
+def test_task_waits_for_a_worker_with_its_label(stores):
     with Rig() as rig:
-        faas = rig.service("memory")
+        faas = rig.service(stores.new())
         function = faas.post("/register_function", json={"name": "f", "payload": pickled(abs), "queue": "gpu"}).json()
         task = faas.execute(function["function_id"], -3)
         assert "--label gpu" in faas.get(f"/status/{task}").json()["missing"]

@@ -32,9 +32,9 @@ def settings():
     return {"tls_ca": AUTHORITY.cert, "tls_client_cert": CLIENT.cert, "tls_client_key": CLIENT.key}
 
 
-def serve(*options, port=0):
+def serve(*options, port=0, store="memory"):
     return Program(
-        "faas", "serve", "--port", port, "--store", "memory", "--workers", 1, "--python", sys.executable, *options
+        "faas", "serve", "--port", port, "--store", store, "--workers", 1, "--python", sys.executable, *options
     )
 
 
@@ -65,10 +65,10 @@ def check_keys_are_hidden(client, secrets):
         secrets.renew(CLIENT)
 
 
-def test_local_workers_run_behind_client_certificates_and_cannot_read_the_key():
+def test_local_workers_run_behind_client_certificates_and_cannot_read_the_key(stores):
     with Secrets() as secrets:
         options = [*secrets.auth, *secrets.pair.server_options(), "--tls-client-ca", AUTHORITY.cert]
-        with serve(*options, "--mount", secrets.folder) as faas:
+        with serve(*options, "--mount", secrets.folder, store=stores.new()) as faas:
             check_requires_certificate(faas.url("http"))
             with pytest.raises(TokenError, match="requires a token"):
                 Client(faas.url("http"), **settings()).service()
@@ -78,8 +78,8 @@ def test_local_workers_run_behind_client_certificates_and_cannot_read_the_key():
             check_keys_are_hidden(client, secrets)
 
 
-def test_remote_workers_need_a_certificate_and_hide_its_key():
-    with Secrets() as secrets, serve("--mode", "pull", *MUTUAL) as faas:
+def test_remote_workers_need_a_certificate_and_hide_its_key(stores):
+    with Secrets() as secrets, serve("--mode", "pull", *MUTUAL, store=stores.new()) as faas:
         address = faas.url("dispatch", "tls")
         for words, why in [
             ([address], "not issued by a trusted"),
@@ -99,8 +99,8 @@ def test_remote_workers_need_a_certificate_and_hide_its_key():
             check_keys_are_hidden(client, secrets)
 
 
-def test_a_second_port_lets_plain_and_tls_workers_join():
-    with serve("--mode", "pull", "--tls-port", 0, *SERVER.server_options()) as faas:
+def test_a_second_port_lets_plain_and_tls_workers_join(stores):
+    with serve("--mode", "pull", "--tls-port", 0, *SERVER.server_options(), store=stores.new()) as faas:
         for options, client in [([], Client(faas.keys["http"])), (DIAL, Client(faas.url("tls"), **settings()))]:
             with worker(faas.url("dispatch", "tcp"), *options):
                 assert call(client, pow, 2, 5) == 32

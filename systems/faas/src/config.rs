@@ -220,7 +220,7 @@ pub struct Limits {
     /// The maximum bytes of queued and running tasks per core. Further calls get 429.
     ///
     /// Results have a separate budget of the same size. When it is exceeded, the oldest results are evicted, starting
-    /// with those that a client has fetched.
+    /// with those that a client has fetched. The inputs of unfinished tasks have such a budget too, and so do functions.
     pub bytes_max: usize,
     /// The maximum size of one large argument or result, in bytes. The effective limit is at most half of
     /// `data_bytes_max`. A larger upload gets 413.

@@ -37,6 +37,10 @@ pub(crate) fn ids(hashes: &[[u8; 32]]) -> Arc<[DataId]> {
 /// also protected for this long after a client has fetched a result that refers to it, because the client is about to download the data.
 const GRACE_PERIOD: Duration = Duration::from_secs(30);
 
+/// Results keep their data for `GRACE_PERIOD` after their end, unless results alone hold more than this many pieces of data, or half of the
+/// space. The arguments of one client's tasks therefore cannot displace another client's fresh results.
+const FRESH_MAX: usize = 128;
+
 /// Why a core needs a piece of data. If several reasons apply, the one with the highest value counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DataNeed {
@@ -87,6 +91,8 @@ struct Entry {
     is_stored: bool,
     /// When the data was last uploaded, or when a core's [`DataNeed`] for it last changed.
     used: Instant,
+    /// Since when results have referred to the data.
+    in_results: Option<Instant>,
     /// No task or result has referred to the data since it was uploaded.
     is_new: bool,
     /// The cores that need the data, and why.
@@ -102,6 +108,7 @@ impl Entry {
             bytes,
             is_stored: false,
             used: now,
+            in_results: None,
             is_new: true,
             needs: BTreeMap::new(),
             expired: None,
@@ -222,6 +229,11 @@ impl DataStore {
         } else {
             entry.needs.insert(core, need);
         }
+        match entry.need() {
+            DataNeed::None => entry.in_results = None,
+            DataNeed::Fetched | DataNeed::Result => entry.in_results = entry.in_results.or(Some(now)),
+            DataNeed::Task => {}
+        }
     }
 
     /// Returns the next unreferenced entry that is due for removal. An entry is normally removed once it has been
@@ -255,10 +267,15 @@ impl DataStore {
         });
         let is_wanted = |entry: &Entry| entry.need() != DataNeed::Fetched || entry.used + GRACE_PERIOD > now;
         let count = of_results.clone().count();
-        let first = of_results.map(|(id, entry)| (is_wanted(entry), entry.used, *id)).min();
+        let bytes: usize = of_results.clone().map(|(_, entry)| entry.length).sum();
+        let exceeds_share = count > FRESH_MAX || bytes > bytes_max / 2;
+        let first =
+            of_results.map(|(id, entry)| (is_wanted(entry), entry.in_results.unwrap_or(now), *id)).min();
         // If only one candidate is left and a client may still want to download it, keep it regardless of its size.
-        let next =
-            first.filter(|(is_wanted, ..)| self.bytes - going > bytes_max && (count > 1 || !is_wanted));
+        let next = first.filter(|(is_wanted, since, _)| {
+            let is_due = count > 1 && (exceeds_share || *since + GRACE_PERIOD <= now);
+            self.bytes - going > bytes_max && (is_due || !is_wanted)
+        });
         let Some((_, _, id)) = next else {
             let later = now + GRACE_PERIOD;
             self.check_at = Some(self.check_at.map_or(later, |at| at.min(later)));

@@ -3,9 +3,14 @@
 use crate::encoding::{BodyReader, InvalidBody, write_text};
 use crate::pickle;
 use crate::uuid::Uuid;
+use core::time::Duration;
 use machine::{Blob, CoreId, Instant};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// The sizes of the fixed fields in the encoding of a function, and of each of its environment variables.
+const FUNCTION_BYTES: usize = 18;
+const VARIABLE_BYTES: usize = 4;
 
 /// Where and how a function's tasks run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -85,23 +90,36 @@ impl Function {
             retired_by: None,
         }
     }
+
+    /// Returns the size that counts towards the limit on all functions, which is the length of the function's record in the shared store.
+    pub(crate) fn bytes(&self) -> usize {
+        let FunctionSettings { queue, env, .. } = &self.settings;
+        let texts = [self.python.as_deref(), queue.as_deref()].map(|text| text.map_or(0, str::len));
+        let env: usize = env.iter().map(|(name, value)| VARIABLE_BYTES + name.len() + value.len()).sum();
+        FUNCTION_BYTES + self.name.len() + texts[0] + texts[1] + env + self.code.len()
+    }
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Functions(BTreeMap<Uuid, Function>);
+pub(crate) struct Functions {
+    by_id: BTreeMap<Uuid, Function>,
+    last_use: Instant,
+}
 
 impl Functions {
     pub(crate) fn add(&mut self, id: Uuid, function: Function) {
-        self.0.insert(id, function);
+        let used = function.used;
+        self.by_id.insert(id, function);
+        self.mark_used(id, used);
     }
 
     pub(crate) fn remove(&mut self, id: Uuid) {
-        self.0.remove(&id);
+        self.by_id.remove(&id);
     }
 
     /// Restores a function's Python version during recovery.
     pub(crate) fn set_python(&mut self, id: Uuid, python: &str) {
-        if let Some(function) = self.0.get_mut(&id) {
+        if let Some(function) = self.by_id.get_mut(&id) {
             function.python = non_empty(python);
         }
     }
@@ -128,11 +146,11 @@ impl Functions {
     }
 
     pub(crate) fn get(&self, id: Uuid) -> Option<&Function> {
-        self.0.get(&id)
+        self.by_id.get(&id)
     }
 
     pub(crate) fn get_mut(&mut self, id: Uuid) -> Option<&mut Function> {
-        self.0.get_mut(&id)
+        self.by_id.get_mut(&id)
     }
 
     /// Whether the function exists and is not being evicted.
@@ -140,10 +158,11 @@ impl Functions {
         self.get(id).is_some_and(|function| function.retired_by.is_none())
     }
 
-    /// Records that the function was called at `now`.
+    /// Records that the function was used at `now`. No two uses get the same time, so the order of eviction does not depend on IDs.
     pub(crate) fn mark_used(&mut self, id: Uuid, now: Instant) {
-        if let Some(function) = self.get_mut(id) {
-            function.used = now;
+        if let Some(function) = self.by_id.get_mut(&id) {
+            self.last_use = now.max(self.last_use + Duration::from_nanos(1));
+            function.used = self.last_use;
         }
     }
 
@@ -154,7 +173,7 @@ impl Functions {
 
     /// Adds a run to the function's moving average.
     pub(crate) fn record_run(&mut self, id: Uuid, micros: u64) {
-        if let Some(function) = self.0.get_mut(&id) {
+        if let Some(function) = self.by_id.get_mut(&id) {
             let mean = function.run_us.map_or(micros, |mean| mean - mean / 8 + micros / 8);
             // A run that is much slower than the mean replaces the mean. Workers get tasks in advance only while run times are short, so
             // this keeps other tasks from being queued behind the function's next run.
@@ -163,11 +182,11 @@ impl Functions {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.len()
+        self.by_id.len()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Uuid, &Function)> {
-        self.0.iter().map(|(id, function)| (*id, function))
+        self.by_id.iter().map(|(id, function)| (*id, function))
     }
 }
 

@@ -366,20 +366,6 @@ impl Store {
         is_retried
     }
 
-    /// Removes old results. Returns when to call this again.
-    pub(crate) fn expire_results(&mut self, cx: &mut impl Context) -> Option<Instant> {
-        if self.recovering_cores > 0 {
-            return None;
-        }
-        let is_pinned = |id| self.watches.contains(id);
-        let mut removed = Vec::new();
-        let until = self.tasks.expire(cx.now(), &self.config.limits, is_pinned, |id| removed.push(id));
-        for id in removed {
-            self.log.append(&Record::Removed { id }, None, cx);
-        }
-        until
-    }
-
     pub(crate) fn on_storage(&mut self, event: StorageEvent, cx: &mut impl Context) {
         self.snapshot.on_storage(event, cx);
         self.log.on_storage(event, cx);

@@ -124,7 +124,8 @@ impl Tasks {
         if open + count > limits.tasks_max {
             return Some(Full::Tasks);
         }
-        (self.bytes.open + self.ended.overdue_bytes + bytes > limits.bytes_max).then_some(Full::Bytes)
+        let pinned_excess = self.ended.pinned_bytes.saturating_sub(limits.bytes_max);
+        (self.bytes.open + pinned_excess + bytes > limits.bytes_max).then_some(Full::Bytes)
     }
 
     /// Returns the bytes of payloads and results, including the overhead per task.

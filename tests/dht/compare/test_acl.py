@@ -13,10 +13,10 @@ from random import Random
 
 from support.redis_server import Redis
 from support.resp import Error, Wire, decoded, encoded
+from support.seeds import selected_seeds
 
 from dht.compare.all_requests import COMMANDS, KEYS, request
 from dht.compare.command_table import listed
-from dht.compare.seeds import selected_seeds
 from dht.server import Server
 
 CHANGES = 4

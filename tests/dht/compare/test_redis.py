@@ -23,7 +23,7 @@ import pytest
 
 from dht.compare import command_table
 from dht.compare.allowed import TABLE, Asked, allowed, is_comparable
-from dht.compare.seeds import selected_seeds
+from support.seeds import selected_seeds
 from support.redis_server import Redis
 from support.reference_servers import references
 from dht.compare.all_requests import COMMANDS, DATA, DATABASES, FAMILIES, FORMS, MORE_FAMILIES, VALUE_BYTES_MAX

@@ -86,7 +86,7 @@ impl Api {
         cx: &mut impl Cx,
     ) -> Result<(), Response> {
         let id = data_id(request)?;
-        self.check_room(0, 0, store)?;
+        self.check_writable(store)?;
         if store.data.has(&id)
             && let Some(bytes) = store.data.get(&id)
         {

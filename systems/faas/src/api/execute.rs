@@ -111,14 +111,20 @@ impl Api {
         }
     }
 
-    /// Checks that this core can accept `count` more calls with a total of `bytes` bytes.
-    pub(super) fn check_room(&self, count: usize, bytes: usize, store: &Store) -> Result<(), Response> {
+    /// Checks that this core can store anything new.
+    pub(super) fn check_writable(&self, store: &Store) -> Result<(), Response> {
         if self.answer_by.is_some() {
             return Err(refusal(503, "the service is shutting down"));
         }
         if !store.log.takes_records() {
             return Err(refusal(503, DISK_FULL));
         }
+        Ok(())
+    }
+
+    /// Checks that this core can accept `count` more calls with a total of `bytes` bytes.
+    pub(super) fn check_room(&self, count: usize, bytes: usize, store: &Store) -> Result<(), Response> {
+        self.check_writable(store)?;
         let limits = &self.config.limits;
         if bytes > limits.bytes_max {
             return Err(too_large(bytes, limits, LIMIT_SCOPE));

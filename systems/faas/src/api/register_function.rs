@@ -22,6 +22,7 @@ impl Api {
         if request.head.fields.get("idempotency-key").is_some()
             && let Some(id) = store.functions.find(&function)
         {
+            store.functions.mark_used(id, cx.now());
             let (requester, owner) = (Requester::new(request.id, cx), store.ownership.owner(id));
             if owner == cx.core() {
                 self.on_register_again(requester, id, store);
@@ -30,8 +31,8 @@ impl Api {
             }
             return Ok(());
         }
-        self.check_room(0, function.code.len(), store)?;
-        if !store.has_room_for_function(cx) {
+        self.check_writable(store)?;
+        if !store.has_room_for_function(function.bytes(), cx) {
             return Err(too_many_functions(&self.config.limits));
         }
         let id = store.new_id();

@@ -165,6 +165,9 @@ impl Store {
     /// Removes unneeded data, and evicts results if necessary, so that there is always space for one more argument of
     /// the maximum size.
     fn trim_data(&mut self, cx: &mut impl Context) -> Option<Instant> {
+        if self.watches.postpones_eviction {
+            return None;
+        }
         let limits = self.config.limits;
         let bytes_max = limits.data_bytes_max - limits.data_length_max();
         while self.data.check_at().is_some_and(|at| at <= cx.now()) {

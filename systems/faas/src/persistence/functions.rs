@@ -1,4 +1,5 @@
-//! Registration of functions, and their eviction when there are too many.
+//! Registration of functions, and their eviction when they are too many, too large or long unused. `shared_store/lua/functions.lua`
+//! evicts in the same order.
 //!
 //! Every core knows all functions, and any core may have tasks that need one. A core that is short of space therefore proposes its least
 //! recently used functions for eviction to all cores, including itself. Each core replies with the proposed functions that it still needs.
@@ -7,6 +8,7 @@
 
 use super::record::{self, Record};
 use super::{AfterCommit, Store};
+use crate::config::Limits;
 use crate::functions::Function;
 use crate::message::{Cx, Message};
 use crate::tasks::{Outcome, TaskState};
@@ -18,6 +20,9 @@ use std::collections::BTreeSet;
 /// One eviction round proposes about `functions_max / STEP_PART` functions. A round starts before `functions_max` is reached, so that
 /// clients rarely have to wait for room.
 const STEP_PART: usize = 64;
+
+/// A registration evicts the functions that have not been used for this long.
+const FUNCTION_TTL: Duration = Duration::from_secs(90 * 24 * 3600);
 
 /// An upper bound on the time that a newly registered function takes to reach the other cores.
 const DELAY_MAX: Duration = Duration::from_secs(1);
@@ -37,24 +42,59 @@ impl Store {
         self.functions.add(id, function);
     }
 
-    /// Whether another function can be registered now. Starts an eviction round when the limit is near.
-    pub(crate) fn has_room_for_function(&mut self, cx: &mut impl Cx) -> bool {
-        let (count, functions_max) = (self.functions.len(), self.config.limits.functions_max);
-        let step = 1 + functions_max / STEP_PART;
-        if count + step > functions_max && self.removal.is_none() {
-            let known = self.functions.iter().filter(|(_, function)| function.retired_by.is_none());
-            let mut oldest: Vec<(Instant, Uuid)> = known.map(|(id, function)| (function.used, id)).collect();
-            oldest.sort_unstable();
-            oldest.truncate(step);
-            if let Some((used, _)) = oldest.last() {
-                let functions: Vec<u128> = oldest.iter().map(|(_, id)| id.0).collect();
+    /// Whether another function can be registered now. Starts an eviction round to make room for it and for its `bytes`.
+    pub(crate) fn has_room_for_function(&mut self, bytes: usize, cx: &mut impl Cx) -> bool {
+        if self.removal.is_none() {
+            let unused = self.pick_unused_functions(bytes, cx);
+            if let Some((used, _)) = unused.last() {
+                let functions: Vec<u128> = unused.iter().map(|(_, id)| id.0).collect();
                 let message = Message::RetireFunctions { functions: functions.clone(), used: used.nanos() };
                 cx.send_to_all_cores(message);
                 let missing_answers = cx.shard().cores;
                 self.removal = Some(Removal { functions, needed: BTreeSet::new(), missing_answers });
             }
         }
-        count < functions_max
+        self.functions.len() < self.config.limits.functions_max
+    }
+
+    /// Returns the functions to evict before one of size `bytes` is added, least recently used first, each with the time of its last use.
+    fn pick_unused_functions(&mut self, bytes: usize, cx: &impl Context) -> Vec<(Instant, Uuid)> {
+        let Limits { functions_max, bytes_max, .. } = self.config.limits;
+        let step = 1 + functions_max / STEP_PART;
+        let count = if self.functions.len() + step > functions_max { step } else { 0 };
+        let known = self.functions.iter().filter(|(_, function)| function.retired_by.is_none());
+        let mut known: Vec<_> = known.map(|(id, function)| (function.used, id, function.bytes())).collect();
+        // `bytes_max` is this core's share, but the cores share the functions.
+        let bytes_max = bytes_max.saturating_mul(cx.shard().cores.into());
+        let total = bytes + known.iter().map(|(.., bytes)| bytes).sum::<usize>();
+        let mut excess = total.saturating_sub(bytes_max);
+        let is_expired = |used: Instant| used + FUNCTION_TTL <= cx.now();
+        let mut unused = Vec::new();
+        if count == 0 && excess == 0 && !known.iter().any(|(used, ..)| is_expired(*used)) {
+            return unused;
+        }
+        known.sort_unstable();
+        let needed: BTreeSet<Uuid> = self.needed_functions().collect();
+        for (used, id, bytes) in known {
+            if unused.len() >= count && excess == 0 && !is_expired(used) {
+                break;
+            } else if needed.contains(&id) {
+                self.functions.mark_used(id, cx.now());
+            } else {
+                excess = excess.saturating_sub(bytes);
+                unused.push((used, id));
+            }
+        }
+        unused
+    }
+
+    /// Returns the function of each task that may still run on this core.
+    fn needed_functions(&self) -> impl Iterator<Item = Uuid> {
+        // A task needs its function until its result is durable. A dead task (one that has used up its attempts) needs it even after that,
+        // because a client may retry the task.
+        let is_over = |state| matches!(state, TaskState::Ended(result) if result.outcome != Outcome::Dead);
+        let open = self.tasks.iter().filter(move |(_, state)| !is_over(*state));
+        open.map(|(task, _)| &task.call).chain(self.staged.calls()).map(|call| call.function)
     }
 
     /// Replies to the core `by`, which proposes to evict `functions`. That core has not used any of them after the time
@@ -66,13 +106,8 @@ impl Store {
         used: Instant,
         cx: &mut impl Cx,
     ) {
-        // A task needs its function until its result is durable. A dead task (one that has used up its attempts) needs it even after that,
-        // because a client may retry the task.
-        let is_over = |state| matches!(state, TaskState::Ended(result) if result.outcome != Outcome::Dead);
-        let open = self.tasks.iter().filter(|(_, state)| !is_over(*state));
-        let open = open.map(|(task, _)| &task.call).chain(self.staged.calls());
-        let open = open.map(|call| call.function).filter(|id| functions.contains(id));
-        let mut needed: BTreeSet<Uuid> = open.collect();
+        let mut needed: BTreeSet<Uuid> =
+            self.needed_functions().filter(|id| functions.contains(id)).collect();
         for id in functions {
             match self.functions.get_mut(*id) {
                 Some(function)
@@ -115,8 +150,8 @@ impl Store {
     /// Makes the `kept` functions callable again. Core `by` proposed to evict them, but some core still needs them.
     pub(crate) fn keep_functions(&mut self, by: CoreId, kept: impl Iterator<Item = Uuid>, now: Instant) {
         for id in kept {
+            self.functions.mark_used(id, now);
             if let Some(function) = self.functions.get_mut(id) {
-                function.used = now;
                 function.retired_by = function.retired_by.filter(|other| *other != by);
             }
         }

@@ -9,7 +9,8 @@
 //! Watches are not logged. After a restart, each core rebuilds them from its tasks, and no core evicts anything until
 //! all cores have done so.
 
-use super::Store;
+use super::record::Record;
+use super::{KEY_TTL, KEYS_MAX, Store};
 use crate::data::{hashes, ids};
 use crate::message::{ArchivedPipelineMessage, Message, PipelineMessage, SubmissionMessage, pack, unpack};
 use crate::tasks::{Outcome, TaskOutput, TaskResult};
@@ -23,12 +24,20 @@ use std::collections::{BTreeMap, BTreeSet};
 /// normally submits it again, which creates the input.
 const ABSENT_INPUT_WAIT: Duration = Duration::from_secs(600);
 
+/// The maximum number of tasks that may end while eviction is postponed.
+const POSTPONED_MAX: usize = 256;
+
 /// The watches on the tasks that this core owns.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     by_task: BTreeMap<Uuid, Watch>,
     /// When to look for watched tasks that do not exist.
     check_at: Option<Instant>,
+    /// The number of pipeline messages that this core has sent to itself and not received yet.
+    in_flight: usize,
+    /// The number of tasks that have ended while eviction was postponed.
+    postponed: usize,
+    pub(super) postpones_eviction: bool,
 }
 
 #[derive(Debug)]
@@ -47,7 +56,33 @@ impl Watches {
 impl Store {
     /// Queues a message, which is sent at the end of this event or soon after. Queued messages keep their order.
     pub(crate) fn send(&mut self, to: CoreId, message: Message, blob: Option<Blob>) {
+        self.watches.in_flight += usize::from(to == self.core && matches!(message, Message::Pipeline(_)));
         self.data.outbox.push_back((Some(to), message, blob));
+    }
+
+    /// Removes old results. Returns when to call this again.
+    ///
+    /// Eviction waits while the end of a task may be about to release inputs. Those inputs are older than the results that would be
+    /// evicted now, and evicting them may free enough space.
+    pub(crate) fn expire_results(&mut self, cx: &mut impl Context) -> Option<Instant> {
+        self.idempotency_keys.forget(cx.wall_time(), KEY_TTL, KEYS_MAX);
+        let Watches { by_task, in_flight, postponed, postpones_eviction, .. } = &mut self.watches;
+        let has_unused = self.tasks.inputs.has_unused();
+        let is_settling =
+            has_unused || *in_flight > 0 || (self.log.waiting() > 0 && self.log.takes_records());
+        *postpones_eviction = is_settling && !by_task.is_empty() && *postponed < POSTPONED_MAX;
+        if self.recovering_cores > 0 || *postpones_eviction {
+            // A message or a flush of the log causes another event anyway.
+            return has_unused.then(|| cx.now());
+        }
+        let mut count = 0;
+        let until = self.tasks.expire(cx.now(), &self.config.limits, |id| {
+            count += 1;
+            self.log.append(&Record::Removed { id }, None, cx);
+        });
+        // A large eviction may be incomplete, so it is not postponed again.
+        *postponed = if count < POSTPONED_MAX { 0 } else { count };
+        until
     }
 
     /// Adds a reference to each input, and watches the inputs that are not known to have completed. `stage` identifies a submission that is
@@ -111,6 +146,7 @@ impl Store {
         blob: Option<Blob>,
         cx: &mut impl Context,
     ) {
+        self.watches.in_flight -= usize::from(from == self.core);
         match message {
             ArchivedPipelineMessage::Watch { tasks, stage } => {
                 let tasks = tasks.iter().map(|id| id.to_native());
@@ -154,6 +190,7 @@ impl Store {
         let watch = self.watches.by_task.entry(id).or_insert(Watch { cores: BTreeSet::new(), since: now });
         watch.cores.insert(core);
         watch.since = now;
+        self.tasks.pin(id);
         if let Some(result) = self.result_for_dependents(id) {
             let (message, blob) = ended(id, &result);
             self.send(core, message, blob);
@@ -181,9 +218,11 @@ impl Store {
 
     /// Sends a result that has become durable to the task's watchers.
     pub(super) fn publish_result(&mut self, id: Uuid) {
+        self.watches.postponed += 1;
         if self.watches.contains(id)
             && let Some(result) = self.result_for_dependents(id)
         {
+            self.tasks.pin(id);
             self.send_to_watchers(id, &result);
         }
     }

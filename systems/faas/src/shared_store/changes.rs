@@ -40,7 +40,9 @@ impl Receipt {
 pub(crate) enum Submitted {
     Accepted(Receipt),
     UnknownFunction(Uuid),
-    UnknownInputs(Vec<Uuid>),
+    /// The client has chosen a function's ID for a task.
+    IdOfFunction(Uuid),
+    UnknownInputs(BTreeSet<Uuid>),
     MissingData(BTreeSet<DataId>),
     /// The request alone has this many bytes, which exceeds `bytes_max`.
     TooLarge(u64),
@@ -52,7 +54,8 @@ impl From<Reply> for Submitted {
         match &*reply.text() {
             "ok" => Self::Accepted(Receipt(reply.id())),
             "unknown_function" => Self::UnknownFunction(reply.id()),
-            "unknown_inputs" => Self::UnknownInputs(reply.ids()),
+            "id_of_function" => Self::IdOfFunction(reply.id()),
+            "unknown_inputs" => Self::UnknownInputs(reply.ids().into_iter().collect()),
             "missing_data" => {
                 Self::MissingData(reply.each(Reply::text).filter_map(|id| DataId::parse(&id)).collect())
             }

@@ -1,5 +1,5 @@
-//! The stored form of functions, calls and results, which the shared store's Lua script treats as opaque bytes. If you change this
-//! encoding, you must also change `FORMAT` in `lua/main.lua`.
+//! The stored form of functions, calls and results, which the shared store's Lua script mostly treats as opaque bytes. If you change
+//! this encoding, you must also change `FORMAT` in `lua/main.lua`.
 
 use super::script::Operation;
 use crate::config::Config;
@@ -29,6 +29,7 @@ fn tail(record: &Blob, rest: BodyReader<'_>) -> Blob {
 }
 
 pub(super) fn write_function(function: &Function, into: &mut Vec<u8>) {
+    into.reserve(function.bytes());
     write_bytes(function.name.as_bytes(), into);
     write_bytes(function.python.as_deref().unwrap_or_default().as_bytes(), into);
     write_bytes(&function.settings.to_bytes(), into);

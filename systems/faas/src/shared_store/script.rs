@@ -9,6 +9,13 @@ use core::fmt::Display;
 use core::time::Duration;
 use std::io::Write as _;
 
+/// Encloses a file whose local names no other file uses. Lua allows only 200 local names in one scope.
+macro_rules! block {
+    ($file:literal) => {
+        concat!("do\n", include_str!($file), "end\n")
+    };
+}
+
 /// Each file can use the local functions of the files before it.
 pub(super) const SOURCE: &str = concat!(
     include_str!("lua/access.lua"),
@@ -18,12 +25,13 @@ pub(super) const SOURCE: &str = concat!(
     include_str!("lua/queue.lua"),
     include_str!("lua/groups.lua"),
     include_str!("lua/results.lua"),
+    block!("lua/retention.lua"),
     include_str!("lua/inputs.lua"),
-    include_str!("lua/submit.lua"),
+    block!("lua/submit.lua"),
     include_str!("lua/attempts.lua"),
     include_str!("lua/claims.lua"),
     include_str!("lua/exchange.lua"),
-    include_str!("lua/queries.lua"),
+    block!("lua/queries.lua"),
     include_str!("lua/probe.lua"),
     include_str!("lua/main.lua"),
 );

@@ -77,6 +77,11 @@ impl Inputs {
         self.release(&links.inputs);
     }
 
+    /// Whether an input has lost its last reference during the current runtime event.
+    pub(crate) fn has_unused(&self) -> bool {
+        !self.unused.is_empty()
+    }
+
     /// Whether the task has an input that has not completed.
     pub(crate) fn is_waiting(&self, id: Uuid) -> bool {
         self.dependents.get(&id).is_some_and(|dependent| dependent.missing > 0)

@@ -6,9 +6,6 @@ use crate::uuid::Uuid;
 use machine::Blob;
 use std::sync::Arc;
 
-/// The approximate memory that a core needs to track one input of a task, in bytes.
-const INPUT_BYTES: usize = 200;
-
 /// The optional parts of a call. They are allocated separately, because most calls have none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Links {
@@ -44,12 +41,6 @@ impl Links {
     /// Returns the links of a submitted call, or `None` if it has none.
     pub(crate) fn new(inputs: Vec<Uuid>, group: Option<Membership>) -> Option<Arc<Self>> {
         (!inputs.is_empty() || group.is_some()).then(|| Arc::new(Self { inputs, group, values: Vec::new() }))
-    }
-
-    /// Returns the size of the links in bytes, as counted towards the memory limits.
-    pub(super) fn bytes(&self) -> usize {
-        let name = self.group.as_ref().map_or(0, |group| group.name.len());
-        size_of::<Self>() + name + self.inputs.len() * INPUT_BYTES
     }
 
     /// Encodes the inputs and the group. The log uses this encoding, so it must not change.

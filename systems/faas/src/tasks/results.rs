@@ -66,7 +66,7 @@ impl Tasks {
         }
         task.times.stored_us = now.wall.micros().saturating_sub(result.at);
         task.stage = Stage::Ended(result.clone());
-        task.end = ended.add(id, now.at);
+        task.end = ended.add(id, task.bytes(), now.at);
         true
     }
 

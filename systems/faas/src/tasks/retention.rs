@@ -1,11 +1,11 @@
-//! How long results are kept.
+//! How long results are kept. `shared_store/lua/retention.lua` implements the same rules for the shared store.
 //!
 //! Results expire after a TTL. Results are also evicted when they exceed the count or size limit, starting with the results that a client
-//! has fetched. A result that is the input of another task is *pinned*. If a pinned result is due for eviction, it is set aside until it is
-//! unpinned. In the meantime it counts towards the size of the queued tasks, so that it slows down new submissions instead of displacing
-//! other results.
+//! has fetched. A result that is the input of another task is *pinned*. Pinned results cannot be evicted, so they do not count towards
+//! those limits, where they would displace the results of other clients. They have a size limit of their own, and their excess counts
+//! towards the size of the queued tasks.
 
-use super::{Stage, Task, Tasks};
+use super::{Stage, Tasks};
 use crate::config::Limits;
 use crate::uuid::Uuid;
 use core::time::Duration;
@@ -22,63 +22,89 @@ const FETCHED_PART: usize = 16;
 /// Ended tasks, keyed by a sequence number in the order in which they ended.
 #[derive(Debug, Default)]
 pub(super) struct EndedTasks {
-    /// Each task, with the time at which its TTL started.
-    tasks: BTreeMap<u64, (Uuid, Instant)>,
-    /// The sizes of the tasks whose result a client has fetched.
-    fetched: BTreeMap<u64, u32>,
+    evictable: BTreeMap<u64, Ended>,
+    evictable_bytes: usize,
+    /// The keys of the evictable results that a client has fetched, by `Ended::fetch`.
+    fetched: BTreeMap<u64, u64>,
     fetched_bytes: usize,
-    /// The tasks that would have been evicted if they were not pinned. They have been moved here from `tasks`.
-    overdue: BTreeMap<u64, Overdue>,
-    pub(super) overdue_bytes: usize,
+    pinned: BTreeMap<u64, Ended>,
+    pub(super) pinned_bytes: usize,
     last_number: u64,
 }
 
-#[derive(Debug)]
-struct Overdue {
+#[derive(Clone, Copy, Debug)]
+struct Ended {
+    id: Uuid,
+    /// When the TTL started.
     since: Instant,
     bytes: usize,
-    is_fetched: bool,
+    /// The sequence number of the latest fetch, or 0.
+    fetch: u64,
 }
 
 impl EndedTasks {
-    pub(super) fn add(&mut self, id: Uuid, now: Instant) -> u64 {
+    pub(super) fn add(&mut self, id: Uuid, bytes: usize, now: Instant) -> u64 {
         self.last_number += 1;
-        self.tasks.insert(self.last_number, (id, now));
+        self.insert(self.last_number, Ended { id, since: now, bytes, fetch: 0 });
         self.last_number
     }
 
     pub(super) fn remove(&mut self, number: u64) {
-        self.tasks.remove(&number);
-        self.fetched_bytes -= self.fetched.remove(&number).unwrap_or(0) as usize;
-        self.overdue_bytes -= self.overdue.remove(&number).map_or(0, |overdue| overdue.bytes);
+        self.take(number);
+        self.take_pinned(number);
     }
 
     pub(super) fn restart_ttls(&mut self, now: Instant) {
-        self.tasks.values_mut().for_each(|(_, since)| *since = now);
+        self.evictable.values_mut().chain(self.pinned.values_mut()).for_each(|ended| ended.since = now);
     }
 
-    /// Marks the task's result as fetched. Returns `false` if it was already marked, or if the task is in `overdue`.
-    fn mark_fetched(&mut self, task: &Task) -> bool {
-        let is_new = self.tasks.contains_key(&task.end) && !self.fetched.contains_key(&task.end);
-        if is_new {
-            let bytes = u32::try_from(task.bytes()).unwrap_or(u32::MAX);
-            self.fetched.insert(task.end, bytes);
-            self.fetched_bytes += bytes as usize;
+    fn insert(&mut self, number: u64, ended: Ended) {
+        self.evictable.insert(number, ended);
+        self.evictable_bytes += ended.bytes;
+        if ended.fetch > 0 {
+            self.fetched.insert(ended.fetch, number);
+            self.fetched_bytes += ended.bytes;
         }
-        is_new
     }
 
-    /// If the results exceed a limit, returns the sequence number of the task to evict. `bytes` is the size of all ended tasks.
-    fn excess(&self, bytes: usize, limits: &Limits) -> Option<u64> {
+    fn take(&mut self, number: u64) -> Option<Ended> {
+        let ended = self.evictable.remove(&number)?;
+        self.evictable_bytes -= ended.bytes;
+        if self.fetched.remove(&ended.fetch).is_some() {
+            self.fetched_bytes -= ended.bytes;
+        }
+        Some(ended)
+    }
+
+    fn take_pinned(&mut self, number: u64) -> Option<Ended> {
+        self.pinned.remove(&number).inspect(|ended| self.pinned_bytes -= ended.bytes)
+    }
+
+    fn mark_fetched(&mut self, number: u64) {
+        self.last_number += 1;
+        if let Some(ended) = self.evictable.get_mut(&number) {
+            if self.fetched.remove(&ended.fetch).is_none() {
+                self.fetched_bytes += ended.bytes;
+            }
+            ended.fetch = self.last_number;
+            self.fetched.insert(ended.fetch, number);
+        } else if let Some(ended) = self.pinned.get_mut(&number) {
+            ended.fetch = self.last_number;
+        }
+    }
+
+    /// If the results exceed a limit, returns the task to evict.
+    fn excess(&self, limits: &Limits) -> Option<Uuid> {
         // If only one result is left, keep it regardless of its size, because its client may be about to fetch it.
-        let is_too_large =
-            bytes.saturating_sub(self.overdue_bytes) > limits.bytes_max && self.tasks.len() > 1;
-        if !is_too_large && self.tasks.len() <= limits.results_max {
+        let is_too_large = self.evictable_bytes > limits.bytes_max && self.evictable.len() > 1;
+        if !is_too_large && self.evictable.len() <= limits.results_max {
             return None;
         }
         let prefers_fetched = self.fetched.len() > limits.results_max / FETCHED_PART
             || self.fetched_bytes > limits.bytes_max / FETCHED_PART;
-        if prefers_fetched { self.fetched.keys().next().copied() } else { self.tasks.keys().next().copied() }
+        let number =
+            if prefers_fetched { self.fetched.values().next() } else { self.evictable.keys().next() };
+        number.map(|number| self.evictable[number].id)
     }
 }
 
@@ -90,8 +116,8 @@ impl Tasks {
         let Some(task) = by_id.get(&id).and_then(|key| tasks.get(*key)) else { return };
         if let Stage::Ended(result) = &task.stage
             && task.call.group().is_none()
-            && ended.mark_fetched(task)
         {
+            ended.mark_fetched(task.end);
             data_uses.add_result(id, &result.data, true);
         }
     }
@@ -102,37 +128,33 @@ impl Tasks {
         &mut self,
         now: Instant,
         limits: &Limits,
-        is_pinned: impl Fn(Uuid) -> bool,
         mut removed: impl FnMut(Uuid),
     ) -> Option<Instant> {
         for _ in 0..EXPIRE_MAX {
-            let (&oldest, &(_, since)) = self.ended.tasks.first_key_value()?;
-            let until = since + limits.result_ttl;
-            let next = if until <= now { Some(oldest) } else { self.ended.excess(self.bytes.ended, limits) };
-            let Some(number) = next else { return Some(until) };
-            let (id, since) = self.ended.tasks[&number];
-            if is_pinned(id) {
-                let bytes = self.get(id).map_or(0, Task::bytes);
-                let is_fetched = self.ended.fetched.contains_key(&number);
-                self.ended.remove(number);
-                self.ended.overdue.insert(number, Overdue { since, bytes, is_fetched });
-                self.ended.overdue_bytes += bytes;
-            } else {
-                self.remove(id);
-                removed(id);
-            }
+            let (_, oldest) = self.ended.evictable.first_key_value()?;
+            let until = oldest.since + limits.result_ttl;
+            let next = if until <= now { Some(oldest.id) } else { self.ended.excess(limits) };
+            let Some(id) = next else { return Some(until) };
+            self.remove(id);
+            removed(id);
         }
         Some(now + Duration::from_millis(1))
     }
 
-    /// Makes a result that is no longer pinned subject to eviction again.
+    /// Protects a result from eviction. Does nothing if the task has not ended.
+    pub(crate) fn pin(&mut self, id: Uuid) {
+        let Some(number) = self.get(id).map(|task| task.end) else { return };
+        if let Some(ended) = self.ended.take(number) {
+            self.ended.pinned_bytes += ended.bytes;
+            self.ended.pinned.insert(number, ended);
+        }
+    }
+
+    /// Returns a pinned result to its place in the order of eviction.
     pub(crate) fn unpin(&mut self, id: Uuid) {
         let Some(number) = self.get(id).map(|task| task.end) else { return };
-        let Some(Overdue { since, bytes, is_fetched }) = self.ended.overdue.remove(&number) else { return };
-        self.ended.overdue_bytes -= bytes;
-        self.ended.tasks.insert(number, (id, since));
-        if is_fetched {
-            self.set_fetched(id);
+        if let Some(ended) = self.ended.take_pinned(number) {
+            self.ended.insert(number, ended);
         }
     }
 }

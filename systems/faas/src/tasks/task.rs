@@ -56,7 +56,7 @@ impl Call {
 
     /// Returns the size of the call in bytes, as counted towards the memory limits.
     pub(crate) fn bytes(&self) -> usize {
-        self.payload.len() + self.links.as_deref().map_or(0, Links::bytes)
+        self.payload.len() + size_of_val(&*self.data) + self.inputs().len() * INPUT_BYTES
     }
 
     /// Converts the call to its form in messages between cores, and returns the message's blob.
@@ -121,8 +121,15 @@ pub(crate) struct Task {
     pub times: Times,
 }
 
-/// The approximate memory overhead of a task, in bytes, excluding its payload and result. It counts towards the limits.
+/// The approximate memory overhead of a task, in bytes, excluding its payload and result. It counts towards the limits. The
+/// shared store counts the same sizes; see `shared_store/lua/tasks.lua`.
 const TASK_BYTES: usize = 400;
+
+/// Like `TASK_BYTES`, for each input of a task.
+const INPUT_BYTES: usize = 200;
+
+/// Like `TASK_BYTES`, for a result. This is the size of the fixed fields of a result in the shared store.
+const RESULT_BYTES: usize = 32;
 
 impl Task {
     /// Returns the size of the task in bytes, as counted towards the memory limits.
@@ -266,7 +273,12 @@ impl TaskResult {
 
     fn bytes(&self) -> usize {
         let TaskOutput { output, traceback, error } = &self.output;
-        self.value.len() + output.len() + traceback.len() + error.len()
+        RESULT_BYTES
+            + self.value.len()
+            + size_of_val(self.referred_data())
+            + output.len()
+            + traceback.len()
+            + error.len()
     }
 }
 

@@ -4,6 +4,7 @@ use super::refusal;
 use crate::config::Limits;
 use crate::message::Response;
 use crate::tasks::Full;
+use crate::uuid::Uuid;
 
 /// `scope` states what the limit applies to, such as "for each core".
 pub(crate) fn too_large(bytes: usize, limits: &Limits, scope: &str) -> Response {
@@ -31,6 +32,10 @@ pub(crate) fn too_many_functions(limits: &Limits) -> Response {
         limits.functions_max
     );
     refusal(429, &sentence)
+}
+
+pub(crate) fn id_of_function(id: Uuid) -> Response {
+    refusal(400, &format!("the task_id {id} is the ID of a function"))
 }
 
 pub(crate) fn already_ended() -> Response {

@@ -155,7 +155,10 @@ fn accepted(submitted: Submitted, chosen: &[Option<Uuid>], config: &Config) -> R
     Err(match submitted {
         Submitted::Accepted(receipt) => return Ok(receipt.ids(chosen)),
         Submitted::UnknownFunction(id) => responses::unknown_function(&config.compatibility, id),
-        Submitted::UnknownInputs(ids) => responses::unknown_input(&config.compatibility, &ids),
+        Submitted::IdOfFunction(id) => responses::id_of_function(id),
+        Submitted::UnknownInputs(ids) => {
+            responses::unknown_input(&config.compatibility, &Vec::from_iter(ids))
+        }
         Submitted::MissingData(ids) => responses::missing_data(&ids),
         Submitted::TooLarge(bytes) => responses::too_large(bytes as usize, &config.limits, LIMIT_SCOPE),
         Submitted::Full(full) => responses::queue_full(full, &config.limits, LIMIT_SCOPE),

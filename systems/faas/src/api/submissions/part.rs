@@ -5,7 +5,7 @@
 //! called a *part*. `api/submissions.rs` describes the protocol.
 
 use crate::api::Api;
-use crate::api::responses::{missing_data, refusal, unknown_function};
+use crate::api::responses::{id_of_function, missing_data, unknown_function};
 use crate::data::DataId;
 use crate::message::{
     ArchivedPackedPartCall, Cx, Message, PackedPartCall, Response, SubmissionMessage, Verdict,
@@ -41,6 +41,15 @@ impl Api {
     /// not checked here.
     pub(super) fn check_part(&self, part: &mut Part, store: &Store) -> Result<(), Refusal> {
         part.calls.retain(|call| store.tasks.find(call.id).is_none());
+        self.check_calls(part, store).or_else(|_| {
+            // Only the first call with a given ID counts. Repeated IDs are rare, so they are looked for only after a refusal.
+            let mut seen = BTreeSet::new();
+            part.calls.retain(|call| seen.insert(call.id));
+            self.check_calls(part, store)
+        })
+    }
+
+    fn check_calls(&self, part: &Part, store: &Store) -> Result<(), Refusal> {
         if part.calls.is_empty() {
             return Ok(());
         }
@@ -55,10 +64,7 @@ impl Api {
             }
             // A task must not have a function's ID, because the log's `Removed` record does not distinguish the two.
             if store.functions.get(*id).is_some() {
-                return Err(Refusal::Other(refusal(
-                    400,
-                    &format!("the task_id {id} is the ID of a function"),
-                )));
+                return Err(Refusal::Other(id_of_function(*id)));
             }
         }
         self.check_room(part.calls.len(), part.bytes(), store).map_err(Refusal::Other)

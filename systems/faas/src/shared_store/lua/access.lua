@@ -25,6 +25,8 @@ local now = clock[1] * SECOND + clock[2]
 
 -- The operations that a service can request, by name.
 local operations = {}
+-- The steps of background work that remove old results, data and receipts.
+local trim = {}
 
 local position = 0
 
@@ -58,8 +60,13 @@ local function digits(number)
   return string.format('%d', number)
 end
 
--- Redis formats a number each time it is passed to a command, which is slow.
-local now_text = digits(now)
+local last_time = now - 1
+
+-- Returns a different time for each event of this run, so that sorted sets keep the order of the events.
+local function next_time()
+  last_time = last_time + 1
+  return last_time
+end
 
 -- Splits concatenated IDs.
 local function split(text, length)
@@ -184,6 +191,17 @@ local function get_all(kind, ids)
   return values
 end
 
+-- Runs a command such as HMGET, which returns a value or `false` for each of any number of fields.
+local function get_fields(command, key, fields)
+  local values = {}
+  for first = 1, #fields, ARGUMENTS_MAX do
+    for index, value in ipairs(call(command, key, unpack(fields, first, math.min(#fields, first + ARGUMENTS_MAX - 1)))) do
+      values[first + index - 1] = value
+    end
+  end
+  return values
+end
+
 -- Returns the member of a sorted set with the lowest score, and that score.
 local function lowest(key)
   local found = call('ZRANGE', key, '0', '0', 'WITHSCORES')
@@ -231,6 +249,12 @@ local function add(counts, name, amount)
 end
 
 local totals = counters('totals')
+
+-- Changes one of the sizes that services of release 3780d8d do not maintain: `fetched_bytes`, `pinned_bytes`,
+-- `large_bytes` and `function_bytes`. Such a size may be wrong after an upgrade, until nothing is left to count.
+local function add_size(name, amount)
+  totals[name] = math.max(0, totals[name] + amount)
+end
 
 local function next_sequence()
   totals.sequence = totals.sequence + 1

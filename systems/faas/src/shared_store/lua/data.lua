@@ -44,9 +44,18 @@ local function remove_data(id)
   call('UNLINK', 'chunks:' .. id)
 end
 
--- Whether there is no room for one more upload of the maximum size.
+-- Above this size, there is no room for one more upload of the maximum size.
+local function data_threshold()
+  return limits.data_bytes_max - limits.data_max
+end
+
+-- The values of large results count as data, as in the embedded store, although they are stored with their tasks.
+local function data_bytes()
+  return totals.data_bytes + totals.large_bytes
+end
+
 local function is_data_full()
-  return totals.data_bytes > limits.data_bytes_max - limits.data_max
+  return data_bytes() > data_threshold()
 end
 
 -- Appends a chunk if it is the next one, and returns the number of stored chunks. Several services can therefore
@@ -61,7 +70,7 @@ function operations.put_chunk()
     require_memory()
   end
   if not data then
-    if not is_result and totals.data_bytes + length > limits.data_bytes_max then
+    if not is_result and data_bytes() + length > limits.data_bytes_max then
       return { 'data_bytes_max' }
     end
     data = { length = length, references = 0 }

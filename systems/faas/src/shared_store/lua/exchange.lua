@@ -72,6 +72,7 @@ local function record_dispatcher(request, previous, kinds, worker_list)
   local recorded = previous and previous.kinds == request.kinds and previous.recorded or 0
   if recorded + KIND_TTL / 24 <= now then
     record_kinds(kinds)
+    sweep_routes()
     recorded = now
   end
   set_record('dispatchers', caller, { number = request.number, kinds = request.kinds, recorded = recorded })
@@ -99,9 +100,9 @@ function operations.exchange()
   end_delays()
   settle_dependents()
   unpin_inputs()
-  trim_results(request.is_store_full)
-  trim_data(request.is_store_full)
-  trim_receipts()
+  trim.results(request.is_store_full and not shed_functions())
+  trim.data(request.is_store_full)
+  trim.receipts()
   -- The numbers differ after a lost reply, an expired lease, or a loss of writes in the store. The dispatcher must then
   -- compare its attempts with those of the store before it claims more.
   local reply

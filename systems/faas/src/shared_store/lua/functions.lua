@@ -1,4 +1,4 @@
--- Registered functions.
+-- Registered functions. They are evicted as in persistence/functions.rs.
 --
 --   functions         hash: function ID -> its name, routing and description
 --   code:ID           string: the function with its code and environment, in the service's encoding
@@ -6,6 +6,10 @@
 --   function_use      sorted set: function IDs by the time of their last call
 --   uses:ID           hash: the number of tasks that still need the function
 --   run_times         hash: function ID -> its recent mean run time
+
+local FUNCTION_TTL = 90 * 24 * 3600 * SECOND
+-- A store that has reached `maxmemory` keeps functions of this total size, because evicting them would gain little.
+local FUNCTION_BYTES_MIN = 1024 * 1024
 
 local loaded_functions = {}
 local function_uses = counters_by_name('uses:')
@@ -27,23 +31,56 @@ local function function_name(id)
   return found and found.name or ''
 end
 
--- Evicts the least recently used function that no task needs.
-local function evict_function()
-  for _, id in ipairs(call('ZRANGE', 'function_use', 0, STEP - 1)) do
-    if function_uses[id].tasks == 0 then
-      local evicted = load_function(id)
-      if evicted and call('HGET', 'function_digests', evicted.digest) == id then
-        call('HDEL', 'function_digests', evicted.digest)
-      end
-      call('HDEL', 'functions', id)
-      call('HDEL', 'run_times', id)
-      call('ZREM', 'function_use', id)
-      delete_string('code:', id, evicted and evicted.code_bytes)
-      add(totals, 'functions', -1)
-      return
+local function mark_used(id)
+  write('ZADD', 'function_use', digits(next_time()), id)
+end
+
+local function function_bytes()
+  if totals.functions == 0 then
+    totals.function_bytes = 0
+  elseif totals.function_bytes == 0 then
+    for _, packed in ipairs(call('HVALS', 'functions')) do
+      add_size('function_bytes', cmsgpack.unpack(packed).code_bytes)
     end
-    write('ZADD', 'function_use', now, id)
   end
+  return totals.function_bytes
+end
+
+local function remove_function(id)
+  local removed = load_function(id) or { digest = '', code_bytes = 0 }
+  if call('HGET', 'function_digests', removed.digest) == id then
+    call('HDEL', 'function_digests', removed.digest)
+  end
+  call('HDEL', 'functions', id)
+  call('HDEL', 'run_times', id)
+  call('ZREM', 'function_use', id)
+  delete_string('code:', id, removed.code_bytes)
+  loaded_functions[id] = false
+  add(totals, 'functions', -1)
+  add_size('function_bytes', -removed.code_bytes)
+end
+
+-- Evicts the least recently used functions that no task needs: at least `count` of them, those that exceed `bytes_max`,
+-- and those that have expired. Returns the number of evicted functions.
+local function evict_functions(count, bytes_max)
+  local evicted = 0
+  for _ = 1, math.min(STEP, totals.functions) do
+    local id, used = lowest('function_use')
+    if not id or (evicted >= count and function_bytes() <= bytes_max and used + FUNCTION_TTL > now) then
+      break
+    elseif function_uses[id].tasks > 0 then
+      mark_used(id)
+    else
+      remove_function(id)
+      evicted = evicted + 1
+    end
+  end
+  return evicted
+end
+
+-- Makes room in a store that has reached `maxmemory`. Returns whether any function was evicted.
+local function shed_functions()
+  return evict_functions(0, math.max(FUNCTION_BYTES_MIN, function_bytes() / 2)) > 0
 end
 
 function operations.register()
@@ -59,23 +96,23 @@ function operations.register()
   }
   local known = may_reuse and call('HGET', 'function_digests', new.digest)
   if known then
+    ignore_memory_limit()
+    mark_used(known)
     return { 'ok', known }
   end
   require_memory()
-  -- As in the embedded store, eviction begins shortly before the limit, because one search may find no victim.
-  local room = limits.functions_max - totals.functions
-  if room <= limits.functions_max / 64 then
-    evict_function()
-  end
+  local room, step = limits.functions_max - totals.functions, 1 + math.floor(limits.functions_max / 64)
+  evict_functions(room < step and step or 0, limits.bytes_max - #code)
   if room <= 0 then
     return { 'functions_max' }
   end
   new.scope = name_scope(new.name)
   new.code_bytes = #code
+  totals.function_bytes = function_bytes() + #code
   set_string('code:', id, code)
   set_record('functions', id, new)
   write('HSET', 'function_digests', new.digest, id)
-  write('ZADD', 'function_use', now, id)
+  mark_used(id)
   add(totals, 'functions', 1)
   return { 'ok', id }
 end

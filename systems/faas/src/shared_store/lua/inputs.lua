@@ -13,14 +13,18 @@
 -- A status shows at most this many inputs.
 local LISTED_INPUTS_MAX = 100
 
--- Pins the inputs of a new task, and sets the number of inputs that it waits for.
+-- The length of the text that `TaskResult::for_dependents` adds to an error, without the name of the function.
+local CAUSE_BYTES = 59
+
+-- Pins the inputs of a new task, and sets the number of inputs that it waits for. Returns the first failed input.
 local function link_inputs(task, ids)
-  local waiting_for = 0
+  local waiting_for, failed = 0, nil
   for _, id in ipairs(ids) do
     local input = load_task(id)
     write('RPUSH', 'inputs:' .. task.sequence, id)
     if HAS_ENDED[input.state] and not input.extra.pins then
-      protect(id)
+      input.extra.fetched = protect(id, ended_bytes(input))
+      add_size('pinned_bytes', ended_bytes(input))
     end
     input.extra.pins = (input.extra.pins or 0) + 1
     save_task(input)
@@ -28,14 +32,21 @@ local function link_inputs(task, ids)
       waiting_for = waiting_for + 1
       call('ZADD', 'awaited:' .. task.sequence, 'NX', waiting_for, id)
       write('RPUSH', 'dependents:' .. input.sequence, task.id .. task.sequence)
-      if HAS_ENDED[input.state] then
-        write('RPUSH', 'settling', id)
-        remind(now)
-      end
+      failed = failed or (HAS_ENDED[input.state] and input)
     end
   end
   task.extra.waiting_for = waiting_for
   task.extra.first_inputs = table.concat(ids, '', 1, math.min(#ids, LISTED_INPUTS_MAX))
+  return failed
+end
+
+-- Removes the printed output from an encoded result. It follows two times, the error and the traceback.
+local function without_output(encoded)
+  local start, stop = nil, 17
+  for _ = 1, 3 do
+    start, stop = stop, stop + 4 + struct.unpack('<I4', encoded, stop)
+  end
+  return string.sub(encoded, 1, start - 1) .. struct.pack('<I4', 0) .. string.sub(encoded, stop)
 end
 
 -- Applies the end of `input` to a waiting task. Returns the number of bytes that were copied.
@@ -49,10 +60,25 @@ local function settle(task, input)
     end
     return 0
   end
-  task.extra.cause = input.extra.cause or { input.id, function_name(input.function_id) }
-  local encoded = get_string('result:', input.id) or ''
+  local extra, encoded = task.extra, get_string('result:', input.id)
+  encoded = encoded and without_output(encoded) or ''
+  extra.cause = input.extra.cause or { input.id, function_name(input.function_id) }
+  extra.lasting_bytes = (extra.lasting_bytes or 0) + CAUSE_BYTES + #extra.cause[2]
   finish(task, 'failed', { encoded = encoded, value_bytes = input.value_bytes, data = input.extra.result_data or '' })
   return #encoded
+end
+
+-- Fails new tasks that have a failed input, given as pairs. If that copies too much, the rest fail in later runs.
+local function settle_new_tasks(pairs_to_settle)
+  local bytes = 0
+  for _, pair in ipairs(pairs_to_settle) do
+    if bytes < STEP_BYTES then
+      bytes = bytes + settle(pair.task, pair.input)
+    else
+      write('RPUSH', 'settling', pair.input.id)
+    end
+    remind(now)
+  end
 end
 
 local function settle_dependents()
@@ -84,6 +110,7 @@ local function unpin(input)
   if not input.extra.pins then
     call('UNLINK', 'dependents:' .. input.sequence)
     if HAS_ENDED[input.state] then
+      add_size('pinned_bytes', -ended_bytes(input))
       make_evictable(input)
     end
   end

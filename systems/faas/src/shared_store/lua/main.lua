@@ -21,6 +21,7 @@ elseif totals.format ~= FORMAT then
 end
 
 local reply = operations[operation]()
+close_empty_lanes()
 flush_tasks()
 flush_keys()
 
@@ -37,7 +38,7 @@ local counts, increments = {}, {}
 for index, name in ipairs(COUNTERS) do
   counts[index], increments[index] = totals[name], totals[name] - stored_counters.totals[name]
 end
-local sizes = { totals.functions, totals.task_bytes, totals.result_bytes, totals.data_bytes }
+local sizes = { totals.functions, totals.task_bytes, totals.result_bytes - totals.large_bytes, data_bytes() }
 return {
   reply, messages, due < now + DUE_MAX and math.max(due - now, 0),
   increments, counts, counts_by_state(totals), sizes,

@@ -93,6 +93,47 @@ local function is_leased(task)
   return task.state == 'running' or (task.state == 'queued' and task.extra.prefetched ~= nil)
 end
 
+-- The lanes that may have become empty other than by a claim, each with its function.
+local shrunk_lanes = {}
+
+local function close_if_empty(route, lane, called)
+  if call('EXISTS', 'lane:' .. lane) == 1 then
+    return false
+  end
+  close_lane({ name = route }, lane)
+  if called then
+    write('SREM', 'blocked:' .. called.scope, lane)
+  end
+  return true
+end
+
+local function drop_if_empty(route)
+  if call('EXISTS', 'route:' .. route) == 0 then
+    write('SREM', 'routes', route)
+  end
+end
+
+-- A claim closes the empty lanes that it finds, but a route may never get a worker.
+local function close_empty_lanes()
+  for lane, called in pairs(shrunk_lanes) do
+    local route = called and route_of(called, (select(2, parse_lane(lane))))
+    if route and close_if_empty(route, lane, called) then
+      drop_if_empty(route)
+    end
+  end
+end
+
+-- Removes some of the empty lanes and routes that services of release 3780d8d leave behind.
+local function sweep_routes()
+  local routes = call('SRANDMEMBER', 'routes', STEP)
+  for _, route in ipairs(routes) do
+    for _, lane in ipairs(call('ZRANGE', 'route:' .. route, 0, math.floor(STEP / #routes))) do
+      close_if_empty(route, lane)
+    end
+    drop_if_empty(route)
+  end
+end
+
 -- Takes a task out of the lane or set that its state implies. The caller then gives it a new state.
 local function dequeue(task)
   if is_leased(task) then
@@ -100,7 +141,9 @@ local function dequeue(task)
     write('SREM', 'held:' .. task.holder, task.id)
     unblock_lanes(task.scope)
   elseif task.state == 'queued' then
-    write('ZREM', 'lane:' .. lane_of(task), task.id)
+    local lane = lane_of(task)
+    write('ZREM', 'lane:' .. lane, task.id)
+    shrunk_lanes[lane] = load_function(task.function_id)
   elseif task.state == 'delayed' then
     write('ZREM', 'delayed', task.id)
   end

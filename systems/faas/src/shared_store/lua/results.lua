@@ -1,28 +1,55 @@
--- How tasks end, and how long their results are kept.
+-- How tasks end. A result is either *pinned* as the input of another task, or evictable.
 --
---   ended     sorted set: the IDs of the results that may be evicted, by the time at which their TTL began
---   fetched   sorted set: those of them that a client has fetched
+--   ended     sorted set: the IDs of the evictable results, by the time at which their TTL began
+--   fetched   sorted set: those of them that a client has fetched, by the time of the latest fetch
 --   bulky     sorted set: those of them that refer to large data
 
-local function make_evictable(task)
-  write('ZADD', 'ended', task.ended == now and now_text or task.ended, task.id)
-  if task.extra.data or task.extra.result_data then
-    write('ZADD', 'bulky', task.ended, task.id)
+-- See `LARGE_RESULT_BYTES` in persistence/data.rs.
+local LARGE_RESULT_BYTES = 1024 * 1024
+
+-- Returns the size that counts towards the limit on results.
+local function ended_bytes(task)
+  return TASK_BYTES + task.call_bytes + task.result_bytes - (task.extra.large_bytes or 0)
+end
+
+local function count_result(task, sign)
+  add(totals, 'result_bytes', sign * (TASK_BYTES + task.call_bytes + task.result_bytes))
+  if task.extra.large_bytes then
+    add_size('large_bytes', sign * task.extra.large_bytes)
   end
 end
 
-local function protect(id)
+local function make_evictable(task)
+  local id, extra = task.id, task.extra
+  write('ZADD', 'ended', digits(task.ended), id)
+  if extra.data or extra.result_data or extra.large_bytes then
+    write('ZADD', 'bulky', task.ended, id)
+  end
+  if extra.fetched then
+    write('ZADD', 'fetched', extra.fetched, id)
+    add_size('fetched_bytes', ended_bytes(task))
+    extra.fetched = nil
+  end
+end
+
+-- Reverses `make_evictable`. Returns when the result was fetched, if it was.
+local function protect(id, bytes)
   write('ZREM', 'ended', id)
-  write('ZREM', 'fetched', id)
   write('ZREM', 'bulky', id)
+  local fetched = call('ZSCORE', 'fetched', id)
+  if fetched then
+    write('ZREM', 'fetched', id)
+    add_size('fetched_bytes', -(bytes or 0))
+    return tonumber(fetched)
+  end
 end
 
 -- Frees everything that a task needs only in order to run.
 local function release_call(task)
-  delete_string('call:', task.id, task.call_bytes)
+  delete_string('call:', task.id, task.call_bytes + ENCODED_CALL_BYTES)
   add(function_uses[task.function_id], 'tasks', -1)
   add_references(task.extra.data or '', -1)
-  task.call_bytes, task.extra.data = 0, nil
+  task.call_bytes, task.extra.data = task.extra.lasting_bytes or 0, nil
   if task.extra.waiting_for then
     call('UNLINK', 'awaited:' .. task.sequence)
     write('RPUSH', 'unpinning', task.sequence)
@@ -32,10 +59,15 @@ end
 
 local function release_result(task)
   delete_string('result:', task.id, task.result_bytes)
-  protect(task.id)
-  add(totals, 'result_bytes', -(TASK_BYTES + task.call_bytes + task.result_bytes))
+  if task.extra.pins then
+    add_size('pinned_bytes', -ended_bytes(task))
+  else
+    protect(task.id, ended_bytes(task))
+  end
+  count_result(task, -1)
   add_references(task.extra.result_data or '', -1)
-  task.ended, task.result_bytes, task.value_bytes, task.extra.result_data = 0, 0, 0, nil
+  task.ended, task.result_bytes, task.value_bytes = 0, 0, 0
+  task.extra.result_data, task.extra.large_bytes, task.extra.fetched = nil, nil, nil
 end
 
 local function next_result()
@@ -85,7 +117,7 @@ local function finish(task, state, result)
   add(totals, 'all_' .. state, 1)
   add(totals, 'task_bytes', -(TASK_BYTES + task.call_bytes))
   set_string('result:', task.id, result.encoded)
-  task.holder, task.ended, task.result_bytes, task.value_bytes = '', now, #result.encoded, result.value_bytes
+  task.holder, task.ended, task.result_bytes, task.value_bytes = '', next_time(), #result.encoded, result.value_bytes
   if result.data ~= '' then
     task.extra.result_data = result.data
     add_references(result.data, 1)
@@ -94,8 +126,12 @@ local function finish(task, state, result)
   if state ~= 'dead' then
     release_call(task)
   end
-  add(totals, 'result_bytes', TASK_BYTES + task.call_bytes + task.result_bytes)
+  if task.value_bytes >= LARGE_RESULT_BYTES and task.value_bytes <= limits.data_max then
+    task.extra.large_bytes = task.value_bytes
+  end
+  count_result(task, 1)
   if task.extra.pins then
+    add_size('pinned_bytes', ended_bytes(task))
     write('RPUSH', 'settling', task.id)
     remind(now)
   else
@@ -107,114 +143,54 @@ local function finish(task, state, result)
   notify('ended', task.id)
 end
 
-local function evict_result(id)
-  local task = load_task(id)
-  if not task then
-    return protect(id)
-  end
-  release_result(task)
-  if task.state == 'dead' then
-    release_call(task)
-  end
-  set_state(task, nil)
-  leave_group(task)
-  write('ZREM', 'scope:' .. task.scope, id)
-  delete_string('task:', id)
-  delete_string('output:', id)
-  tasks[id] = false
-  add(totals, 'all_expired', 1)
-end
-
--- At the limit on the number of results, fetched results go first only while they exceed `1 / FETCHED_PART` of it.
--- Otherwise each result would be evicted right after it is fetched, and its client could not use it as an input.
-local FETCHED_PART = 16
-
--- Evicts results that have expired or exceed the limits. A full store also loses the results that have been fetched.
-local function trim_results(is_store_full)
-  for _ = 1, STEP do
-    local oldest, since = lowest('ended')
-    if not oldest then
-      return
-    end
-    local count = call('ZCARD', 'ended')
-    local victim
-    if since + limits.result_ttl <= now then
-      victim = oldest
-    elseif totals.result_bytes > limits.bytes_max and count > 1 then
-      victim = lowest('fetched') or oldest
-    elseif count > limits.results_max then
-      victim = call('ZCARD', 'fetched') > limits.results_max / FETCHED_PART and lowest('fetched') or oldest
-    elseif is_store_full then
-      victim = lowest('fetched')
-    end
-    if not victim then
-      return remind(since + limits.result_ttl)
-    end
-    evict_result(victim)
-  end
-  remind(now)
-end
-
--- Picks a result whose eviction may free data: one that its client has had time to download, or else the oldest. The
--- last result is kept while its client may still want it.
-local function pick_bulky_result()
-  local candidates = call('ZRANGE', 'bulky', 0, 15)
-  for _, id in ipairs(candidates) do
-    local fetched = call('ZSCORE', 'fetched', id)
-    if fetched and fetched + DATA_GRACE <= now then
-      return id
-    end
-  end
-  return candidates[2] and candidates[1]
-end
-
-local function trim_data(is_store_full)
-  for _ = 1, STEP do
-    local id, since = lowest('unused_data')
-    local at = id and since + ((is_store_full or is_data_full()) and 0 or limits.result_ttl) or math.huge
-    if at <= now then
-      remove_data(id)
-    else
-      local victim = is_data_full() and pick_bulky_result()
-      if not victim then
-        return remind(at)
-      end
-      evict_result(victim)
-    end
-  end
-  remind(now)
-end
-
 local function result_without_value(task)
   return call('GETRANGE', 'result:' .. task.id, '0', digits(task.result_bytes - task.value_bytes - 1))
 end
 
 -- Returns the row of an ended task. A completed result that is larger than `inline_max`, or refers to data, is
--- returned without its value and does not count as fetched.
-local function fetch_result(task, inline_max)
+-- returned without its value and does not count as fetched. Other results are added to `fetched`, unless they belong
+-- to a group.
+local function fetch_result(task, inline_max, fetched)
   local id, extra = task.id, task.extra
   if inline_max and task.state == 'completed' and (task.value_bytes > inline_max or extra.result_data) then
     return { id, task.state, result_without_value(task), false, 1 }
   end
-  if not extra.pins and not group_of(task) then
-    write('ZADD', 'fetched', now_text, id)
+  if not group_of(task) then
+    fetched[#fetched + 1] = id
   end
   return { id, task.state, get_string('result:', id), extra.cause }
+end
+
+local function mark_fetched(ids)
+  local is_counted = {}
+  for index, previous in ipairs(get_fields('ZMSCORE', 'fetched', ids)) do
+    local task = load_task(ids[index])
+    if task.extra.pins then
+      task.extra.fetched = next_time()
+      save_task(task)
+    else
+      write('ZADD', 'fetched', digits(next_time()), task.id)
+      add_size('fetched_bytes', (previous or is_counted[task]) and 0 or ended_bytes(task))
+      is_counted[task] = true
+    end
+  end
 end
 
 -- Returns a row for each of the tasks that has ended or does not exist, and for the others if the caller wants them.
 function operations.results()
   local ids, wants_unfinished, inline_max = split(next_text(), ID_LENGTH), next_number() == 1, next_number()
-  local rows, bytes = {}, 0
+  local rows, bytes, fetched = {}, 0, {}
   ignore_memory_limit()
   for _, id in ipairs(prefetch_tasks(ids)) do
     if bytes < STEP_BYTES and (wants_unfinished or not is_unfinished(id)) then
       local task = load_task(id)
-      local row = task and HAS_ENDED[task.state] and fetch_result(task, inline_max) or { id, task and task.state }
+      local has_ended = task and HAS_ENDED[task.state]
+      local row = has_ended and fetch_result(task, inline_max, fetched) or { id, task and task.state }
       rows[#rows + 1] = row
       bytes = bytes + #(row[3] or '')
     end
   end
+  mark_fetched(fetched)
   return rows
 end
 

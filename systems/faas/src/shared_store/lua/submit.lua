@@ -6,7 +6,7 @@
 local RECEIPT_TTL = 24 * 3600 * SECOND
 local RECEIPTS_MAX = 1000000
 
-local function trim_receipts()
+function trim.receipts()
   if totals.receipts == 0 then
     return
   end
@@ -24,59 +24,69 @@ end
 
 local NO_OPTIONS = {}
 
--- Reads the calls, and returns those whose task does not exist yet. Returns a refusal as well if one of them refers to
--- a function or an input that does not exist.
+-- Reads the calls, and returns those whose task does not exist yet, their IDs, and their inputs that do not exist.
 local function read_new_calls()
-  local calls, is_new, unknown = {}, {}, {}
+  local calls, ids, is_new, unknown = {}, {}, {}, {}
   for _, id in ipairs(prefetch_tasks(split(next_text(), ID_LENGTH))) do
     local function_id, encoded, options = next_text(), next_text(), next_text()
     if not is_new[id] and not packed_tasks[id] then
       options = options == '' and NO_OPTIONS or cjson.decode(options)
-      if not load_function(function_id) then
-        return calls, { 'unknown_function', function_id }
-      end
-      for _, input in ipairs(options.inputs or NO_OPTIONS) do
+      local inputs = options.inputs or NO_OPTIONS
+      for _, input in ipairs(inputs) do
         if not is_new[input] and not load_task(input) then
           unknown[#unknown + 1] = input
         end
       end
-      is_new[id] = true
-      calls[#calls + 1] = { id = id, function_id = function_id, encoded = encoded, options = options }
+      local bytes = #encoded - ENCODED_CALL_BYTES + #inputs * (INPUT_BYTES - ENCODED_INPUT_BYTES)
+      is_new[id], ids[#ids + 1] = true, id
+      calls[#ids] = { id = id, function_id = function_id, encoded = encoded, options = options, bytes = bytes }
     end
   end
-  return calls, #unknown > 0 and { 'unknown_inputs', table.concat(unknown) }
+  return calls, ids, unknown
 end
 
--- Returns a refusal if the calls lack their data or exceed a limit.
-local function check_calls(calls)
-  local missing, bytes = {}, 0
-  for _, new in ipairs(calls) do
-    bytes = bytes + #new.encoded
+-- Returns a refusal if the calls lack something or exceed a limit. The checks have the order of `check_calls` in
+-- api/submissions/part.rs.
+local function check_calls(calls, ids, unknown_inputs)
+  local missing, bytes, refusal = {}, 0, nil
+  for index, is_function in ipairs(get_fields('HMGET', 'functions', ids)) do
+    local new = calls[index]
+    bytes = bytes + new.bytes
     if new.options.data then
       find_missing_data(new.options.data, missing)
     end
+    if not load_function(new.function_id) then
+      refusal = refusal or { 'unknown_function', new.function_id }
+    elseif is_function then
+      refusal = refusal or { 'id_of_function', new.id }
+    end
   end
   if next(missing) then
-    local refusal = { 'missing_data' }
+    refusal = { 'missing_data' }
     for id in pairs(missing) do
       refusal[#refusal + 1] = id
     end
+  end
+  if refusal then
     return refusal
   elseif bytes > limits.bytes_max then
     return { 'too_large', bytes }
   elseif totals.waiting + totals.delayed + totals.queued + totals.running + #calls > limits.tasks_max then
     return { 'tasks_max' }
-  elseif totals.task_bytes + bytes > limits.bytes_max then
+  elseif totals.task_bytes + math.max(0, totals.pinned_bytes - limits.bytes_max) + bytes > limits.bytes_max then
     return { 'bytes_max' }
+  elseif #unknown_inputs > 0 then
+    return { 'unknown_inputs', table.concat(unknown_inputs) }
   end
 end
 
-local function accept(new)
+-- Creates a task. If one of its inputs has failed, adds the task and that input to `doomed`.
+local function accept(new, doomed)
   local options = new.options
   local task = {
     id = new.id, sequence = next_sequence(), function_id = new.function_id,
     scope = load_function(new.function_id).scope, attempts = 0, holder = '', accepted = now, sent = 0, ended = 0,
-    call_bytes = #new.encoded, result_bytes = 0, value_bytes = 0,
+    call_bytes = new.bytes, result_bytes = 0, value_bytes = 0,
     extra = options == NO_OPTIONS and {} or {
       priority = options.priority, level = options.level, data = options.data, retries = options.retries,
       retry_delay = options.retry_delay, not_before = options.delay and now + options.delay,
@@ -92,7 +102,9 @@ local function accept(new)
     join_group(task, options.group)
   end
   if options.inputs then
-    link_inputs(task, options.inputs)
+    local failed = link_inputs(task, options.inputs)
+    doomed[#doomed + 1] = failed and { task = task, input = failed } or nil
+    task.extra.lasting_bytes = #options.inputs * INPUT_BYTES
   end
   if (task.extra.waiting_for or 0) > 0 then
     set_state(task, 'waiting')
@@ -107,19 +119,22 @@ function operations.submit()
   if known then
     return { 'ok', known }
   end
-  local calls, refusal = read_new_calls()
-  refusal = refusal or (#calls > 0 and check_calls(calls))
+  local calls, ids, unknown_inputs = read_new_calls()
+  local refusal = #calls > 0 and check_calls(calls, ids, unknown_inputs)
   if refusal or #calls == 0 then
     return refusal or { 'ok', receipt }
   end
   require_memory()
+  local doomed, used = {}, {}
   for _, new in ipairs(calls) do
-    accept(new)
+    accept(new, doomed)
+    used[new.function_id] = next_time()
   end
   add(totals, 'all_accepted', #calls)
-  for id in pairs(loaded_functions) do
-    write('ZADD', 'function_use', now, id)
+  for id, time in pairs(used) do
+    write('ZADD', 'function_use', digits(time), id)
   end
+  settle_new_tasks(doomed)
   if key ~= '' then
     write('HSET', 'receipts', key, receipt)
     write('ZADD', 'receipt_times', now, key)

@@ -12,8 +12,10 @@
 local STATES = { 'queued', 'delayed', 'waiting', 'running', 'completed', 'failed', 'cancelled', 'dead' }
 local HAS_ENDED = { completed = true, failed = true, cancelled = true, dead = true }
 
--- The approximate overhead of a task in bytes, which counts towards the limits.
-local TASK_BYTES = 400
+-- The sizes that count towards the limits are those of tasks/task.rs: the approximate overhead of a task, and of each
+-- of its inputs. A task's `call_bytes` omits the fixed fields of the encoded call, and its 16 bytes for each input.
+local TASK_BYTES, INPUT_BYTES = 400, 200
+local ENCODED_CALL_BYTES, ENCODED_INPUT_BYTES = 29, 16
 
 -- The fields that every task has: five strings and seven numbers.
 local RECORD = '<sssssddddddd'
@@ -29,6 +31,9 @@ local RECORD = '<sssssddddddd'
 --   waiting_for              the number of unfinished inputs, if the task has inputs
 --   first_inputs             the concatenated IDs of the inputs that a status shows
 --   pins                     the number of tasks that need this task's result
+--   fetched                  when the result was last fetched, if it is pinned
+--   lasting_bytes            the part of `call_bytes` that still counts once the call has been deleted
+--   large_bytes              the size of the value, if it counts as large data
 --   cause                    the ID and function name of the failed task that kept this task from running
 --   output                   the position of the live output
 local function pack_task(task)
