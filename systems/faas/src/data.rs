@@ -67,6 +67,8 @@ pub(crate) struct DataStore {
     bytes: usize,
     /// The total size of the entries that are in memory, in bytes.
     memory_bytes: usize,
+    /// The number of calls of `set_need`.
+    changes: u64,
     /// When to look for unneeded entries next. `None` means that no check is due until something changes.
     check_at: Option<Instant>,
     /// Data that arrived on this core and is not yet known to be durable. The value is `true` if the data is blocked by
@@ -91,6 +93,8 @@ struct Entry {
     is_stored: bool,
     /// When the data was last uploaded, or when a core's [`DataNeed`] for it last changed.
     used: Instant,
+    /// The number of the latest change of the need, which orders entries with the same `used`.
+    change: u64,
     /// Since when results have referred to the data.
     in_results: Option<Instant>,
     /// No task or result has referred to the data since it was uploaded.
@@ -108,6 +112,7 @@ impl Entry {
             bytes,
             is_stored: false,
             used: now,
+            change: 0,
             in_results: None,
             is_new: true,
             needs: BTreeMap::new(),
@@ -223,6 +228,8 @@ impl DataStore {
     pub(crate) fn set_need(&mut self, id: &DataId, core: CoreId, need: DataNeed, now: Instant) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         (entry.used, entry.is_new, entry.expired) = (now, false, None);
+        self.changes += 1;
+        entry.change = self.changes;
         self.check_at = Some(now);
         if need == DataNeed::None {
             entry.needs.remove(&core);
@@ -247,9 +254,9 @@ impl DataStore {
             (true, false) => entry.used,
         };
         let unneeded = self.entries.iter().filter(|(_, entry)| entry.is_stored && entry.needs.is_empty());
-        let first = unneeded.map(|(id, entry)| (until(entry), *id)).min();
-        self.check_at = first.map(|(until, _)| until);
-        first.filter(|(until, _)| *until <= now).map(|(_, id)| id)
+        let first = unneeded.map(|(id, entry)| (until(entry), entry.change, *id)).min();
+        self.check_at = first.map(|(until, ..)| until);
+        first.filter(|(until, ..)| *until <= now).map(|(.., id)| id)
     }
 
     /// If the store still exceeds `bytes_max`, picks an entry to free by evicting the results that refer to it. Returns

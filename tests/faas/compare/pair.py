@@ -31,8 +31,13 @@ class Pair:
             steps = [line[:400] for line in self.history]
             raise AssertionError("\n".join([*steps, f"the stores disagree on {subject}:", *difference]))
 
+    def ask_both(self, method: str, path: str, body: object = None, key: str | None = None) -> list[Reply]:
+        for service in self.services:
+            service.send(method, path, body, key)
+        return [in_order(service.receive()) for service in self.services]
+
     def ask(self, method: str, path: str, body: object = None, key: str | None = None) -> Reply:
-        log, shared = (in_order(service.ask(method, path, body, key)) for service in self.services)
+        log, shared = self.ask_both(method, path, body, key)
         self.history.append(f"{method} {path} -> {log[0]} {describe(body)} {key or ''}")
         self.check("the reply", log, shared)
         return log
@@ -44,39 +49,35 @@ class Pair:
         self.check("the attempt", *(side.worker.take(side.attempt(task, number)) for side in self.services))
         for service in self.services:
             service.worker.report(service.attempt(task, number), outcome, value, printed, data)
-        for service in self.services:
-            wait(lambda side=service: not is_running(side, task, number), f"the report on {task} to be applied")
+
+        def is_applied() -> bool:
+            statuses = [status for _, status in self.ask_both("GET", f"/status/{task}")]
+            return all((each.get("state"), each.get("attempts")) != ("running", number) for each in statuses)
+
+        wait(is_applied, f"the report on {task} to be applied")
 
     def settle(self) -> None:
-        log, shared = (self.steady_state(service) for service in self.services)
-        self.check("their contents", log, shared)
-        self.tasks = log["tasks"]
-
-    def steady_state(self, service: Service) -> Json:
-        states = [None]
+        """Waits until the tasks of both services have stopped changing, and compares them."""
+        listings: list[list[dict[str, Json]]] = [[]]
 
         def is_steady() -> bool:
             # The reply to a cancellation follows all earlier writes and messages of the service, on either store.
-            service.ask("POST", "/cancel", {"task_ids": [ABSENT]})
-            rows = service.ask("GET", "/tasks?limit=1000")[1]["tasks"]
-            tasks = {row["task_id"]: row for row in sorted(rows, key=lambda row: row["task_id"])}
-            states.append({"tasks": tasks, "summary": service.ask("GET", "/")[1]})
-            has_backoff = any(row["state"] == "delayed" and id not in self.sleepers for id, row in tasks.items())
-            return states[-1] == states[-2] and not has_backoff
+            self.ask_both("POST", "/cancel", {"task_ids": [ABSENT]})
+            replies = self.ask_both("GET", "/tasks?limit=1000")
+            listings.append([{row["task_id"]: row for row in reply["tasks"]} for _, reply in replies])
+            delayed = {id for tasks in listings[-1] for id, row in tasks.items() if row["state"] == "delayed"}
+            return listings[-1] == listings[-2] and delayed <= self.sleepers
 
         wait(is_steady, "a steady state")
-        return states[-1]
+        self.check("their tasks", *listings[-1])
+        self.check("their totals", *self.ask_both("GET", "/"))
+        self.tasks = listings[-1][0]
 
 
 def wait(condition: Callable[[], bool], what: str) -> None:
     """Like `until`, but without a pause before the first repetitions, which usually suffice."""
     if not any(condition() for _ in range(4)):
         until(condition, what)
-
-
-def is_running(service: Service, task: str, number: int) -> bool:
-    _, status = service.ask("GET", f"/status/{task}")
-    return (status.get("state"), status.get("attempts")) == ("running", number)
 
 
 def in_order(reply: Reply) -> Reply:

@@ -2,7 +2,6 @@
 
 import contextlib
 import hashlib
-import http.client
 import json
 import os
 import pickle
@@ -12,19 +11,22 @@ import struct
 import uuid
 from typing import Any
 
+from support.ports import address
 from support.timeouts import WAIT_SECONDS_MAX
 
 from faas.server import Faas
 from faas.worker import ACK, NEW_TASK, OPENING, REGISTRATION, RESULT_READY, counted, frame, text
 
 DATA, JOIN, INPUTS = 10, 12, 15
-SPEAKS_VERSION_3 = 0xC000
+SPEAKS_VERSION_3, WELCOME_WITH_VERSION = 0xC000, 3
 HAS_CODE, HAS_DATA, HAS_MORE = 1, 2, 0x80
 SLOTS = 1000
 
 # The fields that depend on the clock, or on when a worker's statistics are published.
 VARYING = {"accepted_at", "breakdown", "ran_us", "starts_at", "elapsed_s", "worker", "worker_id", "workers", "slots"}
-UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+# The IDs that the test chooses, and the aliases, are not UUIDs of version 4.
+GENERATED = re.compile(r"\b[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}")
+ALIAS = re.compile(r"00000000-0000-0001-0000-[0-9a-f]{12}")
 
 Reply = tuple[int, Any]
 
@@ -43,7 +45,7 @@ class ScriptedWorker:
         self.socket.sendall(OPENING + frame(REGISTRATION, identity + abilities) + frame(JOIN))
         assert self.file.read(len(OPENING)) == OPENING
         kind, welcome = self.read_frame()
-        assert (kind, welcome[0]) == (ACK, 0), welcome
+        assert (kind, welcome[0]) == (ACK, WELCOME_WITH_VERSION), welcome
         self.session = welcome[5:13]
 
     def close(self) -> None:
@@ -101,32 +103,43 @@ class Service(contextlib.ExitStack):
         options = [*options, "--cores", str(core), "--dispatch-port", "0", "--heartbeat-timeout", "10m"]
         self.faas = Faas(*options, store=store).start()
         self.callback(self.faas.kill)
-        self.http = http.client.HTTPConnection(self.faas.keys["http"], timeout=WAIT_SECONDS_MAX)
-        self.callback(self.http.close)
+        self.connect()
         self.worker = ScriptedWorker(self.faas.dispatch)
         self.callback(self.worker.close)
         self.aliases: dict[str, str] = {}
         self.ids: dict[str, str] = {}
 
-    def ask(self, method: str, path: str, body: object = None, key: str | None = None) -> Reply:
-        def resolve(words: str) -> str:
-            return UUID.sub(lambda found: self.ids.get(found[0], found[0]), words)
+    def connect(self) -> None:
+        # The standard library's HTTP client would take most of the test's time.
+        self.http = self.enter_context(socket.create_connection(address(self.faas.keys["http"]), WAIT_SECONDS_MAX))
+        self.responses = self.enter_context(self.http.makefile("rb"))
 
-        content = body if body is None or isinstance(body, bytes) else resolve(json.dumps(body)).encode()
-        headers = {"Content-Type": "application/json"} | ({"Idempotency-Key": key} if key else {})
-        self.http.request(method, resolve(path), content, headers)
-        response = self.http.getresponse()
-        received = response.read()
-        if response.getheader("Content-Type") == "application/octet-stream":
-            return response.status, hashlib.sha256(received).hexdigest()
-        words = UUID.sub(lambda found: self.alias(found[0]), received.decode())
+    def ask(self, method: str, path: str, body: object = None, key: str | None = None) -> Reply:
+        self.send(method, path, body, key)
+        return self.receive()
+
+    def send(self, method: str, path: str, body: object = None, key: str | None = None) -> None:
+        def resolve(words: str) -> bytes:
+            return ALIAS.sub(lambda found: self.ids[found[0]], words).encode()
+
+        content = b"" if body is None else body if isinstance(body, bytes) else resolve(json.dumps(body))
+        head = f"{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n"
+        head += f"Idempotency-Key: {key}\r\n" if key else ""
+        self.http.sendall(resolve(f"{head}Content-Length: {len(content)}\r\n\r\n") + content)
+
+    def receive(self) -> Reply:
+        status = int(self.responses.readline().split()[1])
+        fields = dict(line.lower().strip().split(b": ", 1) for line in iter(self.responses.readline, b"\r\n"))
+        received = self.responses.read(int(fields[b"content-length"]))
+        if fields.get(b"connection") == b"close":
+            self.connect()
+        if fields[b"content-type"] == b"application/octet-stream":
+            return status, hashlib.sha256(received).hexdigest()
+        words = GENERATED.sub(lambda found: self.alias(found[0]), received.decode())
         words = words.replace("for the whole store", "for each core")
-        return response.status, json.loads(words, object_hook=without_varying)
+        return status, json.loads(words, object_hook=without_varying)
 
     def alias(self, real: str) -> str:
-        """The IDs that the test chooses, and the aliases, begin with zeros."""
-        if real.startswith("00000000-0000"):
-            return real
         if real not in self.aliases:
             self.aliases[real] = str(uuid.UUID(int=(1 << 64) + len(self.aliases)))
             self.ids[self.aliases[real]] = real

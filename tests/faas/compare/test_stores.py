@@ -15,7 +15,7 @@ from support.waiting import until
 from faas.compare.operations import Operations, choose_limits
 from faas.compare.pair import ABSENT, Pair
 from faas.compare.service import Service
-from faas.server import Faas, sum_of
+from faas.server import Faas
 from faas.stores import Stores
 
 STEPS = 60
@@ -26,6 +26,8 @@ SEEDS = selected_seeds(BLOCK)
 # The kinds of keys that do not belong to tasks. Each is bounded by a limit, or by the number of services.
 LASTING_KEYS = {"totals", "leases", "dispatchers", "worker_lists", "seen_kinds", "receipts", "receipt_times"}
 LASTING_KEYS |= {"functions", "code", "function_digests", "function_use", "run_times"}
+# An upload is protected for 30 s, which the test does not wait for.
+LASTING_KEYS |= {"data", "chunks", "unused_data"}
 
 OUTCOMES = {"queued", "delayed", "waiting", "completed", "failed", "cancelled", "dead", "evicted"}
 OUTCOMES |= {"429 tasks-max", "429 bytes-max", "413 bytes-max", "429 functions-max", "429 data-bytes-max", "413 data-max"}
@@ -53,7 +55,7 @@ def check_nothing_remains(url: str) -> None:
     """Restarts a store's service with a TTL that has expired, and waits until the store has no trace of any task."""
     server, _, prefix = url.partition("?prefix=")
     with Faas("--result-ttl", "1ms", "--dispatch-port", "0", store=url) as faas:
-        until(lambda: faas.get("/tasks").json()["count"] == 0 and sum_of(faas, "faas_data_bytes") == 0, "expiry")
+        until(lambda: faas.get("/tasks").json()["count"] == 0, "all tasks to expire")
         assert faas.get("/").json()["bytes"] == 0
         if prefix:
             with redis.Redis.from_url(server, protocol=2, decode_responses=True) as store:
@@ -62,6 +64,7 @@ def check_nothing_remains(url: str) -> None:
                     return {key.split(":")[1] for key in store.keys(f"{{{prefix}}}:*")} - LASTING_KEYS
 
                 until(lambda: not remaining(), lambda: f"the keys {remaining()} to be deleted")
+                assert store.hlen(f"{{{prefix}}}:data") == store.zcard(f"{{{prefix}}}:unused_data")
                 assert not {"fetched_bytes", "pinned_bytes"} & store.hgetall(f"{{{prefix}}}:totals").keys()
 
 

@@ -117,13 +117,10 @@ impl GroupQuery {
 
 /// Summarizes this core's members of a group. Returns `None` if there are none.
 fn part(name: &str, members_max: usize, tasks: &Tasks) -> Option<GroupPart> {
-    let mut members = tasks.members(name).peekable();
-    members.peek()?;
-    let mut part = GroupPart { name: name.to_owned(), ..GroupPart::default() };
-    for (task, state) in members {
+    let (size, chunksize) = tasks.group_sizes(name)?;
+    let mut part = GroupPart { name: name.to_owned(), size, chunksize, ..GroupPart::default() };
+    for (task, state) in tasks.members(name) {
         let group = task.call.group()?;
-        part.size = part.size.max(group.size);
-        part.chunksize = part.chunksize.max(group.chunksize);
         part.counts[state.name() as usize] += 1;
         if part.members.len() < members_max {
             part.members.push((group.index.unwrap_or(0), task.id.0));

@@ -2,13 +2,15 @@
 
 use super::{DataId, DataNeed};
 use crate::uuid::Uuid;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The references from this core's tasks and results to each piece of data.
 #[derive(Debug, Default)]
 pub(crate) struct DataUses {
     uses: BTreeMap<DataId, Uses>,
-    changed: BTreeSet<DataId>,
+    /// The data whose references have changed. If the last reference was removed, the value gives the order of those removals.
+    changed: BTreeMap<DataId, u64>,
+    releases: u64,
 }
 
 #[derive(Debug, Default)]
@@ -38,8 +40,11 @@ impl Uses {
 impl DataUses {
     fn change(&mut self, ids: &[DataId], change: impl Fn(&mut Uses)) {
         for id in ids {
-            change(self.uses.entry(*id).or_default());
-            self.changed.insert(*id);
+            let uses = self.uses.entry(*id).or_default();
+            change(uses);
+            let is_released = uses.tasks == 0 && uses.results.is_empty();
+            self.releases += u64::from(is_released);
+            self.changed.insert(*id, if is_released { self.releases } else { 0 });
         }
     }
 
@@ -77,10 +82,15 @@ impl DataUses {
     }
 
     /// Returns each piece of data for which this core's [`DataNeed`] has changed since the last call, with the new
-    /// need.
+    /// need. Data that is no longer needed comes last, in the order in which it should be evicted.
     pub(crate) fn take_changes(&mut self) -> Vec<(DataId, DataNeed)> {
         let mut changes = Vec::new();
-        for id in core::mem::take(&mut self.changed) {
+        if self.changed.is_empty() {
+            return changes;
+        }
+        let mut changed = Vec::from_iter(core::mem::take(&mut self.changed));
+        changed.sort_by_key(|(_, release)| *release);
+        for (id, _) in changed {
             let Some(uses) = self.uses.get_mut(&id) else { continue };
             let need = uses.need();
             if core::mem::replace(&mut uses.reported, need) != need {

@@ -5,23 +5,34 @@ use crate::uuid::Uuid;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The members of each group, sorted by their index.
 #[derive(Debug, Default)]
-pub(super) struct Groups(BTreeMap<Arc<str>, BTreeSet<(Option<u64>, Uuid)>>);
+pub(super) struct Groups(BTreeMap<Arc<str>, Group>);
+
+#[derive(Debug, Default)]
+struct Group {
+    /// The members, sorted by their index.
+    members: BTreeSet<(Option<u64>, Uuid)>,
+    /// The largest values that the members have declared, including members that have been evicted.
+    size: Option<u64>,
+    chunksize: Option<u64>,
+}
 
 impl Groups {
     pub(super) fn add(&mut self, task: &Task) {
-        if let Some(group) = task.call.group() {
-            self.0.entry(group.name.clone()).or_default().insert((group.index, task.id));
+        if let Some(member) = task.call.group() {
+            let group = self.0.entry(member.name.clone()).or_default();
+            group.members.insert((member.index, task.id));
+            group.size = group.size.max(member.size);
+            group.chunksize = group.chunksize.max(member.chunksize);
         }
     }
 
     pub(super) fn remove(&mut self, task: &Task) {
-        let Some(group) = task.call.group() else { return };
-        let Some(members) = self.0.get_mut(&group.name) else { return };
-        members.remove(&(group.index, task.id));
-        if members.is_empty() {
-            self.0.remove(&group.name);
+        let Some(member) = task.call.group() else { return };
+        let Some(group) = self.0.get_mut(&member.name) else { return };
+        group.members.remove(&(member.index, task.id));
+        if group.members.is_empty() {
+            self.0.remove(&member.name);
         }
     }
 }
@@ -32,9 +43,19 @@ impl Tasks {
         self.groups.0.keys().map(|name| &**name)
     }
 
+    /// Returns the size and the chunk size of a group, or `None` if the group has no members on this core.
+    pub(crate) fn group_sizes(&self, name: &str) -> Option<(Option<u64>, Option<u64>)> {
+        self.groups.0.get(name).map(|group| (group.size, group.chunksize))
+    }
+
     /// Returns this core's members of a group, in order.
     pub(crate) fn members(&self, name: &str) -> impl Iterator<Item = (&Task, TaskState<'_>)> {
-        self.groups.0.get(name).into_iter().flatten().filter_map(|(_, id)| self.find(*id))
+        self.groups
+            .0
+            .get(name)
+            .into_iter()
+            .flat_map(|group| &group.members)
+            .filter_map(|(_, id)| self.find(*id))
     }
 
     /// Removes a task from its group, if it has one.

@@ -28,7 +28,7 @@ local function add_references(ids, amount)
       data.references = data.references + amount
       set_record('data', id, data)
       if data.references == 0 then
-        write('ZADD', 'unused_data', now, id)
+        write('ZADD', 'unused_data', next_time(), id)
       else
         write('ZREM', 'unused_data', id)
       end

@@ -113,7 +113,7 @@ function trim.data(is_store_full)
   for _ = 1, STEP do
     local id, since = lowest('unused_data')
     local at = id and since + ((is_store_full or is_data_full()) and 0 or limits.result_ttl) or math.huge
-    if at <= now then
+    if at < next_time() then
       remove_data(id)
     elseif searches * FRESH_MAX >= STEP then
       break
