@@ -52,11 +52,14 @@ pub(crate) enum DataNeed {
     Result = 2,
     /// The data is referred to by an unfinished task.
     Task = 3,
+    /// Like `None`, after a refused submission. The client may submit it again, so a new upload keeps its grace period.
+    Withdrawn = 4,
 }
 
 impl DataNeed {
     pub(crate) fn from_byte(byte: u8) -> Self {
-        [Self::None, Self::Fetched, Self::Result].get(usize::from(byte)).copied().unwrap_or(Self::Task)
+        let all = [Self::None, Self::Fetched, Self::Result, Self::Task, Self::Withdrawn];
+        all.get(usize::from(byte)).copied().unwrap_or(Self::Task)
     }
 }
 
@@ -67,7 +70,7 @@ pub(crate) struct DataStore {
     bytes: usize,
     /// The total size of the entries that are in memory, in bytes.
     memory_bytes: usize,
-    /// The number of calls of `set_need`.
+    /// The latest value of `Entry::change`.
     changes: u64,
     /// When to look for unneeded entries next. `None` means that no check is due until something changes.
     check_at: Option<Instant>,
@@ -91,7 +94,7 @@ struct Entry {
     /// `None` if the bytes are in a file.
     bytes: Option<Blob>,
     is_stored: bool,
-    /// When the data was last uploaded, or when a core's [`DataNeed`] for it last changed.
+    /// When the data was last uploaded, or when a task or result last used it.
     used: Instant,
     /// The number of the latest change of the need, which orders entries with the same `used`.
     change: u64,
@@ -227,17 +230,20 @@ impl DataStore {
     /// Updates a core's need for an entry.
     pub(crate) fn set_need(&mut self, id: &DataId, core: CoreId, need: DataNeed, now: Instant) {
         let Some(entry) = self.entries.get_mut(id) else { return };
-        (entry.used, entry.is_new, entry.expired) = (now, false, None);
-        self.changes += 1;
-        entry.change = self.changes;
+        entry.expired = None;
+        // The submission of a task may still be refused, so only the task's end counts as a use.
+        if need < DataNeed::Task {
+            self.changes += 1;
+            (entry.used, entry.is_new, entry.change) = (now, false, self.changes);
+        }
         self.check_at = Some(now);
-        if need == DataNeed::None {
+        if matches!(need, DataNeed::None | DataNeed::Withdrawn) {
             entry.needs.remove(&core);
         } else {
             entry.needs.insert(core, need);
         }
         match entry.need() {
-            DataNeed::None => entry.in_results = None,
+            DataNeed::None | DataNeed::Withdrawn => entry.in_results = None,
             DataNeed::Fetched | DataNeed::Result => entry.in_results = entry.in_results.or(Some(now)),
             DataNeed::Task => {}
         }

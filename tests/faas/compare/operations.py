@@ -1,7 +1,8 @@
 """Generates the limits and the operations of one seed. The limits are so small that a few operations reach them.
 
 The operations avoid the choices that a store is free to make. The worker has a slot for every task, so the order in which
-functions take turns does not matter, and tasks under a concurrency limit have neither inputs nor retries.
+functions take turns does not matter. A function's tasks with data, inputs or retries may overtake its other tasks or fall
+behind them, so tasks under a concurrency limit have none of these.
 """
 
 import base64
@@ -111,7 +112,7 @@ class Operations:
             call |= {"group_index": self.rng.randrange(9) * 1000 + self.last_id} if self.maybe(0.5) else {}
         call["data"] = [digest(self.rng.choice(self.data))] if self.maybe(0.12) else []
         if "concurrency" in self.functions.get(function, {}):
-            return call
+            return call | {"data": []}
         if self.maybe(0.35):
             batch = [each["task_id"] for each in earlier if each.get("task_id")]
             call["inputs"] = [self.rng.choice([self.task(), *batch]) for _ in range(self.rng.randint(1, 3))]

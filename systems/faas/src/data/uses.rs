@@ -19,6 +19,8 @@ struct Uses {
     tasks: usize,
     /// The ended tasks that refer to the data, and whether each task's result has been fetched.
     results: BTreeMap<Uuid, bool>,
+    /// Whether an accepted task has released the data, or a result has referred to it.
+    was_used: bool,
     /// The value of `need()` that was last reported to core 0, which decides on evictions.
     reported: DataNeed,
 }
@@ -55,6 +57,11 @@ impl DataUses {
 
     /// Removes the references of an unfinished task.
     pub(crate) fn remove(&mut self, ids: &[DataId]) {
+        self.change(ids, |uses| (uses.tasks, uses.was_used) = (uses.tasks.saturating_sub(1), true));
+    }
+
+    /// Removes the references of a call that has not become a task.
+    pub(crate) fn withdraw(&mut self, ids: &[DataId]) {
         self.change(ids, |uses| uses.tasks = uses.tasks.saturating_sub(1));
     }
 
@@ -62,6 +69,7 @@ impl DataUses {
     pub(crate) fn add_result(&mut self, task: Uuid, ids: &[DataId], is_fetched: bool) {
         self.change(ids, |uses| {
             uses.results.insert(task, is_fetched);
+            uses.was_used = true;
         });
     }
 
@@ -94,7 +102,8 @@ impl DataUses {
             let Some(uses) = self.uses.get_mut(&id) else { continue };
             let need = uses.need();
             if core::mem::replace(&mut uses.reported, need) != need {
-                changes.push((id, need));
+                let is_withdrawn = need == DataNeed::None && !uses.was_used;
+                changes.push((id, if is_withdrawn { DataNeed::Withdrawn } else { need }));
             }
             if need == DataNeed::None {
                 self.uses.remove(&id);

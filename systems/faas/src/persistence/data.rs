@@ -122,7 +122,7 @@ impl Store {
     /// Records a change in a core's need for data.
     pub(crate) fn on_data_use(&mut self, core: CoreId, id: DataId, need: u8, cx: &mut impl Context) {
         let need = DataNeed::from_byte(need);
-        if need != DataNeed::None {
+        if !matches!(need, DataNeed::None | DataNeed::Withdrawn) {
             self.restore_file(id, cx);
         }
         self.data.set_need(&id, core, need, cx.now());

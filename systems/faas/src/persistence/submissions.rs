@@ -98,7 +98,7 @@ impl Store {
     /// Accepts or discards a staged part.
     pub(crate) fn unstage(&mut self, id: SubmissionId, is_accepted: bool, cx: &mut impl Context) {
         let Some(StagedPart { part, .. }) = self.staged.parts.remove(&id) else { return };
-        part.calls().for_each(|call| self.tasks.data_uses.remove(&call.data));
+        part.calls().for_each(|call| self.tasks.data_uses.withdraw(&call.data));
         self.staged.count -= part.calls.len();
         self.staged.bytes -= part.bytes();
         if is_accepted {
