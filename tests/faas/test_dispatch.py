@@ -109,6 +109,48 @@ def test_prefetched_task_is_queued_until_it_starts_and_can_be_cancelled(stores):
         until(lambda: counts() == (5, 0, 0))
 
 
+def prefetch(faas):
+    """Returns five tasks of the group `g` that a worker holds. Only the first is running."""
+    held = queue.Queue()
+    worker = faas.worker(window=16, run=lambda _, task, attempt, *__: held.put((task, attempt)))
+    call = {"function_id": faas.register(abs), "payload": "AA=="}
+    first = faas.post("/execute_function", json=call).json()["task_id"]
+    worker.report(*held.get(timeout=WAIT_SECONDS_MAX), result=pickle.dumps(1))
+    faas.result(first)
+    tasks = faas.post("/execute_functions", json={"tasks": [call | {"group": "g"}] * 5}).json()["task_ids"]
+    until(lambda: held.qsize() == 5 and faas.get("/").json()["tasks"]["running"] == 1)
+    return tasks
+
+
+def test_every_view_shows_a_prefetched_task_as_queued(stores):
+    with Faas(store=stores.new()) as faas:
+        running, *waiting = prefetch(faas)
+        for scope in ("", "&group=g", "&function=f", "&group=g&function=f"):
+            for state, expected in (("RUNNING", [running]), ("QUEUED", waiting)):
+                listing = faas.get(f"/tasks?state={state}{scope}").json()
+                assert listing["count"] == len(expected)
+                assert {row["task_id"] for row in listing["tasks"]} == set(expected)
+        counts = faas.get("/groups/g").json()["counts"]
+        assert (counts["running"], counts["queued"]) == (1, 4)
+        for route in ("status", "result", "output"):
+            assert faas.get(f"/{route}/{waiting[0]}").json()["status"] == "QUEUED"
+        faas.post("/cancel", json={"task_ids": [running, *waiting]})
+
+
+def test_prefetched_tasks_are_stored_as_an_earlier_release_expects(site):
+    server = site.redis()
+    faas = site.serve("--store", f"redis://{server.at}", "-m", "push")
+    tasks = prefetch(faas)
+    # Release 3780d8d recognizes a lease only by the state `running`.
+    assert {id.decode() for id in server.ask("ZRANGE", "{faas}:state:running", 0, -1)} == set(tasks)
+    # It also leaves a task in the indexes of prefetched tasks when it ends the lease.
+    for index in ("{faas}:prefetched:f", "{faas}:prefetched:g"):
+        server.ask("ZADD", index, server.ask("ZSCORE", index, tasks[1]), str(uuid.uuid4()))
+    until(lambda: faas.get("/").json()["tasks"]["running"] == 1 == faas.get("/groups/g").json()["counts"]["running"])
+    faas.post("/cancel", json={"task_ids": tasks})
+    assert not server.ask("KEYS", "*:prefetched:*")
+
+
 def test_tasks_start_in_order_of_priority(stores):
     with connected(stores, "local", [2]) as (_, client):
         # Each core has one slot. One of the slots stays busy, so the other must run the tasks of both cores.

@@ -11,6 +11,7 @@ from support.waiting import until
 
 from faas.compare.operations import digest
 from faas.compare.service import Service
+from faas.server import Faas, pickled
 from faas.stores import Stores
 
 STORES = ("log", "redis")
@@ -116,10 +117,91 @@ def test_a_store_at_its_memory_limit_evicts_unused_functions(site) -> None:
     server = site.redis(maxmemory="8mb")
     with User(f"redis://{server.at}") as user:
         result = user.run(10)
-        user.ask("GET", f"/result/{result}")
         functions = [user.register(200_000) for _ in range(60)]
         assert functions[-1] in user.functions() and functions[0] not in user.functions()
         assert user.has(result) == [True]
+
+
+def test_a_full_store_evicts_nothing_for_probes_and_fetched_results_before_functions(site) -> None:
+    server = site.redis()
+    with User(f"redis://{server.at}") as user:
+        functions = {user.function, *(user.register(500_000) for _ in range(4))}
+        server.ask("CONFIG", "SET", "maxmemory", 1)
+        for _ in range(5):
+            assert user.ask("GET", "/readyz")[0] == 503
+            assert user.functions() == functions
+        server.ask("CONFIG", "SET", "maxmemory", 0)
+        for result in [user.run(900_000) for _ in range(5)]:
+            user.ask("GET", f"/result/{result}")
+        # The results are much larger than the excess, so evicting the first few of them makes room.
+        server.ask("CONFIG", "SET", "maxmemory", server.ask("INFO", "memory")["used_memory"] - 1_500_000)
+        until(lambda: accepted(user.ask("POST", "/execute_function", {"function_id": user.function, "payload": "AA=="})))
+        assert user.functions() == functions
+
+
+def test_results_that_share_one_object_count_as_one(stores: Stores) -> None:
+    with User(stores.new_durable(), "--data-max=2000", "--data-bytes-max=10000") as user:
+        shared = os.urandom(1000)
+        results = [user.run(10, shared) for _ in range(140)]
+        results.append(user.run(10, os.urandom(1000)))
+        for data in (os.urandom(1600) for _ in range(4)):
+            assert user.ask("PUT", f"/data/{digest(data)}", data)[0] == 201
+            user.submit(data=[digest(data)], delay_s=HOUR)
+        assert all(user.has(*results))
+
+        # A task now holds the shared object, so only the objects of later results can be evicted.
+        user.submit(data=[digest(shared)], delay_s=HOUR)
+        later = [user.run(10, os.urandom(2000)) for _ in range(3)]
+        until(lambda: user.has(later[0]) == [False])
+        assert all(user.has(*results[:-1]))
+
+
+@pytest.mark.parametrize("shape", ["single", "batch", "mixed"])
+def test_an_idempotency_key_outlasts_the_results_of_chosen_ids(stores: Stores, shape: str) -> None:
+    with Faas("--result-ttl=1ms", store=stores.new_durable()) as faas:
+        faas.worker()
+        call = {"function_id": faas.register(abs), "payload": pickled(((1,), {}))}
+
+        def request() -> tuple[str, object]:
+            chosen = [call | {"task_id": str(uuid.uuid4())} for _ in range(8)]
+            if shape == "single":
+                return "/execute_function", chosen[0]
+            return "/execute_functions", {"tasks": chosen + [call] * (shape == "mixed")}
+
+        def send(key: int, path: str, body: object) -> object:
+            response = faas.post(path, json=body, headers={"Idempotency-Key": str(key)})
+            assert response.ok, response.text
+            return response.json()
+
+        def runs() -> int:
+            until(lambda: faas.get("/tasks").json()["count"] == 0, "all results to expire")
+            return len(faas.workers[0].ran)
+
+        requests = [request() for _ in range(8)]
+        replies = [send(key, *each) for key, each in enumerate(requests)]
+        count = runs()
+        assert [send(key, *each) for key, each in enumerate(requests)] == replies
+        assert runs() == count == len(requests) * {"single": 1, "batch": 8, "mixed": 9}[shape]
+        if shape != "mixed":
+            send(0, *request())
+            assert runs() > count, "a reused key must not suppress other tasks"
+
+
+def test_sizes_recover_from_the_evictions_of_an_earlier_release(site) -> None:
+    """Release 3780d8d removes results without updating the sizes of large and pinned results."""
+    server = site.redis()
+    with User(f"redis://{server.at}", "--bytes-max=100000", "--data-max=2mb", "--data-bytes-max=6mb") as user:
+        large, pinned = user.run(MIB + 1000), user.run(5000)
+        user.submit(inputs=[pinned], delay_s=HOUR)
+        names = ("large_bytes", "pinned_bytes")
+        sizes = server.ask("HMGET", "{faas}:totals", *names)
+        for name in names:
+            server.ask("ZADD", f"{{faas}}:{name}", *(each for _ in range(600) for each in (MIB, str(uuid.uuid4()))))
+            server.ask("HINCRBY", "{faas}:totals", name, 600 * MIB)
+        until(lambda: server.ask("HMGET", "{faas}:totals", *names) == sizes)
+        assert user.ask("PUT", f"/data/{digest(b'new')}", b"new")[0] == 201
+        user.submit()
+        assert all(user.has(large, pinned))
 
 
 def test_an_upgrade_counts_old_functions_and_removes_empty_queues(site) -> None:

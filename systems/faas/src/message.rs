@@ -28,7 +28,7 @@ pub enum Message {
     /// A client's request about a task that the receiver owns.
     TaskRequest { requester: Requester, request: TaskRequest, task: u128 },
     /// A call with an idempotency key that the receiver owns. The client waits up to `wait_ms` for the result.
-    Execute { requester: Requester, call: PackedCall, wait_ms: u64, key: Vec<u8> },
+    Execute { requester: Requester, id: Option<u128>, call: PackedCall, wait_ms: u64, key: Vec<u8> },
     /// A batch request whose idempotency key the receiver owns. `body` is the request's unparsed body.
     ExecuteBatch { requester: Requester, key: Vec<u8>, body: Vec<u8> },
     /// A message about a submission, which is a client's request to create tasks. `number` identifies the submission on the core that

@@ -11,7 +11,7 @@ use crate::functions::{Function, FunctionSettings};
 use crate::message::{ArchivedMessage, Cx, Message, Requester, TaskRequest, unpack};
 use crate::metrics;
 use crate::redis::Redis;
-use crate::tasks::{Attempt, AttemptResult, Call, LeaseHolder};
+use crate::tasks::{Attempt, AttemptResult, Call, LeaseHolder, Submission};
 use crate::uuid::Uuid;
 use crate::worker_kinds::WorkerKind;
 use core::marker::PhantomData;
@@ -222,9 +222,10 @@ impl<C> Faas<C> {
                 let (requester, request) = (Requester::from(requester), TaskRequest::from(request));
                 api.on_task_request(requester, request, uuid(task), dispatcher, cx);
             }
-            ArchivedMessage::Execute { requester, call, wait_ms, key } => {
-                let (call, wait_ms) = (Call::unpack(call, blob), wait_ms.to_native());
-                api.on_execute(requester.into(), call, key, wait_ms, &mut dispatcher.store, cx);
+            ArchivedMessage::Execute { requester, id, call, wait_ms, key } => {
+                let id = id.as_ref().map(|id| Uuid(id.to_native()));
+                let single = Submission { id, call: Call::unpack(call, blob) };
+                api.on_execute(requester.into(), single, key, wait_ms.to_native(), &mut dispatcher.store, cx);
             }
             ArchivedMessage::ExecuteBatch { requester, key, body } => {
                 let body = unpack(body, blob);

@@ -1,7 +1,8 @@
 //! `POST /execute_function` and `POST /execute_functions`.
 //!
-//! A request with an `Idempotency-Key` is submitted by the core that owns the key. That core chooses the task IDs so that it also owns the
-//! tasks, which puts the key and the tasks in the same log. After a crash, the key is therefore never recovered without its tasks.
+//! A request with an `Idempotency-Key` is submitted by the core that owns the key. That core generates task IDs so that it also owns the
+//! tasks, which puts the key and the tasks in the same log. Tasks whose IDs the client chose may belong to other cores, and are stored
+//! before the key. After a crash, the key is therefore never recovered without its tasks.
 
 use super::responses::{DISK_FULL, queue_full, refusal, too_large};
 use super::routes::Endpoint;
@@ -9,7 +10,8 @@ use super::submissions::Reply;
 use super::{Api, requests};
 use crate::message::{Cx, Message, Requester, Response, pack};
 use crate::persistence::Store;
-use crate::tasks::{Call, Submission};
+use crate::tasks::Submission;
+use crate::uuid::Uuid;
 use machine::{Blob, Peer};
 use web::Request;
 
@@ -29,28 +31,23 @@ impl Api {
         store: &mut Store,
         cx: &mut impl Cx,
     ) -> Result<(), Response> {
-        let Submission { id, call } = requests::call(&request.body, &self.config)?;
+        let single = requests::call(&request.body, &self.config)?;
         let wait_ms = requests::wait_ms(request, &self.config)?;
         let requester = Requester::new(request.id, cx);
-        let (Some(key), None) = (request.head.fields.get("idempotency-key"), id) else {
-            self.submit(
-                (requester, Reply::Single { wait_ms }),
-                vec![Submission { id, call }],
-                None,
-                store,
-                cx,
-            );
+        let Some(key) = request.head.fields.get("idempotency-key") else {
+            self.submit((requester, Reply::Single { wait_ms }), vec![single], None, store, cx);
             return Ok(());
         };
         check_key(key)?;
         // The same key and function always map to the same task.
-        let key = [&call.function.0.to_be_bytes()[..], key].concat();
+        let key = [&single.call.function.0.to_be_bytes()[..], key].concat();
         let owner = store.ownership.owner_of_key(&key);
         if owner == cx.core() {
-            self.on_execute(requester, call, &key, wait_ms, store, cx);
+            self.on_execute(requester, single, &key, wait_ms, store, cx);
         } else {
-            let (call, blob) = call.pack();
-            cx.send_with_blob(Peer::Core(owner), Message::Execute { requester, call, wait_ms, key }, blob);
+            let (call, blob) = single.call.pack();
+            let message = Message::Execute { requester, id: single.id.map(|id| id.0), call, wait_ms, key };
+            cx.send_with_blob(Peer::Core(owner), message, blob);
         }
         Ok(())
     }
@@ -59,14 +56,13 @@ impl Api {
     pub(crate) fn on_execute(
         &mut self,
         requester: Requester,
-        call: Call,
+        single: Submission,
         key: &[u8],
         wait_ms: u64,
         store: &mut Store,
         cx: &mut impl Cx,
     ) {
-        let calls = vec![Submission { id: None, call }];
-        self.submit((requester, Reply::Single { wait_ms }), calls, Some(key), store, cx);
+        self.submit((requester, Reply::Single { wait_ms }), vec![single], Some(key), store, cx);
     }
 
     pub(super) fn execute_batch(
@@ -103,10 +99,7 @@ impl Api {
         cx: &mut impl Cx,
     ) {
         match requests::batch(body, &self.config) {
-            Ok(calls) => {
-                let key = calls.iter().any(|call| call.id.is_none()).then_some(key);
-                self.submit((requester, Reply::Batch), calls, key, store, cx);
-            }
+            Ok(calls) => self.submit((requester, Reply::Batch), calls, Some(key), store, cx),
             Err(response) => self.respond(requester, response, cx),
         }
     }
@@ -132,6 +125,15 @@ impl Api {
         let full = store.tasks.is_full(count + store.staged.count, bytes + store.staged.bytes, limits);
         full.map_or(Ok(()), |full| Err(queue_full(full, limits, LIMIT_SCOPE)))
     }
+}
+
+/// Combines the task IDs of a request if the client has chosen all of them. The digest of a single ID is that ID. Such a request repeats an
+/// earlier one only if both the idempotency key and the digest are equal, so a reused key cannot suppress other tasks.
+pub(super) fn digest_of_ids(calls: &[Submission]) -> Option<Uuid> {
+    calls
+        .iter()
+        .try_fold(0_u128, |digest, call| Some(digest.wrapping_mul(31).wrapping_add(call.id?.0)))
+        .map(Uuid)
 }
 
 /// Checks the length of an idempotency key.

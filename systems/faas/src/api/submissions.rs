@@ -7,13 +7,15 @@
 //! a request has only one part, its owner decides alone and sends only the second reply.
 //!
 //! The decision is not logged. After a crash, an unacknowledged request may therefore have only some of its parts stored. When the client
-//! resubmits the request, the missing parts are added.
+//! resubmits the request, the missing parts are added. A part with an idempotency key is accepted only once the other parts are durable, so
+//! a known key proves that the whole request was stored.
 
 mod part;
 
 pub(super) use part::send_verdict;
 
 use super::Api;
+use super::execute::digest_of_ids;
 use super::responses::{created, created_batch, missing_data, unknown_input};
 use crate::data::DataId;
 use crate::message::{
@@ -108,7 +110,7 @@ impl Api {
             return store.log.after_all(then);
         }
         let new_key = local.key.clone();
-        if !local.calls.is_empty() || key.is_some() {
+        if !local.calls.is_empty() || new_key.is_some() {
             others.insert(cx.core(), local);
         }
         let is_whole = others.len() == 1;
@@ -148,28 +150,26 @@ impl Api {
         let known = key.and_then(|key| store.task_of_key(key, cx.wall_time()));
         let mut local = Part::default();
         let mut ids: Vec<Uuid> = calls.iter().map_while(|call| call.id).collect();
+        let digest = key.and_then(|_| digest_of_ids(&calls));
         if ids.len() < calls.len() {
             let first = known.or_else(|| self.submissions.first_of_key(key?));
             ids = match reply {
                 Reply::Single { .. } => vec![first.unwrap_or_else(|| store.new_id())],
                 Reply::Batch => store.batch_ids(first, calls.len()),
             };
-            if known.is_none() {
-                local.key = key.map(|key| (key.to_vec(), ids[0]));
-            }
             local.calls.reserve_exact(calls.len());
         }
+        if known.is_none() {
+            local.key = key.map(|key| (key.to_vec(), digest.unwrap_or_else(|| ids[0])));
+        }
+        let is_repeated = known.is_some() && (digest.is_none() || digest == known);
         let has_inputs = calls.iter().any(|each| !each.call.inputs().is_empty());
         let mut earlier = BTreeSet::new();
         let mut others: BTreeMap<CoreId, Part> = BTreeMap::new();
         for (Submission { id: chosen, mut call }, id) in calls.into_iter().zip(&mut ids) {
             *id = chosen.unwrap_or(*id);
             let required = call.inputs().iter().copied().filter(|input| !earlier.contains(input)).collect();
-            // If the store already has the key, an earlier request was accepted. Its tasks with generated IDs were stored too, because they
-            // are in the same log as the key. A task whose ID the client chose may belong to another core's log, so its call must be
-            // submitted again.
-            let is_accepted = known.is_some() && chosen.is_none();
-            if is_accepted || (has_inputs && !earlier.insert(*id)) {
+            if is_repeated || (has_inputs && !earlier.insert(*id)) {
                 continue;
             }
             self.submissions.assign_index(&mut call, cx.wall_time());
@@ -267,8 +267,13 @@ impl Api {
         } else {
             pending.refusal.take()
         };
-        pending.missing_verdicts = pending.undecided.len();
-        for owner in pending.undecided.drain(..) {
+        let mut owners = core::mem::take(&mut pending.undecided);
+        if refusal.is_none() && pending.key.is_some() && owners.len() > 1 {
+            owners.retain(|owner| *owner != cx.core());
+            pending.undecided.push(cx.core());
+        }
+        pending.missing_verdicts = owners.len();
+        for owner in owners {
             let message = SubmissionMessage::Decision { is_accepted: refusal.is_none() };
             store.send(owner, Message::Submission { number, message }, None);
         }

@@ -90,9 +90,8 @@ impl Operation {
     /// Submits calls as the tasks `ids`. An empty `key` means that the request has no idempotency key.
     pub(crate) fn submit(calls: &[Submission], ids: &[Uuid], key: &[u8], receipt: Receipt) -> Self {
         let operation = Self::new("submit").bytes(key).text(receipt.0).joined(ids);
-        calls.iter().fold(operation, |operation, Submission { id, call }| {
-            let options = options(call, id.is_some() && !key.is_empty());
-            operation.text(call.function).with(|into| write_call(call, into)).joined(options)
+        calls.iter().fold(operation, |operation, Submission { call, .. }| {
+            operation.text(call.function).with(|into| write_call(call, into)).joined(options(call))
         })
     }
 
@@ -113,14 +112,12 @@ impl Operation {
     }
 }
 
-/// Returns the properties of a call that the store's Lua script needs, or `None` if they all have their defaults. `ignores_key` is set for
-/// a call whose own task ID takes the place of its request's idempotency key.
-fn options(call: &Call, ignores_key: bool) -> Option<Value> {
+/// Returns the properties of a call that the store's Lua script needs, or `None` if they all have their defaults.
+fn options(call: &Call) -> Option<Value> {
     let CallOptions { retries, retry_delay_ms, delay_ms, priority, .. } = call.options;
     let level = Needs::new(None, call).version;
     let numbers = [
         ("priority", i64::from(priority)),
-        ("ignores_key", ignores_key.into()),
         ("retries", retries.into()),
         ("retry_delay", i64::from(retry_delay_ms) * 1000),
         ("delay", i64::from(delay_ms) * 1000),

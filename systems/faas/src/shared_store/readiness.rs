@@ -1,7 +1,6 @@
 //! Finds out whether the store accepts work, for `GET /readyz`. A connection proves little, because a server can refuse writes at any time.
 //! Each check therefore runs a *probe*, which writes as a submission would.
 
-use super::script::Operation;
 use super::session::{Ticket, Unavailable};
 use super::{Event, SharedStore};
 use crate::redis::public_reason;
@@ -21,7 +20,7 @@ impl SharedStore {
         if let Err(Unavailable(problem)) = connection {
             self.events.push_back(Event::Readiness(Err(public_reason(&problem))));
         } else if self.readiness.probe.is_none() {
-            self.readiness.probe = Some(self.run(Operation::new("probe")));
+            self.readiness.probe = Some(self.session.probe());
         }
     }
 

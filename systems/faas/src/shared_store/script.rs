@@ -26,6 +26,7 @@ pub(super) const SOURCE: &str = concat!(
     include_str!("lua/groups.lua"),
     include_str!("lua/results.lua"),
     block!("lua/retention.lua"),
+    block!("lua/audit.lua"),
     include_str!("lua/inputs.lua"),
     block!("lua/submit.lua"),
     include_str!("lua/attempts.lua"),

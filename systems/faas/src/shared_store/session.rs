@@ -58,6 +58,8 @@ pub(crate) struct Totals {
 #[derive(Clone, Copy, Debug)]
 enum Via {
     Script,
+    /// Like `Script`, but a refusal for lack of memory causes no eviction, because no client needs the room.
+    Probe,
     Command,
 }
 
@@ -80,7 +82,7 @@ pub(super) struct Session {
     /// The earliest time at which the store has background work to do, according to the replies that have arrived since the last exchange
     /// began.
     pub work_due: Option<Instant>,
-    /// Whether the store has refused a request for lack of memory since the last exchange began.
+    /// Whether the store has refused a request other than a probe for lack of memory since the last exchange began.
     pub is_full: bool,
 }
 
@@ -134,6 +136,10 @@ impl Session {
         self.enqueue(Via::Script, operation)
     }
 
+    pub(super) fn probe(&mut self) -> Ticket {
+        self.enqueue(Via::Probe, Operation::new("probe"))
+    }
+
     /// Reads the element of a list at `index`.
     pub(super) fn read(&mut self, key: &str, index: usize) -> Ticket {
         let command = Operation::new("LINDEX").joined([&*self.prefix, key]).text(index);
@@ -157,7 +163,7 @@ impl Session {
             let head = [operation.name, &self.caller, &self.channel, &self.limits].map(str::as_bytes);
             let words = |count| head.into_iter().take(count).chain(operation.arguments()).collect::<Vec<_>>();
             match via {
-                Via::Script => self.redis.eval(0, &[&self.prefix], &words(head.len()), cx),
+                Via::Script | Via::Probe => self.redis.eval(0, &[&self.prefix], &words(head.len()), cx),
                 Via::Command => self.redis.send(&words(1), cx),
             }
             self.unsent_bytes -= operation.size();
@@ -192,7 +198,7 @@ impl Session {
         let answer = match (value, via) {
             (None, _) => Err(self.outage()),
             (Some(Value::Error(error)), _) if error.contains("OOM ") => {
-                self.is_full = true;
+                self.is_full |= !matches!(via, Via::Probe);
                 Err(Unavailable(
                     "the store is full: fetch results or raise its maxmemory, then try again".to_owned(),
                 ))
@@ -201,7 +207,7 @@ impl Session {
                 Err(Unavailable(format!("the store returned an error: {error}")))
             }
             (Some(value), Via::Command) => Ok(value.into()),
-            (Some(value), Via::Script) => Ok(self.open_envelope(ticket, value.into(), now)),
+            (Some(value), Via::Script | Via::Probe) => Ok(self.open_envelope(ticket, value.into(), now)),
         };
         Event::Answer(ticket, answer)
     }

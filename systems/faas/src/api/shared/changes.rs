@@ -1,6 +1,6 @@
 //! The requests that change the shared store. Each request becomes one `Operation` on the store, and the reply determines the response.
 
-use crate::api::execute::{BATCH_PREFIX, check_key};
+use crate::api::execute::{BATCH_PREFIX, check_key, digest_of_ids};
 use crate::api::routes::Endpoint;
 use crate::api::task_requests::CANCEL_MAX;
 use crate::api::{requests, responses, validation};
@@ -77,8 +77,12 @@ pub(super) fn submit(
     check_limit(calls.iter().map(|it| it.call.inputs().len()).sum(), INPUTS_MAX, "inputs")?;
     let chosen: Vec<Option<Uuid>> = calls.iter().map(|call| call.id).collect();
     let key = match request.head.fields.get("idempotency-key") {
-        Some(key) if chosen.contains(&None) => check_key(key).map(|()| [&key_prefix, key].concat())?,
-        Some(_) | None => Vec::new(),
+        Some(key) => {
+            check_key(key)?;
+            let digest = digest_of_ids(&calls).map(|digest| digest.0.to_be_bytes().to_vec());
+            [&key_prefix, key, &digest.unwrap_or_default()].concat()
+        }
+        None => Vec::new(),
     };
     let receipt = Receipt::new(ids);
     let operation = Operation::submit(&calls, &receipt.ids(&chosen), &key, receipt);

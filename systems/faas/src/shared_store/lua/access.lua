@@ -25,7 +25,7 @@ local now = clock[1] * SECOND + clock[2]
 
 -- The operations that a service can request, by name.
 local operations = {}
--- The steps of background work that remove old results, data and receipts.
+-- The steps of background work that remove old results, data, receipts and index entries.
 local trim = {}
 
 local position = 0
@@ -250,10 +250,21 @@ end
 
 local totals = counters('totals')
 
--- Changes one of the sizes that services of release 3780d8d do not maintain: `fetched_bytes`, `pinned_bytes`,
--- `large_bytes` and `function_bytes`. Such a size may be wrong after an upgrade, until nothing is left to count.
+-- Changes `fetched_bytes` or `function_bytes`. Services of release 3780d8d do not maintain these sizes, so they may be
+-- wrong after an upgrade, until nothing is left to count. They affect only what is evicted, and never refuse a request.
 local function add_size(name, amount)
   totals[name] = math.max(0, totals[name] + amount)
+end
+
+-- Sets a task's part of the total `pinned_bytes` or `large_bytes`. The total is always the sum of the scores in the
+-- sorted set of the same name, so audit.lua can correct it one task at a time.
+local function set_size(name, id, bytes)
+  add(totals, name, bytes - (call('ZSCORE', name, id) or 0))
+  if bytes == 0 then
+    write('ZREM', name, id)
+  else
+    write('ZADD', name, digits(bytes), id)
+  end
 end
 
 local function next_sequence()

@@ -27,7 +27,8 @@ local reports = {}
 
 function reports.started(task, attempt)
   if is_held(task, attempt) and task.extra.prefetched then
-    hold(task, attempt, caller)
+    set_prefetched(task, nil)
+    save_task(task)
   end
 end
 

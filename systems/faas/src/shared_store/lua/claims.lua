@@ -88,7 +88,7 @@ local function claim_for(kind, offer, is_short, routes, claim)
     end
     local function_id = parse_lane(lane)
     local called = load_function(function_id)
-    -- A prefetched task would escape its function's concurrency limit, which counts only running tasks.
+    -- A prefetched task would use up its function's concurrency limit without running.
     local may_prefetch = is_short[function_id] and concurrency_left(called) == math.huge
     local room = math.min((may_prefetch and offer.reserve or offer.free) - taken, STEP - #claim.ids)
     if concurrency_left(called) <= 0 then
@@ -143,8 +143,9 @@ function operations.refuse()
     local ids = prefetch_tasks(call('ZRANGE', 'lane:' .. lane, 0, STEP - 1))
     for _, id in ipairs(ids) do
       write('ZREM', 'lane:' .. lane, id)
-      if load_task(id) then
-        finish(load_task(id), 'failed', result)
+      local task = load_task(id)
+      if task and task.state == 'queued' then
+        finish(task, 'failed', result)
       end
     end
     if #ids < STEP then

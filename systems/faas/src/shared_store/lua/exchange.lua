@@ -100,8 +100,8 @@ function operations.exchange()
   end_delays()
   settle_dependents()
   unpin_inputs()
-  trim.results(request.is_store_full and not shed_functions())
-  trim.data(request.is_store_full)
+  trim.indexes()
+  trim.contents(request.is_store_full)
   trim.receipts()
   -- The numbers differ after a lost reply, an expired lease, or a loss of writes in the store. The dispatcher must then
   -- compare its attempts with those of the store before it claims more.

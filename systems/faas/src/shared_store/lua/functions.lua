@@ -78,9 +78,9 @@ local function evict_functions(count, bytes_max)
   return evicted
 end
 
--- Makes room in a store that has reached `maxmemory`. Returns whether any function was evicted.
+-- Makes room in a store that has reached `maxmemory`.
 local function shed_functions()
-  return evict_functions(0, math.max(FUNCTION_BYTES_MIN, function_bytes() / 2)) > 0
+  evict_functions(0, math.max(FUNCTION_BYTES_MIN, function_bytes() / 2))
 end
 
 function operations.register()

@@ -50,7 +50,7 @@ local function leave_group(task)
 end
 
 local function describe_group(name, group)
-  return { name, group.size or false, group.chunksize or false, counts_by_state(scope_counts[group.scope]) }
+  return { name, group.size or false, group.chunksize or false, counts_by_state(group.scope) }
 end
 
 function operations.group()

@@ -24,7 +24,7 @@ local function link_inputs(task, ids)
     write('RPUSH', 'inputs:' .. task.sequence, id)
     if HAS_ENDED[input.state] and not input.extra.pins then
       input.extra.fetched = protect(id, ended_bytes(input))
-      add_size('pinned_bytes', ended_bytes(input))
+      set_size('pinned_bytes', id, ended_bytes(input))
     end
     input.extra.pins = (input.extra.pins or 0) + 1
     save_task(input)
@@ -110,7 +110,7 @@ local function unpin(input)
   if not input.extra.pins then
     call('UNLINK', 'dependents:' .. input.sequence)
     if HAS_ENDED[input.state] then
-      add_size('pinned_bytes', -ended_bytes(input))
+      set_size('pinned_bytes', input.id, 0)
       make_evictable(input)
     end
   end

@@ -41,5 +41,5 @@ end
 local sizes = { totals.functions, totals.task_bytes, totals.result_bytes - totals.large_bytes, data_bytes() }
 return {
   reply, messages, due < now + DUE_MAX and math.max(due - now, 0),
-  increments, counts, counts_by_state(totals), sizes,
+  increments, counts, counts_by_state(), sizes,
 }

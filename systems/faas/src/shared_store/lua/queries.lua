@@ -7,7 +7,7 @@ local RESULT_HEAD_BYTES = 4100
 local function describe_task(task)
   local head = HAS_ENDED[task.state] and call('GETRANGE', 'result:' .. task.id, 0, RESULT_HEAD_BYTES)
   return {
-    task.id, task.state, head or false, task.extra.cause or false, task.function_id, function_name(task.function_id),
+    task.id, shown_state(task), head or false, task.extra.cause or false, task.function_id, function_name(task.function_id),
     task.attempts, task.accepted, task.sent, task.ended, group_of(task) and task.extra.group_name or false,
     now, task.state == 'delayed' and tonumber(call('ZSCORE', 'delayed', task.id)) or false,
   }
@@ -18,7 +18,7 @@ function operations.status()
   if not task then
     return {}
   end
-  local called = not HAS_ENDED[task.state] and task.state ~= 'running' and load_function(task.function_id)
+  local called = not HAS_ENDED[task.state] and not is_leased(task) and load_function(task.function_id)
   return {
     describe_task(task),
     task.extra.first_inputs or '',
@@ -42,7 +42,7 @@ function operations.output()
   else
     window = false
   end
-  return { { task.id, task.state, result or false, task.extra.cause }, task.attempts, window }
+  return { { task.id, shown_state(task), result or false, task.extra.cause }, task.attempts, window }
 end
 
 -- Returns the `count` newest IDs below the sequence number `before` in any of the sorted sets, with their numbers.
@@ -68,15 +68,18 @@ end
 
 -- Returns the smallest index that has all matching tasks, its size, and the number of matching tasks. That number is
 -- `nil` if it can only be found by a scan.
-local function plan_listing(states, scopes)
-  local keys, size = {}, count_states(totals, states)
-  local count = size
+local function plan_listing(states, is_wanted, scopes)
+  local shown = shown_counts()
+  local keys, size, count = {}, count_states(totals, states), count_states(shown, states)
   for index, state in ipairs(states) do
     keys[index] = 'state:' .. state
   end
+  if is_wanted.queued and not is_wanted.running and shown.running < totals.running then
+    keys[#keys + 1], size = 'state:running', size + totals.running
+  end
   for _, scope in ipairs(scopes) do
     local members = count_states(scope_counts[scope], STATES)
-    count = math.min(count, count_states(scope_counts[scope], states))
+    count = math.min(count, count_states(shown_counts(scope), states))
     if members < size then
       keys, size = { 'scope:' .. scope }, members
     end
@@ -97,12 +100,12 @@ function operations.tasks()
   for _, state in ipairs(states) do
     is_wanted[state] = true
   end
-  local keys, size, count = plan_listing(states, scopes)
+  local keys, size, count = plan_listing(states, is_wanted, scopes)
   local page = size == count and math.max(1, math.min(STEP, limit - found)) or STEP
   local entries = newest(keys, cursor == '0' and '+inf' or '(' .. cursor, page)
   for _, entry in ipairs(entries) do
     local task = load_task(entry.id)
-    local is_match = task and is_wanted[task.state] and (not scope or task.scope == scope)
+    local is_match = task and is_wanted[shown_state(task)] and (not scope or task.scope == scope)
     if is_match and (not group or task.extra.group == group.scope) then
       found = found + 1
       rows[#rows + 1] = found <= limit and describe_task(task) or nil

@@ -86,11 +86,9 @@ local function unblock_lanes(scope)
   end
 end
 
--- Whether a dispatcher holds the task. A *prefetched* task waits on a worker. Its state is 'queued', but it is in no
--- lane. A service of an earlier release takes such a task for a ready one. Lanes and `held` sets may then list tasks
--- that have left them, so their readers check each task's state.
+-- Whether a dispatcher holds the task, which may be prefetched.
 local function is_leased(task)
-  return task.state == 'running' or (task.state == 'queued' and task.extra.prefetched ~= nil)
+  return task.state == 'running'
 end
 
 -- The lanes that may have become empty other than by a claim, each with its function.
@@ -136,8 +134,8 @@ end
 
 -- Takes a task out of the lane or set that its state implies. The caller then gives it a new state.
 local function dequeue(task)
+  set_prefetched(task, nil)
   if is_leased(task) then
-    task.extra.prefetched = nil
     write('SREM', 'held:' .. task.holder, task.id)
     unblock_lanes(task.scope)
   elseif task.state == 'queued' then
@@ -164,14 +162,11 @@ local function enqueue(task, not_before)
 end
 
 -- Leases an attempt of a dequeued task.
-local function hold(task, attempt, holder, is_prefetched)
-  task.attempts, task.holder, task.extra.prefetched = attempt, holder, is_prefetched and 1 or nil
+local function hold(task, attempt, holder, must_wait)
+  task.attempts, task.holder = attempt, holder
+  set_prefetched(task, must_wait and holder or nil)
   write('SADD', 'held:' .. holder, task.id)
-  if is_prefetched then
-    save_task(task)
-  else
-    set_state(task, 'running')
-  end
+  set_state(task, 'running')
 end
 
 local function end_delays()

@@ -3,6 +3,7 @@
 --   ended     sorted set: the IDs of the evictable results, by the time at which their TTL began
 --   fetched   sorted set: those of them that a client has fetched, by the time of the latest fetch
 --   bulky     sorted set: those of them that refer to large data
+--   pinned_bytes, large_bytes   sorted sets: the IDs of the pinned results, and of the large results, by size
 
 -- See `LARGE_RESULT_BYTES` in persistence/data.rs.
 local LARGE_RESULT_BYTES = 1024 * 1024
@@ -15,7 +16,7 @@ end
 local function count_result(task, sign)
   add(totals, 'result_bytes', sign * (TASK_BYTES + task.call_bytes + task.result_bytes))
   if task.extra.large_bytes then
-    add_size('large_bytes', sign * task.extra.large_bytes)
+    set_size('large_bytes', task.id, sign > 0 and task.extra.large_bytes or 0)
   end
 end
 
@@ -60,7 +61,7 @@ end
 local function release_result(task)
   delete_string('result:', task.id, task.result_bytes)
   if task.extra.pins then
-    add_size('pinned_bytes', -ended_bytes(task))
+    set_size('pinned_bytes', task.id, 0)
   else
     protect(task.id, ended_bytes(task))
   end
@@ -131,7 +132,7 @@ local function finish(task, state, result)
   end
   count_result(task, 1)
   if task.extra.pins then
-    add_size('pinned_bytes', ended_bytes(task))
+    set_size('pinned_bytes', task.id, ended_bytes(task))
     write('RPUSH', 'settling', task.id)
     remind(now)
   else
@@ -185,7 +186,7 @@ function operations.results()
     if bytes < STEP_BYTES and (wants_unfinished or not is_unfinished(id)) then
       local task = load_task(id)
       local has_ended = task and HAS_ENDED[task.state]
-      local row = has_ended and fetch_result(task, inline_max, fetched) or { id, task and task.state }
+      local row = has_ended and fetch_result(task, inline_max, fetched) or { id, task and shown_state(task) }
       rows[#rows + 1] = row
       bytes = bytes + #(row[3] or '')
     end

@@ -6,6 +6,10 @@ local FETCHED_PART = 16
 local FULL_GRACE = 2 * SECOND
 -- See `FRESH_MAX` in data.rs.
 local FRESH_MAX = 128
+-- One search for data to evict reads at most this many results. Data that more results share stays until they expire.
+local SEARCH_MAX = 8 * STEP
+-- A long search that finds nothing delays the next one by this time for each result that it has read.
+local SEARCH_PAUSE = 100
 
 local function evict_result(id)
   local task = load_task(id)
@@ -45,14 +49,8 @@ local function pick_result(count, oldest, is_store_full)
 end
 
 -- Evicts results that have expired or exceed the limits.
-function trim.results(is_store_full)
+local function trim_results(is_store_full)
   local count = call('ZCARD', 'ended')
-  if count == totals.completed + totals.failed + totals.cancelled + totals.dead then
-    totals.pinned_bytes = 0
-    if totals.large_bytes > 0 and call('EXISTS', 'bulky') == 0 then
-      totals.large_bytes = 0
-    end
-  end
   for evicted = 0, STEP - 1 do
     local oldest, since = lowest('ended')
     if not oldest then
@@ -67,62 +65,93 @@ function trim.results(is_store_full)
   remind(now)
 end
 
--- Lists the data that the oldest bulky results refer to, each with those of the results that refer to it.
-local function list_result_data()
-  local list, by_id = {}, {}
-  for _, id in ipairs(prefetch_tasks(call('ZRANGE', 'bulky', 0, FRESH_MAX))) do
-    local task = load_task(id) or { extra = {} }
-    local fetched = call('ZSCORE', 'fetched', id)
-    local extra = task.extra
-    local data_ids = split((extra.data or '') .. (extra.result_data or ''), DATA_ID_LENGTH)
-    data_ids[#data_ids + 1] = extra.large_bytes and id or nil
-    for _, data_id in ipairs(data_ids) do
-      local entry = by_id[data_id]
-      if not entry then
-        local data = data_id == id and { length = extra.large_bytes, references = 1 } or get_record('data', data_id)
-        entry = { data = data, since = task.ended, results = {} }
-        list[#list + 1], by_id[data_id] = entry, entry
-      end
-      entry.results[#entry.results + 1] = id
-      entry.is_wanted = entry.is_wanted or not fetched or fetched + DATA_GRACE > now
+-- Adds a result to the entry of each piece of data that it refers to. An entry is added to `candidates` once its
+-- results account for all references, which proves that no task and no pinned result holds the data.
+local function add_result_data(task, is_wanted, entries, candidates)
+  local extra = task.extra
+  local ids = split((extra.data or '') .. (extra.result_data or ''), DATA_ID_LENGTH)
+  ids[#ids + 1] = extra.large_bytes and task.id or nil
+  for _, id in ipairs(ids) do
+    local entry = entries[id]
+    if not entry then
+      local data = id == task.id and { length = extra.large_bytes, references = 1 } or get_record('data', id)
+      entry = { data = data, since = task.ended, results = {} }
+      entries[id] = entry
     end
-  end
-  return list
-end
-
--- Returns the results whose eviction frees the next piece of data.
-local function pick_bulky_results()
-  local first, count, bytes = nil, 0, 0
-  for _, entry in ipairs(list_result_data()) do
+    entry.results[#entry.results + 1] = task.id
+    entry.is_wanted = entry.is_wanted or is_wanted
     if entry.data and entry.data.references == #entry.results then
-      if not entry.is_wanted then
-        return entry.results
-      end
-      first, count, bytes = first or entry, count + 1, bytes + entry.data.length
+      candidates[#candidates + 1] = entry
     end
   end
-  if call('ZCARD', 'bulky') > FRESH_MAX then
-    return first and first.results or { (lowest('bulky')) }
-  end
-  local is_due = count > 1 and (first.since + DATA_GRACE <= now or bytes > data_threshold() / 2)
-  return is_due and first.results
 end
 
-function trim.data(is_store_full)
-  local searches = 0
+-- Lists the data that only evictable results refer to, starting at a rank of `bulky`, until it has found more than
+-- FRESH_MAX pieces. Also returns the number of results that it has read.
+local function list_result_data(start)
+  local entries, candidates, read = {}, {}, 0
+  repeat
+    local ids = prefetch_tasks(call('ZRANGE', 'bulky', start + read, start + read + FRESH_MAX))
+    for index, fetched in ipairs(get_fields('ZMSCORE', 'fetched', ids)) do
+      local task = load_task(ids[index])
+      if task then
+        add_result_data(task, not fetched or fetched + DATA_GRACE > now, entries, candidates)
+      end
+    end
+    read = read + #ids
+  until #ids <= FRESH_MAX or #candidates > FRESH_MAX or read >= SEARCH_MAX
+  return candidates, read
+end
+
+-- Returns the candidate to evict, if any.
+local function pick_data(candidates)
+  local oldest, bytes = nil, 0
+  for _, entry in ipairs(candidates) do
+    if not entry.is_wanted then
+      return entry
+    end
+    oldest, bytes = oldest and oldest.since <= entry.since and oldest or entry, bytes + entry.data.length
+  end
+  local exceeds_share = #candidates > FRESH_MAX or bytes > data_threshold() / 2
+  return #candidates > 1 and (exceeds_share or oldest.since + DATA_GRACE <= now) and oldest
+end
+
+-- Returns the results whose eviction frees the next piece of data, and the number of results that were read. If a
+-- search reaches SEARCH_MAX in vain, the next one continues behind it.
+local function pick_bulky_results()
+  if now < totals.search_at then
+    return remind(totals.search_at)
+  end
+  local candidates, read = list_result_data(totals.search_start)
+  local victim = pick_data(candidates)
+  if victim then
+    return victim.results, read
+  end
+  totals.search_at = read > FRESH_MAX and now + read * SEARCH_PAUSE or 0
+  totals.search_start = read >= SEARCH_MAX and totals.search_start + read or 0
+  if totals.search_start > 0 then
+    remind(totals.search_at)
+  end
+end
+
+local function trim_data(is_store_full)
+  local searched = 0
   for _ = 1, STEP do
     local id, since = lowest('unused_data')
     local at = id and since + ((is_store_full or is_data_full()) and 0 or limits.result_ttl) or math.huge
     if at < next_time() then
       remove_data(id)
-    elseif searches * FRESH_MAX >= STEP then
+    elseif searched >= STEP then
       break
     else
-      local victims = is_data_full() and pick_bulky_results()
+      local victims, read
+      if is_data_full() then
+        victims, read = pick_bulky_results()
+      end
       if not victims then
         return remind(at)
       end
-      searches = searches + 1
+      searched = searched + math.max(read, FRESH_MAX)
       for _, victim in ipairs(victims) do
         evict_result(victim)
       end
@@ -131,3 +160,15 @@ function trim.data(is_store_full)
   remind(now)
 end
 
+-- A store that has reached `maxmemory` evicts functions last, because a client may still call them. It first waits for
+-- the FULL_GRACE of its fetched results, unless those are too small to matter.
+function trim.contents(is_store_full)
+  local expired, stored = totals.all_expired, totals.data_bytes
+  trim_results(is_store_full)
+  trim_data(is_store_full)
+  if is_store_full and totals.all_expired == expired and totals.data_bytes == stored then
+    if not lowest('fetched') or totals.fetched_bytes + data_bytes() < FUNCTION_BYTES_MIN then
+      shed_functions()
+    end
+  end
+end

@@ -24,14 +24,13 @@ end
 
 local NO_OPTIONS = {}
 
--- Reads the calls, and returns those whose task does not exist yet, their IDs, and their inputs that do not exist. If
--- the request `is_repeated`, the calls with generated IDs have already been accepted.
-local function read_new_calls(is_repeated)
+-- Reads the calls, and returns those whose task does not exist yet, their IDs, and their inputs that do not exist.
+local function read_new_calls()
   local calls, ids, is_new, unknown = {}, {}, {}, {}
   for _, id in ipairs(prefetch_tasks(split(next_text(), ID_LENGTH))) do
     local function_id, encoded, options = next_text(), next_text(), next_text()
-    options = options == '' and NO_OPTIONS or cjson.decode(options)
-    if not is_new[id] and not packed_tasks[id] and (not is_repeated or options.ignores_key) then
+    if not is_new[id] and not packed_tasks[id] then
+      options = options == '' and NO_OPTIONS or cjson.decode(options)
       local inputs = options.inputs or NO_OPTIONS
       for _, input in ipairs(inputs) do
         if not is_new[input] and not load_task(input) then
@@ -117,13 +116,18 @@ end
 function operations.submit()
   local key, receipt = next_text(), next_text()
   local known = key ~= '' and call('HGET', 'receipts', key)
-  receipt = known or receipt
-  local calls, ids, unknown_inputs = read_new_calls(known)
-  local refusal = #calls > 0 and check_calls(calls, ids, unknown_inputs)
-  if refusal or #calls == 0 then
-    return refusal or { 'ok', receipt }
+  if known then
+    return { 'ok', known }
   end
-  require_memory()
+  local calls, ids, unknown_inputs = read_new_calls()
+  local refusal = #calls > 0 and check_calls(calls, ids, unknown_inputs)
+  if refusal then
+    return refusal
+  elseif #calls > 0 then
+    require_memory()
+  else
+    ignore_memory_limit()
+  end
   local doomed, used = {}, {}
   for _, new in ipairs(calls) do
     accept(new, doomed)
@@ -134,7 +138,7 @@ function operations.submit()
     write('ZADD', 'function_use', digits(time), id)
   end
   settle_new_tasks(doomed)
-  if key ~= '' and not known then
+  if key ~= '' then
     write('HSET', 'receipts', key, receipt)
     write('ZADD', 'receipt_times', now, key)
     add(totals, 'receipts', 1)

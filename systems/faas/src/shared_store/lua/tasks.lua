@@ -8,6 +8,8 @@
 --   state:STATE    sorted set: task IDs by sequence number
 --   scope:SCOPE    sorted set: task IDs by sequence number
 --   counts:SCOPE   hash: state -> number of tasks
+--   prefetched:f   sorted set: the IDs of the prefetched tasks, by the `scope_score` of their function name
+--   prefetched:g   sorted set: those of them that have a group, by the `scope_score` of the group
 
 local STATES = { 'queued', 'delayed', 'waiting', 'running', 'completed', 'failed', 'cancelled', 'dead' }
 local HAS_ENDED = { completed = true, failed = true, cancelled = true, dead = true }
@@ -23,7 +25,7 @@ local RECORD = '<sssssddddddd'
 -- `extra` holds the fields that most tasks lack:
 --
 --   priority, retries, retry_delay, not_before   the options of the call
---   prefetched               set while the task is leased but has not started, see queue.lua
+--   prefetched               the holder, while the task is leased but has not started
 --   level                    the abilities that the worker needs, see queue.lua
 --   data, result_data        the concatenated IDs of large data
 --   group, group_name        the scope and the name of the group
@@ -98,8 +100,55 @@ end
 
 local scope_counts = counters_by_name('counts:')
 
-local function counts_by_state(counts)
-  local list = {}
+-- A *prefetched* task waits on a worker. Clients see it as queued, but it is stored as running, because services of
+-- release 3780d8d recognize a lease only by that state. Those services never clear the flag. The flag names the holder,
+-- so it has no effect once they have ended the lease or given the task to another holder.
+local function is_prefetched(task)
+  return task.state == 'running' and task.extra.prefetched == task.holder
+end
+
+local function shown_state(task)
+  return is_prefetched(task) and 'queued' or task.state
+end
+
+-- Reads up to 13 digits of a scope as a hexadecimal number, which a score can represent exactly.
+local function scope_score(scope)
+  return tonumber(string.sub(scope, 2, 14), 16)
+end
+
+-- Marks a task as prefetched by `holder`, or removes the mark if `holder` is `nil`.
+local function set_prefetched(task, holder)
+  local extra = task.extra
+  if holder then
+    write('ZADD', 'prefetched:f', digits(scope_score(task.scope)), task.id)
+    if extra.group then
+      write('ZADD', 'prefetched:g', digits(scope_score(extra.group)), task.id)
+    end
+  elseif extra.prefetched then
+    write('ZREM', 'prefetched:f', task.id)
+    if extra.group then
+      write('ZREM', 'prefetched:g', task.id)
+    end
+  end
+  extra.prefetched = holder
+end
+
+-- Returns the number of tasks in each state as clients see them, for a scope or else for the whole store.
+local function shown_counts(scope)
+  local counts, prefetched = scope and scope_counts[scope] or totals, 0
+  if counts.running > 0 and scope then
+    local score = digits(scope_score(scope))
+    prefetched = call('ZCOUNT', 'prefetched:' .. string.sub(scope, 1, 1), score, score)
+  elseif counts.running > 0 then
+    prefetched = call('ZCARD', 'prefetched:f')
+  end
+  -- The index may have stale entries until audit.lua removes them.
+  prefetched = math.min(prefetched, counts.running)
+  return setmetatable({ queued = counts.queued + prefetched, running = counts.running - prefetched }, { __index = counts })
+end
+
+local function counts_by_state(scope)
+  local counts, list = shown_counts(scope), {}
   for index, state in ipairs(STATES) do
     list[index] = counts[state]
   end
