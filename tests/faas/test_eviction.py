@@ -26,11 +26,15 @@ class User(Service):
 
     def register(self, size: int = 10, **settings: object) -> str:
         payload = base64.b64encode(pickle.dumps(os.urandom(size))).decode()
-        _, reply = until(lambda: accepted(self.ask("POST", "/register_function", {"name": "f", "payload": payload, **settings})))
+        _, reply = until(
+            lambda: accepted(self.ask("POST", "/register_function", {"name": "f", "payload": payload, **settings}))
+        )
         return str(reply["function_id"])
 
     def submit(self, **fields: object) -> str:
-        status, reply = self.ask("POST", "/execute_function", {"function_id": self.function, "payload": "AA==", **fields})
+        status, reply = self.ask(
+            "POST", "/execute_function", {"function_id": self.function, "payload": "AA==", **fields}
+        )
         assert status == 200, reply
         return str(reply["task_id"])
 

@@ -103,6 +103,8 @@ impl Function {
 #[derive(Debug, Default)]
 pub(crate) struct Functions {
     by_id: BTreeMap<Uuid, Function>,
+    /// The names of evicted functions whose results are still stored, so that listings can be filtered by name. They are not logged.
+    pub evicted_names: BTreeMap<Uuid, Box<str>>,
     last_use: Instant,
 }
 
@@ -127,6 +129,12 @@ impl Functions {
     /// Returns the function's name, which is empty if the function has been evicted.
     pub(crate) fn name(&self, id: Uuid) -> &str {
         self.get(id).map_or("", |function| &function.name)
+    }
+
+    /// Whether the function has this name, or had it before it was evicted.
+    pub(crate) fn is_named(&self, id: Uuid, name: &str) -> bool {
+        let own = self.get(id).map(|function| &function.name).or_else(|| self.evicted_names.get(&id));
+        own.is_some_and(|own| **own == *name)
     }
 
     pub(crate) fn concurrency(&self, id: Uuid) -> Option<u32> {

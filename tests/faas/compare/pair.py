@@ -93,7 +93,9 @@ def describe(body: object) -> str:
     if isinstance(body, bytes):
         return f"{len(body)} bytes"
     if isinstance(body, dict):
-        return " ".join(f"{name}={len(value) if name == 'payload' else describe(value)}" for name, value in body.items())
+        return " ".join(
+            f"{name}={len(value) if name == 'payload' else describe(value)}" for name, value in body.items()
+        )
     if isinstance(body, list):
         return f"[{', '.join(map(describe, body))}]"
     return "" if body is None else str(body).removeprefix("00000000-0000-").replace("-0000000", "-")

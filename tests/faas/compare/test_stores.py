@@ -30,7 +30,14 @@ LASTING_KEYS |= {"functions", "code", "function_digests", "function_use", "run_t
 LASTING_KEYS |= {"data", "chunks", "unused_data"}
 
 OUTCOMES = {"queued", "delayed", "waiting", "completed", "failed", "cancelled", "dead", "evicted"}
-OUTCOMES |= {"429 tasks-max", "429 bytes-max", "413 bytes-max", "429 functions-max", "429 data-bytes-max", "413 data-max"}
+OUTCOMES |= {
+    "429 tasks-max",
+    "429 bytes-max",
+    "413 bytes-max",
+    "429 functions-max",
+    "429 data-bytes-max",
+    "413 data-max",
+}
 
 
 def compare(seed: int, log: str, shared: str) -> collections.Counter[str]:

@@ -113,7 +113,7 @@ impl Api {
                 && filter
                     .function
                     .as_deref()
-                    .is_none_or(|name| store.functions.name(task.call.function) == name)
+                    .is_none_or(|name| store.functions.is_named(task.call.function, name))
         };
         let mut found: Vec<_> = match filter.group.as_deref() {
             Some(name) => store.tasks.members(name).filter(is_wanted).collect(),

@@ -139,12 +139,16 @@ impl Store {
 
     /// Removes functions that no core needs.
     pub(crate) fn remove_functions(&mut self, removed: impl Iterator<Item = Uuid>, cx: &mut impl Context) {
+        let mut names = core::mem::take(&mut self.functions.evicted_names);
         for id in removed {
+            names.insert(id, self.functions.name(id).into());
             self.functions.remove(id);
             if self.ownership.owner(id) == self.core {
                 self.log.append(&Record::Removed { id }, None, cx);
             }
         }
+        let called = self.tasks.iter().map(|(task, _)| task.call.function);
+        self.functions.evicted_names = called.filter_map(|id| names.remove_entry(&id)).collect();
     }
 
     /// Makes the `kept` functions callable again. Core `by` proposed to evict them, but some core still needs them.
