@@ -29,18 +29,23 @@ local function evict_result(id)
   add(totals, 'all_expired', 1)
 end
 
--- Returns the result to evict because the `count` evictable results exceed a limit, or because the store is full.
-local function pick_result(count, oldest, is_store_full)
+-- Returns the result to evict because the `count` evictable results exceed a limit, or because it was fetched before
+-- the store was last found full.
+local function pick_result(count, oldest)
   local bytes = totals.result_bytes - totals.large_bytes - totals.pinned_bytes
   local has_excess = (bytes > limits.bytes_max and count > 1) or count > limits.results_max
-  if not has_excess and not is_store_full then
+  if not has_excess and totals.full_at == 0 then
     return
   end
   local fetched, fetched_at = lowest('fetched')
   if not fetched then
-    totals.fetched_bytes = 0
+    totals.fetched_bytes, totals.full_at = 0, 0
     return has_excess and oldest
+  elseif not has_excess and fetched_at > totals.full_at then
+    totals.full_at = 0
+    return
   elseif not has_excess then
+    remind(fetched_at + FULL_GRACE)
     return fetched_at + FULL_GRACE <= now and fetched
   end
   local prefers_fetched = totals.fetched_bytes > limits.bytes_max / FETCHED_PART
@@ -50,13 +55,16 @@ end
 
 -- Evicts results that have expired or exceed the limits.
 local function trim_results(is_store_full)
+  if is_store_full then
+    totals.full_at = now
+  end
   local count = call('ZCARD', 'ended')
   for evicted = 0, STEP - 1 do
     local oldest, since = lowest('ended')
     if not oldest then
       return
     end
-    local victim = since + limits.result_ttl <= now and oldest or pick_result(count - evicted, oldest, is_store_full)
+    local victim = since + limits.result_ttl <= now and oldest or pick_result(count - evicted, oldest)
     if not victim then
       return remind(since + limits.result_ttl)
     end
