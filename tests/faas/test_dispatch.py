@@ -98,6 +98,7 @@ def test_prefetched_task_is_queued_until_it_starts_and_can_be_cancelled(stores):
         finish_next()
         results([first])
         futures = [client.submit(abs, -1) for _ in range(5)]
+        client.flush()
         for done in (1, 2):
             until(lambda done=done: held.qsize() == 6 - done and counts() == (done, 1, 5 - done))
             assert sum(future.running() for future in futures) == 1

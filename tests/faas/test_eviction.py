@@ -139,7 +139,9 @@ def test_a_full_store_evicts_nothing_for_probes_and_fetched_results_before_funct
             user.ask("GET", f"/result/{result}")
         # The results are much larger than the excess, so evicting the first few of them makes room.
         server.ask("CONFIG", "SET", "maxmemory", server.ask("INFO", "memory")["used_memory"] - 1_500_000)
-        until(lambda: accepted(user.ask("POST", "/execute_function", {"function_id": user.function, "payload": "AA=="})))
+        until(
+            lambda: accepted(user.ask("POST", "/execute_function", {"function_id": user.function, "payload": "AA=="}))
+        )
         assert user.functions() == functions
 
 

@@ -4,6 +4,8 @@
 local FETCHED_PART = 16
 -- A store that has reached `maxmemory` keeps a fetched result for this long, so that its client can still use it.
 local FULL_GRACE = 2 * SECOND
+-- A refusal that is reported within this time after an eviction may have preceded the eviction.
+local REFUSAL_DELAY = 0.5 * SECOND
 -- See `FRESH_MAX` in data.rs.
 local FRESH_MAX = 128
 -- One search for data to evict reads at most this many results. Data that more results share stays until they expire.
@@ -171,10 +173,12 @@ end
 -- A store that has reached `maxmemory` evicts functions last, because a client may still call them. It first waits for
 -- the FULL_GRACE of its fetched results, unless those are too small to matter.
 function trim.contents(is_store_full)
-  local expired, stored = totals.all_expired, totals.data_bytes
+  local expired, stored, was_full = totals.all_expired, totals.data_bytes, is_store_full or totals.full_at > 0
   trim_results(is_store_full)
   trim_data(is_store_full)
-  if is_store_full and totals.all_expired == expired and totals.data_bytes == stored then
+  if was_full and (totals.all_expired > expired or totals.data_bytes < stored) then
+    totals.relieved_at = now
+  elseif is_store_full and totals.relieved_at + REFUSAL_DELAY <= now then
     if not lowest('fetched') or totals.fetched_bytes + data_bytes() < FUNCTION_BYTES_MIN then
       shed_functions()
     end
