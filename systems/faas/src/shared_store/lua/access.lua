@@ -60,14 +60,6 @@ local function digits(number)
   return string.format('%d', number)
 end
 
-local last_time = now - 1
-
--- Returns a different time for each event of this run, so that sorted sets keep the order of the events.
-local function next_time()
-  last_time = last_time + 1
-  return last_time
-end
-
 -- Splits concatenated IDs.
 local function split(text, length)
   local parts = {}
@@ -265,6 +257,13 @@ local function set_size(name, id, bytes)
   else
     write('ZADD', name, digits(bytes), id)
   end
+end
+
+-- Returns a different time for each event, so that sorted sets keep the order of the events. The store's clock may not
+-- advance between two runs.
+local function next_time()
+  totals.last_time = math.max(now, totals.last_time + 1)
+  return totals.last_time
 end
 
 local function next_sequence()

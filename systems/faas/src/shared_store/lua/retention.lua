@@ -58,7 +58,7 @@ end
 -- Evicts results that have expired or exceed the limits.
 local function trim_results(is_store_full)
   if is_store_full then
-    totals.full_at = now
+    totals.full_at = next_time()
   end
   local count = call('ZCARD', 'ended')
   for evicted = 0, STEP - 1 do
