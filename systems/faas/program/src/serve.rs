@@ -143,7 +143,7 @@ struct LimitOptions {
     #[arg(long, env = "RINGWISE_TASKS_MAX", default_value_t = 2_000_000, value_name = "COUNT")]
     tasks_max: usize,
     /// Maximum total size of queued and running tasks; further tasks get status 429. The same limit applies separately to
-    /// stored results. When results reach it, those that were already fetched are evicted first
+    /// stored results, to the inputs of tasks, and to functions. When results reach it, those that were already fetched are evicted first
     #[arg(long, env = "RINGWISE_BYTES_MAX", default_value = "4gb", value_name = "BYTES", value_parser = values::size)]
     bytes_max: usize,
     /// Maximum size of one large argument or result. Large values are transferred separately from their task. A value above the
