@@ -1,4 +1,4 @@
-# Three replicated nodes of dht. docs/dht-kubernetes.md explains the preparations.
+# Three replicated nodes of dht. docs/dht/kubernetes.md explains the preparations.
 
 # This service gives each node a name. The nodes must find each other before any of them is ready.
 apiVersion: v1

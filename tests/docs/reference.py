@@ -1,4 +1,4 @@
-"""Generates docs/options.md, docs/metrics.md and docs/dht-commands.md.
+"""Generates the pages in docs/reference.
 
 The options come from each program's `manual` subcommand, the metrics from `/metrics`, and the commands from `COMMAND`.
 Two parts of the pages are written by hand and are preserved: the text above the MADE marker, and the last column of the
@@ -23,7 +23,7 @@ from support.resp import Wire, decoded
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-DOCS = ROOT / "docs"
+DOCS = ROOT / "docs/reference"
 AGAIN = "target/python/bin/python3 tests/docs/write_reference.py"
 MADE = f"<!-- made by {AGAIN} -->\n"
 NAMES = ["dht", "balancer", "faas", "scheduler", "waves", "loadgen"]

@@ -26,7 +26,7 @@ from support.timeouts import WAIT_SECONDS_MAX
 
 from docs import document
 
-# The pages that have their own test module, by the first word of their names.
+# The pages that have their own test module, by their directory.
 DHT_TOPICS = ("dht",)
 JOB_TOPICS = ("faas", "scheduler")
 # How long to wait, after a command has exited, for expected output that a background program prints in response.
@@ -144,7 +144,7 @@ def populate(folder: pathlib.Path, files: dict[str, str]) -> None:
 
 def pages() -> list[str]:
     """Returns the paths of all pages, relative to the repository."""
-    return ["README.md", *sorted(f"docs/{path.name}" for path in ROOT.glob("docs/*.md"))]
+    return ["README.md", *sorted(str(path.relative_to(ROOT)) for path in ROOT.glob("docs/**/*.md"))]
 
 
 def pages_with_commands(*topics: str) -> list[str]:

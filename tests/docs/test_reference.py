@@ -15,7 +15,7 @@ pytestmark = pytest.mark.quick
 def check(name):
     found, expected = page(name).read_text().splitlines(), remade(name).splitlines()
     changed = list(difflib.unified_diff(found, expected, "the page", "the programs", lineterm="", n=0))
-    assert not changed, "\n".join([f"docs/{name}.md is out of date; regenerate it with {AGAIN}", *changed])
+    assert not changed, "\n".join([f"docs/reference/{name}.md is out of date; run {AGAIN}", *changed])
 
 
 def test_the_options_page_matches_the_programs():

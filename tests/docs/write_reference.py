@@ -1,4 +1,4 @@
-"""Regenerates docs/options.md, docs/metrics.md and docs/dht-commands.md from the programs in target/debug."""
+"""Regenerates the pages in docs/reference from the programs in target/debug."""
 
 import sys
 from pathlib import Path

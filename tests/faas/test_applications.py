@@ -222,7 +222,7 @@ DJANGO = """
 @pytest.mark.parametrize("how", ["initializer", pytest.param("preload", marks=pytest.mark.extended)])
 def test_a_django_project_runs_a_thousand_tasks_in_one_process(public_path, how):
     (public_path / "shop").mkdir()
-    files = document.read((ROOT / "docs/faas-django.md").read_text()).files
+    files = document.read((ROOT / "docs/faas/django.md").read_text()).files
     files["shop/tasks.py"] += REPORT_TASK
     files["shop/settings.py"] += 'DATABASES["default"]["OPTIONS"] = {"init_command": "PRAGMA synchronous=OFF"}\n'
     files["shop/__init__.py"] = ""

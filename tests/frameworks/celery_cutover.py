@@ -1,4 +1,4 @@
-"""Moves a busy Celery application from Redis 8 to dht, following the procedure in docs/dht-replicaof.md.
+"""Moves a busy Celery application from Redis 8 to dht, following the procedure in docs/dht/replicaof.md.
 
 The clients connect through a relay at the address $BROKER, which simulates a host name that first points to the Redis
 program $REDIS and then to dht. Both servers must have the same contents at the cut-over, and in the end dht must have

@@ -1,4 +1,4 @@
-//! Generates command line documentation: Markdown tables for docs/options.md, man pages and shell completions.
+//! Generates command line documentation: Markdown tables for the manual, man pages and shell completions.
 //!
 //! All output is generated from the clap definitions that the program parses its options with, so it cannot get out of
 //! date. Each program has a hidden subcommand that generates the output: `manual` prints Markdown, and `manual DIR`

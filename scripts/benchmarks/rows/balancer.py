@@ -140,7 +140,7 @@ def proxy(bed: Testbed, name: str, nginx_settings: str = "") -> Server:
 
 def file_server(bed: Testbed, name: str) -> Server:
     port = bed.port()
-    text = "".join(page.read_text() for page in sorted((ROOT / "docs").glob("balancer*.md")))
+    text = "".join(page.read_text() for page in sorted((ROOT / "docs").glob("**/*.md")))
     files = {name: "x" * size for name, size in STATIC_FILES.items()} | {"page.html": text[:100_000]}
     if name == "balancer":
         options = f"serve --port {port} --admin-port 0 --files . --compress"
