@@ -48,7 +48,7 @@ pub(super) enum Scope {
     Prefix(Vec<u8>),
 }
 
-#[derive(Clone)]
+#[cfg_attr(not(feature = "raft"), expect(dead_code, reason = "only a cluster has settings"))]
 pub(super) struct StorageSettings {
     /// All nodes of the cluster. The list is empty unless the app is replicated.
     pub(super) nodes: Vec<NodeId>,
