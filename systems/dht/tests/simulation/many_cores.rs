@@ -1,4 +1,5 @@
-//! Counts the traffic between the cores for single requests on nodes of different sizes, and prints the table of docs/dht/many-cores.md.
+//! Counts the traffic between the cores for single requests on nodes of different sizes, and prints the table of
+//! runtime/decisions/arrangement.md.
 //!
 //! Requests are sent one at a time, so no two of them share a message or a wake-up.
 
