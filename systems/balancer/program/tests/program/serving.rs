@@ -113,7 +113,7 @@ fn check_file(file: &Path, path: &Path) -> Output {
 
 #[test]
 fn examples_are_valid_and_match_the_manual() {
-    const MANUAL: &str = include_str!("../../../../../docs/balancer/README.md");
+    const MANUAL: &str = include_str!("../../../../../docs/balancer/setups.md");
     let programs = folder_with(&["gunicorn", "node", "python3"]);
     let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples");
     let expected = [
@@ -141,7 +141,7 @@ fn examples_are_valid_and_match_the_manual() {
         assert_eq!(found, format!("{summary}, admin page at 127.0.0.1:5001\n"), "{name}: {output:?}");
         assert_eq!(output.status.code(), Some(0), "{name}");
         let text = std::fs::read_to_string(&file).expect("the text is UTF-8");
-        assert!(MANUAL.contains(&format!("```toml\n{text}```")), "docs/balancer/README.md lacks {name}.toml");
+        assert!(MANUAL.contains(&format!("```toml\n{text}```")), "docs/balancer/setups.md lacks {name}.toml");
     }
 }
 
