@@ -7,6 +7,7 @@
 
 mod applications;
 mod candidates;
+mod confirmations;
 mod deploys;
 mod host_calls;
 mod hot_upgrade;
@@ -27,6 +28,7 @@ use crate::docker::{ContainerEvent, Engine, StopMode};
 use crate::message::{ArchivedMessage, Context};
 use crate::replica_id::{PoolId, ReplicaInstance, RunIds};
 use crate::replicas::{Replica, ReplicaRegistry};
+use confirmations::Confirmations;
 use host_calls::HostCalls;
 use machine::{ChildId, ConnId, CoreId, DisconnectReason, Input, Instant, Ticket};
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,6 +83,7 @@ pub(crate) struct Controller {
     /// run and remove them.
     inherited_containers: Vec<Box<str>>,
     host_calls: HostCalls,
+    confirmations: Confirmations,
     reloads: reloads::ReloadQueue,
     /// Control requests that were forwarded to the new process after a hot upgrade.
     forwarding: Forwarding,
@@ -111,6 +114,7 @@ impl Controller {
             engine: None,
             inherited_containers: Vec::new(),
             host_calls: HostCalls::default(),
+            confirmations: Confirmations::default(),
             reloads: reloads::ReloadQueue::default(),
             forwarding: Forwarding::new(settings.admin_requires_tls),
             imported: Vec::new(),
@@ -235,6 +239,9 @@ impl Controller {
                     app.last_request_failure = Some((cx.now(), message.to_string()));
                 }
             }
+            ArchivedMessage::ChangesConfirmed { ticket } => {
+                self.confirmations.on_confirmed(ticket.into(), cx)
+            }
             ArchivedMessage::ClientsGone => {
                 self.cores_done += 1;
                 if self.cores_done == cx.shard().cores {
@@ -243,6 +250,7 @@ impl Controller {
             }
             ArchivedMessage::ReplicaChanged { .. }
             | ArchivedMessage::PoolChanged { .. }
+            | ArchivedMessage::ConfirmChanges { .. }
             | ArchivedMessage::ControlResponse { .. } => unreachable!("core 0 sends these"),
             ArchivedMessage::ReplicaBusy { .. }
             | ArchivedMessage::TokenRequest { .. }

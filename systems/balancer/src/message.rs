@@ -41,6 +41,10 @@ pub enum Message {
     TokenResponse { ticket: u64, wait_ns: u64 },
     /// To core 0: why a request to an application has failed.
     RequestFailed { app: String, message: String },
+    /// From core 0 to all cores, in order with the changes: a request to answer with `ChangesConfirmed`.
+    ConfirmChanges { ticket: u64 },
+    /// To core 0: the sending core has applied all changes that preceded the `ConfirmChanges` with this ticket.
+    ChangesConfirmed { ticket: u64 },
 }
 
 /// The runtime's context, specialized to the balancer's messages.

@@ -205,7 +205,11 @@ impl<C: Clone + Into<Settings> + 'static> Service for Balancer<C> {
             ArchivedMessage::TokenResponse { ticket, wait_ns } => {
                 self.proxy.on_token_response(ticket.into(), wait_ns.into(), cx);
             }
+            ArchivedMessage::ConfirmChanges { ticket } => {
+                cx.send_to_core(core, Message::ChangesConfirmed { ticket: ticket.into() });
+            }
             ArchivedMessage::ReplicaIdle { .. }
+            | ArchivedMessage::ChangesConfirmed { .. }
             | ArchivedMessage::ReplicaFailing { .. }
             | ArchivedMessage::ControlRequest { .. }
             | ArchivedMessage::RequestFailed { .. }

@@ -268,7 +268,9 @@ impl Controller {
             }
             Action::Warn(message) => pool.log(self.settings.config.warn, &message),
             Action::Inform(message) => pool.log(self.settings.config.inform, &message),
-            Action::Respond(requester, status, body) => requester.respond(status, body, cx),
+            Action::Respond(requester, status, body) => {
+                self.confirmations.respond(requester, status, body, cx)
+            }
             Action::AllStopped => pool.has_stopped = true,
         }
     }

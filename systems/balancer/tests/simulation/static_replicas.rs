@@ -125,6 +125,46 @@ fn manual_changes_survive_a_reload() {
 }
 
 #[test]
+fn every_core_has_a_change_when_add_or_rm_confirms_it() {
+    for_seeds(20, |seed| {
+        let cores = 3 + (seed % 3) as u16;
+        let faults = Faults { slow_lane: 300, slow_lane_max: Duration::from_millis(50), ..Faults::none() };
+        let mut sim = Simulation::<Balancer>::new(seed, Setup::new(config(&[1])).cores(cores).faults(faults));
+        for number in 1..=2 {
+            sim.serve_at(at(ip(number)), replica(number));
+        }
+        sim.run_for(Duration::from_secs(1));
+        let clients: Vec<Client> = (0..30).map(|_| sim.connect(NODE, super::at(5000))).collect();
+        change_second_server(&mut sim, "POST /add");
+        for core in 0..cores {
+            assert_eq!(sim.shard(NODE, CoreId(core)).view().replicas().count(), 2, "core {core}");
+        }
+        // Let the slow start end, so that the new replica gets its full share of the requests.
+        sim.run_for(Duration::from_secs(2));
+        change_second_server(&mut sim, "DELETE /rm");
+        for client in &clients {
+            sim.send(*client, "GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+        }
+        sim.run_until(|sim| clients.iter().all(|client| sim.is_closed(*client)));
+        for client in clients {
+            let response = sim.received(client);
+            assert!(response.ends_with(b"\r\n\r\n1"), "after /rm: {}", response.escape_ascii());
+        }
+    });
+}
+
+/// Adds or removes server 2 through any core, and returns as soon as the response has arrived.
+fn change_second_server(sim: &mut Simulation<Balancer>, operation: &str) {
+    let client = sim.connect(NODE, super::at(5000));
+    let body = r#"{"n":1,"hostnames":["10.1.0.2:80"]}"#;
+    let head = format!("{operation} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json");
+    sim.send(client, format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()));
+    sim.run_until(|sim| sim.received(client).ends_with(b"}\n"));
+    let response = sim.received(client);
+    assert!(response.starts_with(b"HTTP/1.1 200 "), "{}", response.escape_ascii());
+}
+
+#[test]
 fn unreachable_address_is_not_added() {
     let mut sim = simulation(1, config(&[1]));
     let (status, body) = fetch(&mut sim, TRAFFIC, "POST", "/add", r#"{"n":1,"hostnames":["10.1.0.99:80"]}"#);
