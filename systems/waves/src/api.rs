@@ -20,6 +20,7 @@ pub(crate) use websocket::MemberMessage;
 
 use crate::config::{Config, Security};
 use crate::message::{COORDINATOR, Cx, Message, Recipient, ReplyTo};
+use crate::topology::request::Refusal;
 use crate::topology::{NetworkState, UnitId};
 use crate::wave::WaveId;
 use echo_requests::{Destination, EchoRequest, Requester};
@@ -249,6 +250,19 @@ impl Api {
         if let Recipient::Request(id) = recipient {
             let text: &[u8] = if is_done { br#"{"status":"ok"}"# } else { br#"{"status":"error"}"# };
             self.respond(RequestId::from_bits(id), text, cx);
+        }
+    }
+
+    /// Responds to a request that was not executed.
+    pub(crate) fn refused(&mut self, recipient: Recipient, refusal: Refusal, cx: &mut impl Context) {
+        let Recipient::Request(id) = recipient else { return };
+        let id = RequestId::from_bits(id);
+        match refusal {
+            Refusal::UnknownPort(port) => {
+                self.server.refuse(id, 400, &format!("no unit has port {port}"), cx)
+            }
+            // The HTTP status is 200, because existing clients read the outcome of a valid request from the body.
+            Refusal::Conflict(message) => self.respond(id, routes::error(&message).as_bytes(), cx),
         }
     }
 

@@ -5,6 +5,7 @@
 
 #![allow(missing_docs, reason = "rkyv derives archived types without documentation")]
 
+use crate::topology::request::{ChangeRequest, Refusal};
 use crate::topology::{NetworkChange, NetworkState, UnitId};
 use crate::wave::counts::WaveCounts;
 use crate::wave::message::MessageBatch;
@@ -40,12 +41,12 @@ pub enum Message {
     /// Makes the receiver send the blob to all its WebSockets on the main port.
     Broadcast,
     /// Requests a network change from the first core, which determines the order of all changes.
-    RequestChange { change: NetworkChange, reply_to: ReplyTo },
+    RequestChange { request: ChangeRequest, reply_to: ReplyTo },
     /// Applies a network change. All cores receive the same changes in the same order.
     ApplyChange { change: NetworkChange, at: u64 },
     /// New tasks for a unit of the receiver.
     AddTasks { unit: u32, count: u32, reply_to: ReplyTo },
-    /// The answer to `RequestChange`, `AddTasks` and `MoveTasks`.
+    /// The answer to `MoveTasks`, and to a successful `RequestChange` or `AddTasks`.
     Done { reply_to: ReplyTo, is_done: bool },
     /// Makes the receiver's units give tasks to other units.
     MoveTasks { moves: Vec<TaskMove>, reply_to: ReplyTo },
@@ -67,6 +68,12 @@ pub enum Message {
     HasTasks(bool),
     /// Reports the end of a wave that was started on the sending core. The blob holds the wave's report.
     WaveReport { is_violated: bool },
+    /// Follows the `ApplyChange` of the request `reply_to`. Messages from one core arrive in order, so the receiver has applied that change.
+    ConfirmChange(ReplyTo),
+    /// The answer to `ConfirmChange`.
+    ChangeConfirmed(ReplyTo),
+    /// The answer to a `RequestChange` or `AddTasks` that was not executed.
+    Refused { reply_to: ReplyTo, refusal: Refusal },
 }
 
 /// The destination of a reply. A request carries this value, and the reply carries it back.
@@ -134,5 +141,12 @@ pub(crate) fn broadcast(text: String, cx: &mut impl Cx) {
 pub(crate) fn send_done(reply_to: ReplyTo, is_done: bool, cx: &mut impl Cx) {
     if reply_to.recipient != Recipient::Nobody {
         cx.send_to_core(CoreId(reply_to.core), Message::Done { reply_to, is_done });
+    }
+}
+
+/// Reports a refusal to `reply_to`, unless no reply is wanted.
+pub(crate) fn send_refusal(reply_to: ReplyTo, refusal: Refusal, cx: &mut impl Cx) {
+    if reply_to.recipient != Recipient::Nobody {
+        cx.send_to_core(CoreId(reply_to.core), Message::Refused { reply_to, refusal });
     }
 }

@@ -22,6 +22,7 @@ use crate::api::MemberMessage;
 use crate::config::{Secured, Security};
 use crate::message::{COORDINATOR, Cx, Message, ReplyTo};
 use crate::service::Waves;
+use crate::topology::request::ChangeRequest;
 use crate::topology::{NetworkChange, UnitId};
 use crate::wave::json::JsonCodec;
 use connections::{Connections, Frame};
@@ -182,12 +183,12 @@ impl<M: Clone + Into<Secured<MemberConfig>> + 'static> Service for MemberService
         };
         let Some((unit, _)) = self.processes.units.remove(&child) else { return };
         if self.waves.network.is_alive(unit) {
+            let spec = &self.waves.network.graph.units()[unit.index()];
             if !self.is_shutting_down {
-                let name = &self.waves.network.graph.units()[unit.index()].name;
-                (self.config.warn)(&format!("unit {name} {what}"));
+                (self.config.warn)(&format!("unit {} {what}", spec.name));
             }
-            let (change, reply_to) = (NetworkChange::Kill(unit.0), ReplyTo::NOBODY);
-            let packet = Packet::new(&Message::RequestChange { change, reply_to }, None);
+            let (request, reply_to) = (ChangeRequest::Kill(spec.port), ReplyTo::NOBODY);
+            let packet = Packet::new(&Message::RequestChange { request, reply_to }, None);
             // Handle this request first. Otherwise it could kill the new process that a queued `Revive` starts for this unit.
             self.change_requests.push_front((COORDINATOR.0, packet));
         }

@@ -8,6 +8,8 @@ pub mod change;
 pub mod file;
 pub mod generator;
 pub mod partition;
+#[doc(hidden)]
+pub mod request;
 pub(crate) mod state;
 
 pub use change::NetworkChange;

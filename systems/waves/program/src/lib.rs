@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 #![doc(hidden)]
 
+mod graph;
 pub mod security;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -14,6 +15,7 @@ use cli::options::values;
 use cli::options::{self, Common};
 use cli::process::logs;
 use cli::security::auth;
+use graph::{Graph, GraphOptions, UNITS};
 use reactor::{ExitError, ListenAddresses, ProcessSupervisor, RuntimeConfig};
 use security::{SecurityOptions, UnitOptions, listen_privately};
 use std::io::Read as _;
@@ -25,16 +27,12 @@ use waves::balancing::{Balancer, chart, compare, matching_bound};
 use waves::multiprocess::{self, MemberConfig, MemberService};
 use waves::settings::{self, Settings};
 use waves::topology::file;
-use waves::topology::generator::Family;
-use waves::topology::{Network, UNITS_MAX, UnitSpec, plain_units};
+use waves::topology::{Network, UnitSpec};
 use waves::wave::WaveLimits;
 use waves::{Config, Secured, Security, WavesService};
 
 /// The number of clients for which `doctor` checks the machine's limits.
 const CLIENTS: usize = 1000;
-
-/// The default number of units.
-const UNITS: u32 = 8;
 
 /// How long to wait for unit processes to listen. After this time, READY is printed anyway.
 const UNITS_START_TIMEOUT: Duration = Duration::from_secs(10);
@@ -69,36 +67,6 @@ enum Action {
     Doctor(doctor::Certificates),
 }
 
-/// Options for generating a graph from a seed.
-#[derive(Args, Clone)]
-struct GraphOptions {
-    #[arg(long, env = "RINGWISE_FAMILY", default_value = "balanced", value_parser = family)]
-    #[arg(help = format!("The family of graphs: {}", families()))]
-    family: NamedFamily,
-    /// Number of units
-    #[arg(long, env = "RINGWISE_UNITS", default_value_t = UNITS, value_parser = clap::value_parser!(u32).range(1..=UNITS_MAX as i64))]
-    units: u32,
-    /// Seed for all random choices
-    #[arg(long, env = "RINGWISE_SEED", default_value_t = 1)]
-    seed: u64,
-    /// Number of CPUs of each unit
-    #[arg(long, env = "RINGWISE_CPU", default_value_t = 4)]
-    cpu: u32,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct NamedFamily(&'static str, Family);
-
-fn family(text: &str) -> Result<NamedFamily, String> {
-    let found = Family::ALL.iter().find(|(name, _)| *name == text);
-    found.map(|(name, family)| NamedFamily(name, *family)).ok_or_else(|| format!("one of {}", families()))
-}
-
-fn families() -> String {
-    let known: Vec<&str> = Family::ALL.iter().map(|(name, _)| *name).collect();
-    known.join(", ")
-}
-
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Balancing {
     Greedy,
@@ -121,8 +89,8 @@ struct Up {
     /// Maximum number of units that get their own port. The others are reachable at /units/PORT/ on the main port
     #[arg(long, env = "RINGWISE_UNIT_PORTS", default_value_t = 256)]
     unit_ports: usize,
-    /// File that describes the units and links, as a tree or a graph [default: topology.json, if it exists and neither
-    /// --family nor --units is given]
+    /// File that describes the units and links, as a tree or a graph [default: topology.json, if it exists and none of
+    /// --family, --units, --seed and --cpu is set]
     #[arg(long, env = "RINGWISE_TOPOLOGY", value_name = "FILE.json", conflicts_with = "family")]
     topology: Option<PathBuf>,
     /// File that sets max_cpu, task_time and rebalance_interval [default: config.json, if there is one]
@@ -177,7 +145,9 @@ pub fn main() -> ! {
     options::run("waves", |cli: Cli| match cli.what {
         Action::Up(args) => up(&args),
         Action::Unit(args) => unit(&args),
-        Action::Generate(graph) => network(&graph).map(|network| logs::print(&file::write(&network))),
+        Action::Generate(graph) => {
+            graph.with_defaults().generate().map(|network| logs::print(&file::write(&network)))
+        }
         Action::Compare(args) => compare(&args),
         Action::Doctor(certificates) => {
             // With --processes, there is one process per unit in addition to the main process.
@@ -190,14 +160,8 @@ pub fn main() -> ! {
     })
 }
 
-fn network(graph: &GraphOptions) -> Result<Network, ExitError> {
-    let links = graph.family.1.links(graph.units, machine::Seed::new(graph.seed));
-    let units = plain_units(graph.units as usize, graph.cpu);
-    Network::new(units, &links).map_err(|error| ExitError::misuse(error.to_string()))
-}
-
 fn compare(args: &Compare) -> Result<(), ExitError> {
-    let GraphOptions { family, units, seed, cpu: _ } = args.graph;
+    let Graph { family, units, seed, .. } = args.graph.with_defaults();
     let plan = compare::Scenario { family: family.1, units, tasks: args.tasks, rounds: args.rounds, seed };
     let results = compare::run(&plan, &compare::all_balancers());
     let title = format!("{} of {units} units, {} tasks per CPU, seed {seed}", family.0, args.tasks);
@@ -227,10 +191,7 @@ fn text(named: Option<&Path>, default: Option<&str>) -> Result<Option<(PathBuf, 
 
 /// Reads or generates the network. Also returns a label that describes its source.
 fn load_network(args: &Up) -> Result<(Network, String), ExitError> {
-    let is_generated = std::env::args()
-        .any(|word| word.starts_with("--family") || word.starts_with("--units"))
-        || ["RINGWISE_FAMILY", "RINGWISE_UNITS"].iter().any(|name| std::env::var_os(name).is_some());
-    match text(args.topology.as_deref(), Some(TOPOLOGY).filter(|_| !is_generated))? {
+    match text(args.topology.as_deref(), (!args.graph.is_any_set()).then_some(TOPOLOGY))? {
         Some((path, text)) => {
             let network = file::read(&text);
             let network =
@@ -239,9 +200,8 @@ fn load_network(args: &Up) -> Result<(Network, String), ExitError> {
             Ok((network, format!("topology={name}")))
         }
         None => {
-            let GraphOptions { family, units, seed, cpu } = &args.graph;
-            let label = format!("family={}&units={units}&seed={seed}&cpu={cpu}", family.0);
-            Ok((network(&args.graph)?, label))
+            let graph = args.graph.with_defaults();
+            Ok((graph.generate()?, graph.label()))
         }
     }
 }

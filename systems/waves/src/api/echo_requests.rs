@@ -1,6 +1,6 @@
 //! Handles requests for an echo wave whose result, a spanning tree, is delivered over a WebSocket. (`GET /echo` returns the tree
 //! in its HTTP response instead.) If the request arrived on a WebSocket, the tree is sent back on that socket. A request may also
-//! contain a *receiver address*, which is a `ws://` or `wss://` URL to which the tree is sent as well.
+//! contain a *receiver address*, which is the URL of a WebSocket to which the tree is sent as well.
 
 use super::receivers::Receiver;
 use super::{Accepted, Api, Interface, routes};

@@ -27,7 +27,8 @@ const ADDRESS_MAX: usize = 1024;
 /// The size limit for messages from a receiver. The limit is small because these messages are never read.
 const MESSAGE_MAX: usize = 1024;
 
-/// An address of the form `ws://HOST:PORT/PATH`, or `wss://HOST:PORT/PATH` for TLS.
+/// An address of the form `ws://HOST:PORT/PATH`, or `wss://HOST:PORT/PATH` for TLS. The schemes `http` and `https` mean the same as
+/// `ws` and `wss`, because some clients write their WebSocket addresses that way.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Receiver {
     to: Address,
@@ -37,9 +38,14 @@ pub(super) struct Receiver {
 }
 
 impl Receiver {
-    /// Parses an address. Returns `None` unless the text is a `ws://` or `wss://` URL with a host and a port.
+    /// Parses an address. Returns `None` unless the text is a URL with one of these schemes, a host and a port.
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let (scheme, rest) = text.split_once("://").filter(|(scheme, _)| ["ws", "wss"].contains(scheme))?;
+        let (scheme, rest) = text.split_once("://")?;
+        let is_tls = match scheme {
+            "ws" | "http" => false,
+            "wss" | "https" => true,
+            _ => return None,
+        };
         let (host, path) = rest.find('/').map_or((rest, "/"), |slash| rest.split_at(slash));
         let (name, port) = host.rsplit_once(':')?;
         // The host and path are written into the handshake, so they must be printable ASCII.
@@ -50,7 +56,7 @@ impl Receiver {
             _ => name.trim_matches(['[', ']']).parse().ok(),
         };
         let to = ip.map_or_else(|| Address::Name(name.into(), port), |ip| Address::Ip((ip, port).into()));
-        let tls = (scheme == "wss").then(|| Tls { server_name: name.into() });
+        let tls = is_tls.then(|| Tls { server_name: name.into() });
         Some(Self { to, tls, host: host.into(), path: path.into() })
     }
 
@@ -205,9 +211,15 @@ mod tests {
     }
 
     #[test]
+    fn http_schemes_mean_the_same_as_websocket_schemes() {
+        assert_eq!(Receiver::parse("http://a:1/ws").unwrap(), Receiver::parse("ws://a:1/ws").unwrap());
+        assert_eq!(Receiver::parse("https://a:1/ws").unwrap(), Receiver::parse("wss://a:1/ws").unwrap());
+    }
+
+    #[test]
     fn invalid_addresses_are_rejected() {
         for text in
-            ["", "8001", "http://localhost:1/", "ws://localhost/ws", "ws://:1/", "ws://a:0/", "ws://a:1/ b"]
+            ["", "8001", "ftp://localhost:1/", "ws://localhost/ws", "ws://:1/", "ws://a:0/", "ws://a:1/ b"]
         {
             assert_eq!(Receiver::parse(text), None, "{text}");
         }

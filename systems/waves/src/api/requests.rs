@@ -5,7 +5,8 @@ use super::load_query::QueryKind;
 use super::routes::Endpoint;
 use super::{Api, Interface, LIVE_EVENTS, reply_here};
 use crate::message::{COORDINATOR, Cx, Message, Recipient, TaskMove, send_to_unit};
-use crate::topology::{NAME_MAX, NetworkChange, NetworkState, UnitId, file};
+use crate::topology::request::{ChangeRequest, NewUnit};
+use crate::topology::{NAME_MAX, NetworkState, UnitId, file};
 use crate::wave::{Algorithm, Purpose, WaveId};
 use web::RequestId;
 
@@ -72,7 +73,7 @@ impl Api {
                 Err(message) => self.server.refuse(id, 400, &message, cx),
             },
             (Endpoint::Kill | Endpoint::Revive | Endpoint::Cut | Endpoint::Heal | Endpoint::AddUnit, _) => {
-                match change(request, network) {
+                match change(request) {
                     Some(change) => request_change(id, change, cx),
                     None => {
                         let message = match request.to {
@@ -201,13 +202,13 @@ fn named_unit(request: &Request<'_>, parameter: &str, network: &NetworkState) ->
     }
 }
 
-fn request_change(id: RequestId, change: NetworkChange, cx: &mut impl Cx) {
+fn request_change(id: RequestId, request: ChangeRequest, cx: &mut impl Cx) {
     let reply_to = reply_here(Recipient::Request(id.to_bits()), cx);
-    cx.send_to_core(COORDINATOR, Message::RequestChange { change, reply_to });
+    cx.send_to_core(COORDINATOR, Message::RequestChange { request, reply_to });
 }
 
 /// Parses the request body as a topology file that replaces the network.
-fn new_topology(request: &Request<'_>) -> Result<NetworkChange, String> {
+fn new_topology(request: &Request<'_>) -> Result<ChangeRequest, String> {
     let network = file::decode(&request.body).and_then(|text| file::read(&text));
     let network = network.map_err(|error| error.to_string())?;
     // The name becomes part of the page's URL.
@@ -215,39 +216,28 @@ fn new_topology(request: &Request<'_>) -> Result<NetworkChange, String> {
     let name: String =
         request.query().get("name").unwrap_or_default().chars().filter(is_plain).take(NAME_MAX).collect();
     let name = if name.is_empty() { "topology.json".to_owned() } else { name };
-    Ok(NetworkChange::Replace { topology: file::write(&network), label: format!("topology={name}") })
+    Ok(ChangeRequest::Replace { topology: file::write(&network), label: format!("topology={name}") })
 }
 
-fn change(request: &Request<'_>, network: &NetworkState) -> Option<NetworkChange> {
-    let unit = |parameter: &str| {
-        let port = request.query().get(parameter)?.parse().ok()?;
-        network.graph.by_port(port).map(|unit| unit.0)
-    };
+fn change(request: &Request<'_>) -> Option<ChangeRequest> {
+    let port = |parameter: &str| request.query().get(parameter)?.parse::<u16>().ok();
     match request.to {
-        Endpoint::Kill => unit("unit").map(NetworkChange::Kill),
-        Endpoint::Revive => unit("unit").map(NetworkChange::Revive),
-        Endpoint::Cut => unit("a").zip(unit("b")).map(|(a, b)| NetworkChange::Cut(a, b)),
-        Endpoint::Heal => unit("a").zip(unit("b")).map(|(a, b)| NetworkChange::Heal(a, b)),
-        _ => new_unit(request, network),
+        Endpoint::Kill => port("unit").map(ChangeRequest::Kill),
+        Endpoint::Revive => port("unit").map(ChangeRequest::Revive),
+        Endpoint::Cut => Some(ChangeRequest::Cut(port("a")?, port("b")?)),
+        Endpoint::Heal => Some(ChangeRequest::Heal(port("a")?, port("b")?)),
+        _ => new_unit(request).map(ChangeRequest::Add),
     }
 }
 
 /// Parses a request to add a unit. The query parameter `links` lists the ports of the new unit's neighbours, separated by commas.
-/// Without that parameter, the new unit is linked to the first live unit.
-fn new_unit(request: &Request<'_>, network: &NetworkState) -> Option<NetworkChange> {
-    let (query, graph) = (request.query(), &network.graph);
-    let port = match query.get("port") {
-        Some(port) => port.parse().ok()?,
-        None => graph.next_port()?,
-    };
-    let name = query.get("name").map_or_else(|| format!("unit-{}", graph.units().len()), Into::into);
-    let cpu = query.get("cpu").map_or(Some(1), |text| text.parse().ok())?;
-    let linked_to = match query.get("links") {
-        None => network.alive().next().into_iter().map(|unit| unit.0).collect(),
-        Some(ports) => ports
-            .split(',')
-            .map(|port| port.parse().ok().and_then(|port| graph.by_port(port)).map(|unit| unit.0))
-            .collect::<Option<Vec<u32>>>()?,
-    };
-    Some(NetworkChange::Add { name, port, cpu, linked_to })
+fn new_unit(request: &Request<'_>) -> Option<NewUnit> {
+    let query = request.query();
+    let parse_ports = |text: &str| text.split(',').map(str::parse).collect::<Result<Vec<u16>, _>>();
+    Some(NewUnit {
+        name: query.get("name").map(Into::into),
+        port: query.get("port").map(|port| port.parse()).transpose().ok()?,
+        cpu: query.get("cpu").map_or(Some(1), |text| text.parse().ok())?,
+        links: query.get("links").map(|text| parse_ports(&text)).transpose().ok()?,
+    })
 }

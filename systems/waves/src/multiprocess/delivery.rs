@@ -6,9 +6,10 @@ use super::packet::Packet;
 use super::pending_replies::Reply;
 use super::{MemberService, REDIAL};
 use crate::api::MemberMessage;
-use crate::message::{ArchivedMessage, COORDINATOR, Cx, Message, send_done};
+use crate::message::{ArchivedMessage, COORDINATOR, Cx, Message, send_refusal};
 use crate::topology::UnitId;
 use crate::topology::change::ArchivedNetworkChange;
+use crate::topology::request::{ArchivedChangeRequest, Refusal};
 use crate::wave::json::SharedClock;
 use crate::wave::message::{MessageBatch, to_native};
 use machine::{CoreId, Now, Peer, Service as _};
@@ -59,13 +60,13 @@ impl<M> MemberService<M> {
     /// Later requests wait too, until `on_child` resumes the delivery.
     fn next_change_request(&mut self) -> Option<(u16, Packet)> {
         let (_, packet) = self.change_requests.front()?;
-        if let Some(ArchivedMessage::RequestChange { change: ArchivedNetworkChange::Revive(unit), .. }) =
+        if let Some(ArchivedMessage::RequestChange { request: ArchivedChangeRequest::Revive(port), .. }) =
             packet.message()
+            && let Some(unit) = self.waves.network.graph.by_port(port.to_native())
+            && !self.waves.network.is_alive(unit)
+            && self.processes.child_of(unit).is_some()
         {
-            let unit = UnitId(unit.to_native());
-            if !self.waves.network.is_alive(unit) && self.processes.child_of(unit).is_some() {
-                return None;
-            }
+            return None;
         }
         self.change_requests.pop_front()
     }
@@ -73,12 +74,13 @@ impl<M> MemberService<M> {
     /// Handles a message from another process or from this one.
     fn receive(&mut self, member: u16, packet: Packet, deliveries: &mut Deliveries, cx: &mut impl Cx) {
         let Some(message) = packet.message() else { return };
-        if let ArchivedMessage::RequestChange { change, reply_to } = message
-            && matches!(change, ArchivedNetworkChange::Revive(_) | ArchivedNetworkChange::Add { .. })
+        if let ArchivedMessage::RequestChange { request, reply_to } = message
+            && matches!(request, ArchivedChangeRequest::Revive(_) | ArchivedChangeRequest::Add(_))
             && self.is_shutting_down
         {
             // `terminate_all` has already run, so nothing would stop a new process.
-            return self.run_with(deliveries, cx, |_, cx| send_done(to_native(reply_to), false, cx));
+            let refusal = Refusal::Conflict("waves is shutting down".into());
+            return self.run_with(deliveries, cx, |_, cx| send_refusal(to_native(reply_to), refusal, cx));
         }
         self.pending_replies.remove(member, message);
         let from = Peer::Core(CoreId(member));

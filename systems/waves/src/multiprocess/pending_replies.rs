@@ -4,6 +4,7 @@
 //! substitute for each missing reply, so that it does not wait forever.
 
 use crate::message::{ArchivedMessage, Message, Recipient, ReplyTo};
+use crate::topology::request::Refusal;
 use crate::wave::counts::WaveCounts;
 use crate::wave::message::to_native;
 use std::collections::BTreeMap;
@@ -15,7 +16,9 @@ pub(super) enum Reply {
     WaveCounts(u64),
     TaskOffer(u64),
     WaveStarted(ReplyTo),
-    Done(ReplyTo),
+    TasksAdded(ReplyTo),
+    TasksMoved(ReplyTo),
+    ChangeConfirmed(ReplyTo),
 }
 
 impl Reply {
@@ -28,16 +31,16 @@ impl Reply {
                 offers.iter().map(|offer| Self::TaskOffer(offer.id.to_native())).collect()
             }
             ArchivedMessage::StartWave { reply_to, .. } => vec![Self::WaveStarted(to_native(reply_to))],
-            ArchivedMessage::AddTasks { reply_to, .. } | ArchivedMessage::MoveTasks { reply_to, .. } => {
-                vec![Self::Done(to_native(reply_to))]
-            }
+            ArchivedMessage::AddTasks { reply_to, .. } => vec![Self::TasksAdded(to_native(reply_to))],
+            ArchivedMessage::MoveTasks { reply_to, .. } => vec![Self::TasksMoved(to_native(reply_to))],
+            ArchivedMessage::ConfirmChange(reply_to) => vec![Self::ChangeConfirmed(to_native(reply_to))],
             _ => Vec::new(),
         };
         replies.into_iter().filter(|reply| !reply.is_for_nobody()).collect()
     }
 
     fn is_for_nobody(&self) -> bool {
-        matches!(self, Self::WaveStarted(to) | Self::Done(to) if to.recipient == Recipient::Nobody)
+        matches!(self, Self::WaveStarted(to) | Self::TasksMoved(to) if to.recipient == Recipient::Nobody)
     }
 
     /// Returns the replies that a message contains.
@@ -51,7 +54,10 @@ impl Reply {
             ArchivedMessage::WaveStarted { reply_to, .. } | ArchivedMessage::SpanningTree(reply_to) => {
                 vec![Self::WaveStarted(to_native(reply_to))]
             }
-            ArchivedMessage::Done { reply_to, .. } => vec![Self::Done(to_native(reply_to))],
+            ArchivedMessage::Done { reply_to, .. } | ArchivedMessage::Refused { reply_to, .. } => {
+                vec![Self::TasksAdded(to_native(reply_to)), Self::TasksMoved(to_native(reply_to))]
+            }
+            ArchivedMessage::ChangeConfirmed(reply_to) => vec![Self::ChangeConfirmed(to_native(reply_to))],
             _ => Vec::new(),
         }
     }
@@ -68,7 +74,11 @@ impl Reply {
             Self::WaveCounts(wave) => Message::WaveCounted { wave, counts: WaveCounts::default() },
             Self::TaskOffer(id) => Message::AnswerOffers(vec![(id, was_sent)]),
             Self::WaveStarted(reply_to) => Message::WaveStarted { reply_to, wave: None },
-            Self::Done(reply_to) => Message::Done { reply_to, is_done: false },
+            Self::TasksAdded(reply_to) => {
+                Message::Refused { reply_to, refusal: Refusal::Conflict("the unit is dead".into()) }
+            }
+            Self::TasksMoved(reply_to) => Message::Done { reply_to, is_done: false },
+            Self::ChangeConfirmed(reply_to) => Message::ChangeConfirmed(reply_to),
         }
     }
 }

@@ -1,6 +1,7 @@
-//! State that only the first core, the *coordinator*, keeps. It records which cores have tasks to balance. It also stores the
-//! reports of recent waves, so that a newly opened web page can show them.
+//! State that only the first core, the *coordinator*, keeps. It records which cores have tasks to balance, and which have
+//! not confirmed a network change yet. It also stores the reports of recent waves, so that a newly opened web page can show them.
 
+use crate::message::ReplyTo;
 use crate::wave::WaveId;
 use machine::{CoreId, Metrics};
 use std::collections::{BTreeSet, VecDeque};
@@ -12,6 +13,8 @@ const REPORTS_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct Coordinator {
     with_tasks: BTreeSet<CoreId>,
+    /// The requests whose change some cores have not confirmed yet, oldest first, each with those cores.
+    unconfirmed: VecDeque<(ReplyTo, BTreeSet<CoreId>)>,
     /// The reports as JSON, oldest first.
     reports: VecDeque<String>,
     finished: u64,
@@ -30,6 +33,25 @@ impl Coordinator {
 
     pub(super) fn has_tasks(&self) -> bool {
         !self.with_tasks.is_empty()
+    }
+
+    /// Records that `request` may be answered only when all `cores` have confirmed its change.
+    pub(super) fn await_confirmations(&mut self, request: ReplyTo, cores: impl Iterator<Item = CoreId>) {
+        self.unconfirmed.push_back((request, cores.collect()));
+    }
+
+    /// Records that `core` has applied the change of `request`. Returns true if it was the last core to do so.
+    pub(super) fn confirm(&mut self, request: ReplyTo, core: CoreId) -> bool {
+        let Some(index) = self.unconfirmed.iter().position(|(each, _)| *each == request) else {
+            return false;
+        };
+        let (_, waiting) = &mut self.unconfirmed[index];
+        waiting.remove(&core);
+        let is_last = waiting.is_empty();
+        if is_last {
+            self.unconfirmed.remove(index);
+        }
+        is_last
     }
 
     /// Stores the report of a finished wave.

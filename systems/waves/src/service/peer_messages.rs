@@ -3,9 +3,10 @@
 
 use super::WavesService;
 use super::waves::proceed;
-use crate::message::{ArchivedMessage, Cx, Message, Recipient, ReplyTo, TaskMove, send_done};
+use crate::message::{ArchivedMessage, Cx, Message, Recipient, ReplyTo, TaskMove, send_done, send_refusal};
 use crate::tasks::{Task, TaskQueues, TransferId};
-use crate::topology::{NetworkChange, UnitId};
+use crate::topology::UnitId;
+use crate::topology::request::{ChangeRequest, Refusal};
 use crate::wave::WaveId;
 use crate::wave::message::to_native;
 use crate::wave::recording::{Recording, Step};
@@ -64,16 +65,31 @@ impl<C> WavesService<C> {
                 proceed(wave, next, events, cx);
             }
             ArchivedMessage::Broadcast => api.broadcast(blob, cx),
-            ArchivedMessage::RequestChange { change, reply_to } => {
-                self.on_change_request(&to_native(change), to_native(reply_to), cx);
+            ArchivedMessage::RequestChange { request, reply_to } => {
+                self.on_change_request(to_native(request), to_native(reply_to), cx);
             }
             ArchivedMessage::ApplyChange { change, at } => {
                 self.apply(&to_native(change), Instant::from_nanos(at.to_native()));
             }
+            ArchivedMessage::ConfirmChange(reply_to) => {
+                cx.send_to_core(from, Message::ChangeConfirmed(to_native(reply_to)));
+            }
+            ArchivedMessage::ChangeConfirmed(reply_to) => {
+                if coordinator.confirm(to_native(reply_to), from) {
+                    send_done(to_native(reply_to), true, cx);
+                }
+            }
             ArchivedMessage::AddTasks { unit, count, reply_to } => {
                 let (unit, count) = (UnitId(unit.to_native()), count.to_native());
-                let is_done = units.add_tasks(unit, count, config.settings.task_time, now, events);
-                send_done(to_native(reply_to), is_done, cx);
+                if units.add_tasks(unit, count, config.settings.task_time, now, events) {
+                    send_done(to_native(reply_to), true, cx);
+                } else {
+                    let refusal = Refusal::Conflict("the unit is dead, or its queue of tasks is full".into());
+                    send_refusal(to_native(reply_to), refusal, cx);
+                }
+            }
+            ArchivedMessage::Refused { reply_to, refusal } => {
+                api.refused(to_native(&reply_to.recipient), to_native(refusal), cx);
             }
             ArchivedMessage::Done { reply_to, is_done } => {
                 api.done(to_native(&reply_to.recipient), *is_done, cx);
@@ -121,19 +137,23 @@ impl<C> WavesService<C> {
     }
 
     /// Handles a request to change the network. Only the first core does this, so all cores apply changes in the same
-    /// order.
-    fn on_change_request(&mut self, change: &NetworkChange, reply_to: ReplyTo, cx: &mut impl Cx) {
-        let is_allowed = self.network.allows(change);
-        if is_allowed {
-            let message = Message::ApplyChange { change: change.clone(), at: cx.now().nanos() };
-            for core in cx.shard().other_cores() {
-                cx.send_to_core(core, &message);
-            }
-            // Apply the change on this core directly instead of through a message, because the next request must be validated
-            // against the changed network.
-            self.apply(change, cx.now());
-            self.events.note(|| change.json());
+    /// order. The request is answered when every core has confirmed the change, so the client's next request sees it on any core.
+    fn on_change_request(&mut self, request: ChangeRequest, reply_to: ReplyTo, cx: &mut impl Cx) {
+        let change = match request.resolve(&self.network) {
+            Ok(change) => change,
+            Err(refusal) => return send_refusal(reply_to, refusal, cx),
+        };
+        let message = Message::ApplyChange { change: change.clone(), at: cx.now().nanos() };
+        for core in cx.shard().other_cores() {
+            cx.send_to_core(core, &message);
         }
-        send_done(reply_to, is_allowed, cx);
+        // Apply the change on this core directly instead of through a message, because the next request must be validated
+        // against the changed network.
+        self.apply(&change, cx.now());
+        self.events.note(|| change.json());
+        if reply_to.recipient != Recipient::Nobody {
+            self.coordinator.await_confirmations(reply_to, cx.shard().all_cores());
+            cx.send_to_all_cores(Message::ConfirmChange(reply_to));
+        }
     }
 }

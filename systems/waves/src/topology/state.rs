@@ -68,29 +68,12 @@ impl NetworkState {
         (self.dead.is_empty() && self.cut.is_empty()).then_some(self.changes)
     }
 
-    pub(crate) fn allows(&self, change: &NetworkChange) -> bool {
-        let is_linked = |a: u32, b: u32| {
-            let (a, b) = (UnitId(a), UnitId(b));
-            self.graph.links().contains(&(a, b)) || self.graph.links().contains(&(b, a))
-        };
-        match change {
-            NetworkChange::Kill(unit) => {
-                self.graph.spec(UnitId(*unit)).is_some() && self.is_alive(UnitId(*unit))
-            }
-            NetworkChange::Revive(unit) => !self.is_alive(UnitId(*unit)),
-            NetworkChange::Cut(a, b) | NetworkChange::Heal(a, b) => is_linked(*a, *b),
-            NetworkChange::Add { .. } => change.added().is_some_and(|(spec, linked_to)| {
-                // In multi-process mode, the number of processes limits the number of units.
-                let added = Network::clone(&self.graph).add(spec, &linked_to);
-                added.is_ok_and(|unit| self.placement.core_of(unit).0 < self.shard.cores)
-            }),
-            NetworkChange::Replace { topology, .. } => {
-                matches!(self.placement, Placement::HashRing(_)) && file::read(topology).is_ok()
-            }
-        }
+    /// Whether a new unit can be placed. In multi-process mode, the number of processes limits the number of units.
+    pub(crate) fn has_core_for(&self, unit: UnitId) -> bool {
+        self.placement.core_of(unit).0 < self.shard.cores
     }
 
-    /// Applies a change that is [allowed](Self::allows).
+    /// Applies a change that the first core has validated.
     pub(crate) fn apply(&mut self, change: &NetworkChange) {
         self.changes += 1;
         match change {

@@ -42,7 +42,7 @@ fn fetch(sim: &mut Simulation<Waves>, client: Client, method: &str, target: &str
 
 fn answer(sim: &mut Simulation<Waves>, client: Client, before: usize) -> String {
     assert!(answered(sim, &[(client, before + 1)]), "no answer");
-    // A change reaches the other cores a little later.
+    // A wave that the request has started or ended proceeds a little further.
     sim.run_for(Duration::from_millis(10));
     bodies(sim, client).pop().expect("the request was not answered")
 }
@@ -285,6 +285,21 @@ fn tree_is_delivered_to_the_receiver_address() {
     };
     let message = parsed(&text);
     assert_eq!((&message["route"], &message["payload"]["port"]), (&json!("echo_back"), &json!(8000)));
+}
+
+#[test]
+fn http_sender_is_treated_like_a_ws_sender() {
+    let (mut sim, _) = network(LINE);
+    let delivered = Rc::new(RefCell::new(Vec::new()));
+    sim.serve_at(SocketAddr::from(([127, 0, 0, 1], 9000)), program(delivered.clone()));
+    let remote = sim.connect(NODE, SocketAddr::new(Simulation::<Waves>::ip(NODE), 7999));
+    let refused = fetch(&mut sim, remote, "GET", "/echo_ws?receiver=http://localhost:9000/ws");
+    assert!(refused.contains("may not be sent to") && sim.served().is_empty(), "{refused}");
+    let (socket, viewer) = (upgraded(&mut sim), upgraded(&mut sim));
+    send_text(&mut sim, socket, r#"{"route":"echo","sender":"http://localhost:9000/ws"}"#);
+    sim.run_until(|_| !delivered.borrow().is_empty());
+    send_text(&mut sim, socket, r#"{"route":"echo","sender":"http://localhost:7999/ws"}"#);
+    sim.run_until(|sim| String::from_utf8_lossy(sim.received(viewer)).contains("echo_back"));
 }
 
 #[test]

@@ -34,13 +34,22 @@ fn starts_even_if_the_page_port_is_taken() {
 }
 
 #[test]
-fn graph_options_in_the_environment_override_the_default_topology_file() {
+fn graph_options_from_any_source_override_the_default_topology_file() {
     let folder = tempfile::tempdir().expect("a folder");
     std::fs::write(folder.path().join("topology.json"), "invalid, and never read").expect("a file");
-    let mut command = Command::new(PROGRAM);
-    command.args(["up", "--port", "0", "--unit-ports", "0"]).env("RINGWISE_UNITS", "3");
-    let server = Program::start(command.current_dir(folder.path()));
-    assert!(server.ready.starts_with("READY waves"), "{}", server.ready);
+    let check = |add_option: &dyn Fn(&mut Command) -> &mut Command| {
+        let mut command = Command::new(PROGRAM);
+        command.args(["up", "--port", "0", "--unit-ports", "0"]).current_dir(folder.path());
+        let server = Program::start(add_option(&mut command));
+        assert!(server.ready.starts_with("READY waves"), "{}", server.ready);
+    };
+    // An option counts even if it is set to its default value.
+    for (name, value) in [("family", "balanced"), ("units", "8"), ("seed", "1"), ("cpu", "4")] {
+        std::fs::write(folder.path().join("waves.toml"), format!("{name} = {value:?}")).expect("a file");
+        check(&|command| command.args(["--config", "waves.toml"]));
+        check(&|command| command.env(format!("RINGWISE_{}", name.to_uppercase()), value));
+        check(&|command| command.arg(format!("--{name}={value}")));
+    }
 }
 
 #[test]
