@@ -26,6 +26,7 @@ mod handle;
 mod live;
 mod oneshot;
 mod origin;
+mod parked;
 mod request;
 mod response;
 mod route_path;

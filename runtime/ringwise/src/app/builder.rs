@@ -3,7 +3,6 @@
 use super::data::Preparation;
 use super::error::HttpError;
 use super::files::Files;
-use super::group::Group;
 use super::handle::Core;
 use super::request::Request;
 use super::response::Response;
@@ -199,26 +198,6 @@ impl<S: 'static> App<S> {
     pub fn files(self, prefix: &'static str, directory: impl Into<PathBuf>) -> Self {
         let files = Files::new(prefix, directory.into());
         self.get(files.pattern(), async move |request, core| files.respond(&request, core).await)
-    }
-
-    /// Adds a group of routes whose handlers run only after `guard` has accepted the request. Each handler receives the guard's result,
-    /// such as the user, as its third argument. If the guard fails, its error is the response.
-    ///
-    /// ```
-    /// use ringwise::app::{App, Core, HttpError, Request, Response, Result};
-    ///
-    /// async fn tenant(request: &Request, _: Core) -> Result<String> {
-    ///     request.header("x-tenant").map(String::from).ok_or(HttpError::new(400, "name a tenant"))
-    /// }
-    ///
-    /// let app = App::new().guarded(tenant, |group| group.get("/name", async |_, _, name| Ok(Response::text(name))));
-    /// ```
-    pub fn guarded<G: 'static>(
-        self,
-        guard: impl AsyncFn(&Request, Core<S>) -> Result<G, HttpError> + Send + Sync + 'static,
-        routes: impl FnOnce(Group<S, G>) -> Group<S, G>,
-    ) -> Self {
-        routes(Group::new(self, guard)).into_app()
     }
 
     /// Turns off the runtime's own style sheet, script and icon, such as `/kit.css`.

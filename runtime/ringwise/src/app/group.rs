@@ -12,6 +12,28 @@ use std::pin::Pin;
 use std::sync::Arc;
 use web::Method;
 
+impl<S: 'static> App<S> {
+    /// Adds a group of routes whose handlers run only after `guard` has accepted the request. Each handler receives the guard's result,
+    /// such as the user, as its third argument. If the guard fails, its error is the response.
+    ///
+    /// ```
+    /// use ringwise::app::{App, Core, HttpError, Request, Response, Result};
+    ///
+    /// async fn tenant(request: &Request, _: Core) -> Result<String> {
+    ///     request.header("x-tenant").map(String::from).ok_or(HttpError::new(400, "name a tenant"))
+    /// }
+    ///
+    /// let app = App::new().guarded(tenant, |group| group.get("/name", async |_, _, name| Ok(Response::text(name))));
+    /// ```
+    pub fn guarded<G: 'static>(
+        self,
+        guard: impl AsyncFn(&Request, Core<S>) -> Result<G, HttpError> + Send + Sync + 'static,
+        routes: impl FnOnce(Group<S, G>) -> Group<S, G>,
+    ) -> Self {
+        routes(Group::new(self, guard)).into_app()
+    }
+}
+
 /// The routes of [`App::guarded`], whose guard returns a `G`. The methods are those of [`App`], and panic in the same cases.
 #[must_use = "return the group from the closure"]
 pub struct Group<S, G> {

@@ -10,8 +10,8 @@ mod writers;
 
 pub(super) use inbox::Inbox;
 pub(super) use outbox::DISCONNECTED;
-pub(super) use producer::Parked;
-pub use writers::{BodyWriter, Events, Message, Socket};
+pub use producer::Message;
+pub use writers::{BodyWriter, Events, Socket};
 
 use super::error::HttpError;
 use super::handle::Core;
@@ -195,7 +195,7 @@ fn open(
     server: &mut Server,
     cx: &mut impl Context,
 ) -> Option<(OpenStream, Producer)> {
-    let Some(producer) = parked.take() else {
+    let Some(producer) = Producer::take(parked) else {
         log::error!("a live response can be sent only once, and only by the core that has created it");
         server.refuse(id, 500, "internal server error", cx);
         return None;

@@ -11,7 +11,6 @@ use super::{Api, requests};
 use crate::message::{Cx, Message, Requester, Response, pack};
 use crate::persistence::Store;
 use crate::tasks::Submission;
-use crate::uuid::Uuid;
 use machine::{Blob, Peer};
 use web::Request;
 
@@ -125,15 +124,6 @@ impl Api {
         let full = store.tasks.is_full(count + store.staged.count, bytes + store.staged.bytes, limits);
         full.map_or(Ok(()), |full| Err(queue_full(full, limits, LIMIT_SCOPE)))
     }
-}
-
-/// Combines the task IDs of a request if the client has chosen all of them. The digest of a single ID is that ID. Such a request repeats an
-/// earlier one only if both the idempotency key and the digest are equal, so a reused key cannot suppress other tasks.
-pub(super) fn digest_of_ids(calls: &[Submission]) -> Option<Uuid> {
-    calls
-        .iter()
-        .try_fold(0_u128, |digest, call| Some(digest.wrapping_mul(31).wrapping_add(call.id?.0)))
-        .map(Uuid)
 }
 
 /// Checks the length of an idempotency key.

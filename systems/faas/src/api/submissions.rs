@@ -15,7 +15,6 @@ mod part;
 pub(super) use part::send_verdict;
 
 use super::Api;
-use super::execute::digest_of_ids;
 use super::responses::{created, created_batch, missing_data, unknown_input};
 use crate::data::DataId;
 use crate::message::{
@@ -28,6 +27,15 @@ use crate::uuid::Uuid;
 use machine::{Blob, CoreId, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// Combines the task IDs of a request if the client has chosen all of them. The digest of a single ID is that ID. Such a request repeats an
+/// earlier one only if both the idempotency key and the digest are equal, so a reused key cannot suppress other tasks.
+pub(super) fn digest_of_ids(calls: &[Submission]) -> Option<Uuid> {
+    calls
+        .iter()
+        .try_fold(0_u128, |digest, call| Some(digest.wrapping_mul(31).wrapping_add(call.id?.0)))
+        .map(Uuid)
+}
 
 /// The form of a successful response.
 #[derive(Clone, Copy, Debug)]

@@ -3,8 +3,9 @@
 use super::QUEUE_BYTES_MAX;
 use super::inbox::Inbox;
 use super::outbox::{Outbox, Piece};
-use super::producer::{Kind, Parked};
+use super::producer::{Kind, Message, Producer};
 use crate::app::error::HttpError;
+use crate::app::parked::Parked;
 use crate::app::response::Response;
 use serde::Serialize;
 use std::borrow::Cow;
@@ -17,7 +18,7 @@ impl Response {
     /// Creates a stream of server-sent events, which ends when the closure returns. The closure is cancelled at its current `await` when
     /// the client disconnects or a shutdown begins. While the stream is idle, the server sends a comment every 20 s.
     pub fn events(produce: impl AsyncFnOnce(Events) -> Result<(), HttpError> + 'static) -> Self {
-        let parked = Parked::new(Kind::Events, async |outbox, _| produce(Events(outbox)).await);
+        let parked = Producer::park(Kind::Events, async |outbox, _| produce(Events(outbox)).await);
         Self::live(wire::sse::MEDIA_TYPE, parked)
     }
 
@@ -30,7 +31,7 @@ impl Response {
         let run = async |outbox, messages: Option<_>| {
             converse(Socket { outbox, messages: messages.expect("a socket has an inbox") }).await
         };
-        Self::live("", Parked::new(Kind::Socket, run))
+        Self::live("", Producer::park(Kind::Socket, run))
     }
 
     /// Creates a response whose body is written piece by piece. If the closure fails, the connection ends without the end of the body, so
@@ -52,7 +53,7 @@ impl Response {
     ) -> Self {
         Self::live(
             media,
-            Parked::new(Kind::Body { length }, async |outbox, _| produce(BodyWriter(outbox)).await),
+            Producer::park(Kind::Body { length }, async |outbox, _| produce(BodyWriter(outbox)).await),
         )
     }
 
@@ -116,16 +117,6 @@ impl BodyWriter {
 pub struct Socket {
     outbox: Outbox,
     messages: Inbox<Message>,
-}
-
-/// A WebSocket message.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Message {
-    /// A text message.
-    Text(String),
-    /// A binary message.
-    Binary(Vec<u8>),
 }
 
 impl Socket {

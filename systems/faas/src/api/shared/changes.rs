@@ -1,7 +1,8 @@
 //! The requests that change the shared store. Each request becomes one `Operation` on the store, and the reply determines the response.
 
-use crate::api::execute::{BATCH_PREFIX, check_key, digest_of_ids};
+use crate::api::execute::{BATCH_PREFIX, check_key};
 use crate::api::routes::Endpoint;
+use crate::api::submissions::digest_of_ids;
 use crate::api::task_requests::CANCEL_MAX;
 use crate::api::{requests, responses, validation};
 use crate::config::Config;
