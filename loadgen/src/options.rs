@@ -15,7 +15,7 @@ mod units;
 mod value_sizes;
 
 pub(crate) use append_args::AppendArgs;
-pub(crate) use arguments::{parse_run, shell_quoted, take_option};
+pub(crate) use arguments::{parse_run, script_arguments, take_option};
 pub(crate) use cli::{
     AgentArgs, Arrival, Cli, Command, CompareArgs, DoctorArgs, EventSource, RunArgs, ScenarioArgs, SeriesArgs,
 };
@@ -23,7 +23,7 @@ pub(crate) use fail_if::{FailIf, Figure};
 pub(crate) use http_args::HttpArgs;
 pub(crate) use key_choice::KeyChoice;
 pub(crate) use operation_mix::{OperationKind, OperationMix};
-pub(crate) use redaction::redacted;
+pub(crate) use redaction::{is_redis_scheme, redacted, redacted_requests, without_arguments};
 pub(crate) use scenario_file::Scenario;
 pub(crate) use tls_args::TlsArgs;
 pub(crate) use units::{Rate, duration, format_count, format_micros, quantile, rate};

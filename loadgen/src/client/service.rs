@@ -26,6 +26,7 @@ use super::map_queries::MapQueries;
 use super::message::{ArchivedMessage, Message};
 use super::request::{Purpose, Reply, Request};
 use crate::measurement::{ErrorKind, History, StallDetector, Statistics, TICK};
+use crate::options::without_arguments;
 use crate::plan::{CoreRange, Load, MeasurementWindow, Operations, Pacing, Stage, StageBarrier};
 use machine::{
     ConnId, Context, CoreId, DisconnectReason, Input, Instant, Metrics, Opened, Peer, Service, ShardInfo,
@@ -203,7 +204,8 @@ impl Service for Client {
                 if self.on_cluster_error(index, request, message, cx) {
                     continue;
                 }
-                self.result.record_refusal(message);
+                let is_login = request.purpose == Purpose::Preparation;
+                self.result.record_refusal(if is_login { without_arguments(message) } else { message });
             }
             let http = self.connections.reader(index).http();
             if http.is_some_and(|http| http.is_last || http.location.is_some()) {

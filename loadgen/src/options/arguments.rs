@@ -2,7 +2,7 @@
 //! parser of `loadgen run`. The command therefore supports every option of `run`.
 
 use super::cli::{Cli, Command, RunArgs};
-use super::redaction::redacted;
+use super::redaction::{Secrets, hidden, in_arguments, redacted};
 use clap::Parser;
 use reactor::ExitError;
 
@@ -45,8 +45,15 @@ pub(crate) fn parse_run(arguments: &[String]) -> Result<RunArgs, ExitError> {
 impl RunArgs {
     /// Returns the command line of the run with secrets redacted, for reports.
     pub(crate) fn command(&self) -> String {
-        let arguments: Vec<String> = self.arguments.iter().map(|argument| redacted(argument)).collect();
+        let secrets = in_arguments(&self.arguments);
+        let arguments: Vec<String> =
+            self.arguments.iter().zip(&secrets).map(|(text, secrets)| hidden(text, secrets)).collect();
         format!("loadgen run {}", shell_quoted(&arguments))
+    }
+
+    /// Returns whether a credential is part of the command line.
+    pub(crate) fn has_typed_credentials(&self) -> bool {
+        in_arguments(&self.arguments).iter().any(|secrets| !secrets.is_empty())
     }
 
     /// Returns the target with its password redacted, for reports.
@@ -56,13 +63,37 @@ impl RunArgs {
 }
 
 /// Joins the arguments into a line that a shell splits into the same arguments.
-pub(crate) fn shell_quoted(arguments: &[String]) -> String {
+fn shell_quoted(arguments: &[String]) -> String {
+    arguments.iter().map(|argument| quoted(argument)).collect::<Vec<_>>().join(" ")
+}
+
+fn quoted(text: &str) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_=+,./:@%".contains(c);
-    let quote = |argument: &String| match !argument.is_empty() && argument.chars().all(plain) {
-        true => argument.clone(),
-        false => format!("'{}'", argument.replace('\'', "'\\''")),
+    match !text.is_empty() && text.chars().all(plain) {
+        true => text.to_owned(),
+        false => format!("'{}'", text.replace('\'', "'\\''")),
+    }
+}
+
+/// Joins the arguments into a line for a shell script. The script takes the credentials from the variables `LOADGEN_SECRET_1`,
+/// `LOADGEN_SECRET_2` and so on, and fails if one of them is not set.
+pub(crate) fn script_arguments(arguments: &[String]) -> String {
+    let mut number = 0;
+    let word = |(argument, secrets): (&String, Secrets)| {
+        let (mut word, mut from) = (String::new(), 0);
+        for secret in secrets {
+            number += 1;
+            word += &quoted(&argument[from..secret.start]);
+            word +=
+                &format!("\"${{LOADGEN_SECRET_{number}:?set it to the credential that was left out here}}\"");
+            from = secret.end;
+        }
+        if from == 0 || from < argument.len() {
+            word += &quoted(&argument[from..]);
+        }
+        word
     };
-    arguments.iter().map(quote).collect::<Vec<_>>().join(" ")
+    arguments.iter().zip(in_arguments(arguments)).map(word).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]

@@ -61,7 +61,7 @@ impl Header {
         let (name, value) = match (text.split_once(':'), text.strip_suffix(';')) {
             (Some((name, value)), _) => (name, (!value.is_empty()).then_some(value)),
             (None, Some(name)) => (name, Some("")),
-            (None, None) => return Err(format!("--header {typed:?} has no colon: write 'Name: value'")),
+            (None, None) => return Err("a header has no colon: write 'Name: value'".to_owned()),
         };
         let mut scratch = Vec::new();
         let mut head = HeadWriter::request(&mut scratch, Method::Get, "/").expect("GET / is valid");

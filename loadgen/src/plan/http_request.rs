@@ -8,6 +8,7 @@ use super::http_url::Site;
 use super::keys::write_key;
 use super::template::Template;
 use super::values::scramble;
+use crate::options::redacted_requests;
 use crate::options::text_file::is_binary;
 use wire::http::{Asked, HeadWriter, Method};
 
@@ -120,12 +121,19 @@ impl HttpRequest {
         String::from_utf8_lossy(&text).into_owned()
     }
 
+    /// Returns the request line of the [example](Self::example) without credentials, and the size of that request in bytes.
+    pub(crate) fn summary(&self, key_size: usize) -> (String, usize) {
+        let line = redacted_requests(self.example(key_size).lines().next().unwrap_or_default());
+        (line, self.heads[0].len(key_size) + self.bodies[0].len(key_size))
+    }
+
     /// Returns the URL weights and every head and body except the first. These bytes go into the hash that identifies a run's
     /// operations, so that two loads get different hashes even if they differ only in later URLs or bodies.
     pub(crate) fn variants(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         let others = self.heads.iter().skip(1).chain(self.bodies.iter().skip(1));
         others.for_each(|other| other.write(&mut bytes, b""));
+        let mut bytes = redacted_requests(&String::from_utf8_lossy(&bytes)).into_bytes();
         if self.weights.len() > 1 {
             self.weights.iter().for_each(|weight| bytes.extend(weight.to_le_bytes()));
         }

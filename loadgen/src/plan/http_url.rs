@@ -5,6 +5,7 @@
 //! servers, such as nginx, append their listening port to that name.
 
 use super::template::KEY;
+use crate::options::redacted;
 use std::net::SocketAddr;
 use url::{Position, Url};
 
@@ -13,7 +14,10 @@ use url::{Position, Url};
 pub(crate) fn request_target(path: &str) -> Result<String, String> {
     // Reject control characters, because the URL parser would silently drop tabs and line ends.
     if path.contains(|letter: char| letter.is_ascii_control()) {
-        return Err(format!("{path:?} contains a control character: remove it or percent-encode it"));
+        return Err(format!(
+            "{:?} contains a control character: remove it or percent-encode it",
+            redacted(path)
+        ));
     }
     // The URL parser would percent-encode the braces of a `{key}` placeholder, so the placeholder is temporarily replaced by a word that
     // does not occur in the path.
@@ -22,7 +26,7 @@ pub(crate) fn request_target(path: &str) -> Result<String, String> {
         marker.push('_');
     }
     let url = Url::parse(&format!("http://host{}", path.replace(KEY, &marker)))
-        .map_err(|error| format!("{path:?} is not a valid path: {error}"))?;
+        .map_err(|error| format!("{:?} is not a valid path: {error}", redacted(path)))?;
     Ok(url[Position::BeforePath..Position::AfterQuery].replace(&marker, KEY))
 }
 

@@ -1,6 +1,7 @@
 //! A blocking connection to a RESP server, for single commands before or after a run and for `loadgen append`.
 
 use super::login::Login;
+use crate::options::without_arguments;
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -27,7 +28,7 @@ impl BlockingConnection {
         for command in login.commands() {
             connection.send(command)?;
             connection.receive(|reply| match reply {
-                Reply::Error(why) => Err(invalid(&String::from_utf8_lossy(why))),
+                Reply::Error(why) => Err(invalid(&String::from_utf8_lossy(without_arguments(why)))),
                 _ => Ok(()),
             })??;
         }

@@ -4,7 +4,7 @@ use super::keys::KeyPicker;
 use super::load::Load;
 use super::target::Protocol;
 use super::values::{KEYS_MAX, scramble, value_size};
-use crate::options::{OperationKind, OperationMix, ValueSizes};
+use crate::options::{OperationKind, OperationMix, ValueSizes, redacted_requests};
 use machine::{Rng, Seed};
 
 /// `operations_hash` hashes only this many operations of each core, which is enough to distinguish runs.
@@ -52,7 +52,7 @@ impl Operations {
     }
 }
 
-/// Returns a hexadecimal hash of the operations. Runs with the same hash send the same bytes.
+/// Returns a hexadecimal hash of the operations. Runs with the same hash send the same bytes, apart from credentials.
 pub(crate) fn operations_hash(load: &Load, cores: u16) -> String {
     let mut hash = scramble(0x7269_6e67);
     let mut add = |word: u64| hash = scramble(hash ^ word).rotate_left(5);
@@ -60,7 +60,8 @@ pub(crate) fn operations_hash(load: &Load, cores: u16) -> String {
         add(word);
     }
     if let Protocol::Http(request) = &load.protocol {
-        request.example(load.key_size).bytes().for_each(|byte| add(u64::from(byte)));
+        // The hash is published, so it must not allow anyone to test guesses of a password.
+        redacted_requests(&request.example(load.key_size)).bytes().for_each(|byte| add(u64::from(byte)));
         request.variants().into_iter().for_each(|byte| add(u64::from(byte)));
     }
     for core in 0..cores {

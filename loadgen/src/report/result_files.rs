@@ -6,7 +6,7 @@ use super::html_page::write_page;
 use super::run_json::run_json;
 use super::run_report::{Report, released_name};
 use crate::measurement::{Event, Percentiles, TIMELINE_SECONDS_MAX, recovery};
-use crate::options::{shell_quoted, take_option};
+use crate::options::{script_arguments, take_option};
 use hdrhistogram::Histogram;
 use std::fmt::Write as _;
 use std::path::Path;
@@ -88,7 +88,7 @@ pub(crate) fn events_csv(events: &[Event], report: &Report) -> String {
 }
 
 /// Returns a script that repeats the run with the same seed. The script omits the output options, so running it
-/// overwrites no results.
+/// overwrites no results. It contains no credentials.
 fn reproduce_sh(report: &Report) -> String {
     let mut arguments = report.plan.args.arguments.clone();
     // The arguments have already been parsed, so this cannot fail.
@@ -97,7 +97,7 @@ fn reproduce_sh(report: &Report) -> String {
     if !arguments.iter().any(|argument| argument == "--seed" || argument.starts_with("--seed=")) {
         arguments.extend(["--seed".to_owned(), report.plan.load.seed.to_string()]);
     }
-    let arguments = shell_quoted(&arguments);
+    let arguments = script_arguments(&arguments);
     format!(
         "#!/bin/sh\n# Repeats the operations with hash {} on {} cores. Add --out or --history to save \
          the results.\nexec loadgen run {arguments} \"$@\"\n",

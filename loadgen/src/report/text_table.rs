@@ -89,8 +89,7 @@ fn describe_load(report: &Report) -> String {
     let Load { pipeline, key_size, value_sizes, .. } = load;
     let keys = format_count(load.keys);
     if let Protocol::Http(request) = &load.protocol {
-        let example = request.example(*key_size);
-        let (line, bytes) = (example.lines().next().unwrap_or_default(), example.len());
+        let (line, bytes) = request.summary(*key_size);
         return format!("{pacing}, pipeline {pipeline}, {line} ({bytes} bytes), {keys} keys{choice}");
     }
     let mix = [("get", load.mix.get), ("set", load.mix.set), ("del", load.mix.del)];
