@@ -3,6 +3,7 @@
 mod append_args;
 mod arguments;
 mod cli;
+mod credential_args;
 mod fail_if;
 mod http_args;
 mod key_choice;
@@ -19,6 +20,7 @@ pub(crate) use arguments::{parse_run, script_arguments, take_option};
 pub(crate) use cli::{
     AgentArgs, Arrival, Cli, Command, CompareArgs, DoctorArgs, EventSource, RunArgs, ScenarioArgs, SeriesArgs,
 };
+pub(crate) use credential_args::{CredentialArgs, PasswordArgs, read_password};
 pub(crate) use fail_if::{FailIf, Figure};
 pub(crate) use http_args::HttpArgs;
 pub(crate) use key_choice::KeyChoice;

@@ -1,5 +1,6 @@
 //! The options of `loadgen append`.
 
+use super::credential_args::PasswordArgs;
 use super::redaction::redacted;
 use super::tls_args::TlsArgs;
 use super::units::{self, Rate};
@@ -20,6 +21,13 @@ pub(crate) struct AppendArgs {
     /// The password of the Sentinels. The password in the target is sent only to the master.
     #[arg(long, value_name = "PASSWORD", requires = "sentinel")]
     pub(crate) sentinel_password: Option<String>,
+
+    /// A file with the password of the Sentinels.
+    #[arg(long, value_name = "FILE", requires = "sentinel", conflicts_with = "sentinel_password")]
+    pub(crate) sentinel_password_file: Option<PathBuf>,
+
+    #[command(flatten)]
+    pub(crate) password: PasswordArgs,
 
     #[command(flatten)]
     pub(crate) tls: TlsArgs,

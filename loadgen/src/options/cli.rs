@@ -1,6 +1,7 @@
 //! The command line.
 
 use super::append_args::AppendArgs;
+use super::credential_args::CredentialArgs;
 use super::fail_if::{self, FailIf};
 use super::http_args::HttpArgs;
 use super::key_choice::{self, KeyChoice};
@@ -145,6 +146,9 @@ pub(crate) struct RunArgs {
 
     #[command(flatten)]
     pub(crate) tls: TlsArgs,
+
+    #[command(flatten)]
+    pub(crate) credentials: CredentialArgs,
 
     /// Use a new connection for every request. The rate is then the number of connections, or TLS handshakes, per second.
     #[arg(long)]
@@ -326,6 +330,9 @@ pub(crate) struct AgentArgs {
     /// CPUs to run on, as the kernel numbers them (1 or 0,2-5) [default: all allowed CPUs]
     #[arg(long, value_parser = units::cores)]
     pub(crate) cores: Option<List<usize>>,
+
+    #[command(flatten)]
+    pub(crate) credentials: CredentialArgs,
 
     /// Serve a single run on the connection that is passed as standard input.
     #[arg(long, hide = true)]

@@ -12,7 +12,7 @@ pub(crate) struct HttpArgs {
     pub(crate) method: Option<String>,
 
     /// HTTP: a header, `Name: value`; can be given several times. As in curl, `Name;` sends an empty value and `Name:`
-    /// omits the header.
+    /// omits the header, and @FILE reads headers from a file.
     #[arg(short = 'H', long)]
     pub(crate) header: Vec<String>,
 
@@ -47,6 +47,7 @@ impl HttpArgs {
     /// Returns whether the requests are read from local files.
     pub(crate) fn reads_files(&self) -> bool {
         let body_is_file = self.body.as_ref().is_some_and(|body| body.starts_with('@'));
-        body_is_file || self.body_file.is_some() || self.urls.is_some()
+        let header_is_file = self.header.iter().any(|header| header.starts_with('@'));
+        body_is_file || header_is_file || self.body_file.is_some() || self.urls.is_some()
     }
 }

@@ -4,7 +4,7 @@ use super::login::Login;
 use super::run_plan::login;
 use super::target::{Scheme, Target};
 use super::transport::Transport;
-use crate::options::{AppendArgs, format_count};
+use crate::options::{AppendArgs, format_count, read_password};
 use reactor::ExitError;
 use std::net::SocketAddr;
 
@@ -33,13 +33,16 @@ pub(crate) struct AppendPlan {
 impl AppendPlan {
     /// Validates the arguments and resolves the addresses. `random_seed` is used if `--seed` is not given.
     pub(crate) fn new(args: AppendArgs, random_seed: u64) -> Result<Self, ExitError> {
-        let target = Target::parse(&args.target, args.tls.tls)?;
+        let target = Target::parse(&args.target, args.tls.tls)?.with_password(&args.password)?;
         if target.scheme != Scheme::Resp {
             return Err(ExitError::misuse("append needs a redis:// or resp:// target"));
         }
         check_limits(&args)?;
-        let sentinel_credentials =
-            args.sentinel_password.as_ref().map(|password| (&b""[..], password.as_bytes()));
+        let sentinel_password = match &args.sentinel_password_file {
+            Some(file) => Some(read_password("--sentinel-password-file", file).map_err(ExitError::misuse)?),
+            None => args.sentinel_password.clone(),
+        };
+        let sentinel_credentials = sentinel_password.as_ref().map(|password| (&b""[..], password.as_bytes()));
         let addresses = target.resolve(None, args.timeout)?;
         let transport = Transport::new(&target, &addresses, &args.tls)?;
         Ok(Self {

@@ -5,7 +5,7 @@ use super::http_headers::Headers;
 use super::http_request::{HttpOptions, HttpRequest};
 use super::http_url::{Site, request_target};
 use super::target::{Scheme, Target};
-use crate::options::{HttpArgs, RunArgs};
+use crate::options::{CredentialArgs, HttpArgs, RunArgs};
 use data_encoding::BASE64;
 use std::net::SocketAddr;
 
@@ -21,7 +21,7 @@ pub(super) fn http_request(
     address: SocketAddr,
     args: &RunArgs,
 ) -> Result<HttpRequest, String> {
-    let typed = as_typed(target, address, &args.http)?;
+    let typed = as_typed(target, address, &args.http, &args.credentials)?;
     let only = |path: String| vec![(1, path)];
     let options = match target.scheme {
         // No Idempotency-Key is sent. If it were, a second run with the same seed would repeat the idempotency keys of the first run, and
@@ -67,8 +67,13 @@ pub(super) fn http_request(
     HttpRequest::new(&options, args.key_size)
 }
 
-fn as_typed(target: &Target<'_>, address: SocketAddr, args: &HttpArgs) -> Result<HttpOptions, String> {
-    let mut headers = Headers::parse(&args.header)?;
+fn as_typed(
+    target: &Target<'_>,
+    address: SocketAddr,
+    args: &HttpArgs,
+    credentials: &CredentialArgs,
+) -> Result<HttpOptions, String> {
+    let mut headers = Headers::parse(&credentials.headers(&args.header)?)?;
     if let Some((user, password)) = &target.credentials {
         let login = BASE64.encode(&[user, &b":"[..], password].concat());
         headers = headers.with_default("Authorization", &format!("Basic {login}"));

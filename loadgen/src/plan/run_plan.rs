@@ -35,7 +35,7 @@ impl RunPlan {
     /// Validates the arguments, resolves the target and, for a cluster, fetches the slot map. `random_seed` is used if
     /// `--seed` is not given.
     pub(crate) fn new(args: RunArgs, random_seed: u64) -> Result<Self, ExitError> {
-        let target = Target::parse(&args.target, args.tls.tls)?;
+        let target = Target::parse(&args.target, args.tls.tls)?.with_password(&args.credentials.password)?;
         let scheme = target.scheme;
         check_limits(&args)?;
         if args.reconnect && (args.pipeline > 1 || scheme == Scheme::Cluster) {

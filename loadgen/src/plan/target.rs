@@ -3,6 +3,7 @@
 use super::addresses::resolve;
 use super::http_request::HttpRequest;
 use super::http_url::parse_authority;
+use crate::options::{PasswordArgs, is_redis_scheme};
 use reactor::ExitError;
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -36,7 +37,7 @@ pub(super) enum Scheme {
 impl Scheme {
     fn parse(name: &str) -> Option<Self> {
         match name {
-            "resp" | "redis" | "rediss" => Some(Self::Resp),
+            "resp" | "redis" | "rediss" | "valkey" | "valkeys" => Some(Self::Resp),
             "resp-cluster" => Some(Self::Cluster),
             "frame" => Some(Self::Frame),
             "http" | "https" => Some(Self::Http),
@@ -67,6 +68,8 @@ pub(super) struct Target<'a> {
     pub(super) is_tls: bool,
     /// The user name, which may be empty, and the password.
     pub(super) credentials: Option<(Cow<'a, [u8]>, Cow<'a, [u8]>)>,
+    /// Whether the credentials were written without a colon.
+    is_single_word: bool,
     /// The addresses, each as `host:port`.
     pub(super) addresses: Vec<String>,
     /// The path, including its leading slash, followed by the query. It is empty if the target has neither a path nor a query.
@@ -81,14 +84,18 @@ impl<'a> Target<'a> {
         let Some((name, rest)) = text.split_once("://") else { return wrong(EXAMPLES) };
         let name = name.to_ascii_lowercase();
         let Some(scheme) = Scheme::parse(&name) else { return wrong(EXAMPLES) };
-        let is_tls = wants_tls || matches!(&*name, "https" | "rediss");
+        let is_tls = wants_tls || matches!(&*name, "https" | "rediss" | "valkeys");
+        let is_redis = is_redis_scheme(&name);
+        let authority = if is_redis { rest } else { rest.split(['/', '?', '#']).next().unwrap_or_default() };
+        let user = authority.rsplit_once('@').map(|(user, _)| user);
+        let rest = &rest[user.map_or(0, |user| user.len() + 1)..];
         // The fragment is never sent to the server.
         let rest = rest.split('#').next().unwrap_or_default();
-        let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        let (user, hosts) = match authority.rsplit_once('@') {
-            Some((user, hosts)) => (Some(user), hosts),
-            None => (None, authority),
-        };
+        let (hosts, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+        let is_single_word = user.is_some_and(|user| !user.contains(':'));
+        // As in redis-cli, the host may be left out.
+        let has_no_host = hosts.is_empty() || hosts.strip_prefix(':').is_some_and(|port| !port.contains(':'));
+        let hosts = format!("{}{hosts}", if is_redis && has_no_host { "127.0.0.1" } else { "" });
         if hosts.split(',').skip(1).any(has_scheme) {
             return wrong("write the scheme only once, before the first address, as in resp://a:1,b:2");
         }
@@ -108,7 +115,24 @@ impl<'a> Target<'a> {
         if credentials.is_none() && text.contains('@') && !addresses.iter().all(has_port) {
             return wrong("in a password, write / as %2F, ? as %3F and # as %23");
         }
-        Ok(Self { scheme, is_tls, credentials, addresses, path })
+        Ok(Self { scheme, is_tls, credentials, is_single_word, addresses, path })
+    }
+
+    /// Completes the credentials. A password from an option replaces the one in the URL. Without such an option, a Redis target follows
+    /// redis-cli: a single word before the `@` is the password, and `REDISCLI_AUTH` is used if the URL has no password.
+    pub(super) fn with_password(mut self, args: &PasswordArgs) -> Result<Self, ExitError> {
+        let is_redis = matches!(self.scheme, Scheme::Resp | Scheme::Cluster);
+        let (user, typed) = self.credentials.take().unwrap_or_default();
+        let (user, password) = match args.read().map_err(ExitError::misuse)? {
+            Some(password) => (user, password.into_bytes().into()),
+            None if is_redis && self.is_single_word => (Cow::default(), user),
+            None if is_redis && typed.is_empty() => {
+                (user, args.of_redis_cli().unwrap_or_default().into_bytes().into())
+            }
+            None => (user, typed),
+        };
+        self.credentials = (!user.is_empty() || !password.is_empty()).then_some((user, password));
+        Ok(self)
     }
 
     /// Returns one socket address for each address of the target, as chosen by [`resolve`].
@@ -128,8 +152,15 @@ impl<'a> Target<'a> {
 
     /// Returns the database number in the path of a RESP target.
     pub(super) fn database(&self) -> Result<Option<u32>, ExitError> {
-        match (self.path.trim_matches('/'), self.scheme) {
-            ("", _) => Ok(None),
+        // Like redis-cli, loadgen ignores the query, in which client libraries take their settings.
+        let (path, query) = self.path.split_once('?').unwrap_or((self.path, ""));
+        if query.contains("password=") {
+            return Err(ExitError::misuse(
+                "the target's query is ignored: write redis://:PASSWORD@host, or use --password-file",
+            ));
+        }
+        match (path.trim_matches('/'), self.scheme) {
+            ("", _) | ("0", Scheme::Resp | Scheme::Cluster) => Ok(None),
             (number, Scheme::Resp) if number.parse::<u32>().is_ok() => Ok(number.parse().ok()),
             _ => Err(ExitError::misuse(
                 "the target's path is not a valid database: only redis:// and resp:// take a number, as in redis://host/2",
@@ -179,8 +210,8 @@ mod tests {
     fn error_hides_the_password() {
         for text in [
             "redis://me:secret%@h",
-            "redis://:secret#x@h",
-            "redis://me:secret/x@h",
+            "http://:secret#x@h",
+            "http://me:secret/x@h",
             "me:secret@h",
             "redis://h/0?password=secret",
         ] {
@@ -207,6 +238,28 @@ mod tests {
         check("frame://h:5", "h:5", "");
         for wrong in ["h:1", "http://", "http://:80", "frame://h", "ftp://h", "redis://a%:b@h"] {
             assert!(Target::parse(wrong, false).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn urls_of_redis_cli_are_accepted() {
+        for (text, address, login, database) in [
+            ("redis://", "127.0.0.1:6379", None, None),
+            ("redis://:7000/0", "127.0.0.1:7000", None, None),
+            ("redis:///3?protocol=3", "127.0.0.1:6379", None, Some(3)),
+            ("valkey://open@h", "h:6379", Some(":open"), None),
+            ("valkeys://me:a/b?c#d@[::1]:1/2", "[::1]:1", Some("me:a/b?c#d"), Some(2)),
+            ("redis://me:@h", "h:6379", Some("me:"), None),
+            ("redis://:@h", "h:6379", None, None),
+        ] {
+            let mut args = PasswordArgs::default();
+            args.is_remote = true;
+            let target = Target::parse(text, false).unwrap().with_password(&args).unwrap();
+            let found =
+                target.credentials.as_ref().map(|(user, password)| [user, &b":"[..], password].concat());
+            assert_eq!(found.as_deref(), login.map(str::as_bytes), "{text}");
+            assert_eq!((&target.addresses[0][..], target.database()), (address, Ok(database)), "{text}");
+            assert_eq!(target.is_tls, text.starts_with("valkeys"));
         }
     }
 

@@ -21,6 +21,11 @@ use wire::cluster_auth::{End, Key};
 /// Serves runs until the agent receives SIGTERM or SIGINT. A run that is in progress at that moment ends early and sends its result.
 pub(crate) fn serve(args: &AgentArgs) -> Result<u8, ExitError> {
     let key = args.key_file.as_deref().map(read_key).transpose()?;
+    if key.is_none() && !args.credentials.is_empty() {
+        return Err(ExitError::misuse(
+            "an agent sends its credentials to any target that a run names, so it needs --key-file",
+        ));
+    }
     if args.inherited {
         let stream = io::stdin().as_fd().try_clone_to_owned().map(TcpStream::from);
         let stream = stream.map_err(|error| ExitError::misuse(format!("--inherited: {error}")))?;
@@ -152,6 +157,18 @@ fn plan(arguments: &[String], seed: u64, agent: &AgentArgs) -> Result<RunPlan, S
             "an agent does not accept options that read or write files, or --events or --metric".to_owned()
         );
     }
+    // The coordinator does not send the credentials that it reads, and must not choose which files or variables the agent reads.
+    if !args.credentials.is_empty() {
+        if agent.credentials.is_empty() {
+            return Err(
+                "credentials from files and variables are not sent to agents: start the agent with its own \
+                        --password-file, --password-env, --header-file or --header-env"
+                    .to_owned(),
+            );
+        }
+        args.credentials = agent.credentials.clone();
+    }
+    args.credentials.password.is_remote = true;
     args.agents.clear();
     args.cores.clone_from(&agent.cores);
     RunPlan::new(args, seed).map_err(|error| error.sentence)

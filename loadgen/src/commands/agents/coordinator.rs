@@ -32,6 +32,12 @@ const OWN_OPTIONS: [&str; 10] = [
 pub(crate) fn run_on_agents(plan: &RunPlan) -> Result<(Vec<Statistics>, Option<f64>), ExitError> {
     let key = plan.args.key_file.as_deref().map(read_key).transpose()?;
     let arguments = arguments_for_agents(&plan.args.arguments)?;
+    if plan.args.has_typed_credentials() {
+        eprintln!(
+            "warning: the credentials on the command line are sent to the agents unencrypted; give --password-file or \
+             --header-file to the run and to each agent instead"
+        );
+    }
     let mut agents = Vec::new();
     for name in &plan.args.agents {
         let mut agent = AgentConnection::open(name, key.as_ref())?;
