@@ -119,8 +119,10 @@ impl Progress {
                 Some(format!("loading {written} of {keys} keys"))
             }
             Stage::Running | Stage::Draining => {
-                if self.shown_second == Some(now.second) || now.response.is_empty() && now.errors == 0 {
-                    return None;
+                let is_silent = now.response.is_empty() && now.errors == 0;
+                // Until the first second has ended, the cores report an empty second 0.
+                if self.shown_second == Some(now.second) || is_silent && now.second == 0 {
+                    return (now.stage == Stage::Draining).then(|| "waiting for the last replies".to_owned());
                 }
                 self.shown_second = Some(now.second);
                 let (second, errors) = (now.second + 1, format_count(now.errors));
@@ -128,6 +130,7 @@ impl Progress {
                 let [p50, _, p99, p99_9, max] = Percentiles::of(&now.response).formatted();
                 let line = format!("{second:>4} s {count:>7}/s  errors {errors}");
                 Some(match self.bar {
+                    _ if is_silent => format!("{line}  no replies"),
                     Some(_) => with_times(line, &[("p50", p50), ("p99", p99), ("max", max)]),
                     None => format!("{line}  p50 {p50}  p99 {p99}  p99.9 {p99_9}  max {max}"),
                 })
@@ -190,6 +193,24 @@ mod tests {
         let expected = "   4 s       2/s  errors 2  p50 100 µs  p99 200 µs  p99.9 200 µs  max 200 µs";
         assert_eq!(line(&mut progress, &cores).as_deref(), Some(expected));
         assert_eq!(line(&mut progress, &cores), None);
+    }
+
+    #[test]
+    fn progress_continues_while_the_server_is_silent() {
+        let mut progress = Progress::new(&sample_plan());
+        let mut line = |stage, second| {
+            progress.line(&Snapshot {
+                stage,
+                second,
+                connections: 1,
+                preloaded: 0,
+                errors: 0,
+                response: histogram(),
+            })
+        };
+        assert_eq!(line(Stage::Running, 0), None);
+        assert_eq!(line(Stage::Running, 1).as_deref(), Some("   2 s       0/s  errors 0  no replies"));
+        assert_eq!(line(Stage::Draining, 1).as_deref(), Some("waiting for the last replies"));
     }
 
     #[test]
