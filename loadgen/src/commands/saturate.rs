@@ -5,6 +5,7 @@
 mod search;
 
 use super::run::{measure, write_files};
+use crate::measurement::ErrorKind;
 use crate::options::{
     SeriesArgs, duration, format_count, format_micros, parse_run, quantile, rate, take_option,
 };
@@ -22,6 +23,11 @@ const STATUS_NOT_FOUND: u8 = 9;
 const REPEATS_MAX: usize = 1;
 /// The first rate to try, in requests per second.
 const START_RATE: f64 = 1_000.0;
+
+/// The search stops after this many trials in a row that failed for a reason that does not depend on the rate.
+const BROKEN_TRIALS_MAX: usize = 2;
+/// The search stops after this many trials in a row that the machine distorted at a low rate. They cover two rates.
+const DISTORTED_TRIALS_MAX: usize = 2 * (REPEATS_MAX + 1);
 
 /// A latency objective. It is met if the response time at `quantile` is at most `max_us` microseconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -56,6 +62,7 @@ pub(super) fn saturate(args: &SeriesArgs, random_seed: u64) -> Result<u8, ExitEr
     let mut search = Search::from(start);
     let mut rows = Vec::new();
     let (mut repeats, mut json, mut preloaded) = (0, false, false);
+    let (mut futile_trials, mut was_kept) = (0, false);
     while let Some(rate) = search.next() {
         let mut plan = plan(&arguments, rate, preloaded, random_seed)?;
         preloaded |= plan.load.preload;
@@ -76,6 +83,16 @@ pub(super) fn saturate(args: &SeriesArgs, random_seed: u64) -> Result<u8, ExitEr
         if shutdown_requested() {
             println!("{}interrupted before the maximum rate was found", series_table(&rows));
             return Ok(STATUS_NOT_FOUND);
+        }
+        was_kept |= trial == Trial::Kept;
+        let futility = futility(&report, trial, rate).filter(|_| !was_kept);
+        futile_trials = if futility.is_some() { futile_trials + 1 } else { 0 };
+        if let Some((_, why)) = futility.filter(|(trials_max, _)| futile_trials >= *trials_max) {
+            eprintln!(
+                "stopped after {} trials, because a lower rate would not give a valid trial: {why}",
+                rows.len()
+            );
+            break;
         }
     }
     match json {
@@ -110,6 +127,25 @@ fn judge(report: &Report, slo: Objective) -> Trial {
         Trial::Missed
     } else {
         Trial::Unsure
+    }
+}
+
+/// If a lower rate is unlikely to repair this trial, returns the number of such trials after which the search stops, and the reason.
+fn futility(report: &Report, trial: Trial, rate: f64) -> Option<(usize, String)> {
+    let (statistics, verdict) = (&report.statistics, &report.verdict);
+    let errors = &statistics.errors;
+    let is_backlogged = errors.of(ErrorKind::Unsent) + errors.of(ErrorKind::Timeout) > 0;
+    if statistics.answered == 0 && errors.sum() > 0 && (statistics.cut_short || !is_backlogged) {
+        let kinds: Vec<_> = errors.named().map(|(name, _)| name).collect();
+        Some((BROKEN_TRIALS_MAX, format!("no request succeeded ({})", kinds.join(", "))))
+    } else if verdict.has(InvalidReason::Incomplete) {
+        Some((BROKEN_TRIALS_MAX, verdict.why()))
+    } else if trial == Trial::Unsure && rate <= START_RATE && !verdict.has(InvalidReason::Overloaded) {
+        let why = "the delays of this machine exceed the objective; use a quieter machine, or a higher --slo";
+        let why = if statistics.answered == 0 { verdict.why() } else { why.to_owned() };
+        Some((DISTORTED_TRIALS_MAX, why))
+    } else {
+        None
     }
 }
 
