@@ -1,6 +1,7 @@
 //! The client that generates the load. Each core runs one [`Client`], which connects, sends the requests that are due, checks the replies
 //! and follows cluster redirects. The client is an ordinary `Service` of the runtime, so its measurements can be tested in simulated time.
 
+mod body_check;
 mod cluster_routing;
 mod connections;
 mod dialler;

@@ -1,6 +1,6 @@
-//! Reads the HTTP/1.1 responses of a connection and checks the status and body of each. The body is searched as it
-//! arrives and is not stored.
+//! Reads the HTTP/1.1 responses of a connection and checks the status and body of each.
 
+use super::body_check::BodyCheck;
 use super::head_filter::HeadFilter;
 use super::request::{Malformed, Reply};
 use crate::plan::HttpRequest;
@@ -37,30 +37,8 @@ pub(super) struct HttpResponses {
 
 #[derive(Debug)]
 struct Response {
-    status: u16,
     body: Body,
-    search: Search,
-}
-
-/// A substring search over a body that arrives in pieces.
-#[derive(Debug, Default)]
-struct Search {
-    found: bool,
-    /// The last bytes seen. They are kept because a match may span two pieces.
-    tail: Vec<u8>,
-}
-
-impl Search {
-    fn add(&mut self, piece: &[u8], wanted: &[u8]) {
-        if self.found || wanted.is_empty() {
-            self.found = true;
-            return;
-        }
-        self.tail.extend_from_slice(piece);
-        self.found = self.tail.windows(wanted.len()).any(|window| window == wanted);
-        let kept = self.tail.len().min(wanted.len() - 1);
-        self.tail.drain(..self.tail.len() - kept);
-    }
+    check: BodyCheck,
 }
 
 impl HttpResponses {
@@ -98,7 +76,7 @@ impl HttpResponses {
                 return Outcome::Partial { need: read + 1 };
             }
             let Ok(piece) = response.body.next(&bytes[read..]) else { return Outcome::Fault(Malformed) };
-            response.search.add(&bytes[read..][piece.payload], &self.request.body_contains);
+            response.check.add(&bytes[read..][piece.payload], &self.request);
             read += piece.used;
         }
         self.finish().map_or(Outcome::Fault(Malformed), |value| Outcome::Done { value, used: read })
@@ -149,21 +127,14 @@ impl HttpResponses {
             self.location =
                 head.fields.get("Location").filter(|location| !location.is_empty()).map(Box::from);
         }
-        let mut search = Search::default();
-        search.add(&[], &self.request.body_contains);
-        self.current =
-            Some(Response { status: head.status, body: Body::new(head.framing, limits()), search });
+        let check = BodyCheck::new(&self.request, head.status, || head.fields.get("Content-Encoding"));
+        self.current = Some(Response { body: Body::new(head.framing, limits()), check });
     }
 
     fn finish(&mut self) -> Option<Reply<'static>> {
-        let Response { status, search, .. } = self.current.take()?;
+        let response = self.current.take()?;
         self.has_answered = true;
-        let (first, last) = self.request.statuses;
-        Some(match (first..=last).contains(&status) {
-            false => Reply::UnexpectedStatus(status),
-            true if search.found => Reply::Expected(status),
-            true => Reply::UnexpectedBody(status),
-        })
+        Some(response.check.finish(&self.request))
     }
 
     /// Returns the number of processed bytes of an incomplete response, and resets that count.

@@ -38,9 +38,13 @@ pub(crate) struct HttpArgs {
     #[arg(long, default_value = "200-299", value_parser = units::http_statuses)]
     pub(crate) expect_status: (u16, u16),
 
-    /// HTTP: text that each response body must contain.
+    /// HTTP: text that each response body must contain. A compressed body is decompressed first.
     #[arg(long)]
     pub(crate) expect_body: Option<String>,
+
+    /// HTTP: ask for compressed responses (gzip, deflate, br or zstd), and count a body that cannot be decompressed as an error.
+    #[arg(long)]
+    pub(crate) compressed: bool,
 }
 
 impl HttpArgs {

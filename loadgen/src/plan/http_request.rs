@@ -33,6 +33,8 @@ pub(crate) struct HttpRequest {
     pub(crate) statuses: (u16, u16),
     /// Bytes that each response body must contain. If this is empty, any body is accepted.
     pub(crate) body_contains: Vec<u8>,
+    /// Whether compressed response bodies are decompressed and checked.
+    pub(crate) decompresses: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +48,7 @@ pub(super) struct HttpOptions {
     pub(super) follows_redirects: bool,
     pub(super) statuses: (u16, u16),
     pub(super) body_contains: Option<String>,
+    pub(super) is_compressed: bool,
 }
 
 impl HttpRequest {
@@ -80,6 +83,7 @@ impl HttpRequest {
             asked: Asked::of(method, false),
             statuses: options.statuses,
             body_contains: options.body_contains.clone().unwrap_or_default().into_bytes(),
+            decompresses: options.is_compressed || options.body_contains.is_some(),
         })
     }
 
@@ -199,6 +203,7 @@ mod tests {
             follows_redirects: true,
             statuses: (200, 299),
             body_contains: Some("ok!".to_owned()),
+            is_compressed: false,
         }
     }
 

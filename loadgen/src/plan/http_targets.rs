@@ -78,6 +78,9 @@ fn as_typed(
         let login = BASE64.encode(&[user, &b":"[..], password].concat());
         headers = headers.with_default("Authorization", &format!("Basic {login}"));
     }
+    if args.compressed {
+        headers = headers.with_default("Accept-Encoding", "gzip, deflate, br, zstd");
+    }
     let scheme = if target.is_tls { "https" } else { "http" };
     let site = Site::new(scheme, &target.addresses[0], address, headers.value("Host"))?;
     let bodies = read_bodies(args, &headers)?;
@@ -95,6 +98,7 @@ fn as_typed(
         follows_redirects: args.follow_redirects,
         statuses: args.expect_status,
         body_contains: args.expect_body.clone(),
+        is_compressed: args.compressed,
     })
 }
 
