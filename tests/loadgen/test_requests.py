@@ -183,3 +183,18 @@ def test_a_trial_without_measured_requests_does_not_meet_the_objective():
             process.terminate()
             table, _ = process.communicate(timeout=WAIT_SECONDS_MAX)
         assert "100/s, Unsure" in table, table
+
+
+def test_the_report_states_the_size_of_a_binary_request(tmp_path):
+    (tmp_path / "upload").write_bytes(bytes(range(256)))
+    with Server() as server:
+        done = server.record([LOADGEN, "run", server.url, "-c", "1", "-n", "1", "--body", f"@{tmp_path}/upload"])
+        assert f"({len(server.requests[0])} bytes)" in done.stdout, done
+
+
+def test_saturate_stops_if_no_request_can_succeed():
+    with Server() as server:
+        options = ["-c", "2", "-d", "200ms", "-w", "0s", "--start", "20", "--expect-status", "201", "--json"]
+        done = server.record([LOADGEN, "saturate", server.url, *options])
+        assert done.returncode == 9 and "no request succeeded (wrong_status)" in done.stderr, done
+        assert len(json.loads(done.stdout)["points"]) < 5, done
