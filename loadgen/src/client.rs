@@ -7,6 +7,7 @@ mod connections;
 mod dialler;
 mod head_filter;
 mod http;
+mod http2;
 mod key_scan;
 mod list_append;
 mod map_queries;

@@ -4,6 +4,7 @@
 mod addresses;
 mod append_plan;
 mod cluster_map;
+mod http2_request;
 mod http_files;
 mod http_headers;
 mod http_redirect;

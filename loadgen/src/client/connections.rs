@@ -244,6 +244,15 @@ impl Connections {
         Some(request)
     }
 
+    /// Makes the operation with this number the next one that [`on_reply`](Self::on_reply) returns. The other requests keep their order.
+    pub(super) fn move_to_front(&mut self, index: u32, number: u64) {
+        let requests = &mut self.all[index as usize].in_flight;
+        let position = requests.iter().position(|request| request.operation.version == number);
+        if let Some(request) = position.and_then(|position| requests.remove(position)) {
+            requests.push_front(request);
+        }
+    }
+
     /// Frees the next connection whose think time is over. Returns its index and whether it has to be reopened.
     pub(super) fn end_thinking(&mut self, now: Instant) -> Option<(u32, bool)> {
         let (_, index) = self.thinking.pop_front_if(|(until, _)| *until <= now)?;

@@ -123,7 +123,7 @@ impl HttpResponses {
                 && head.fields.connection().persists(head.version);
         self.is_last = !persists;
         self.location = None;
-        if self.request.follows_redirects && matches!(head.status, 301 | 302 | 303 | 307 | 308) {
+        if self.request.follows(head.status) {
             self.location =
                 head.fields.get("Location").filter(|location| !location.is_empty()).map(Box::from);
         }

@@ -14,6 +14,7 @@ mod known_times_tests;
 mod replies;
 mod sending;
 mod stages;
+mod streams;
 #[cfg(test)]
 mod tests;
 mod topology;
@@ -59,6 +60,7 @@ pub(crate) struct Client {
     /// Tracks which cores have finished the current stage. Only core 0 uses it.
     barrier: StageBarrier,
     connections: Connections,
+    sessions: streams::Sessions,
     dialler: Dialler,
     /// Present only if the target is a cluster.
     routing: Option<ClusterRouting>,
@@ -113,6 +115,7 @@ impl Service for Client {
             is_stage_reported: false,
             barrier: StageBarrier::new(shard.cores, load.preload),
             connections: Connections::new(load, connections as usize, load.pipeline as usize, nodes.max(1)),
+            sessions: streams::Sessions::new(load),
             dialler: Dialler::new(load, connections as u32, core, cores, now),
             routing: load.slot_owners.as_ref().map(|owners| ClusterRouting::new(&load.targets, owners)),
             map_queries: MapQueries::new(load),
@@ -157,6 +160,7 @@ impl Service for Client {
         if let Some(node) = self.cluster_node(index) {
             node.dial_error = None;
         }
+        self.sessions.on_open(index, conn, cx);
         let first = self.send_setup(conn, cx);
         let dialled_at = self.connections.on_open(index, &first, cx.now());
         if !first.iter().any(|request| request.purpose == Purpose::Ping) {
@@ -170,6 +174,9 @@ impl Service for Client {
         let Some(index) = self.connections.index_of(conn) else { return self.on_map_bytes(conn, input, cx) };
         if matches!(self.stage, Stage::Running | Stage::Draining) {
             self.result.timeline.advance_to(self.window.second(cx.now()));
+        }
+        if self.sessions.is_http2() {
+            return self.on_frames(index, conn, input, cx);
         }
         let (received, flushed) = (input.received_at, input.sent_at);
         let before = input.bytes().len();

@@ -45,7 +45,7 @@ impl StallDetector {
     /// and bytes received.
     pub(crate) fn tick(&mut self, now: Instant, written: u64, received: u64) -> TickDelay {
         let late = now.since(self.last_tick + TICK);
-        let worked = WORK_MAX * (self.replies + written - self.written_before) as u32
+        let worked = WORK_MAX * (self.replies + written.saturating_sub(self.written_before)) as u32
             + WORK_MAX_KIB * ((received - self.received_before) >> 10) as u32;
         *self = Self { last_tick: now, replies: 0, written_before: written, received_before: received };
         let stalled = if late > LATE_MAX + worked { late - worked } else { Duration::ZERO };

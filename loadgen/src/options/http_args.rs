@@ -30,6 +30,11 @@ pub(crate) struct HttpArgs {
     #[arg(long)]
     pub(crate) urls: Option<PathBuf>,
 
+    /// HTTP: use HTTP/2, with --pipeline concurrent streams on each connection. Without TLS, the server must accept HTTP/2 without an
+    /// upgrade (prior knowledge).
+    #[arg(long, alias = "http2-prior-knowledge")]
+    pub(crate) http2: bool,
+
     /// HTTP: follow redirects to the same server. A request is then timed until its last response.
     #[arg(short = 'L', long)]
     pub(crate) follow_redirects: bool,

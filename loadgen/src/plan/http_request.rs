@@ -5,6 +5,7 @@
 use super::http_headers::Headers;
 use super::http_redirect::next_request;
 use super::http_url::Site;
+use super::http2_request::convert;
 use super::keys::write_key;
 use super::template::Template;
 use super::values::scramble;
@@ -24,7 +25,7 @@ pub(crate) struct HttpRequest {
     /// Each body, preceded by its length header and the empty line. Requests use them in turn.
     bodies: Vec<Template>,
     site: Site,
-    pub(crate) follows_redirects: bool,
+    follows_redirects: bool,
     /// Whether a request whose response was lost may be sent again.
     pub(crate) is_idempotent: bool,
     /// The properties of the request that the response parser needs.
@@ -35,6 +36,7 @@ pub(crate) struct HttpRequest {
     pub(crate) body_contains: Vec<u8>,
     /// Whether compressed response bodies are decompressed and checked.
     pub(crate) decompresses: bool,
+    pub(crate) is_http2: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +51,7 @@ pub(super) struct HttpOptions {
     pub(super) statuses: (u16, u16),
     pub(super) body_contains: Option<String>,
     pub(super) is_compressed: bool,
+    pub(super) is_http2: bool,
 }
 
 impl HttpRequest {
@@ -73,7 +76,16 @@ impl HttpRequest {
                 "the requests total {bytes} bytes, which exceeds the limit of {REQUEST_BYTES_MAX}"
             ));
         }
+        if options.is_http2 {
+            for head in &heads {
+                let mut text = Vec::new();
+                head.write(&mut text, b"k");
+                text.extend(b"\r\n");
+                convert(&options.site, &text).map_err(|why| format!("--http2: {why}"))?;
+            }
+        }
         Ok(Self {
+            is_http2: options.is_http2,
             heads,
             weights,
             bodies,
@@ -110,10 +122,21 @@ impl HttpRequest {
         }
     }
 
+    /// Returns whether a response with this status is a redirect that is to be followed.
+    #[inline]
+    pub(crate) fn follows(&self, status: u16) -> bool {
+        self.follows_redirects && matches!(status, 301 | 302 | 303 | 307 | 308)
+    }
+
     /// Returns the next request to send after the server has answered the request `sent` with a redirect, or the reason why the redirect is
     /// not followed.
     pub(crate) fn redirected(&self, status: u16, location: &[u8], sent: &[u8]) -> Result<Vec<u8>, String> {
         next_request(&self.site, sent, status, location)
+    }
+
+    /// Converts a request from [`write`](Self::write) or [`redirected`](Self::redirected) to the head and body of an HTTP/2 request.
+    pub(crate) fn to_http2(&self, text: &[u8]) -> Result<(http::Request<()>, bytes::Bytes), String> {
+        convert(&self.site, text)
     }
 
     /// Returns an example request, which uses the first URL, the first body and the first key.
@@ -128,6 +151,7 @@ impl HttpRequest {
     /// Returns the request line of the [example](Self::example) without credentials, and the size of that request in bytes.
     pub(crate) fn summary(&self, key_size: usize) -> (String, usize) {
         let line = redacted_requests(self.example(key_size).lines().next().unwrap_or_default());
+        let line = if self.is_http2 { line.replace(" HTTP/1.1", " HTTP/2") } else { line };
         (line, self.heads[0].len(key_size) + self.bodies[0].len(key_size))
     }
 
@@ -204,6 +228,7 @@ mod tests {
             statuses: (200, 299),
             body_contains: Some("ok!".to_owned()),
             is_compressed: false,
+            is_http2: false,
         }
     }
 

@@ -99,6 +99,7 @@ fn as_typed(
         statuses: args.expect_status,
         body_contains: args.expect_body.clone(),
         is_compressed: args.compressed,
+        is_http2: args.http2,
     })
 }
 

@@ -41,6 +41,9 @@ impl RunPlan {
         if args.reconnect && (args.pipeline > 1 || scheme == Scheme::Cluster) {
             return Err(ExitError::misuse("--reconnect supports neither --pipeline nor resp-cluster://"));
         }
+        if args.http.http2 && !scheme.is_http() {
+            return Err(ExitError::misuse("--http2 needs an http:// or https:// target"));
+        }
         let sources = args.source.clone().unwrap_or_default();
         let mut targets = target.resolve(sources.first().copied(), args.timeout)?;
         let mut login = login(&target, Transport::new(&target, &targets, &args.tls)?)?;

@@ -19,7 +19,7 @@ pub(crate) enum Protocol {
     Resp,
     /// The dht's framed text: get, put, rem.
     FramedText,
-    /// HTTP/1.1.
+    /// HTTP/1.1 or HTTP/2.
     Http(Arc<HttpRequest>),
 }
 

@@ -41,14 +41,14 @@ impl Client {
         is_last
     }
 
-    /// Follows a redirect by sending a request to the new location. The request uses the same connection, unless the
-    /// server is closing that connection.
-    fn follow(
+    /// Follows a redirect by sending a request to the new location. The request uses the same connection, unless
+    /// `needs_queue` is set. It then waits for any free connection.
+    pub(super) fn follow(
         &mut self,
         index: u32,
         request: Request,
         (status, to): (u16, &[u8]),
-        is_last: bool,
+        needs_queue: bool,
         cx: &mut impl Context<Message = Message>,
     ) {
         self.last_reply = cx.now();
@@ -79,7 +79,7 @@ impl Client {
         }
         let request = Request { redirects: request.redirects + 1, ..request };
         match self.connections.conn(index) {
-            Some(conn) if !is_last => {
+            Some(conn) if !needs_queue => {
                 cx.write(conn, &bytes);
                 self.result.written += 1;
                 self.connections.on_sent_before(index, request);
@@ -143,7 +143,7 @@ impl Client {
             match self.redirected.get(&request.operation.version) {
                 None => self.send_on(free, request, cx),
                 Some(bytes) => {
-                    cx.write(conn, bytes);
+                    self.sessions.write(index, conn, request.operation.version, bytes, cx);
                     self.result.written += 1;
                     self.connections.on_sent(index, request);
                 }

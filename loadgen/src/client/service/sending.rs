@@ -168,7 +168,7 @@ impl Client {
             &self.key,
             &self.value,
         );
-        cx.write(conn, &self.message);
+        self.sessions.write(index, conn, version, &self.message, cx);
         self.result.written += 1;
         self.connections.on_sent(index, Request { ready: request.ready.max(free_since), ..request });
     }

@@ -52,7 +52,8 @@ impl Client {
                         continue;
                     }
                     let to = self.cluster_node(index).map(|node| node.address);
-                    let conn = cx.dial(dial(&self.load, index, to, cx.now() + self.load.timeout));
+                    let conn =
+                        self.sessions.dial(dial(&self.load, index, to, cx.now() + self.load.timeout), cx);
                     self.connections.on_dialled(index, conn, cx.now());
                 }
                 NextDial::NotBefore(at) => return cx.set_timer_at(RAMP_TIMER, at),

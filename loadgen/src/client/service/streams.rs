@@ -1,0 +1,141 @@
+//! Sends requests as HTTP/2 streams, and handles their responses, which can arrive in any order.
+
+use super::Client;
+use crate::client::http2::{Ending, Finished, Session};
+use crate::client::message::Message;
+use crate::client::request::Reply;
+use crate::measurement::ErrorKind;
+use crate::plan::{HttpRequest, Load, Protocol, Stage};
+use machine::{ConnId, Context, Dial, Input, Instant};
+use std::sync::Arc;
+
+/// The ALPN name of HTTP/2.
+const PROTOCOL: &str = "h2";
+
+/// The HTTP/2 sessions of one core. With any other protocol, there are none, and requests are written unchanged.
+#[derive(Debug)]
+pub(super) struct Sessions {
+    /// Present only if the run uses HTTP/2.
+    request: Option<Arc<HttpRequest>>,
+    /// The latest session of each connection, by the connection's index.
+    all: Vec<Option<Session>>,
+    /// A buffer that is empty between events.
+    finished: Vec<Finished>,
+}
+
+impl Sessions {
+    pub(super) fn new(load: &Load) -> Self {
+        let request = match &load.protocol {
+            Protocol::Http(request) if request.is_http2 => Some(request.clone()),
+            _ => None,
+        };
+        Self { request, all: Vec::new(), finished: Vec::new() }
+    }
+
+    #[inline]
+    pub(super) fn is_http2(&self) -> bool {
+        self.request.is_some()
+    }
+
+    pub(super) fn dial(&self, dial: Dial, cx: &mut impl Context) -> ConnId {
+        if self.is_http2() { cx.dial_with_protocol(dial, PROTOCOL) } else { cx.dial(dial) }
+    }
+
+    pub(super) fn on_open(&mut self, index: u32, conn: ConnId, cx: &mut impl Context) {
+        let Some(request) = &self.request else { return };
+        let index = index as usize;
+        self.all.resize_with(self.all.len().max(index + 1), || None);
+        self.all[index].insert(Session::new(request.clone())).flush(|bytes| cx.write(conn, bytes));
+    }
+
+    /// Sends the request of the operation with this `number`.
+    #[inline]
+    pub(super) fn write(
+        &mut self,
+        index: u32,
+        conn: ConnId,
+        number: u64,
+        bytes: &[u8],
+        cx: &mut impl Context,
+    ) {
+        match self.all.get_mut(index as usize) {
+            Some(Some(session)) => {
+                session.send(number, bytes);
+                session.flush(|frames| cx.write(conn, frames));
+            }
+            _ => cx.write(conn, bytes),
+        }
+    }
+}
+
+impl Client {
+    pub(super) fn on_frames(
+        &mut self,
+        index: u32,
+        conn: ConnId,
+        input: &mut Input<'_>,
+        cx: &mut impl Context<Message = Message>,
+    ) {
+        let Some(Some(session)) = self.sessions.all.get_mut(index as usize) else { return };
+        let mut finished = std::mem::take(&mut self.sessions.finished);
+        let count = input.bytes().len();
+        session.receive(input.bytes(), &mut finished);
+        session.flush(|frames| cx.write(conn, frames));
+        let ending = session.ending();
+        input.consume(count);
+        self.result.received += count as u64;
+        let reconnects = self.load.reconnect && self.stage == Stage::Running && !finished.is_empty();
+        for stream in finished.drain(..) {
+            self.on_stream_end(index, stream, input.received_at, cx);
+        }
+        self.sessions.finished = finished;
+        if let Some(ending) = ending.or(reconnects.then_some(Ending::Graceful)) {
+            cx.abort(conn);
+            self.on_session_end(index, ending, cx.now());
+        }
+        self.advance(cx);
+    }
+
+    fn on_stream_end(
+        &mut self,
+        index: u32,
+        stream: Finished,
+        received: Instant,
+        cx: &mut impl Context<Message = Message>,
+    ) {
+        self.connections.move_to_front(index, stream.number);
+        // The time of the connection's last write is not the request's send time, because `h2` also writes control frames.
+        let request =
+            self.connections.on_reply(index, received, None).expect("each stream has a request in flight");
+        match stream.reply {
+            Ok(reply) => match (stream.location, reply.status()) {
+                (Some(to), Some(status)) => self.follow(index, request, (status, &to), true, cx),
+                _ => self.on_reply(index, request, reply, received, cx.now()),
+            },
+            Err(error) => {
+                let message = format!("HTTP/2: {error}");
+                self.result.record_refusal(message.as_bytes());
+                self.on_reply(index, request, Reply::Error(message.as_bytes()), received, cx.now());
+            }
+        }
+    }
+
+    fn on_session_end(&mut self, index: u32, ending: Ending, now: Instant) {
+        self.sessions.all[index as usize] = None;
+        match ending {
+            Ending::Failed(why) => {
+                self.result.record_refusal(why.as_bytes());
+                self.on_connection_lost(index, ErrorKind::Malformed, now);
+            }
+            Ending::Rejected if !self.connections.is_idle(index) => {
+                self.on_connection_lost(index, ErrorKind::Closed, now)
+            }
+            Ending::Graceful | Ending::Rejected => {
+                let before = self.connections.in_flight;
+                self.on_graceful_close(index);
+                // The server has not counted the unanswered requests, and they are counted again when they are resent.
+                self.result.written -= (before - self.connections.in_flight) as u64;
+            }
+        }
+    }
+}
