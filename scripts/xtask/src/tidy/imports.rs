@@ -134,8 +134,10 @@ fn violations(metadata: &Metadata) -> Vec<String> {
             if REACTOR_ONLY.contains(&on) && name != "reactor" {
                 problems.push(format!("{name}: depends on {on}, which only the reactor may use"));
             }
-            if on == "tokio" && (name != "balancer" || !dependency.features.is_empty()) {
-                problems.push(format!("{name}: only the balancer may depend on tokio, and without features"));
+            if on == "tokio" && (!matches!(name, "balancer" | "loadgen") || !dependency.features.is_empty()) {
+                problems.push(format!(
+                    "{name}: only the balancer and loadgen may depend on tokio, and without features"
+                ));
             }
             if !ours.contains(&on) {
                 continue;
