@@ -3,6 +3,7 @@
 //!
 //! Delays caused by the generator or its machine are always reported, and are never attributed to the server.
 
+mod command_times;
 mod cpu_usage;
 mod environment;
 mod errors;
@@ -20,6 +21,7 @@ mod statistics;
 mod status_counts;
 mod timeline;
 
+pub(crate) use command_times::{CommandStatistics, CommandTimes};
 pub(crate) use cpu_usage::BusyMeter;
 pub(crate) use environment::Environment;
 pub(crate) use errors::{ErrorCounts, ErrorKind};

@@ -1,6 +1,7 @@
 //! Presents the results of a run: the verdict, tables, result files, the HTML page, and the comparison of two results.
 
 mod append_report;
+mod command_table;
 mod comparison;
 mod histogram_files;
 mod html_page;

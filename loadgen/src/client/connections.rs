@@ -202,6 +202,18 @@ impl Connections {
         None
     }
 
+    /// Like [`longest_free`](Self::longest_free), but returns the given connection if it has room for a request.
+    pub(super) fn if_free(&self, index: u32) -> Option<(u32, ConnId, Instant)> {
+        let connection = &self.all[index as usize];
+        let is_free = connection.is_open && connection.in_flight.len() < self.depth;
+        is_free.then_some((index, connection.conn?, connection.free_since))
+    }
+
+    /// Returns the request to which the next reply belongs.
+    pub(super) fn oldest(&mut self, index: u32) -> Option<&mut Request> {
+        self.all[index as usize].in_flight.front_mut()
+    }
+
     /// Records a request sent on the connection that [`longest_free`](Self::longest_free) returned.
     pub(super) fn on_sent(&mut self, index: u32, request: Request) {
         self.on_sent_before(index, request);

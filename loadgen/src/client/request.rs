@@ -17,6 +17,8 @@ pub(super) struct Request {
     pub(super) purpose: Purpose,
     pub(super) measured: bool,
     pub(super) redirects: u8,
+    /// For a request with several Redis commands, the number of replies that are still to come before the last one.
+    pub(super) earlier_replies: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,7 +70,16 @@ pub(super) enum Success {
 
 impl Request {
     pub(super) fn new(operation: Operation, due: Instant, sent: Instant, measured: bool) -> Self {
-        Self { due, ready: due, sent, operation, purpose: Purpose::Operation, measured, redirects: 0 }
+        Self {
+            due,
+            ready: due,
+            sent,
+            operation,
+            purpose: Purpose::Operation,
+            measured,
+            redirects: 0,
+            earlier_replies: 0,
+        }
     }
 
     /// Creates a request that writes a key before the run, or reads a key back after the run. The request is due immediately and is not

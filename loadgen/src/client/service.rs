@@ -11,6 +11,7 @@ mod http_endings;
 mod http_tests;
 #[cfg(test)]
 mod known_times_tests;
+mod redis;
 mod replies;
 mod sending;
 mod stages;
@@ -26,13 +27,14 @@ use super::key_scan::KeyScan;
 use super::map_queries::MapQueries;
 use super::message::{ArchivedMessage, Message};
 use super::request::{Purpose, Reply, Request};
-use crate::measurement::{ErrorKind, History, StallDetector, Statistics, TICK};
+use crate::measurement::{CommandStatistics, ErrorKind, History, StallDetector, Statistics, TICK};
 use crate::options::without_arguments;
 use crate::plan::{CoreRange, Load, MeasurementWindow, Operations, Pacing, Stage, StageBarrier};
 use machine::{
     ConnId, Context, CoreId, DisconnectReason, Input, Instant, Metrics, Opened, Peer, Service, ShardInfo,
     TimerId,
 };
+use redis::RedisRequests;
 use std::collections::{BTreeMap, VecDeque};
 use wire::Outcome;
 
@@ -73,6 +75,8 @@ pub(crate) struct Client {
     /// Connections that the server closed gracefully. They are reopened when a request is due.
     resting: VecDeque<u32>,
     operations: Operations,
+    /// Present only with `--command` or `--replay`.
+    redis: Option<Box<RedisRequests>>,
     pacing: Pacing,
     pacing_timer: Option<Instant>,
     window: MeasurementWindow,
@@ -123,6 +127,7 @@ impl Service for Client {
             redirected: BTreeMap::new(),
             resting: VecDeque::new(),
             operations: Operations::new(load, core, cores),
+            redis: RedisRequests::new(load, core, cores),
             pacing: Pacing::Closed,
             pacing_timer: None,
             window: MeasurementWindow { start: Instant::ZERO, from: Instant::ZERO, until: None },
@@ -136,6 +141,7 @@ impl Service for Client {
             result: Statistics {
                 connections,
                 history: load.record_history.then(|| History::new(core)),
+                commands: CommandStatistics::new(load.redis.as_ref().map_or(0, |redis| redis.names().len())),
                 ..Statistics::default()
             },
             message: Vec::with_capacity(load.key_size + load.value_sizes.max() + 64),
@@ -161,6 +167,7 @@ impl Service for Client {
             node.dial_error = None;
         }
         self.sessions.on_open(index, conn, cx);
+        self.redis.iter_mut().for_each(|redis| redis.on_connection_opened(index));
         let first = self.send_setup(conn, cx);
         let dialled_at = self.connections.on_open(index, &first, cx.now());
         if !first.iter().any(|request| request.purpose == Purpose::Ping) {
@@ -177,6 +184,9 @@ impl Service for Client {
         }
         if self.sessions.is_http2() {
             return self.on_frames(index, conn, input, cx);
+        }
+        if self.redis.is_some() {
+            return self.read_command_replies((index, conn), input, cx);
         }
         let (received, flushed) = (input.received_at, input.sent_at);
         let before = input.bytes().len();

@@ -59,6 +59,11 @@ fn cores(plan: &RunPlan) -> (Vec<usize>, bool) {
     if !is_agent {
         cores.truncate(plan.load.connections.try_into().unwrap_or(usize::MAX));
     }
+    if plan.load.capture().is_some() {
+        // One core sends all requests of a replay, which keeps them in the captured order.
+        cores.truncate(1);
+        pinned &= !plan.cores.is_empty();
+    }
     (cores, pinned)
 }
 

@@ -53,6 +53,7 @@ pub(super) fn measure(plan: RunPlan) -> Result<Report, ExitError> {
         Some(EventSource::Udp(address)) => Some(listen_for_events(address, warn)?),
         Some(EventSource::File(_)) | None => None,
     };
+    plan.load.redis.iter().try_for_each(|redis| redis.prepare(&plan.load))?;
     let environment = Environment::before(&args.git_commit);
     let metric = args.metric.as_deref();
     let before = CounterReading::read(&plan.load, metric).map_err(|why| match metric {
@@ -64,7 +65,9 @@ pub(super) fn measure(plan: RunPlan) -> Result<Report, ExitError> {
         false => run_on_agents(&plan)?,
     };
     let hash = operations_hash(&plan.load, cores.len() as u16);
-    let written = cores.iter().map(|core| core.written).sum();
+    let only_scripts = plan.counts_script_calls();
+    let written =
+        cores.iter().map(|core| if only_scripts { core.commands.script_calls } else { core.written }).sum();
     let after = CounterReading::read(&plan.load, metric).ok().flatten();
     let server = before.zip(after).and_then(|(before, after)| before.compare(after, written));
     let mut report = Report::new(plan, hash, cores, busy, server, environment.after());

@@ -2,7 +2,8 @@
 //! the server, such as replies from a proxy. If `--metric` is given, loadgen reads that Prometheus counter. Otherwise, it queries a RESP
 //! server with INFO. A comparison is reported only if the counter could be read both times.
 
-use crate::plan::{Load, Protocol, connect, query_server, request_target};
+use crate::plan::{Load, Protocol, connect, is_script_call, query_server, request_target};
+use std::collections::BTreeSet;
 use std::io::{self, Read as _};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -52,13 +53,22 @@ impl CounterReading {
     }
 
     fn from_info(load: &Load) -> Result<Option<Self>, String> {
+        // Servers also count the commands that scripts call, so for a load with scripts, only the calls of scripts are compared.
+        let only_scripts = load.calls_scripts();
+        let section: &[u8] = if only_scripts || load.targets.len() > 1 { b"all" } else { b"stats" };
+        // Several targets can be ports of one process, such as the cores of dht. Each of them reports the counter of the whole process.
+        let mut run_ids = BTreeSet::new();
         let mut requests = 0;
         for target in &load.targets {
             let read = |reply: Reply<'_>| match reply {
                 Reply::Error(why) if why.starts_with(b"NOAUTH") => Err(missing_password(*target, why)),
+                reply if field(reply, "run_id:").is_some_and(|id| !run_ids.insert(id.to_owned())) => {
+                    Ok(Some(0))
+                }
+                reply if only_scripts => Ok(script_calls(reply)),
                 reply => Ok(commands_processed(reply)),
             };
-            match query_server(*target, &load.login, load.timeout, &[b"INFO", b"stats"], read) {
+            match query_server(*target, &load.login, load.timeout, &[b"INFO", section], read) {
                 Ok(counted) => match counted? {
                     Some(counted) => requests += counted,
                     None => return Ok(None),
@@ -75,7 +85,7 @@ impl CounterReading {
                 Err(_) => return Ok(None),
             }
         }
-        Ok(Some(Self { requests, own: load.targets.len() as u64 }))
+        Ok(Some(Self { requests, own: if only_scripts { 0 } else { load.targets.len() as u64 } }))
     }
 
     /// Compares the counter's increase during the run with `written`, the number of requests sent. `self` is the
@@ -93,10 +103,23 @@ fn missing_password(target: SocketAddr, why: &[u8]) -> String {
 }
 
 fn commands_processed(reply: Reply<'_>) -> Option<u64> {
+    field(reply, "total_commands_processed:")?.trim().parse().ok()
+}
+
+/// Returns the rest of the line of an INFO reply that begins with `prefix`.
+fn field<'a>(reply: Reply<'a>, prefix: &str) -> Option<&'a str> {
     let (Reply::Bulk(text) | Reply::Verbatim { text, .. }) = reply else { return None };
-    let text = core::str::from_utf8(text).ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("total_commands_processed:"))?;
-    line.trim().parse().ok()
+    core::str::from_utf8(text).ok()?.lines().find_map(|line| line.strip_prefix(prefix))
+}
+
+/// Sums the calls of scripts and functions in lines such as `cmdstat_eval:calls=5,usec=80`.
+fn script_calls(reply: Reply<'_>) -> Option<u64> {
+    let (Reply::Bulk(text) | Reply::Verbatim { text, .. }) = reply else { return None };
+    let calls = |line: &str| {
+        let (name, fields) = line.strip_prefix("cmdstat_")?.split_once(":calls=")?;
+        fields.split(',').next()?.parse::<u64>().ok().filter(|_| is_script_call(&name.to_ascii_uppercase()))
+    };
+    Some(core::str::from_utf8(text).ok()?.lines().filter_map(calls).sum())
 }
 
 /// Fetches a Prometheus text page and returns the sum of the counter's series. An `https://` page is fetched with the

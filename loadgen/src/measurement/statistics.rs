@@ -2,6 +2,7 @@
 //! distributed run, each agent sends its statistics, except `history`, to the coordinating machine as JSON. The field names in the JSON are
 //! fixed by version 1 of the agent protocol, which is why some fields have a `serde(rename)`.
 
+use super::command_times::CommandStatistics;
 use super::errors::{ErrorCounts, ErrorKind};
 use super::history::History;
 use super::latencies::{Latencies, RequestTimes};
@@ -63,6 +64,9 @@ pub(crate) struct Statistics {
     pub(crate) cut_short: bool,
     /// The Unix time at which the run began, including its warm-up, or `None` if it never began.
     pub(crate) started_us: Option<u64>,
+    /// Empty unless the run has `--command` or `--replay`.
+    #[serde(default, skip_serializing_if = "CommandStatistics::is_empty")]
+    pub(crate) commands: CommandStatistics,
     /// Present only if the run records a history.
     #[serde(skip)]
     pub(crate) history: Option<History>,
@@ -136,6 +140,7 @@ impl Statistics {
         self.received += other.received;
         self.received_before = self.received_before.zip(other.received_before).map(|(sum, more)| sum + more);
         self.statuses.merge(&other.statuses);
+        self.commands.merge(other.commands);
         self.answered += other.answered;
         self.misses += other.misses;
         self.preloaded += other.preloaded;

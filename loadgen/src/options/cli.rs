@@ -6,6 +6,7 @@ use super::fail_if::{self, FailIf};
 use super::http_args::HttpArgs;
 use super::key_choice::{self, KeyChoice};
 use super::operation_mix::{self, OperationMix};
+use super::redis_args::RedisArgs;
 use super::tls_args::TlsArgs;
 use super::units::{self, Rate};
 use super::value_sizes::{self, ValueSizes};
@@ -140,6 +141,9 @@ pub(crate) struct RunArgs {
     /// Relative weights of the operations get, set and del.
     #[arg(short = 'm', long, default_value = "get=90,set=10", value_parser = operation_mix::parse)]
     pub(crate) mix: OperationMix,
+
+    #[command(flatten)]
+    pub(crate) redis: RedisArgs,
 
     #[command(flatten)]
     pub(crate) http: HttpArgs,

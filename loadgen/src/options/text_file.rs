@@ -16,11 +16,16 @@ pub(crate) const UTF8_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Reads a file unchanged. Fails if it is larger than [`FILE_BYTES_MAX`].
 pub(crate) fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
+    read_bytes_up_to(path, FILE_BYTES_MAX)
+}
+
+/// Reads a file unchanged. Fails if it is larger than `bytes_max`.
+pub(crate) fn read_bytes_up_to(path: &Path, bytes_max: u64) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+    let read = File::open(path).and_then(|file| file.take(bytes_max + 1).read_to_end(&mut bytes));
     match read.map_err(|error| format!("the file cannot be read: {error}"))? as u64 {
-        ..=FILE_BYTES_MAX => Ok(bytes),
-        _ => Err(format!("the file is larger than {} MiB", FILE_BYTES_MAX >> 20)),
+        length if length <= bytes_max => Ok(bytes),
+        _ => Err(format!("the file is larger than {} MiB", bytes_max >> 20)),
     }
 }
 

@@ -1,6 +1,7 @@
 //! The description of the load, which is the same on every core.
 
 use super::login::Login;
+use super::redis::{Capture, RedisLoad};
 use super::target::Protocol;
 use crate::options::{Arrival, KeyChoice, OperationMix, Rate, ValueSizes};
 use std::collections::BTreeMap;
@@ -37,6 +38,8 @@ pub(crate) struct Load {
     pub(crate) key_choice: KeyChoice,
     pub(crate) value_sizes: ValueSizes,
     pub(crate) mix: OperationMix,
+    /// The Redis commands that are sent instead of `mix`.
+    pub(crate) redis: Option<Arc<RedisLoad>>,
     /// For a cluster, maps each slot to the server that owns it, given as an index into `targets`.
     pub(crate) slot_owners: Option<Arc<[u16]>>,
     /// The addresses of cluster nodes that announce host names.
@@ -90,6 +93,7 @@ impl Default for Load {
             key_choice: KeyChoice::Uniform,
             value_sizes: ValueSizes::Fixed(32),
             mix: OperationMix { get: 90, set: 10, del: 0 },
+            redis: None,
             slot_owners: None,
             node_names: Arc::default(),
             replicas: Vec::new(),
@@ -107,6 +111,16 @@ impl Default for Load {
 }
 
 impl Load {
+    /// Returns the capture if the run is a replay.
+    pub(crate) fn capture(&self) -> Option<&Capture> {
+        self.redis.as_ref()?.capture()
+    }
+
+    /// Returns whether the server's request counter also counts commands that loadgen did not send, because scripts called them.
+    pub(crate) fn calls_scripts(&self) -> bool {
+        self.redis.as_ref().is_some_and(|redis| redis.calls_scripts())
+    }
+
     /// Returns whether all keys were preloaded and the load never deletes a key. If so, a missing key is an error.
     pub(crate) fn every_key_exists(&self) -> bool {
         (self.preload || self.preloaded) && self.mix.del == 0

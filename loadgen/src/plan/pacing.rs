@@ -9,6 +9,7 @@
 //! Poisson processes of all cores add up to a single Poisson process with the total rate.
 
 use super::load::Load;
+use super::redis::Schedule;
 use crate::options::{Arrival, Rate};
 use machine::{Instant, Rng, Seed};
 
@@ -22,6 +23,8 @@ pub(crate) enum Pacing {
     Closed,
     Constant(Constant),
     Poisson(Poisson),
+    /// Requests are due at the times of a capture.
+    Captured(Schedule),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +37,9 @@ pub(crate) enum NextRequest {
 
 impl Pacing {
     pub(crate) fn of_load(load: &Load, core: u16, cores: u16, start: Instant) -> Self {
+        if let Some(schedule) = load.redis.as_ref().and_then(|redis| Schedule::new(redis, start)) {
+            return Self::Captured(schedule);
+        }
         match (load.rate, load.arrival) {
             (Some(rate), Arrival::Poisson) => {
                 let seed = Seed::new(load.seed).derive("core", u64::from(core));
@@ -55,6 +61,7 @@ impl Pacing {
             Self::Closed => now,
             Self::Constant(constant) => constant.at,
             Self::Poisson(poisson) => poisson.at,
+            Self::Captured(schedule) => schedule.at,
         };
         if until.is_some_and(|until| until <= due) {
             return NextRequest::Never;
@@ -62,7 +69,8 @@ impl Pacing {
         match self {
             Self::Constant(constant) if due <= now => NextRequest::Due(constant.take()),
             Self::Poisson(poisson) if due <= now => NextRequest::Due(poisson.take()),
-            Self::Constant(_) | Self::Poisson(_) => NextRequest::NotBefore(due),
+            Self::Captured(schedule) if due <= now => NextRequest::Due(schedule.take()),
+            Self::Constant(_) | Self::Poisson(_) | Self::Captured(_) => NextRequest::NotBefore(due),
             Self::Closed => NextRequest::Due(now),
         }
     }
@@ -75,6 +83,7 @@ impl Pacing {
                 constant.before(until).saturating_sub(constant.before(from.max(constant.at)))
             }
             Self::Poisson(poisson) => poisson.untaken(from, until),
+            Self::Captured(schedule) => schedule.untaken(from, until),
         }
     }
 

@@ -5,6 +5,7 @@ use super::http_targets::http_request;
 use super::limits::check_limits;
 use super::load::Load;
 use super::login::Login;
+use super::redis::RedisLoad;
 use super::target::{Protocol, Scheme, Target};
 use super::transport::Transport;
 use super::values::VERSIONED_VALUE_MIN;
@@ -102,6 +103,8 @@ impl RunPlan {
             check_values: !args.no_check,
             ..Load::default()
         };
+        let database = if scheme == Scheme::Resp { target.database()? } else { None };
+        let load = RedisLoad::apply(load, &args, database).map_err(ExitError::misuse)?;
         let no_history = history_unsupported_reason(&load);
         if let (Some(_), Some(why)) = (&args.history, no_history) {
             return Err(ExitError::misuse(format!("--history {why}")));
@@ -115,6 +118,11 @@ impl RunPlan {
             spin: args.spin.unwrap_or(if args.cores.is_some() { SPIN } else { Duration::ZERO }),
             args,
         })
+    }
+
+    /// Returns whether the comparison with the server's counter covers only the calls of scripts.
+    pub(crate) fn counts_script_calls(&self) -> bool {
+        self.args.metric.is_none() && self.load.calls_scripts()
     }
 
     /// Builds a plan from the arguments in `line`, which is split at whitespace. Quoting is not supported. The seed defaults to 77.
@@ -141,6 +149,7 @@ fn history_unsupported_reason(load: &Load) -> Option<&'static str> {
         (Protocol::Http(_), ..) => {
             Some("records reads and writes of keys, so it does not support HTTP targets")
         }
+        _ if load.redis.is_some() => Some("supports neither --command nor --replay"),
         (_, false, ..) => Some("needs every key written before the run: leave out --no-preload"),
         (_, _, false, _) => {
             Some("needs values that contain their version: use a --value-size of at least 16")

@@ -4,6 +4,7 @@
 
 mod bootstrap;
 
+use super::command_table::compare_commands;
 use super::histogram_files::read_hlog;
 use crate::options::{CompareArgs, format_micros};
 use bootstrap::{Difference, RESAMPLES, SECONDS_MIN, differences};
@@ -56,6 +57,7 @@ pub(crate) fn compare(args: &CompareArgs) -> Result<u8, ExitError> {
     let fails_more = failed_b > failed_a + FAILED_MORE;
     let result = if fails_more { ", which counts as slower" } else { "" };
     println!("failed requests: {:.2} % and {:.2} %{result}", failed_a * 100.0, failed_b * 100.0);
+    print!("{}", compare_commands(&a.runs, &b.runs));
     let allowed = 1.0 + args.at_least / 100.0;
     Ok(if fails_more || found.iter().any(|found| found.from > allowed) { STATUS_SLOWER } else { 0 })
 }

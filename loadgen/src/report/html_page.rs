@@ -2,6 +2,7 @@
 //! phone. The page is built only from the files in the result directory, so it can be regenerated later, even from the
 //! files of earlier versions.
 
+use super::command_table::html_commands;
 use super::run_report::released_name;
 use super::series_table::Curve;
 use super::svg_chart::{Axis, Chart, Line, Mark, escaped};
@@ -34,6 +35,7 @@ fn page(folder: &Path) -> Result<String, String> {
             serde_json::from_str(&read(folder, "run.json")?).map_err(|error| format!("run.json: {error}"))?;
         title = unquoted(&run["target"]);
         summary(&run, &mut body);
+        body += &html_commands(&run);
         body += "<h2>Percentiles</h2>\n";
         body += &spectrum(folder)?.draw();
         timeline(folder, &run, &mut body)?;

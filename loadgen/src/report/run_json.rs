@@ -1,6 +1,7 @@
 //! Generates `run.json`. Other programs depend on it, so changing the name or meaning of a field requires a new schema
 //! number. New fields may be added.
 
+use super::command_table::{CommandRow, command_rows};
 use super::run_report::{Report, released_name};
 use crate::measurement::{CounterComparison, Environment, Percentiles, WriteCounts};
 use serde::Serialize;
@@ -30,6 +31,12 @@ struct RunJson<'a> {
     /// A message for each `--fail-if` condition that is true.
     failures: Vec<String>,
     latency_us: BTreeMap<&'a str, Percentiles>,
+    /// The results of each kind of request, with `--command` or `--replay`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    commands: BTreeMap<&'a str, CommandRow<'a>>,
+    /// How often a replay left out each command or kind of line.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    skipped: Option<&'a BTreeMap<String, u64>>,
     connect_us: Percentiles,
     hiccup_us: Percentiles,
     stalled_seconds: f64,
@@ -67,6 +74,8 @@ pub(crate) fn run_json(report: &Report) -> String {
         bytes_per_second: report.bytes_per_second(),
         failures: report.failures(),
         latency_us: latencies.chain([("own_delay", report.own_delay())]).collect(),
+        commands: command_rows(report),
+        skipped: report.plan.load.capture().map(|capture| &capture.skipped),
         connect_us: Percentiles::of(&statistics.latencies.connect),
         hiccup_us: Percentiles::of(&statistics.latencies.hiccup),
         stalled_seconds: statistics.stalled.as_secs_f64(),

@@ -1,5 +1,6 @@
 //! Formats the results of one run as a table that fits on one screen and ends with the verdict.
 
+use super::command_table::{capture_changes, describe_capture, write_command_table};
 use super::run_report::Report;
 use crate::measurement::{ErrorCounts, Percentiles, Statistics};
 use crate::options::{Arrival, KeyChoice, format_count, format_micros};
@@ -15,6 +16,7 @@ pub(crate) fn text_table(report: &Report) -> String {
     let (load, statistics) = (&report.plan.load, &report.statistics);
     line("target", report.plan.args.shown_target());
     line("load", describe_load(report));
+    load.capture().into_iter().flat_map(capture_changes).for_each(|(name, value)| line(name, value));
     line("operations", format!("seed {}, hash {}", load.seed, report.operations_hash));
     line("connections", connections(report));
     line("requests", format!("{} in {:.2} s", format_count(statistics.answered), report.seconds()));
@@ -52,7 +54,12 @@ pub(crate) fn text_table(report: &Report) -> String {
     if let Some(server) = report.server {
         let (counted, written) = (format_count(server.counted), format_count(server.written));
         let differ = if server.differ() { ": MISMATCH" } else { "" };
-        line("server", format!("counted {counted} requests, loadgen sent {written}{differ}"));
+        let unit = match load.redis {
+            Some(_) if report.plan.counts_script_calls() => "script calls",
+            Some(_) => "commands",
+            None => "requests",
+        };
+        line("server", format!("counted {counted} {unit}, loadgen sent {written}{differ}"));
     }
     if let Some(writes) = report.writes {
         let (acknowledged, lost) = (format_count(writes.acknowledged), format_count(writes.lost));
@@ -62,7 +69,7 @@ pub(crate) fn text_table(report: &Report) -> String {
         };
         line("writes", format!("{acknowledged} acknowledged, {lost} of them lost{unread}"));
     }
-    if !load.check_values {
+    if !load.check_values && load.redis.is_none() {
         line("checks", "values were not checked".to_owned());
     }
     let [_, _, p99, _, max] = Percentiles::of(&statistics.latencies.hiccup).formatted();
@@ -70,6 +77,7 @@ pub(crate) fn text_table(report: &Report) -> String {
     line("hiccups", format!("1 ms tick late by p99 {p99}, max {max}; stalled for {stalled} in total"));
     text.push('\n');
     latencies(report, &mut text);
+    write_command_table(report, &mut text);
     let _ = write!(text, "\n{}", report.verdict.lines());
     text
 }
@@ -82,6 +90,10 @@ fn describe_load(report: &Report) -> String {
         (Some(rate), Arrival::Poisson) => format!("{rate}/s (Poisson arrivals)"),
         (None, _) => "closed loop".to_owned(),
     };
+    if let Some(capture) = load.capture() {
+        let pacing = capture.speed.map_or(pacing, |factor| format!("speed {factor}"));
+        return format!("{pacing}, {}", describe_capture(capture));
+    }
     let choice = match load.key_choice {
         KeyChoice::Uniform => String::new(),
         choice => format!(", {choice}"),
@@ -95,7 +107,8 @@ fn describe_load(report: &Report) -> String {
     let mix = [("get", load.mix.get), ("set", load.mix.set), ("del", load.mix.del)];
     let mix: Vec<_> = mix.iter().filter(|(_, weight)| *weight > 0).map(|(n, w)| format!("{n}={w}")).collect();
     let keys = format!("{keys} keys of {key_size} bytes{choice}, values of {value_sizes} bytes");
-    format!("{pacing}, pipeline {pipeline}, {}, {keys}", mix.join(","))
+    let requests = load.redis.as_ref().map_or(mix.join(","), |redis| redis.names().join(", "));
+    format!("{pacing}, pipeline {pipeline}, {requests}, {keys}")
 }
 
 fn connections(report: &Report) -> String {

@@ -149,7 +149,7 @@ fn changed_figures(load: &Load, stats: &Statistics, stalled: f64) -> Vec<String>
         let (service, by) = (at(&times.service, 0.5), at(&times.read_delay, 0.5));
         changed.extend(describe("p50 of the service time", service, by, FIGURES[0].2));
     }
-    if load.rate.is_none() && stalled > CHANGE_MAX {
+    if load.rate.is_none() && stats.offered.is_none() && stalled > CHANGE_MAX {
         changed.push(format!("the rate is too low by {:.1} %", stalled * 100.0));
     }
     changed

@@ -34,7 +34,8 @@ impl Client {
         let Some(routing) = &mut self.routing else { return 0 };
         self.key.clear();
         write_key(&mut self.key, request.operation.key, self.load.key_size);
-        let node = routing.node_of(&self.key);
+        let key = self.redis.as_mut().map_or(&self.key[..], |redis| redis.routing_key(&request.operation));
+        let node = routing.node_of(key);
         routing.unreachable_streak =
             if self.connections.reaches(node) { 0 } else { routing.unreachable_streak.saturating_add(1) };
         node

@@ -89,6 +89,9 @@ impl Client {
             if kind == ErrorKind::Timeout { now.min(request.sent + self.load.timeout) } else { now };
         let times = RequestTimes::new(request.due, request.ready, request.sent, given_up, given_up);
         self.result.record_failure(kind, times, request.measured);
+        if let Some(of_command) = self.command_times(request) {
+            of_command.record_failure(times.response, None);
+        }
     }
 
     /// Counts the errors of a lost connection or a failed dial. A lost connection is reopened if the current stage still sends new

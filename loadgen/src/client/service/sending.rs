@@ -42,10 +42,15 @@ impl Client {
             && self.connections.thinking_until().is_none()
     }
 
+    fn is_replay(&self) -> bool {
+        self.redis.as_ref().is_some_and(|redis| redis.is_replay())
+    }
+
     /// Returns whether another request can be sent or, in a cluster, queued for its node.
     #[inline]
     fn has_room(&mut self) -> bool {
         match self.routing {
+            None if self.is_replay() => self.replay_connection().is_some(),
             None => self.connections.longest_free(0).is_some(),
             Some(_) => self.in_flight() < self.cluster_capacity(),
         }
@@ -79,6 +84,10 @@ impl Client {
                 return self.open_resting(cx);
             }
             let Some((due, measured)) = self.take_due(cx) else { return };
+            if self.is_replay() {
+                self.replay_next(due, measured, cx);
+                continue;
+            }
             let operation = self.operations.next();
             self.send(Request::new(operation, due, cx.now(), measured), cx);
         }
@@ -152,6 +161,12 @@ impl Client {
         request: Request,
         cx: &mut impl Context<Message = Message>,
     ) {
+        if self.redis.is_some() {
+            let request = self.write_commands((index, conn), request, cx);
+            return self
+                .connections
+                .on_sent(index, Request { ready: request.ready.max(free_since), ..request });
+        }
         let Operation { kind, key, version } = request.operation;
         self.message.clear();
         self.key.clear();

@@ -6,7 +6,7 @@ use crate::client::dialler::{NextDial, dial};
 use crate::client::key_scan::KeyScan;
 use crate::client::message::Message;
 use crate::measurement::{ErrorKind, TICK};
-use crate::plan::{MeasurementWindow, Pacing, Stage};
+use crate::plan::{Capture, MeasurementWindow, Pacing, Stage};
 use machine::{Context, CoreId, Instant};
 use std::time::Duration;
 
@@ -115,7 +115,7 @@ impl Client {
         let from = self.window.from;
         let unsent = if self.requests_left == Some(0) { 0 } else { self.pacing.untaken(from, until) };
         let rate = self.load.rate.map_or(1.0, |rate| rate.per_second() / f64::from(self.cores));
-        self.result.record_unsent(unsent, rate);
+        self.result.record_unsent(unsent, self.load.capture().and_then(Capture::rate).unwrap_or(rate));
         self.discard_backlog(cx.now());
         self.result.offered = self.pacing.is_open_loop().then_some(self.taken + unsent);
         self.result.measured = Some(until.since(from));

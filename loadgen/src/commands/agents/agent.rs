@@ -148,6 +148,7 @@ fn plan(arguments: &[String], seed: u64, agent: &AgentArgs) -> Result<RunPlan, S
     let mut args = parse_run(arguments).map_err(|error| error.sentence)?;
     if args.http.reads_files()
         || args.tls.reads_files()
+        || args.redis.reads_files()
         || args.out.is_some()
         || args.events.is_some()
         || args.history.is_some()

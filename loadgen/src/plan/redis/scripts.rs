@@ -1,0 +1,84 @@
+//! The Lua scripts and function libraries that are loaded into the server before a run.
+
+use super::words::{Words, is_among};
+use crate::options::text_file::read_bytes;
+use sha1::{Digest as _, Sha1};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+#[derive(Debug, Default)]
+pub(super) struct Scripts {
+    /// The source of each script and library, by its digest.
+    sources: BTreeMap<String, Vec<u8>>,
+    /// The scripts that a capture has sent with `EVAL`. They are loaded only if it also calls them by their digest.
+    evaluated: BTreeMap<String, Vec<u8>>,
+    /// The digests of the `--script` files, in the order of the options.
+    pub(super) of_files: Vec<String>,
+}
+
+/// Returns whether the command with this upper-case name runs a script or a function.
+pub(crate) fn is_script_call(name: &str) -> bool {
+    is_among(name, "EVAL EVAL_RO EVALSHA EVALSHA_RO FCALL FCALL_RO")
+}
+
+/// Returns the name by which `EVALSHA` refers to a script.
+pub(super) fn digest(source: &[u8]) -> String {
+    data_encoding::HEXLOWER.encode(&Sha1::digest(source))
+}
+
+/// A library is recognized by the name in its first line, such as `#!lua name=queue`.
+fn is_library(source: &[u8]) -> bool {
+    let first_line = source.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    first_line.starts_with(b"#!") && contains(first_line, b" name=")
+}
+
+fn contains(text: &[u8], part: &[u8]) -> bool {
+    text.windows(part.len().max(1)).any(|window| window == part)
+}
+
+impl Scripts {
+    /// Reads the files unchanged, because a digest depends on every byte.
+    pub(super) fn read(files: &[PathBuf]) -> Result<Self, String> {
+        let mut scripts = Self::default();
+        for file in files {
+            let source = read_bytes(file).map_err(|why| format!("--script {}: {why}", file.display()))?;
+            let digest = scripts.add(&source);
+            scripts.of_files.push(digest);
+        }
+        Ok(scripts)
+    }
+
+    /// Adds a script or a library, and returns its digest.
+    pub(super) fn add(&mut self, source: &[u8]) -> String {
+        let digest = digest(source);
+        self.sources.entry(digest.clone()).or_insert_with(|| source.to_vec());
+        digest
+    }
+
+    /// Remembers a script for [`require`](Self::require), and returns its digest.
+    pub(super) fn add_evaluated(&mut self, source: &[u8]) -> String {
+        let digest = digest(source);
+        self.evaluated.entry(digest.clone()).or_insert_with(|| source.to_vec());
+        digest
+    }
+
+    /// Makes sure that a script is loaded before the run. Returns false if its source is unknown.
+    pub(super) fn require(&mut self, digest: &str) -> bool {
+        self.sources.extend(self.evaluated.remove_entry(digest));
+        self.sources.contains_key(digest)
+    }
+
+    /// Returns whether a library contains the name in quotes, as it does when it registers the function.
+    pub(super) fn has_function(&self, name: &[u8]) -> bool {
+        let quoted = [b"'", b"\""].map(|quote| [&quote[..], name, &quote[..]].concat());
+        let mut libraries = self.sources.values().filter(|source| is_library(source));
+        libraries.any(|source| quoted.iter().any(|name| contains(source, name)))
+    }
+
+    pub(super) fn load_commands(&self) -> impl Iterator<Item = Words> {
+        self.sources.values().map(|source| {
+            let command = if is_library(source) { "FUNCTION LOAD REPLACE" } else { "SCRIPT LOAD" };
+            command.split(' ').map(Vec::from).chain([source.clone()]).collect()
+        })
+    }
+}

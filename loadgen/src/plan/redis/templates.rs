@@ -1,0 +1,263 @@
+//! Parses the templates of `--command`, and writes requests from them.
+
+use super::Shape;
+use super::scripts::{Scripts, is_script_call};
+use super::words::{UNPAIRED, Words, has_keyword, is_among, name_of, split_commands};
+use crate::options::{KeyChoice, OperationKind, RedisArgs, ValueSizes};
+use crate::plan::keys::KeyPicker;
+use crate::plan::values::scramble;
+use crate::plan::{Load, Operation, value_size, write_key, write_value};
+use machine::{Rng, Seed};
+use wire::resp::{Version, Writer};
+
+/// The number of keys that one request can name: `{key}`, and `{key2}` to `{key9}`.
+const KEYS_MAX: usize = 9;
+
+#[derive(Debug)]
+pub(crate) struct Templates {
+    /// Each template, with the sum of the weights up to and including its own.
+    weighted: Vec<(u64, Template)>,
+    preload: Option<Template>,
+    pub(super) names: Vec<String>,
+    /// The templates as they were typed.
+    pub(crate) text: String,
+}
+
+#[derive(Debug)]
+pub(crate) struct Template {
+    commands: Vec<Vec<Argument>>,
+    /// The argument that selects the node of a cluster.
+    routing_key: Argument,
+    /// The highest number of a key placeholder, and at least 1.
+    keys: usize,
+    pub(crate) shape: Shape,
+}
+
+type Argument = Vec<Piece>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Piece {
+    Text(Vec<u8>),
+    /// One of the request's keys, numbered from 0.
+    Key(usize),
+    Value,
+    Number,
+    Id,
+}
+
+impl Templates {
+    pub(super) fn parse(options: &RedisArgs, scripts: &Scripts) -> Result<Self, String> {
+        let (mut weighted, mut names, mut sum) = (Vec::new(), Vec::new(), 0);
+        for (index, text) in options.command.iter().enumerate() {
+            let (weight, name, template) = parse(text, index, scripts)
+                .map_err(|why| format!("--command number {}: {why}", index + 1))?;
+            sum += u64::from(weight);
+            weighted.push((sum, template));
+            names.push(if names.contains(&name) { format!("{name} #{}", index + 1) } else { name });
+        }
+        if sum == 0 {
+            return Err("at least one --command needs a weight above 0".to_owned());
+        }
+        let preload = options.preload_command.as_ref().map(|text| parse(text, 0, scripts)).transpose();
+        let preload =
+            preload.map_err(|why| format!("--preload-command: {why}"))?.map(|(.., template)| template);
+        Ok(Self { weighted, preload, names, text: options.command.join(" | ") })
+    }
+
+    /// Returns the template of an operation. The choice depends only on the seed and the operation, so it is the same when the reply is
+    /// read. An operation with version 0 preloads its key.
+    #[inline]
+    pub(crate) fn of(&self, operation: &Operation, seed: u64) -> &Template {
+        if let (0, Some(preload)) = (operation.version, &self.preload) {
+            return preload;
+        }
+        let sum = self.weighted.last().map_or(1, |(sum, _)| *sum);
+        let random = scramble(scramble(seed).wrapping_add(operation.version)) % sum;
+        &self.weighted[self.weighted.partition_point(|(until, _)| *until <= random)].1
+    }
+
+    pub(super) fn calls_scripts(&self) -> bool {
+        let mut all = self.weighted.iter().map(|(_, template)| template).chain(&self.preload);
+        all.any(|template| template.shape.script_calls > 0)
+    }
+}
+
+/// Returns the weight of a template, its name in reports, and the template.
+fn parse(text: &str, name: usize, scripts: &Scripts) -> Result<(u32, String, Template), String> {
+    let (weight, text) = match text.trim().split_once(char::is_whitespace) {
+        Some((first, rest))
+            if !first.starts_with(|first: char| first.is_alphabetic() || "\"'_".contains(first)) =>
+        {
+            (first.parse().map_err(|_| format!("the weight {first} is not a whole number"))?, rest)
+        }
+        _ => (1, text),
+    };
+    let words = split_commands(text.as_bytes())?;
+    let names: Vec<String> = words.iter().map(|words| name_of(words)).collect();
+    check(&words, &names)?;
+    let mut commands = Vec::new();
+    for (words, name) in words.iter().zip(&names) {
+        // In Lua, `{key}` is a table, so the source of a script has no placeholders.
+        let argument = |(index, word): (usize, &Vec<u8>)| match index == 1 && is_among(name, "EVAL EVAL_RO") {
+            true => Ok(vec![Piece::Text(word.clone())]),
+            false => pieces(word, scripts),
+        };
+        commands.push(words.iter().enumerate().map(argument).collect::<Result<Vec<_>, _>>()?);
+    }
+    let key_of = |piece: &Piece| if let Piece::Key(index) = piece { Some(*index) } else { None };
+    let keys = 1 + commands.iter().flatten().flatten().filter_map(key_of).max().unwrap_or(0);
+    let routing_key = commands.iter().zip(&names).find_map(|(arguments, name)| first_key(name, arguments));
+    let shape = Shape {
+        name,
+        commands: commands.len() as u32,
+        script_calls: names.iter().filter(|name| is_script_call(name)).count() as u32,
+        has_transaction: names.iter().any(|name| name == "EXEC"),
+    };
+    let routing_key = routing_key.cloned().unwrap_or_default();
+    Ok((weight, names.join(" "), Template { commands, routing_key, keys, shape }))
+}
+
+/// Returns the argument that is the command's first key. For a rare command, this may be another argument; the cluster then redirects the
+/// request.
+fn first_key<'a>(name: &str, arguments: &'a [Argument]) -> Option<&'a Argument> {
+    let is_streams = |argument: &Argument| matches!(&argument[..], [Piece::Text(text)] if text.eq_ignore_ascii_case(b"STREAMS"));
+    arguments.get(match name {
+        _ if is_script_call(name) || is_among(name, "BLMPOP BZMPOP") => 3,
+        _ if is_among(name, "BITOP LMPOP ZMPOP SINTERCARD ZINTERCARD ZDIFF ZINTER ZUNION") => 2,
+        _ if is_among(name, "OBJECT MEMORY XGROUP XINFO") => 2,
+        "XREAD" | "XREADGROUP" => arguments.iter().position(is_streams)? + 1,
+        _ => 1,
+    })
+}
+
+/// Refuses requests that would disturb the following requests on the connection.
+fn check(commands: &[Words], names: &[String]) -> Result<(), String> {
+    const TRANSACTION: &str = "write a whole transaction in one template, such as 'MULTI; INCR {key}; EXEC'";
+    let mut is_in_transaction = false;
+    for (words, name) in commands.iter().zip(names) {
+        let has_password = (1..words.len()).any(|index| has_keyword(words, index, "AUTH"));
+        match (name.as_str(), is_in_transaction) {
+            ("MULTI", false) | ("EXEC" | "DISCARD", true) => is_in_transaction = !is_in_transaction,
+            ("MULTI" | "EXEC" | "DISCARD", _) => return Err(TRANSACTION.to_owned()),
+            _ if name == "AUTH" || name == "HELLO" && has_password => {
+                return Err(
+                    "give the credentials with the target, so that reports do not show them".to_owned()
+                );
+            }
+            _ if is_among(name, UNPAIRED) || name == "CLIENT" && has_keyword(words, 1, "REPLY") => {
+                return Err(format!(
+                    "{name} cannot be measured, because it does not leave one reply per command"
+                ));
+            }
+            _ => {}
+        }
+    }
+    match (commands.is_empty(), is_in_transaction) {
+        (true, _) => Err("the template has no command".to_owned()),
+        (_, true) => Err(TRANSACTION.to_owned()),
+        (false, false) => Ok(()),
+    }
+}
+
+fn pieces(mut word: &[u8], scripts: &Scripts) -> Result<Argument, String> {
+    let mut pieces = Vec::new();
+    while let Some(&byte) = word.first() {
+        let found = placeholder(word, scripts)?;
+        word = &word[found.as_ref().map_or(1, |(_, length)| *length)..];
+        match (found, pieces.last_mut()) {
+            (Some((piece, _)), _) => pieces.push(piece),
+            (None, Some(Piece::Text(text))) => text.push(byte),
+            (None, _) => pieces.push(Piece::Text(vec![byte])),
+        }
+    }
+    Ok(pieces)
+}
+
+/// Returns the placeholder with which `text` begins, and its length. `__key__` and `__data__` are the spellings of memtier_benchmark.
+fn placeholder(text: &[u8], scripts: &Scripts) -> Result<Option<(Piece, usize)>, String> {
+    let sha = |index: usize| match scripts.of_files.get(index) {
+        Some(digest) => Ok(Piece::Text(digest.clone().into_bytes())),
+        None => Err(format!("it refers to --script number {}, which was not given", index + 1)),
+    };
+    Ok(Some(match text {
+        [b'{', b'k', b'e', b'y', digit @ b'1'..=b'9', b'}', ..] => (Piece::Key(usize::from(digit - b'1')), 6),
+        [b'{', b's', b'h', b'a', digit @ b'1'..=b'9', b'}', ..] => (sha(usize::from(digit - b'1'))?, 6),
+        _ if text.starts_with(b"{sha}") => (sha(0)?, 5),
+        _ if text.starts_with(b"{key}") => (Piece::Key(0), 5),
+        _ if text.starts_with(b"__key__") => (Piece::Key(0), 7),
+        _ if text.starts_with(b"{value}") => (Piece::Value, 7),
+        _ if text.starts_with(b"__data__") => (Piece::Value, 8),
+        _ if text.starts_with(b"{number}") => (Piece::Number, 8),
+        _ if text.starts_with(b"{id}") => (Piece::Id, 4),
+        _ => return Ok(None),
+    }))
+}
+
+/// Fills in templates on one core.
+#[derive(Debug)]
+pub(crate) struct TemplateWriter {
+    key_size: usize,
+    key_count: u64,
+    value_sizes: ValueSizes,
+    is_sequential: bool,
+    /// Draws `{key2}` to `{key9}`.
+    picker: KeyPicker,
+    rng: Rng,
+    argument: Vec<u8>,
+}
+
+impl TemplateWriter {
+    pub(crate) fn new(load: &Load, core: u16, cores: u16) -> Self {
+        Self {
+            key_size: load.key_size,
+            key_count: load.keys,
+            value_sizes: load.value_sizes.clone(),
+            is_sequential: load.key_choice == KeyChoice::Sequential,
+            picker: KeyPicker::new(load.key_choice, load.keys, core, cores),
+            rng: Seed::new(load.seed).derive("core", u64::from(core)).stream("further keys"),
+            argument: Vec::new(),
+        }
+    }
+
+    pub(crate) fn write(&mut self, template: &Template, operation: &Operation, into: &mut Vec<u8>) {
+        let mut keys = [operation.key; KEYS_MAX];
+        for (distance, key) in (1..).zip(&mut keys[1..template.keys]) {
+            *key = match self.is_sequential {
+                true => (operation.key + distance) % self.key_count,
+                false => self.picker.draw(OperationKind::Get, &mut self.rng),
+            };
+        }
+        let mut writer = Writer::new(into, Version::Two);
+        for command in &template.commands {
+            writer.array(command.len());
+            for argument in command {
+                match &argument[..] {
+                    [Piece::Text(text)] => writer.bulk(text),
+                    pieces => writer.bulk(self.fill(pieces, operation, &keys)),
+                }
+            }
+        }
+    }
+
+    /// Returns the key that selects the request's node. The further keys of a request must be in the same slot as `{key}`, so their
+    /// values do not matter here.
+    pub(crate) fn routing_key(&mut self, template: &Template, operation: &Operation) -> &[u8] {
+        self.fill(&template.routing_key, operation, &[operation.key; KEYS_MAX])
+    }
+
+    fn fill(&mut self, pieces: &[Piece], operation: &Operation, keys: &[u64; KEYS_MAX]) -> &[u8] {
+        let Operation { key, version, .. } = *operation;
+        let into = &mut self.argument;
+        into.clear();
+        for piece in pieces {
+            match piece {
+                Piece::Text(text) => into.extend_from_slice(text),
+                Piece::Key(index) => write_key(into, keys[*index], self.key_size),
+                Piece::Value => write_value(into, key, version, value_size(&self.value_sizes, key, version)),
+                Piece::Number => into.extend_from_slice(itoa::Buffer::new().format(key).as_bytes()),
+                Piece::Id => into.extend_from_slice(itoa::Buffer::new().format(version).as_bytes()),
+            }
+        }
+        into
+    }
+}
