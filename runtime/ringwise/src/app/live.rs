@@ -15,6 +15,7 @@ pub use writers::{BodyWriter, Events, Socket};
 
 use super::error::HttpError;
 use super::handle::Core;
+use super::parked::Parked;
 use super::response::Response;
 use super::tasks::{BoxFuture, Tasks};
 use machine::{ConnId, Context};
