@@ -50,7 +50,9 @@ impl RedisRequests {
     /// Returns the key that selects the operation's node in a cluster.
     pub(super) fn routing_key(&mut self, operation: &Operation) -> &[u8] {
         match &self.load.source {
-            Source::Templates(all) => self.writer.routing_key(all.of(operation, self.seed), operation),
+            Source::Templates(all) => {
+                self.writer.routing_key(all.of(operation.version, self.seed), operation)
+            }
             Source::Capture(_) => unreachable!("a capture is never replayed against a cluster"),
         }
     }
@@ -58,7 +60,7 @@ impl RedisRequests {
     /// In a replay, the `key` of an operation is the index of its request.
     fn shape(&self, operation: &Operation) -> Shape {
         match &self.load.source {
-            Source::Templates(all) => all.of(operation, self.seed).shape,
+            Source::Templates(all) => all.of(operation.version, self.seed).shape,
             Source::Capture(capture) => capture.requests[operation.key as usize].shape,
         }
     }
@@ -67,7 +69,9 @@ impl RedisRequests {
     fn write(&mut self, index: u32, operation: &Operation, into: &mut Vec<u8>) -> Shape {
         let mut shape = self.shape(operation);
         match &self.load.source {
-            Source::Templates(all) => self.writer.write(all.of(operation, self.seed), operation, into),
+            Source::Templates(all) => {
+                self.writer.write(all.of(operation.version, self.seed), operation, into)
+            }
             Source::Capture(capture) => {
                 let request = &capture.requests[operation.key as usize];
                 if let Some(database) = request.database

@@ -1,17 +1,10 @@
-//! Parses the templates of `--command`, and writes requests from them.
+//! Parses the templates of `--command`.
 
 use super::Shape;
 use super::scripts::{Scripts, is_script_call};
 use super::words::{UNPAIRED, Words, has_keyword, is_among, name_of, split_commands};
-use crate::options::{KeyChoice, OperationKind, RedisArgs, ValueSizes};
-use crate::plan::keys::KeyPicker;
+use crate::options::RedisArgs;
 use crate::plan::values::scramble;
-use crate::plan::{Load, Operation, value_size, write_key, write_value};
-use machine::{Rng, Seed};
-use wire::resp::{Version, Writer};
-
-/// The number of keys that one request can name: `{key}`, and `{key2}` to `{key9}`.
-const KEYS_MAX: usize = 9;
 
 #[derive(Debug)]
 pub(crate) struct Templates {
@@ -25,18 +18,18 @@ pub(crate) struct Templates {
 
 #[derive(Debug)]
 pub(crate) struct Template {
-    commands: Vec<Vec<Argument>>,
+    pub(super) commands: Vec<Vec<Argument>>,
     /// The argument that selects the node of a cluster.
-    routing_key: Argument,
+    pub(super) routing_key: Argument,
     /// The highest number of a key placeholder, and at least 1.
-    keys: usize,
+    pub(super) keys: usize,
     pub(crate) shape: Shape,
 }
 
 type Argument = Vec<Piece>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Piece {
+pub(super) enum Piece {
     Text(Vec<u8>),
     /// One of the request's keys, numbered from 0.
     Key(usize),
@@ -64,15 +57,15 @@ impl Templates {
         Ok(Self { weighted, preload, names, text: options.command.join(" | ") })
     }
 
-    /// Returns the template of an operation. The choice depends only on the seed and the operation, so it is the same when the reply is
+    /// Returns the template of the operation with this version. The choice is a hash of the arguments, so it is the same when the reply is
     /// read. An operation with version 0 preloads its key.
     #[inline]
-    pub(crate) fn of(&self, operation: &Operation, seed: u64) -> &Template {
-        if let (0, Some(preload)) = (operation.version, &self.preload) {
+    pub(crate) fn of(&self, version: u64, seed: u64) -> &Template {
+        if let (0, Some(preload)) = (version, &self.preload) {
             return preload;
         }
         let sum = self.weighted.last().map_or(1, |(sum, _)| *sum);
-        let random = scramble(scramble(seed).wrapping_add(operation.version)) % sum;
+        let random = scramble(scramble(seed).wrapping_add(version)) % sum;
         &self.weighted[self.weighted.partition_point(|(until, _)| *until <= random)].1
     }
 
@@ -191,73 +184,4 @@ fn placeholder(text: &[u8], scripts: &Scripts) -> Result<Option<(Piece, usize)>,
         _ if text.starts_with(b"{id}") => (Piece::Id, 4),
         _ => return Ok(None),
     }))
-}
-
-/// Fills in templates on one core.
-#[derive(Debug)]
-pub(crate) struct TemplateWriter {
-    key_size: usize,
-    key_count: u64,
-    value_sizes: ValueSizes,
-    is_sequential: bool,
-    /// Draws `{key2}` to `{key9}`.
-    picker: KeyPicker,
-    rng: Rng,
-    argument: Vec<u8>,
-}
-
-impl TemplateWriter {
-    pub(crate) fn new(load: &Load, core: u16, cores: u16) -> Self {
-        Self {
-            key_size: load.key_size,
-            key_count: load.keys,
-            value_sizes: load.value_sizes.clone(),
-            is_sequential: load.key_choice == KeyChoice::Sequential,
-            picker: KeyPicker::new(load.key_choice, load.keys, core, cores),
-            rng: Seed::new(load.seed).derive("core", u64::from(core)).stream("further keys"),
-            argument: Vec::new(),
-        }
-    }
-
-    pub(crate) fn write(&mut self, template: &Template, operation: &Operation, into: &mut Vec<u8>) {
-        let mut keys = [operation.key; KEYS_MAX];
-        for (distance, key) in (1..).zip(&mut keys[1..template.keys]) {
-            *key = match self.is_sequential {
-                true => (operation.key + distance) % self.key_count,
-                false => self.picker.draw(OperationKind::Get, &mut self.rng),
-            };
-        }
-        let mut writer = Writer::new(into, Version::Two);
-        for command in &template.commands {
-            writer.array(command.len());
-            for argument in command {
-                match &argument[..] {
-                    [Piece::Text(text)] => writer.bulk(text),
-                    pieces => writer.bulk(self.fill(pieces, operation, &keys)),
-                }
-            }
-        }
-    }
-
-    /// Returns the key that selects the request's node. The further keys of a request must be in the same slot as `{key}`, so their
-    /// values do not matter here.
-    pub(crate) fn routing_key(&mut self, template: &Template, operation: &Operation) -> &[u8] {
-        self.fill(&template.routing_key, operation, &[operation.key; KEYS_MAX])
-    }
-
-    fn fill(&mut self, pieces: &[Piece], operation: &Operation, keys: &[u64; KEYS_MAX]) -> &[u8] {
-        let Operation { key, version, .. } = *operation;
-        let into = &mut self.argument;
-        into.clear();
-        for piece in pieces {
-            match piece {
-                Piece::Text(text) => into.extend_from_slice(text),
-                Piece::Key(index) => write_key(into, keys[*index], self.key_size),
-                Piece::Value => write_value(into, key, version, value_size(&self.value_sizes, key, version)),
-                Piece::Number => into.extend_from_slice(itoa::Buffer::new().format(key).as_bytes()),
-                Piece::Id => into.extend_from_slice(itoa::Buffer::new().format(version).as_bytes()),
-            }
-        }
-        into
-    }
 }

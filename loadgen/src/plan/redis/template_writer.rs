@@ -1,0 +1,80 @@
+//! Writes the requests of `--command`, with their placeholders filled in.
+
+use super::templates::{Piece, Template};
+use crate::options::{KeyChoice, OperationKind, ValueSizes};
+use crate::plan::keys::KeyPicker;
+use crate::plan::{Load, Operation, value_size, write_key, write_value};
+use machine::{Rng, Seed};
+use wire::resp::{Version, Writer};
+
+/// The number of keys that one request can name: `{key}`, and `{key2}` to `{key9}`.
+const KEYS_MAX: usize = 9;
+
+/// Fills in templates on one core.
+#[derive(Debug)]
+pub(crate) struct TemplateWriter {
+    key_size: usize,
+    key_count: u64,
+    value_sizes: ValueSizes,
+    is_sequential: bool,
+    /// Draws `{key2}` to `{key9}`.
+    picker: KeyPicker,
+    rng: Rng,
+    argument: Vec<u8>,
+}
+
+impl TemplateWriter {
+    pub(crate) fn new(load: &Load, core: u16, cores: u16) -> Self {
+        Self {
+            key_size: load.key_size,
+            key_count: load.keys,
+            value_sizes: load.value_sizes.clone(),
+            is_sequential: load.key_choice == KeyChoice::Sequential,
+            picker: KeyPicker::new(load.key_choice, load.keys, core, cores),
+            rng: Seed::new(load.seed).derive("core", u64::from(core)).stream("further keys"),
+            argument: Vec::new(),
+        }
+    }
+
+    pub(crate) fn write(&mut self, template: &Template, operation: &Operation, into: &mut Vec<u8>) {
+        let mut keys = [operation.key; KEYS_MAX];
+        for (distance, key) in (1..).zip(&mut keys[1..template.keys]) {
+            *key = match self.is_sequential {
+                true => (operation.key + distance) % self.key_count,
+                false => self.picker.draw(OperationKind::Get, &mut self.rng),
+            };
+        }
+        let mut writer = Writer::new(into, Version::Two);
+        for command in &template.commands {
+            writer.array(command.len());
+            for argument in command {
+                match &argument[..] {
+                    [Piece::Text(text)] => writer.bulk(text),
+                    pieces => writer.bulk(self.fill(pieces, operation, &keys)),
+                }
+            }
+        }
+    }
+
+    /// Returns the key that selects the request's node. The further keys of a request must be in the same slot as `{key}`, so their
+    /// values do not matter here.
+    pub(crate) fn routing_key(&mut self, template: &Template, operation: &Operation) -> &[u8] {
+        self.fill(&template.routing_key, operation, &[operation.key; KEYS_MAX])
+    }
+
+    fn fill(&mut self, pieces: &[Piece], operation: &Operation, keys: &[u64; KEYS_MAX]) -> &[u8] {
+        let Operation { key, version, .. } = *operation;
+        let into = &mut self.argument;
+        into.clear();
+        for piece in pieces {
+            match piece {
+                Piece::Text(text) => into.extend_from_slice(text),
+                Piece::Key(index) => write_key(into, keys[*index], self.key_size),
+                Piece::Value => write_value(into, key, version, value_size(&self.value_sizes, key, version)),
+                Piece::Number => into.extend_from_slice(itoa::Buffer::new().format(key).as_bytes()),
+                Piece::Id => into.extend_from_slice(itoa::Buffer::new().format(version).as_bytes()),
+            }
+        }
+        into
+    }
+}
