@@ -167,7 +167,7 @@ impl Storage for Cluster {
             Sizes { command_max: BATCH_BYTES + PREPARATION_BYTES_MAX, slack_bytes: Some(slack_bytes) };
         let me = cx.shard().node;
         // The time keeps the IDs of batches distinct across restarts, even if the seed is fixed.
-        let first_id = cx.seed().stream("batches").next_u64() ^ (cx.wall_time().millis() << 20) as u64;
+        let first_id = cx.seed().stream("batches").next_u64() ^ (cx.wall_time().millis() << 20);
         Some(Self {
             me,
             replica: Replica::with_sizes(&config, sizes, cx),
