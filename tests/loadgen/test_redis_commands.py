@@ -98,6 +98,8 @@ def test_a_transaction_goes_to_the_node_of_its_first_key():
         ("EVALSHA {sha} 0", "--script number 1, which was not given"),
         ("0.5 GET a", "the weight 0.5 is not a whole number"),
         ("GET 'a", "a quote is not closed"),
+        ("MIGRATE h 1 {key} 0 9 AUTH2 u p", "must not contain a password"),
+        ("CONFIG SET requirepass p", "must not contain a password"),
     ],
 )
 def test_wrong_templates_are_refused(template, message):

@@ -57,6 +57,15 @@ fn in_url(url: &str) -> Secrets {
     secrets
 }
 
+fn in_words(text: &str) -> Secrets {
+    let mut start = 0;
+    let find = |word: &str| {
+        start += word.len() + 1;
+        shifted(in_url(word), start - word.len() - 1)
+    };
+    text.split(' ').flat_map(find).collect()
+}
+
 fn in_form(form: &str) -> Secrets {
     let mut start = 0;
     let find = |field: &str| {
@@ -111,6 +120,7 @@ pub(super) fn in_arguments(arguments: &[String]) -> Vec<Secrets> {
         let secrets = match option {
             "--header" => in_header(value),
             "--body" => in_body(value),
+            "--command" | "--preload-command" => in_words(value),
             _ => in_url(value),
         };
         all.push(shifted(secrets, argument.len() - value.len()));
@@ -174,6 +184,10 @@ mod tests {
             ("-HAuthorization: Bearer token", "-HAuthorization: ***"),
             ("-LH|Cookie: a=b; c=d|--header=X-Api-Key:x", "-LH|Cookie: ***|--header=X-Api-Key:***"),
             ("--header|Referer: http://h/?token=x", "--header|Referer: http://h/?token=***"),
+            (
+                "--command|HSET k a https://h b a@b c http://u:p@h",
+                "--command|HSET k a https://h b a@b c http://u:***@h",
+            ),
             ("--body|user=a&password=b", "--body|user=a&password=***"),
             (r#"--body|{"a":"token","password": "b\"c"}"#, r#"--body|{"a":"token","password": "***"}"#),
         ] {

@@ -160,7 +160,7 @@ impl<'a> Target<'a> {
             ));
         }
         match (path.trim_matches('/'), self.scheme) {
-            ("", _) | ("0", Scheme::Resp | Scheme::Cluster) => Ok(None),
+            ("", _) | ("0", Scheme::Cluster) => Ok(None),
             (number, Scheme::Resp) if number.parse::<u32>().is_ok() => Ok(number.parse().ok()),
             _ => Err(ExitError::misuse(
                 "the target's path is not a valid database: only redis:// and resp:// take a number, as in redis://host/2",
@@ -245,7 +245,7 @@ mod tests {
     fn urls_of_redis_cli_are_accepted() {
         for (text, address, login, database) in [
             ("redis://", "127.0.0.1:6379", None, None),
-            ("redis://:7000/0", "127.0.0.1:7000", None, None),
+            ("redis://:7000/0", "127.0.0.1:7000", None, Some(0)),
             ("redis:///3?protocol=3", "127.0.0.1:6379", None, Some(3)),
             ("valkey://open@h", "h:6379", Some(":open"), None),
             ("valkeys://me:a/b?c#d@[::1]:1/2", "[::1]:1", Some("me:a/b?c#d"), Some(2)),

@@ -187,7 +187,7 @@ impl Client {
             _ => None,
         };
         if let Some(message) = error {
-            redis.errors.entry(index).or_insert_with(|| message.to_vec());
+            redis.errors.entry(index).or_insert_with(|| without_arguments(message).to_vec());
         }
         if oldest.earlier_replies > 0 {
             oldest.earlier_replies -= 1;
@@ -201,8 +201,7 @@ impl Client {
             if self.on_cluster_error(index, request, message, cx) {
                 return false;
             }
-            let is_login = request.purpose == Purpose::Preparation;
-            self.result.record_refusal(if is_login { without_arguments(message) } else { message });
+            self.result.record_refusal(message);
         }
         if is_operation {
             let is_null =

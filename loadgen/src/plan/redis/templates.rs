@@ -128,14 +128,19 @@ fn check(commands: &[Words], names: &[String]) -> Result<(), String> {
     const TRANSACTION: &str = "write a whole transaction in one template, such as 'MULTI; INCR {key}; EXEC'";
     let mut is_in_transaction = false;
     for (words, name) in commands.iter().zip(names) {
-        let has_password = (1..words.len()).any(|index| has_keyword(words, index, "AUTH"));
+        let has = |keyword| (1..words.len()).any(|index| has_keyword(words, index, keyword));
+        let has_password = match name.split(['|', ' ']).next().unwrap_or_default() {
+            "AUTH" => true,
+            "HELLO" | "MIGRATE" => has("AUTH") || has("AUTH2"),
+            "ACL" => has("SETUSER"),
+            "CONFIG" => has("SET") && (has("REQUIREPASS") || has("MASTERAUTH")),
+            _ => false,
+        };
         match (name.as_str(), is_in_transaction) {
             ("MULTI", false) | ("EXEC" | "DISCARD", true) => is_in_transaction = !is_in_transaction,
             ("MULTI" | "EXEC" | "DISCARD", _) => return Err(TRANSACTION.to_owned()),
-            _ if name == "AUTH" || name == "HELLO" && has_password => {
-                return Err(
-                    "give the credentials with the target, so that reports do not show them".to_owned()
-                );
+            _ if has_password => {
+                return Err("a template must not contain a password, because reports show it; give the credentials with the target".to_owned());
             }
             _ if is_among(name, UNPAIRED) || name == "CLIENT" && has_keyword(words, 1, "REPLY") => {
                 return Err(format!(
