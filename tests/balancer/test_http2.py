@@ -44,6 +44,7 @@ def send_until_blocked(connection, unit):
 def test_curl_nghttp_and_h2load_work_with_and_without_tls(tmp_path):
     log = tmp_path / "access.log"
     with Balancer(*TLS, "--replicas", "1", "--access-log", log) as balancer:
+        balancer.settled(1)
         secure = f"https://{balancer.keys['tls']}"
         assert curl(f"{secure}/home") == curl("--http2-prior-knowledge", f"{balancer.site}/home") == "2 200"
         assert curl(f"{secure}/rep") == curl(f"https://{balancer.keys['admin']}/healthz") == "2 200"
@@ -58,6 +59,7 @@ def test_curl_nghttp_and_h2load_work_with_and_without_tls(tmp_path):
 
 def test_http2_can_be_switched_off():
     with Balancer(*TLS, "--replicas", "1", "--http2", "off") as balancer:
+        balancer.settled(1)
         assert curl(f"https://{balancer.keys['tls']}/home") == "1.1 200"
         assert say(balancer.http, h2.PREFACE)[0].startswith(b"HTTP/1.1 505 ")
 
