@@ -44,8 +44,9 @@ pub use live::{BodyWriter, Events, Message, Socket};
 pub use request::{FormPart, Request};
 pub use response::Response;
 pub use service::AppService;
+pub use storage::Mode;
 #[cfg(feature = "raft")]
-pub use storage::NodeMessage;
+pub use storage::{ArchivedNodeMessage, NodeMessage};
 #[doc(no_inline)]
 pub use web::client::ClientRequest;
 

@@ -40,7 +40,6 @@ const SHUTDOWN_TIMER: TimerId = TimerId(1);
 const THREAD_TIMER: TimerId = TimerId(2);
 
 /// One core's instance of an [`App`]. Tests use it as the service type when they run the app in a [simulation](crate::guide::web#testing).
-#[expect(private_bounds, reason = "only the library chooses how the tables are stored")]
 pub struct AppService<S: 'static = (), M: Mode = ()> {
     app: App<S>,
     handlers: Vec<Starter<(Request, Core<S>), Response>>,
@@ -59,7 +58,6 @@ pub struct AppService<S: 'static = (), M: Mode = ()> {
     is_draining: bool,
 }
 
-#[expect(private_bounds, reason = "only the library chooses how the tables are stored")]
 impl<S: 'static, M: Mode> AppService<S, M> {
     /// Runs a closure on this core's state, so that a test can inspect it.
     pub fn state<R>(&self, access: impl FnOnce(&mut S) -> R) -> R {

@@ -11,7 +11,7 @@ mod local;
 mod watchers;
 
 #[cfg(feature = "raft")]
-pub use cluster::NodeMessage;
+pub use cluster::{ArchivedNodeMessage, NodeMessage};
 pub(super) use draft::{Draft, PREPARATION_BYTES_MAX, TABLE_BYTES_MAX, TRANSACTION_BYTES_MAX};
 
 use super::error::HttpError;
@@ -55,8 +55,16 @@ pub(super) struct StorageSettings {
     pub(super) is_simulated: bool,
 }
 
-/// Selects an app's storage by the type of the messages between its nodes.
-pub(super) trait Mode: machine::Message + Sized + 'static {
+/// The type of the messages between the nodes of an [`AppService`](super::AppService), which selects how its tables are stored. It is `()`
+/// on a single node. Only the library implements this trait.
+#[expect(private_bounds, reason = "the trait is sealed")]
+pub trait Mode: Sealed {}
+
+impl Mode for () {}
+#[cfg(feature = "raft")]
+impl Mode for NodeMessage {}
+
+pub(super) trait Sealed: machine::Message + Sized + 'static {
     type Storage: Storage<Message = Self>;
     const IS_REPLICATED: bool;
 }

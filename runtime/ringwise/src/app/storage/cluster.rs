@@ -11,11 +11,11 @@ mod state;
 mod submitter;
 mod turns;
 
-pub use message::NodeMessage;
+pub use message::{ArchivedNodeMessage, NodeMessage};
 
 use super::draft::{Changes, PREPARATION_BYTES_MAX};
 use super::watchers::Watchers;
-use super::{Access, Caller, Mode, Outcome, Storage, StorageSettings};
+use super::{Access, Caller, Outcome, Sealed, Storage, StorageSettings};
 use crate::app::error::HttpError;
 use crate::durable_map::StoreError;
 use crate::raft::{self, Replica, Sizes};
@@ -39,7 +39,7 @@ const RAFT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The only record and the only snapshot part of the cores other than core 0.
 const NO_ENTRIES: &[u8] = b"no entries";
 
-impl Mode for NodeMessage {
+impl Sealed for NodeMessage {
     type Storage = Cluster;
     const IS_REPLICATED: bool = true;
 }

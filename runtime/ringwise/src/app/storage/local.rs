@@ -2,12 +2,12 @@
 
 use super::draft::Changes;
 use super::watchers::Watchers;
-use super::{Access, Body, Caller, Mode, Outcome, Scope, Storage, StorageSettings};
+use super::{Access, Body, Caller, Outcome, Scope, Sealed, Storage, StorageSettings};
 use crate::durable_map::{DurableMap, StoreError};
 use machine::{Context, Metrics, Recovered, StorageEvent, TimerId};
 use std::collections::VecDeque;
 
-impl Mode for () {
+impl Sealed for () {
     type Storage = Local;
     const IS_REPLICATED: bool = false;
 }

@@ -3,7 +3,6 @@
 use crate::raft;
 
 /// A message between the nodes of a replicated app.
-#[doc(hidden)]
 #[derive(rkyv::Archive, rkyv::Serialize, Debug)]
 pub struct NodeMessage(pub(super) Kind);
 
