@@ -39,6 +39,7 @@ const RAFT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The only record and the only snapshot part of the cores other than core 0.
 const NO_ENTRIES: &[u8] = b"no entries";
 
+#[doc(hidden)]
 impl Sealed for NodeMessage {
     type Storage = Cluster;
     const IS_REPLICATED: bool = true;

@@ -7,6 +7,7 @@ use crate::durable_map::{DurableMap, StoreError};
 use machine::{Context, Metrics, Recovered, StorageEvent, TimerId};
 use std::collections::VecDeque;
 
+#[doc(hidden)]
 impl Sealed for () {
     type Storage = Local;
     const IS_REPLICATED: bool = false;
