@@ -66,8 +66,9 @@ async fn login(request: Request, core: Core) -> Result {
                 tx.insert(PASSWORD_HASHES, &name, &hash)?;
                 tx.insert(ACCOUNTS, &name, &Account { balance: OPENING_BALANCE, entries: 0 })?;
             }
+            (_, None) => return Err(HttpError::new(403, "the password is wrong")),
             (stored, verified) if stored == verified => {}
-            _ => return Err(HttpError::new(403, "the password is wrong")),
+            _ => return Err(HttpError::new(503, "another login has just opened the account; try again")),
         }
         tx.insert(SESSIONS, &token, &name)?;
         Ok(Response::empty(204).cookie("session", token))
