@@ -164,7 +164,8 @@ def test_what_cannot_be_loaded_says_why():
         failed(slot.run(b"not a pickle"), FUNCTION, "cannot be loaded by Python")
         failed(slot.run(b""), FUNCTION)
         failed(slot.run(pickle.dumps(7)), FUNCTION, "it is not a function but int")
-        failed(slot.run(b"\x80\x04cnowhere_at_all\nf\n."), FUNCTION, "nowhere_at_all", "--pythonpath")
+        for _ in range(2):  # The second task comes without the code.
+            failed(slot.run(b"\x80\x04cnowhere_at_all\nf\n."), FUNCTION, "nowhere_at_all", "--pythonpath")
         slot.send(ADD, b"\x80garbage")
         failed(slot.report(), ARGUMENTS)
         slot.send(ADD, pickle.dumps([1, 2, 3]))

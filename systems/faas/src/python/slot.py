@@ -77,6 +77,8 @@ class Slot:
         self.config, self.restrictions, self.open_places = config, restrictions, open_places
         self.place, self.user = place, user
         self.functions: dict[bytes, tuple[Callable[..., Any], Any, Main]] = {}
+        # The worker sends a function's code only once, so the code is kept until it has been loaded.
+        self.unloaded: dict[bytes, memoryview] = {}
         self.is_child = self.retires = False
         self.env = b""
         self.globals: initializer.SharedGlobals | None = None
@@ -166,6 +168,7 @@ class Slot:
             return
         if task.flags & records.FORGET_OTHERS:
             self.functions.clear()
+            self.unloaded.clear()
         if self.cpu:
             self.renew_cpu_limit()
         if task.env != self.env:  # The worker sends a process only tasks that have the same variables.
@@ -222,11 +225,12 @@ class Slot:
         try:
             known = self.functions.get(task.function)
             if known is None:
-                pickled, code = initializer.split(task.code)
+                pickled, code = initializer.split(self.unloaded.setdefault(task.function, task.code))
                 if pickled and not self.globals and (failed := self.initialize(pickled)):
                     return failed
                 function, pickler = load_function(code)
                 known = self.functions[task.function] = function, pickler, Main(function)
+                del self.unloaded[task.function]
         except Unloadable as error:
             message = f"the function cannot be loaded by Python {sys.version.split()[0]}: {error}"
             return failure(FUNCTION, self.with_limit(message, error))
