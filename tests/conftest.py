@@ -3,6 +3,7 @@
 import os
 import resource
 import signal
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -15,6 +16,11 @@ NEEDS_ROOT = "needs root"
 NEEDS_OLDER = "needs --older"
 # With --strict-skips, a test that is skipped for any other reason fails.
 EXPECTED_SKIPS = (NEEDS_ROOT, NEEDS_OLDER, "needs the recorded compiler")
+HOSTS = """
+127.0.0.1 localhost shop.example www.shop.example blog.example own.example
+127.0.0.2 elsewhere.example
+127.0.0.3 slow.example
+"""
 
 
 def pytest_addoption(parser):
@@ -76,6 +82,15 @@ def own_network():
     """Runs the module's tests in network and mount namespaces of their own. Every test of the module must use it."""
     with namespaces.unshared(), processes.scope():
         yield
+
+
+@pytest.fixture(scope="module")
+def example_hosts(own_network, tmp_path_factory):
+    """Runs the module in a network of its own, where /etc/hosts has the names in HOSTS."""
+    hosts = tmp_path_factory.mktemp("etc") / "hosts"
+    hosts.write_text(HOSTS)
+    hosts.chmod(0o644)
+    subprocess.run(["mount", "--bind", hosts, "/etc/hosts"], check=True)
 
 
 @pytest.fixture(scope="session")

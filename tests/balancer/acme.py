@@ -19,11 +19,6 @@ from support.web_servers import is_listening
 from balancer.server import Balancer
 
 DIRECTORY = "https://localhost:14000/dir"
-HOSTS = """
-127.0.0.1 localhost shop.example www.shop.example blog.example own.example
-127.0.0.2 elsewhere.example
-127.0.0.3 slow.example
-"""
 
 
 def get(connection, path="/", headers=None, method="GET"):

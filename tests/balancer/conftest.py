@@ -1,7 +1,6 @@
 """The fixtures of the balancer's tests."""
 
 import os
-import subprocess
 import sys
 import tempfile
 from pathlib import Path
@@ -16,7 +15,6 @@ from support.installs import node_modules
 from support.programs import ROOT
 
 from balancer import origin
-from balancer.acme import HOSTS
 from balancer.applications import FILES
 
 
@@ -45,12 +43,3 @@ def applications(monkeypatch, node_packages):
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
             (folder / name).write_text(text)
         yield folder
-
-
-@pytest.fixture(scope="module")
-def example_hosts(own_network, tmp_path_factory):
-    """Runs the module in a network of its own, where /etc/hosts has the names in HOSTS."""
-    hosts = tmp_path_factory.mktemp("etc") / "hosts"
-    hosts.write_text(HOSTS)
-    hosts.chmod(0o644)
-    subprocess.run(["mount", "--bind", hosts, "/etc/hosts"], check=True)
