@@ -186,7 +186,10 @@ def test_other_ports_accept_both_beside_a_tls_port(server, tls_13):
             assert b"reactor_tls_handshakes_total" in read_to_end(client)
 
 
-@pytest.mark.parametrize("options", [[], ["--max-tls-handshakes", 256]], ids=["default", "limited"])
+# The cores' shares of the limit add up to the limit only while the same cores accept connections.
+@pytest.mark.parametrize(
+    "options", [[], ["--max-tls-handshakes", 256, "--spread", "always"]], ids=["default", "limited"]
+)
 def test_two_thousand_unfinished_handshakes_do_not_lock_out_other_clients(options, tls_13):
     with TlsServer(*SERVER, *options) as server, contextlib.ExitStack() as held:
         bystander = held.enter_context(connect_tls(server.tls, tls_13))
