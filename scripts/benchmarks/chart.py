@@ -19,7 +19,7 @@ ROW_HEIGHT = 32
 BAR_HEIGHT = 12
 # The axis extends at most from 2**POWER_MIN to 2**POWER_MAX. Bars and intervals beyond that range are cut off.
 POWER_MIN, POWER_MAX = -4, 7
-OTHER = "time or memory"
+OTHER = "time, memory or hits"
 COLOURS = {PER_CPU_SECOND: "#5b9bd5", PER_SECOND: "#eda63a", OTHER: "#5cbf9f"}
 
 # The dimensions of a line chart. It is small and has few labels, so that it is readable on a phone.

@@ -37,7 +37,7 @@ from benchmarks.setups import Setup, Tier
 from benchmarks.testbed import CPUS, Testbed, parameters, undisturbed
 from benchmarks.tools import ROOT, Unusable
 
-ROUNDS = 6
+ROUNDS = 14
 SECONDS = 0.3
 SECONDS_MAX = 600
 REPORTS = ROOT / "report/bench"

@@ -14,9 +14,10 @@ PER_CPU_SECOND = "per CPU-second"
 PER_SECOND = "per second"
 MILLISECONDS = "ms"
 BYTES = "bytes"
+HIT_RATIO = "hit ratio"
 LOWER_IS_BETTER = (MILLISECONDS, BYTES)
 # Only these units are turned into ratios. For any other unit, the result is the median of each server.
-COMPARED = (PER_CPU_SECOND, PER_SECOND, *LOWER_IS_BETTER)
+COMPARED = (PER_CPU_SECOND, PER_SECOND, HIT_RATIO, *LOWER_IS_BETTER)
 INVALID = "invalid"
 # The probability that an interval misses the true value.
 RISK = 0.05

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from benchmarks import chart
 from benchmarks.ratios import INVALID, Figure, Sample, change, figures, medians
-from benchmarks.rows import NAMES
+from benchmarks.rows import HEADLINE, NAMES
 from benchmarks.tools import Unusable
 
 FOLDER = "bench-results/headline"
@@ -22,11 +22,6 @@ END = "<!-- written by scripts/bench: end -->"
 RATIO_GOAL = 1.2
 # A run needs at least this many rounds to be recorded or compared. With fewer rounds, the intervals are too wide.
 ROUNDS_MIN = 3
-README_ROWS = [
-    *("dht-default-get", "dht-default-get16", "dht-p99-low", "dht-p99-medium", "dht-core-get", "dht-core-get16"),
-    *("dht-log-set", "dht-replicated-set", "dht-memory", "dht-bullmq", "dht-celery"),
-    *("balancer-default-http1", "balancer-default-http2", "faas-batch"),
-]
 
 
 @dataclasses.dataclass
@@ -274,7 +269,7 @@ def renew(root: Path) -> None:
     if profiles := recorded_profiles(root):
         sections.append(profile_section(run, profiles, root))
     replace_block(root / "docs/benchmarks.md", "\n".join(sections))
-    if summary := {name: run[name] for name in README_ROWS if name in run}:
+    if summary := {name: run[name] for name in HEADLINE if name in run}:
         title = "Ringwise relative to the best peer"
         rows = {f"{result.program}, {result.title}": result.figures for result in summary.values()}
         (root / FOLDER / "summary.svg").write_text(chart.ratios(title, rows))

@@ -18,6 +18,7 @@ from benchmarks.tools import KNOWN
 class Tier(enum.IntEnum):
     """The runs that include a row, unless --only selects the rows."""
 
+    # The rows that HEADLINE in rows/__init__.py names.
     HEADLINE = 0
     # Runs with --all.
     EXTRA = 1
@@ -32,12 +33,11 @@ class Row:
     load: Callable[[Testbed, Server], Sample]
     # The tools that the load needs, separated by spaces.
     tools: str = "loadgen"
-    tier: Tier = Tier.HEADLINE
+    tier: Tier = Tier.EXTRA
     # Whether --profile includes this row. It is False if the result does not depend on CPU time, as for memory use.
     has_profile: bool = True
 
 
-Extra = partial(Row, tier=Tier.EXTRA)
 Special = partial(Row, tier=Tier.SPECIAL)
 # A row that reports times or sizes of its own instead of a rate.
 Experiment = partial(Special, has_profile=False)

@@ -8,14 +8,26 @@ from benchmarks.tools import Unusable
 
 TOPICS = dht, dht_cluster, dht_commands, balancer, faas, scheduler, library, library_bank, loadgen
 SETUPS = [setup for topic in TOPICS for setup in topic.SETUPS]
-NAMES = [row.name for setup in SETUPS for row in setup.rows]
+ROWS = {row.name: row for setup in SETUPS for row in setup.rows}
+NAMES = list(ROWS)
+# The rows of ordinary use, in which every server has all cores and shares them with the client.
+HEADLINE = [
+    *("dht-default-get", "dht-default-get16", "dht-p99-medium", "dht-memory", "dht-restart", "dht-hit-ratio"),
+    *("dht-bullmq", "dht-celery"),
+    *(f"dht-everyday-default-{name}" for name in ("one", "write-20kb", "read-200kb", "mget", "script")),
+    *("balancer-default-http1", "balancer-default-http2", "balancer-everyday-small-1", "balancer-everyday-medium"),
+    *("balancer-files-1kB", "balancer-files-gzip", "faas-batch"),
+]
+for headline in HEADLINE:
+    ROWS[headline].tier = Tier.HEADLINE
 PEERS = sorted({tool_of(peer).lower() for setup in SETUPS for peer in setup.contestants[1:]})
 # --only also accepts these names, which earlier releases used for the `dht-core` rows.
 ALIASES = {"closed": "dht-core", "dht-closed": "dht-core"}
 
 
 def matching(pattern: str) -> list[str]:
-    names = [pattern] if pattern in NAMES else [name for name in NAMES if ALIASES.get(pattern, pattern) in name]
+    part = ALIASES.get(pattern, pattern).lower()
+    names = [name for name in NAMES if name.lower() == part] or [name for name in NAMES if part in name.lower()]
     if not names:
         raise Unusable("\n  ".join([f"--only {pattern} matches nothing. The choices are:", *NAMES]))
     return names

@@ -31,7 +31,7 @@ from benchmarks.clients import (
 from benchmarks.loads import idle, latency_ms, paced, rates, throughput, wrk
 from benchmarks.ratios import Sample
 from benchmarks.servers import PAGE, nginx
-from benchmarks.setups import Experiment, Extra, Row, Setup, Special
+from benchmarks.setups import Experiment, Row, Setup, Special
 from benchmarks.testbed import CLIENT_CPUS, CpuTimer, Server, Testbed, await_start, family
 
 PROXIES = ["balancer", "HAProxy", "nginx", "Caddy"]
@@ -285,10 +285,10 @@ SETUPS = [
     Setup("one core", PROXIES, proxy, has_one_core=True, tools="nginx openssl", rows=[
         *proxy_rows("balancer-core"),
         Row("balancer-core-http1-check", "HTTP/1.1 by wrk", wrk, "wrk"),
-        Extra("balancer-core-thousand", "HTTP/1.1, 1,000 connections",
-              partial(throughput, connections=1000, length=3)),
-        Extra("balancer-core-handshakes", "a new TLS connection for each request",
-              partial(throughput, options="--reconnect", has_tls=True, length=3)),
+        Row("balancer-core-thousand", "HTTP/1.1, 1,000 connections",
+            partial(throughput, connections=1000, length=3)),
+        Row("balancer-core-handshakes", "a new TLS connection for each request",
+            partial(throughput, options="--reconnect", has_tls=True, length=3)),
     ]),
     Setup("all cores", PROXIES[:3], partial(proxy, nginx_settings=NGINX_STREAMING), tools="nginx openssl", rows=[
         Special(f"balancer-everyday-{name}", title, partial(load, length=3), "wrk") for name, title, load in EVERYDAY

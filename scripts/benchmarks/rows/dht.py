@@ -3,24 +3,27 @@
 import contextlib
 import itertools
 import math
+import os
 import random
+import time
 from functools import partial
 
-from support.processes import resident
+from support.processes import Process, resident, stop
 from support.resp import Wire, encoded
 from support.waiting import until
 
-from benchmarks.clients import benchmark_rate, run_jobs, start_benchmark
+from benchmarks.clients import benchmark_rate, run_jobs, spin_until, start_benchmark
 from benchmarks.loads import KEYS, fill, idle, p99, paced, rates, throughput
-from benchmarks.ratios import BYTES, Sample
+from benchmarks.ratios import BYTES, HIT_RATIO, MILLISECONDS, Sample
 from benchmarks.rows.faas import celery_worker, tasks
 from benchmarks.servers import IO_THREADS, ONE_CORE, STORES, store
-from benchmarks.setups import Experiment, Extra, Row, Setup, Special
+from benchmarks.setups import Experiment, Row, Setup, Special
 from benchmarks.testbed import CpuTimer, Server, Testbed, ask
 from benchmarks.tools import HERE
 
 THREADED_STORES = [*STORES, "Valkey" + IO_THREADS, "Redis" + IO_THREADS]
 MEMORY_KEYS = 1_000_000
+RESTART_KEYS = 500_000
 IDLE_CLIENTS = 10_000
 CACHE_BATCH = 100
 ZIPF_EXPONENT = 0.99
@@ -46,6 +49,25 @@ def memory(bed: Testbed, server: Server) -> Sample:
     count, before = bed.scaled(MEMORY_KEYS), resident(server.processes[0])
     fill(bed, server, count)
     return {BYTES: (resident(server.processes[0]) - before) / count}
+
+
+def restart(bed: Testbed, server: Server, keys: int = RESTART_KEYS) -> Sample:
+    """Saves a snapshot and stops the server. Measures the time from its next start until it serves all keys."""
+
+    def has_keys() -> bool:
+        with contextlib.suppress(OSError):
+            return ask(server.address, "DBSIZE") == keys
+        return False
+
+    [old], keys = server.processes, bed.scaled(keys)
+    fill(bed, server, keys)
+    until(lambda: ask(server.address, "SAVE") == b"OK", "a snapshot")
+    folder = os.readlink(f"/proc/{old.pid}/cwd")
+    stop(old)
+    start = time.monotonic()
+    server.processes = [Process(old.args, cwd=folder)]
+    spin_until(has_keys, "the keys to be loaded")
+    return {MILLISECONDS: (time.monotonic() - start) * 1000}
 
 
 def bullmq(bed: Testbed, server: Server) -> Sample:
@@ -103,7 +125,7 @@ def eviction(
             misses.append(len(missing))
             write(missing)
     late = misses[len(misses) // 2 :]
-    return {"hit ratio": 1 - sum(late) / len(late) / CACHE_BATCH, "resident MiB": resident(server.processes[0]) / 2**20}
+    return {HIT_RATIO: 1 - sum(late) / len(late) / CACHE_BATCH, "resident MiB": resident(server.processes[0]) / 2**20}
 
 
 def routed_store(bed: Testbed, name: str) -> Server:
@@ -115,6 +137,11 @@ def routed_store(bed: Testbed, name: str) -> Server:
     return server
 
 
+def snapshot_store(bed: Testbed, name: str) -> Server:
+    """Starts dht with its default log, or a peer without one. Each then restarts from its snapshot."""
+    return store(bed, name, "batch" if name == "dht" else None)
+
+
 def store_rows(prefix: str) -> list[Row]:
     checked = partial(Row, tools="loadgen valkey-benchmark")
     return [
@@ -122,8 +149,8 @@ def store_rows(prefix: str) -> list[Row]:
         checked(f"{prefix}-get-check", "GET by valkey-benchmark", checked_gets),
         Row(f"{prefix}-get16", "GET, depth 16", partial(gets, depth=16)),
         checked(f"{prefix}-get16-check", "GET, depth 16, by valkey-benchmark", partial(checked_gets, depth=16)),
-        Extra(f"{prefix}-set", "SET", sets),
-        Extra(f"{prefix}-set16", "SET, depth 16", partial(sets, depth=16)),
+        Row(f"{prefix}-set", "SET", sets),
+        Row(f"{prefix}-set16", "SET, depth 16", partial(sets, depth=16)),
     ]
 
 
@@ -131,34 +158,41 @@ SETUPS = [
     Setup("all cores", THREADED_STORES, store, [
         *store_rows("dht-default"),
         Row("dht-p99-low", "p99 at 1,000 requests per second", partial(p99, options="--rate 1k", length=2.5)),
-        Row("dht-p99-medium", "p99 at 20,000 requests per second", partial(p99, options="--rate 20k")),
+        Row("dht-p99-medium", "p99 at 20,000 requests per second", partial(p99, options="--rate 20k", length=2)),
     ]),
     Setup("one core", STORES, store, has_one_core=True, rows=[
         *store_rows("dht-core"),
-        Extra("dht-core-thousand", "GET, 1,000 connections", partial(gets, connections=1000, length=2)),
-        Extra("dht-ten-thousand", "GET, 10,000 connections",
-              partial(throughput, options="--mix get=1 --timeout 30s", connections=10_000, length=6)),
-        Extra("dht-skew", "p99 at 30,000 per second, zipfian keys", partial(p99, options="-r 30k --key-choice zipfian")),
+        Row("dht-core-thousand", "GET, 1,000 connections", partial(gets, connections=1000, length=2)),
+        Row("dht-ten-thousand", "GET, 10,000 connections",
+            partial(throughput, options="--mix get=1 --timeout 30s", connections=10_000, length=6)),
+        Row("dht-skew", "p99 at 30,000 per second, zipfian keys", partial(p99, options="-r 30k --key-choice zipfian")),
     ]),
     Setup("with a log", THREADED_STORES, partial(store, durability="batch"), [
         Row("dht-log-set", "SET", sets),
         Row("dht-log-set16", "SET, depth 16", partial(sets, depth=16)),
     ]),
     Setup("with a log", THREADED_STORES, partial(store, durability="sync"), [
-        Extra("dht-sync-set", "SET, fsync before each reply", sets),
+        Row("dht-sync-set", "SET, fsync before each reply", sets),
     ]),
     Setup("with TLS", THREADED_STORES, partial(store, has_tls=True), tools="openssl", rows=[
         Row("dht-tls-get", "GET", partial(gets, has_tls=True)),
-        Extra("dht-tls-handshakes", "a new connection for each GET",
-              partial(throughput, options="--mix get=1 --reconnect", has_tls=True)),
+        Row("dht-tls-handshakes", "a new connection for each GET",
+            partial(throughput, options="--mix get=1 --reconnect", has_tls=True)),
     ]),
     Setup("all cores", STORES, store, [Row("dht-memory", "memory per key", memory, has_profile=False)]),
+    Setup("all cores", STORES, snapshot_store, [
+        Row("dht-restart", "a restart with 500,000 keys", restart, has_profile=False),
+    ]),
+    Setup("all cores", STORES, store, [
+        Row("dht-hit-ratio", "a cache of 16 MiB with allkeys-lru",
+            partial(eviction, max_memory="16mb", requests=100_000), "", has_profile=False),
+    ]),
     Setup("all cores", STORES, store, [
         Row("dht-bullmq", "BullMQ jobs", bullmq, "Node BullMQ"),
         Row("dht-celery", "Celery tasks", celery, "Celery"),
     ]),
     Setup("one core", STORES, store, has_one_core=True, rows=[
-        Extra("dht-celery-core", "Celery tasks", celery, "Celery"),
+        Row("dht-celery-core", "Celery tasks", celery, "Celery"),
     ]),
     Setup("all cores", STORES, store, [
         Experiment("dht-idle-empty", "CPU time per second without clients", idle, ""),

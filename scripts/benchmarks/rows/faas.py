@@ -11,7 +11,7 @@ from benchmarks.clients import run_jobs
 from benchmarks.loads import rates
 from benchmarks.ratios import MILLISECONDS, Sample
 from benchmarks.servers import store
-from benchmarks.setups import Extra, Row, Setup
+from benchmarks.setups import Row, Setup
 from benchmarks.testbed import Server, Testbed, ask
 from benchmarks.tools import HERE, ROOT
 
@@ -59,6 +59,6 @@ SETUPS = [
         Row("faas-single", "median latency of a single task", partial(tasks, mode="single"), "Celery"),
     ]),
     Setup("on Redis", ["faas", "Celery"], partial(task_service, shares_store=True), tools="Redis", rows=[
-        Extra("faas-redis-batch", "a batch (Celery sends tasks singly)", tasks, "Celery"),
+        Row("faas-redis-batch", "a batch (Celery sends tasks singly)", tasks, "Celery"),
     ]),
 ]  # fmt: skip
