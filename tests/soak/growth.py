@@ -7,11 +7,12 @@ from soak.rounds import UNINTERRUPTED
 # The parts of the run that are compared. The first starts once the caches have refilled after the last restart.
 EARLY = (0.40, 0.60)
 LATE = (UNINTERRUPTED[1] - 0.20, UNINTERRUPTED[1])
-# For each resource: the statistic of a part, and the growth that is allowed as a share and as an amount. Logs grow
-# until they are compacted, so the disk use is judged by its peak.
+# For each resource: the statistic of a part, and the growth that is allowed as a share and as an amount. Pools of idle
+# connections follow the load, so descriptors are judged by their minimum. Logs grow until they are compacted, so the disk
+# use is judged by its peak.
 LIMITS = {
     "memory": (statistics.median, 0.10, 2),
-    "descriptors": (statistics.median, 0, 4),
+    "descriptors": (min, 0.05, 4),
     "disk": (max, 0.10, 2),
 }
 

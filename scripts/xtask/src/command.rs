@@ -47,7 +47,7 @@ pub fn builder(path: &str) -> Command {
 }
 
 /// Wraps a program in `timeout`. `--foreground` keeps the program in our process group, so that Ctrl-C stops it too.
-fn limited(seconds: u32, path: &str) -> Command {
+pub fn limited(seconds: u32, path: &str) -> Command {
     let mut command = Command::new("timeout");
     command.args(["--foreground", "--kill-after=10", &seconds.to_string(), path]);
     command

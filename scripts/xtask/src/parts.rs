@@ -16,7 +16,7 @@ mod released;
 mod test_run;
 mod tool;
 
-use Which::{All, Ci, Fast, Simulations};
+use Which::{All, Ci, Fast, Simulations, Soak};
 use clap::ValueEnum;
 use lanes::Lane::{Background, Compiler, Foreground};
 use lanes::Part;
@@ -35,6 +35,8 @@ pub(crate) enum Which {
     All,
     /// The simulation tests, with ten times their usual number of seeds
     Simulations,
+    /// All servers together, under load for two hours
+    Soak,
 }
 
 /// Enables the optional modules of the library. Passing the same features lets Cargo commands reuse each other's build artifacts.
@@ -74,6 +76,7 @@ const PARTS: &[(&[Which], Part)] = &[
     (&[All], Part::new("extended", Foreground, end_to_end::extended)),
     (&[All], Part::new("demo", Foreground, demo)),
     (&[Simulations], Part::new("all simulations", Foreground, |root| programs::simulate(root, "10x"))),
+    (&[Soak], Part::new("soak", Foreground, end_to_end::soak)),
 ];
 
 /// Runs the parts that `which` selects, then prints their durations and the number that passed.

@@ -4,10 +4,13 @@ use super::python;
 use super::test_run::{processors, run_captured};
 use std::path::Path;
 use std::sync::OnceLock;
-use xtask::command::{builder, cargo, combined, run};
+use xtask::command::{builder, cargo, combined, limited, run};
 
 /// More workers would make elections and health checks unreliable, and the longest module limits the gain anyway.
 const WORKERS_MAX: usize = 8;
+
+/// The time limit for the soak test. `RINGWISE_SOAK_MINUTES` can extend the test to several days.
+const SOAK_SECONDS_MAX: u32 = 7 * 24 * 3600;
 
 /// Builds the programs that the tests use. Only the first call runs cargo, so that later calls need not wait while
 /// another part has locked target/debug.
@@ -49,6 +52,13 @@ pub(super) fn usual(root: &Path) -> Result<(), String> {
 
 pub(super) fn extended(root: &Path) -> Result<(), String> {
     pytest(root, "extended", workers())
+}
+
+pub(super) fn soak(root: &Path) -> Result<(), String> {
+    build(root)?;
+    let mut command = limited(SOAK_SECONDS_MAX, &python::environment(root)?);
+    command.args("-B -m pytest --quiet --capture=no -m by_hand tests/soak".split(' ')).current_dir(root);
+    run(command)
 }
 
 /// The tests spend about half of their time waiting, so there are more workers than CPUs.
