@@ -97,6 +97,8 @@ pub(crate) struct Tasks {
     /// unrelated to the named groups in `groups`.
     queue_groups: UuidMap<u32>,
     last_queue_group: u32,
+    /// The groups that were in use when `last_queue_group` wrapped, and that it has not passed yet.
+    old_queue_groups: BTreeSet<u32>,
     /// The leased tasks that are not known to have started. Clients see them as queued.
     prefetched: UuidMap<()>,
     groups: Groups,

@@ -77,10 +77,26 @@ impl Tasks {
             self.queue_groups =
                 used.filter_map(|function| self.queue_groups.remove_entry(&function)).collect();
         }
-        *self.queue_groups.entry(function).or_insert_with(|| {
+        if let Some(group) = self.queue_groups.get(&function) {
+            return *group;
+        }
+        let group = self.unused_queue_group();
+        self.queue_groups.insert(function, group);
+        group
+    }
+
+    /// Returns a queue group that no function has. If two functions shared a group, a task that no worker can take would also block the
+    /// tasks of the other function.
+    fn unused_queue_group(&mut self) -> u32 {
+        loop {
             self.last_queue_group = self.last_queue_group.wrapping_add(2);
-            self.last_queue_group
-        })
+            if self.last_queue_group == 0 {
+                self.old_queue_groups = self.queue_groups.values().copied().collect();
+            }
+            if !self.old_queue_groups.remove(&self.last_queue_group) {
+                return self.last_queue_group;
+            }
+        }
     }
 
     /// Keeps a task from being leased until [`end_hold`](Self::end_hold) is called. Does nothing if the task is already leased. A held task
@@ -242,5 +258,13 @@ mod tests {
         }
         assert!(tasks.queue_groups.len() < 2 * SPARE_QUEUE_GROUPS);
         assert_eq!(tasks.queue_group(Uuid(0)), group);
+    }
+
+    #[test]
+    fn queue_groups_in_use_are_skipped_after_the_numbers_wrap() {
+        let mut tasks = Tasks::default();
+        assert_eq!(tasks.queue_group(Uuid(0)), 2);
+        tasks.last_queue_group = u32::MAX - 3;
+        assert_eq!([1, 2, 3, 0].map(|function| tasks.queue_group(Uuid(function))), [u32::MAX - 1, 0, 4, 2]);
     }
 }
