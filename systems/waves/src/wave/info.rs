@@ -6,7 +6,15 @@ use crate::topology::UnitId;
 use machine::Instant;
 use rkyv::{Archive, Deserialize, Serialize};
 
-/// Identifies a wave. A process never uses an id twice.
+/// The highest number of a wave that a unit starts. Higher numbers are for waves that arrive without an id.
+pub(crate) const NUMBER_MAX: u32 = (1 << 31) - 1;
+
+/// Returns the wave number that follows `last`. After [`NUMBER_MAX`], the numbers begin again at 1.
+pub(crate) const fn number_after(last: u32) -> u32 {
+    last % NUMBER_MAX + 1
+}
+
+/// Identifies a wave. A process uses an id again only after about 2^31 further waves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WaveId {
     /// The unit that started the wave. If several units start the same wave, this is the first of them.

@@ -11,7 +11,7 @@
 //! the neighbour, all its later Finn messages count as replies. The sums (the total numbers of units, tasks and CPUs) are computed from the
 //! tree in the neighbour's `payload`, and the neighbour's Finn messages are numbered in order of arrival.
 
-use super::info::{Algorithm, Purpose, WaveId, WaveInfo};
+use super::info::{Algorithm, NUMBER_MAX, Purpose, WaveId, WaveInfo, number_after};
 use super::message::{MessageKind, WaveMessage, Word};
 use super::result::{Missing, MissingReason, Reading};
 use super::spanning_tree;
@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 /// If a wave arrives without an id, it is assigned a wave number above this value.
-const UNNAMED_FROM: u32 = 1 << 31;
+const UNNAMED_FROM: u32 = NUMBER_MAX + 1;
 
 /// The maximum depth of a received tree.
 const DEPTH_MAX: usize = 128;
@@ -233,7 +233,7 @@ impl JsonCodec {
         if !matches!(kind, MessageKind::Explore | MessageKind::Sets) {
             return None;
         }
-        self.unnamed += 1;
+        self.unnamed = number_after(self.unnamed);
         let wave = WaveId { initiator: from, number: UNNAMED_FROM | self.unnamed };
         let algorithm = if is_echo { Algorithm::Echo } else { Algorithm::Finn };
         let default = if is_echo { Purpose::Status } else { Purpose::Tasks };
@@ -385,6 +385,14 @@ mod tests {
         let numbers = [read(&sets), read(&sets)].map(|read| read.unwrap().0);
         assert_eq!(numbers.map(|message| message.sums[0]), [1, 2]);
         assert_eq!(numbers[0].wave, numbers[1].wave);
+    }
+
+    #[test]
+    fn numbers_of_waves_without_an_id_wrap_within_their_range() {
+        let mut codec = JsonCodec { unnamed: NUMBER_MAX - 1, ..JsonCodec::default() };
+        let echo = json!({"route": "echo", "sender": 8001, "purpose": "status"});
+        let mut read = |()| codec.read(&echo, UnitId(0), &network(), CLOCK, Instant::ZERO).unwrap().0;
+        assert_eq!([(); 2].map(&mut read).map(|read| read.wave_id().number), [u32::MAX, UNNAMED_FROM + 1]);
     }
 
     #[test]

@@ -12,7 +12,7 @@
 //! not changed since the previous collection.
 
 use super::counts::WaveCounts;
-use super::info::{Algorithm, WaveId, WaveInfo};
+use super::info::{Algorithm, WaveId, WaveInfo, number_after};
 use super::limits::WaveLimits;
 use super::missing;
 use super::monitor::{Verdict, evaluate, messages_max};
@@ -90,7 +90,7 @@ impl StartedWaves {
     }
 
     pub(crate) fn next_id(&mut self, initiator: UnitId) -> WaveId {
-        self.last_number += 1;
+        self.last_number = number_after(self.last_number);
         WaveId { initiator, number: self.last_number }
     }
 
@@ -320,5 +320,18 @@ impl StartedWave {
         let (count, missing) = (self.missing.len(), missing.collect::<Vec<_>>().join(","));
         let _ = write!(json, ",\"missing_count\":{count},\"missing\":[{missing}]}}");
         NextStep::Report { json, is_violated: verdicts.any_violated() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wave::info::NUMBER_MAX;
+
+    #[test]
+    fn wave_numbers_wrap_below_those_of_waves_without_an_id() {
+        let mut waves = StartedWaves::new(WaveLimits::default(), 1);
+        waves.last_number = NUMBER_MAX - 1;
+        assert_eq!([(); 3].map(|()| waves.next_id(UnitId(0)).number), [NUMBER_MAX, 1, 2]);
     }
 }
