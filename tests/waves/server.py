@@ -62,6 +62,19 @@ def units_of(pid):
     return [child for child in descendants(pid) if command_of(child)[1:2] == ["unit"]]
 
 
+def listens(pid, port):
+    wanted = f"{port:04X}"
+    inodes = [line.split()[9] for line in open("/proc/net/tcp") if line.split()[1].endswith(f":{wanted}")]
+    for name in os.listdir(f"/proc/{pid}/fd"):
+        try:
+            target = os.readlink(f"/proc/{pid}/fd/{name}")
+        except OSError:
+            continue
+        if any(target == f"socket:[{inode}]" for inode in inodes):
+            return True
+    return False
+
+
 def names(tree):
     """All names of a tree, by which everybody is once in it or is not."""
     return sorted([tree["name"]] + [name for child in tree["children"] for name in names(child)])

@@ -1,8 +1,10 @@
-"""Tests network changes that arrive faster than unit processes can start and exit."""
+"""Tests network changes that arrive faster than unit processes can start and exit, or while a process is stopped."""
 
 import json
+import os
 import random
 import re
+import signal
 import socket
 from contextlib import closing
 from http.client import HTTPConnection
@@ -14,7 +16,7 @@ from support.processes import stop
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
-from waves.server import Waves, names, units_of
+from waves.server import Waves, listens, names, units_of
 
 
 @pytest.fixture
@@ -82,3 +84,19 @@ def test_a_request_that_waits_for_a_unit_is_answered_during_shutdown(net):
         until(lambda: has_running_wave(net.ports[0]), "the wave starts")
         stop(net.process)
         assert json.load(client.getresponse())["status"] == "error"
+
+
+def test_a_change_is_answered_while_a_unit_is_stopped():
+    with Waves("--units", "2", "--processes", "--balancer", "none", "--edge-timeout", "5s") as net:
+        expect_units(net, 2)
+        link = f"a={net.ports[0]}&b={net.ports[1]}"
+        stopped = next(pid for pid in units_of(net.process.pid) if listens(pid, net.ports[1]))
+        os.kill(stopped, signal.SIGSTOP)
+        try:
+            response = net.ask("POST", f"/cut?{link}")
+        finally:
+            os.kill(stopped, signal.SIGCONT)
+        message = f"the change was applied, but not confirmed in time by unit {net.ports[1]}"
+        assert response == {"status": "error", "message": message}
+        assert net.ask("POST", f"/heal?{link}") == {"status": "ok"}
+        expect_units(net, 2)

@@ -12,7 +12,7 @@ import pytest
 from support.process_tree import alive, cpu_ticks
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until, until_steady
-from waves.server import Waves, kill, message, names, units_of
+from waves.server import Waves, kill, listens, message, names, units_of
 
 pytestmark = pytest.mark.quick
 
@@ -169,19 +169,6 @@ def test_each_unit_is_a_process_and_one_that_is_killed_is_missed_and_comes_back(
         until(lambda: names(net.get("/echo")) == ALL, "it is there again")
         assert net.ask("POST", f"/kill?unit={net.ports[6]}") == {"status": "ok"}
         until(lambda: len(units_of(net.process.pid)) == 7, "its process is gone")
-
-
-def listens(pid, port):
-    wanted = f"{port:04X}"
-    inodes = [line.split()[9] for line in open("/proc/net/tcp") if line.split()[1].endswith(f":{wanted}")]
-    for name in os.listdir(f"/proc/{pid}/fd"):
-        try:
-            target = os.readlink(f"/proc/{pid}/fd/{name}")
-        except OSError:
-            continue
-        if any(target == f"socket:[{inode}]" for inode in inodes):
-            return True
-    return False
 
 
 def test_nothing_is_left_when_it_is_killed():

@@ -66,7 +66,10 @@ pub(crate) struct Api {
     queries: BTreeMap<u64, LoadQuery>,
     last_query: u64,
     echo_requests: BTreeMap<u64, EchoRequest>,
-    last_echo_request: u64,
+    /// The WebSockets that have requested a Finn wave, until that wave has started.
+    finn_requests: BTreeMap<u64, ConnId>,
+    /// The latest number of a [`Recipient::Asker`], which is a key of either `echo_requests` or `finn_requests`.
+    last_asker: u64,
     pub(crate) deliveries: Deliveries,
     /// The hosts, apart from this machine, that are allowed to receive the results of waves.
     receiver_hosts: Vec<Box<str>>,
@@ -96,7 +99,8 @@ impl Api {
             queries: BTreeMap::new(),
             last_query: 0,
             echo_requests: BTreeMap::new(),
-            last_echo_request: 0,
+            finn_requests: BTreeMap::new(),
+            last_asker: 0,
             deliveries: Deliveries::new(seed.stream("nonces")),
             receiver_hosts: config.receiver_hosts.clone(),
             host_names: config.host_names.clone(),
@@ -211,7 +215,10 @@ impl Api {
                     (*requester, format!("; {message}"))
                 }
                 Some(EchoRequest { requester, .. }) => (*requester, String::new()),
-                None => return,
+                None => match self.finn_requests.remove(&number) {
+                    Some(conn) => (Requester::Socket(conn), String::new()),
+                    None => return,
+                },
             },
             Recipient::LoadQuery(_) | Recipient::Nobody => return,
         };
@@ -253,7 +260,7 @@ impl Api {
         }
     }
 
-    /// Responds to a request that was not executed.
+    /// Responds to a request that was not executed, or whose change was not confirmed in time.
     pub(crate) fn refused(&mut self, recipient: Recipient, refusal: Refusal, cx: &mut impl Context) {
         let Recipient::Request(id) = recipient else { return };
         let id = RequestId::from_bits(id);

@@ -72,7 +72,7 @@ pub enum Message {
     ConfirmChange(ReplyTo),
     /// The answer to `ConfirmChange`.
     ChangeConfirmed(ReplyTo),
-    /// The answer to a `RequestChange` or `AddTasks` that was not executed.
+    /// The answer to a `RequestChange` or `AddTasks` that was not executed, or to a change that was not confirmed in time.
     Refused { reply_to: ReplyTo, refusal: Refusal },
 }
 
@@ -97,7 +97,7 @@ pub enum Recipient {
     Request((u64, u64)),
     /// An HTTP request that waits for the result of a wave, and not only for its start.
     ResultRequest((u64, u64)),
-    /// A pending echo request, identified by its sequence number. The resulting spanning tree is sent over WebSockets instead of
+    /// A pending request for a wave, identified by its sequence number. The spanning tree of an echo is sent over WebSockets instead of
     /// in an HTTP response.
     Asker(u64),
     /// A query for the loads of all units, by its number.

@@ -43,7 +43,7 @@ use std::collections::VecDeque;
 pub const PROCESSES_MAX: usize = 60;
 
 /// The timer for reconnecting to other processes. The `Waves` service uses the timer IDs below this one.
-const REDIAL: TimerId = TimerId(7);
+const REDIAL: TimerId = TimerId(8);
 
 /// One process of a network of units.
 pub type MemberProcess = MemberService<MemberConfig>;

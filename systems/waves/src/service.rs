@@ -127,6 +127,7 @@ impl<C: Clone + Into<Secured<Config>> + 'static> Service for WavesService<C> {
             timers::LIVE_EVENTS => self.send_live_events(cx),
             timers::REBALANCE => self.rebalance(cx),
             timers::DELIVERIES => self.api.deliveries.abort_expired(cx),
+            timers::CONFIRMATIONS => self.answer_unconfirmed(cx),
             other => assert!(self.api.server.on_timer(other, cx), "timer {} was never set", other.0),
         }
         self.after_event(cx);
@@ -184,6 +185,7 @@ impl<C> WavesService<C> {
         self.timers.set(timers::TASKS, self.units.tasks.next_due(), cx);
         self.timers.set(timers::STARTED_WAVES, self.waves.started.next_check(), cx);
         self.timers.set(timers::DELIVERIES, self.api.deliveries.next_due(), cx);
+        self.timers.set(timers::CONFIRMATIONS, self.coordinator.next_due(), cx);
         if self.events.is_pending() {
             self.timers.start(timers::LIVE_EVENTS, live_events::INTERVAL, cx);
         }

@@ -84,9 +84,9 @@ impl Api {
         if self.echo_requests.len() >= ECHO_REQUESTS_MAX {
             self.echo_requests.pop_first();
         }
-        self.last_echo_request += 1;
-        self.echo_requests.insert(self.last_echo_request, request);
-        let reply_to = super::reply_here(Recipient::Asker(self.last_echo_request), cx);
+        self.last_asker += 1;
+        self.echo_requests.insert(self.last_asker, request);
+        let reply_to = super::reply_here(Recipient::Asker(self.last_asker), cx);
         let (algorithm, purpose) = (Algorithm::Echo, Purpose::Status);
         send_to_unit(unit, Message::StartWave { algorithm, purpose, unit: unit.0, reply_to }, network, cx);
     }

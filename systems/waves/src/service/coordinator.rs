@@ -3,18 +3,32 @@
 
 use crate::message::ReplyTo;
 use crate::wave::WaveId;
-use machine::{CoreId, Metrics};
+use core::time::Duration;
+use machine::{CoreId, Instant, Metrics};
 use std::collections::{BTreeSet, VecDeque};
 
 /// The number of recent reports that are kept.
 const REPORTS_MAX: usize = 64;
 
+/// How long the response to a change waits for confirmations, unless the edge timeout is longer. A stopped process sends none. The
+/// value must be well above the time that the process of a new or revived unit needs to start.
+pub(super) const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A request whose change some cores have not confirmed yet.
+#[derive(Debug)]
+pub(super) struct Unconfirmed {
+    pub(super) request: ReplyTo,
+    pub(super) cores: BTreeSet<CoreId>,
+    /// When the request is answered without the confirmations of `cores`.
+    pub(super) until: Instant,
+}
+
 /// The state of the coordinator; on other cores it stays empty.
 #[derive(Debug, Default)]
 pub(super) struct Coordinator {
     with_tasks: BTreeSet<CoreId>,
-    /// The requests whose change some cores have not confirmed yet, oldest first, each with those cores.
-    unconfirmed: VecDeque<(ReplyTo, BTreeSet<CoreId>)>,
+    /// Oldest first, which is also the order of the deadlines.
+    unconfirmed: VecDeque<Unconfirmed>,
     /// The reports as JSON, oldest first.
     reports: VecDeque<String>,
     finished: u64,
@@ -35,17 +49,28 @@ impl Coordinator {
         !self.with_tasks.is_empty()
     }
 
-    /// Records that `request` may be answered only when all `cores` have confirmed its change.
-    pub(super) fn await_confirmations(&mut self, request: ReplyTo, cores: impl Iterator<Item = CoreId>) {
-        self.unconfirmed.push_back((request, cores.collect()));
+    /// Records that a request waits for the confirmations of its change.
+    pub(super) fn await_confirmations(&mut self, change: Unconfirmed) {
+        self.unconfirmed.push_back(change);
+    }
+
+    /// Returns when [`take_expired`](Self::take_expired) must be called next.
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        self.unconfirmed.front().map(|change| change.until)
+    }
+
+    /// Takes the oldest request if its deadline has passed. Later confirmations of its change are ignored.
+    pub(super) fn take_expired(&mut self, now: Instant) -> Option<Unconfirmed> {
+        self.next_due().filter(|until| *until <= now)?;
+        self.unconfirmed.pop_front()
     }
 
     /// Records that `core` has applied the change of `request`. Returns true if it was the last core to do so.
     pub(super) fn confirm(&mut self, request: ReplyTo, core: CoreId) -> bool {
-        let Some(index) = self.unconfirmed.iter().position(|(each, _)| *each == request) else {
+        let Some(index) = self.unconfirmed.iter().position(|change| change.request == request) else {
             return false;
         };
-        let (_, waiting) = &mut self.unconfirmed[index];
+        let waiting = &mut self.unconfirmed[index].cores;
         waiting.remove(&core);
         let is_last = waiting.is_empty();
         if is_last {

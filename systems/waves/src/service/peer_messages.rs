@@ -2,6 +2,7 @@
 //! request.
 
 use super::WavesService;
+use super::coordinator::{CONFIRMATION_TIMEOUT, Unconfirmed};
 use super::waves::proceed;
 use crate::message::{ArchivedMessage, Cx, Message, Recipient, ReplyTo, TaskMove, send_done, send_refusal};
 use crate::tasks::{Task, TaskQueues, TransferId};
@@ -152,8 +153,30 @@ impl<C> WavesService<C> {
         self.apply(&change, cx.now());
         self.events.note(|| change.json());
         if reply_to.recipient != Recipient::Nobody {
-            self.coordinator.await_confirmations(reply_to, cx.shard().all_cores());
+            let cores = cx.shard().all_cores().collect();
+            let until = cx.now() + CONFIRMATION_TIMEOUT.max(self.config.limits.edge_timeout);
+            self.coordinator.await_confirmations(Unconfirmed { request: reply_to, cores, until });
             cx.send_to_all_cores(Message::ConfirmChange(reply_to));
+        }
+    }
+
+    /// Sends an error to each request whose change was not confirmed in time. The change stays in effect, and a silent core applies it when
+    /// it resumes.
+    pub(super) fn answer_unconfirmed(&mut self, cx: &mut impl Cx) {
+        while let Some(Unconfirmed { request, cores, .. }) = self.coordinator.take_expired(cx.now()) {
+            let silent: Vec<String> = cores.into_iter().map(|core| self.name_of(core)).collect();
+            let message =
+                format!("the change was applied, but not confirmed in time by {}", silent.join(", "));
+            send_refusal(request, Refusal::Conflict(message), cx);
+        }
+    }
+
+    /// Returns a core's name for messages. The process of a unit is named by the unit's port.
+    fn name_of(&self, core: CoreId) -> String {
+        let unit = core.0.checked_sub(1).filter(|_| self.config.is_multiprocess);
+        match unit.and_then(|unit| self.network.graph.spec(UnitId(unit.into()))) {
+            Some(spec) => format!("unit {}", spec.port),
+            None => format!("core {}", core.0),
         }
     }
 }

@@ -15,11 +15,13 @@ pub(super) const LIVE_EVENTS: TimerId = TimerId(4);
 pub(super) const STARTED_WAVES: TimerId = TimerId(5);
 /// Aborts timed-out deliveries of wave results to external programs.
 pub(super) const DELIVERIES: TimerId = TimerId(6);
+/// Answers the requests whose change was not confirmed in time. Only core 0 sets this timer.
+pub(super) const CONFIRMATIONS: TimerId = TimerId(7);
 
 /// When each timer is due.
 #[derive(Debug, Default)]
 pub(super) struct Timers {
-    due: [Option<Instant>; 7],
+    due: [Option<Instant>; 8],
 }
 
 impl Timers {

@@ -144,6 +144,23 @@ fn echo_request_fails_when_its_initiator_dies() {
 }
 
 #[test]
+fn finn_request_gets_a_reply_only_if_its_wave_cannot_start() {
+    let (mut sim, client) = network(LINE);
+    let socket = upgraded(&mut sim);
+    // Each wave keeps waiting for the dead unit.
+    fetch(&mut sim, client, "POST", "/kill?unit=8003");
+    sim.take_received(socket);
+    let mut request_waves = |count| {
+        (0..count).for_each(|_| send_text(&mut sim, socket, r#"{"route":"finn"}"#));
+        sim.run_for(Duration::from_millis(100));
+        String::from_utf8_lossy(&sim.take_received(socket)).into_owned()
+    };
+    assert_eq!(request_waves(Config::default().limits.waves_max), "");
+    let replies = request_waves(2);
+    assert_eq!(replies.matches("the wave cannot be started").count(), 2, "{replies}");
+}
+
+#[test]
 fn unknown_unit_port_is_rejected() {
     let (mut sim, client) = network(LINE);
     for target in ["/tasks?unit=9999&count=3", "/waves?unit=9999", "/waves?unit=unit-1"] {
