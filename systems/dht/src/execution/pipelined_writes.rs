@@ -112,4 +112,14 @@ mod tests {
         }
         assert!(has_since(&writes, 3, 7) && !has_since(&writes, 69_990, 7));
     }
+
+    #[test]
+    fn a_write_still_conflicts_after_the_generations_wrap() {
+        let mut writes = PipelinedWrites { current: u16::MAX - 1, ..PipelinedWrites::default() };
+        for slot in 1..=4 {
+            writes.record(Slot::new(slot).unwrap());
+            writes.end_turn(Instant::from_nanos(u64::from(slot) * 10));
+        }
+        assert_eq!([1, 2, 3, 4].map(|slot| has_since(&writes, 25, slot)), [false, true, true, true]);
+    }
 }
