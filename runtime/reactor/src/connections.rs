@@ -191,3 +191,26 @@ impl Connections {
 fn tag(op: Op, ConnId(Key { index, generation }): ConnId) -> Tag {
     Tag::new(op, index, generation)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use machine::NodeId;
+
+    #[test]
+    fn a_tag_finds_only_its_own_connection_when_its_generation_wraps() {
+        // Each reuse of the slot adds the number of cores to its generation, so the tag's 24 bits wrap after 512 reuses.
+        let shard = ShardInfo { node: NodeId(0), core: CoreId(0), cores: 1 << 15 };
+        let mut connections = Connections::new(shard, false);
+        let mut stale = tag(Op::Receive, ConnId::from_bits(0));
+        for _ in 0..520 {
+            let key =
+                connections.table.insert(Connection::new(None, Kind::Socket, Owner::Service, State::Open));
+            let own = tag(Op::Receive, ConnId(key));
+            assert_eq!([own, stale].map(|tag| connections.find(tag)), [Some(ConnId(key)), None]);
+            connections.table.remove(key);
+            stale = own;
+        }
+        assert!(connections.table.next_key().generation > 1 << 24);
+    }
+}

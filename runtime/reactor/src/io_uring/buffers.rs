@@ -120,3 +120,18 @@ pub(super) fn map(len: usize, sharing: i32) -> io::Result<*mut u8> {
     };
     if at == libc::MAP_FAILED { Err(io::Error::last_os_error()) } else { Ok(at.cast()) }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_stay_in_order_when_the_tail_wraps() {
+        let mut buffers = ReceiveBuffers::new(4, 16).unwrap();
+        buffers.tail = u16::MAX - 1;
+        (0..4).for_each(|buffer| buffers.give_back(buffer));
+        // SAFETY: the mapping holds four entries, and is not registered with the kernel.
+        let ids = [0, 1, 2, 3].map(|slot| unsafe { (*buffers.entries.add(slot)).bid() });
+        assert_eq!((ids, buffers.tail), ([2, 3, 0, 1], 2));
+    }
+}

@@ -298,6 +298,13 @@ mod tests {
     }
 
     #[test]
+    fn ids_do_not_wrap_after_32_bits_without_a_hot_upgrade() {
+        let (mut client, _supervisor) = client();
+        client.spawned = u32::MAX.into();
+        assert_eq!(client.next_child(), ChildId(2 << 48 | 1 << 32));
+    }
+
+    #[test]
     fn oversized_command_is_refused_without_being_sent() {
         let (mut client, supervisor) = client();
         let child = client.next_child();

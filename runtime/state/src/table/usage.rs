@@ -205,6 +205,22 @@ mod tests {
     }
 
     #[test]
+    fn the_counter_decays_across_the_wrap_of_minutes() {
+        let at = |minute: u64| WallTime::from_millis((u64::from(u16::MAX) + minute) * 60_000);
+        let usage = Usage::from_bytes(Usage::fresh(Tracking::Frequency, at(0)).to_bytes());
+        assert_eq!(usage.count(at(2)), FRESH_COUNT - 2);
+        assert_eq!(usage.idle_seconds(Tracking::Frequency, at(2)), 120);
+    }
+
+    #[test]
+    fn weighted_idle_time_is_correct_across_the_wrap_of_ticks() {
+        let at = |tick: u64| WallTime::from_millis((u64::from(u32::MAX) + tick) * 125);
+        let track = Tracking::WeightedRecency;
+        assert_eq!(Usage::fresh(track, at(0)).idle_ticks(at(20)), 20);
+        assert_eq!(Usage::fresh(track, at(20)).with(track, Some(5), None, at(20)).idle_ticks(at(20)), 40);
+    }
+
+    #[test]
     fn repeated_accesses_outweigh_recency_only_for_a_while() {
         let (track, mut rng) = (Tracking::WeightedRecency, Seed::new(1).stream("uses"));
         let at = |second: u64| WallTime::from_millis((u64::from(WEIGHTED_SECONDS) - 5 + second) * 1_000);
