@@ -9,13 +9,12 @@ use super::PROTOCOL;
 use super::heads::{self, Malformed};
 use super::limits::{INTERIM_MAX, REFUSALS_MAX, REPLAY_MAX, SILENCE_MAX, STREAMS_MAX};
 use super::multiplexer::Multiplexer;
-use super::outgoing::{OutgoingBody, Payload};
+use super::outgoing::OutgoingBody;
 use super::session::{Peer, Session};
 use super::stream::{Call, Charge, Exchange, Role, State, Stream, Target};
 use super::task::Task;
 use crate::config::response_limits;
 use h2::Reason;
-use h2::client::SendRequest;
 use machine::{ConnId, Context, Dial, DisconnectReason, Instant, Opened};
 use std::pin::Pin;
 use std::task::Poll;
@@ -138,9 +137,7 @@ impl Multiplexer {
             match session
                 .filter(|session| !session.is_draining && session.streams.len() <= session.streams_max)
             {
-                Some(Session { preface_by: None, peer: Peer::Replica { sender, .. }, .. }) => {
-                    stream.begin_request(sender)
-                }
+                Some(session @ Session { preface_by: None, .. }) => stream.begin_request(session, cx.now()),
                 Some(_) => return Ok(()),
                 None if call.is_connected && stream.outgoing.buffer.is_empty() => {
                     return Err(DisconnectReason::Closed);
@@ -167,8 +164,10 @@ fn is_refusal(error: &h2::Error) -> bool {
 impl Stream {
     /// On the first call, schedules the `on_open` event that completes the service's dial. Then sends the next request, if the
     /// service has written that request's head.
-    fn begin_request(&mut self, sender: &SendRequest<Payload>) -> Result<(), h2::Error> {
-        let Role::Replica(call) = &mut self.role else { return Ok(()) };
+    fn begin_request(&mut self, session: &mut Session, now: Instant) -> Result<(), h2::Error> {
+        let (Role::Replica(call), Peer::Replica { sender, .. }) = (&mut self.role, &session.peer) else {
+            return Ok(());
+        };
         if !std::mem::replace(&mut call.is_connected, true) {
             self.opened = Some(Opened::Dialled);
         }
@@ -184,6 +183,7 @@ impl Stream {
         // Cancelled streams may still count towards the replica's limit, and `h2` then queues the request. Each
         // `SendRequest` handle can queue only one request, so every request uses its own clone.
         let (response, body) = sender.clone().send_request(request, framing == Framing::None)?;
+        session.count_request(now);
         call.exchange = Exchange::AwaitingHead(response);
         call.replay = Some(Vec::new());
         self.interim_count = 0;

@@ -16,6 +16,9 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 use wire::http::Limits;
 
+/// The number of requests that a connection can carry, because their stream IDs are odd and have 31 bits.
+const REQUESTS_MAX: u32 = 1 << 30;
+
 /// A client's request, and the handle for its response.
 pub(super) type Accepted = (http::Request<RecvStream>, server::SendResponse<Payload>);
 
@@ -126,6 +129,8 @@ pub(super) struct Session {
     pub(super) received_at: Instant,
     pub(super) timer_at: Option<Instant>,
     pub(super) flood_guard: FloodGuard,
+    /// The number of requests that were sent to a replica.
+    requests: u32,
 }
 
 impl Session {
@@ -145,6 +150,7 @@ impl Session {
             received_at: now,
             timer_at: None,
             flood_guard: FloodGuard::default(),
+            requests: 0,
         }
     }
 
@@ -219,6 +225,14 @@ impl Session {
         self.task.wake();
     }
 
+    /// Records a request to a replica. The session drains as soon as it has no stream ID left for another request.
+    pub(super) fn count_request(&mut self, now: Instant) {
+        self.requests += 1;
+        if self.requests == REQUESTS_MAX {
+            self.drain(now);
+        }
+    }
+
     /// Records that a client has cancelled a stream, or has caused it to be reset.
     pub(super) fn count_reset(&mut self, now: Instant) {
         let guard = &mut self.flood_guard;
@@ -246,5 +260,25 @@ impl Session {
         let span = if self.is_client() && !self.is_draining { idle_timeout } else { LINGER };
         let unused_by = (self.streams.len() == self.idle.len()).then(|| self.used_at + span);
         unused_by.into_iter().chain(self.preface_by).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http2::task::ReadyQueue;
+    use machine::Address;
+
+    #[test]
+    fn a_session_drains_before_its_stream_ids_wrap() {
+        let target = Target { address: Address::Unix("replica".into()), tls: None };
+        let peer = Peer::replica(target, &Transport::default(), |_| {});
+        let task = Task::new(ConnId::from_bits(0), &ReadyQueue::default());
+        let mut session = Session::new(task, peer, Instant::ZERO, Instant::ZERO);
+        session.requests = REQUESTS_MAX - 2;
+        session.count_request(Instant::ZERO);
+        assert!(!session.is_draining);
+        session.count_request(Instant::ZERO);
+        assert!(session.is_draining);
     }
 }
