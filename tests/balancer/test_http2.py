@@ -7,6 +7,7 @@ import signal
 import socket
 import subprocess
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from dht.tls import read_to_end
@@ -55,6 +56,27 @@ def test_curl_nghttp_and_h2load_work_with_and_without_tls(tmp_path):
         until(lambda: balancer.metric("balancer_http2_clients") == 0, "the connections are closed")
         assert balancer.metric("balancer_http2_requests_total") == 2006
     assert '"GET /home HTTP/2.0" 200' in log.read_text()
+
+
+def test_curl_may_send_quotes_and_angle_brackets_unencoded():
+    # nghttp2 uses Huffman coding only if that makes the path shorter.
+    filler = "a" * 200
+    visible = "".join(map(chr, range(ord("$"), 127)))
+    with proxied(*TLS) as (_, balancer, replica), ThreadPoolExecutor() as pool:
+        secure = f"https://{balancer.keys['tls']}"
+        for target, expected in (
+            ('/?q="a"', "/?q=%22a%22"),
+            (f'/?q="é€"{filler}', f"/?q=%22%C3%A9%E2%82%AC%22{filler}"),
+            (f'/<`">?`"{filler}', f'/%3C%60"%3E?`%22{filler}'),
+            (f"/?{filler}!{visible}", f"/?{filler}!{visible.replace('<', '%3C').replace('>', '%3E')}"),
+        ):
+            status = pool.submit(curl, "--globoff", secure + target)
+            with replica.accept() as connection, connection.makefile("rb") as reader:
+                assert reader.readline().decode() == f"GET {expected} HTTP/1.1\r\n"
+                connection.sendall(b"HTTP/1.1 204 X\r\nConnection: close\r\n\r\n")
+            assert status.result() == "2 204"
+        # The escapes overflow the HEADERS frame.
+        assert curl(f"{secure}/{'<' * 6000}") == "2 414"
 
 
 def test_http2_can_be_switched_off():

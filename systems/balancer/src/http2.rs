@@ -18,6 +18,7 @@
 //! | the life cycle of sessions | `multiplexer`, `session` |
 //! | requests from clients, and requests to replicas | `clients`, `replicas` |
 //! | the translation of messages | `heads`, `incoming`, `outgoing` |
+//! | URLs that `h2` would refuse | `path_escaper`, `hpack` |
 //! | the limit on the memory of all sessions | `budget` |
 //! | running `h2` without an executor | `task`, `transport` |
 
@@ -25,11 +26,13 @@ mod budget;
 mod clients;
 mod context;
 mod heads;
+mod hpack;
 mod incoming;
 mod layer;
 mod limits;
 mod multiplexer;
 mod outgoing;
+mod path_escaper;
 mod replicas;
 mod session;
 mod stream;

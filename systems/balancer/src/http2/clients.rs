@@ -9,6 +9,7 @@ use super::limits::{
 };
 use super::multiplexer::Multiplexer;
 use super::outgoing::OutgoingBody;
+use super::path_escaper::PathEscaper;
 use super::session::{Accepted, Peer, Session};
 use super::stream::{Role, State, Stream};
 use super::task::Task;
@@ -26,6 +27,7 @@ impl Multiplexer {
         let peer = Peer::client(opened, &self.options.limits, streams_max, window, &self.transport);
         let mut session =
             Session::new(Task::new(conn, &self.ready), peer, now, now + self.options.timeouts.head);
+        session.escaper = Some(PathEscaper::new());
         session.streams_max = streams_max;
         session.window = window;
         session.is_draining = self.is_shutting_down;

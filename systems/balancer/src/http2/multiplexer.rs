@@ -98,10 +98,18 @@ impl Multiplexer {
     pub(super) fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context) {
         let Some(session) = self.sessions.get_mut(conn) else { return };
         session.received_at = cx.now();
-        input.consume(self.poll_session(conn, input.bytes(), cx));
+        let has_read_all = if let Some(mut escaper) = session.escaper {
+            let has_read_all = escaper.feed(input, |bytes| self.poll_session(conn, bytes, cx));
+            let Some(session) = self.sessions.get_mut(conn) else { return };
+            session.escaper = Some(escaper);
+            has_read_all
+        } else {
+            input.consume(self.poll_session(conn, input.bytes(), cx));
+            input.bytes().is_empty()
+        };
         // `h2` leaves input unread when it cannot write an acknowledgement. Pausing the connection then limits the
         // memory that a flood of PING or SETTINGS frames can use.
-        if !input.bytes().is_empty() {
+        if !has_read_all {
             cx.pause(conn);
         }
     }

@@ -5,6 +5,7 @@ use super::limits::{
     UNREAD_STREAMS_MAX, header_list_max, session_window, stream_window,
 };
 use super::outgoing::Payload;
+use super::path_escaper::PathEscaper;
 use super::stream::Target;
 use super::task::Task;
 use super::transport::Transport;
@@ -111,6 +112,8 @@ pub(super) struct Backlog {
 pub(super) struct Session {
     pub(super) task: Task,
     pub(super) peer: Peer,
+    /// Only the session of a client has an escaper.
+    pub(super) escaper: Option<PathEscaper>,
     pub(super) streams: Vec<ConnId>,
     /// In a client's session, the streams that have no request in progress and can be reused.
     pub(super) idle: Vec<ConnId>,
@@ -139,6 +142,7 @@ impl Session {
         Self {
             task,
             peer,
+            escaper: None,
             streams: Vec::new(),
             idle: Vec::new(),
             streams_max: STREAMS_MAX,
