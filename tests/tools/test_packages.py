@@ -1,5 +1,6 @@
 """Tests the life cycle of dht's Debian package: install, run under systemd, remove, reinstall with its data, and purge."""
 
+import re
 import shutil
 
 import pytest
@@ -29,13 +30,52 @@ test "$(systemctl is-active ringwise-dht)" != active
 test "$(stat --format '%U %a' /var/lib/ringwise-dht)" = "ringwise-dht 700"
 """
 
+BESIDE_REDIS = """
+rm -f /usr/sbin/policy-rc.d
+sudo() { "$@"; }
+systemctl start redis-server
+test "$(redis-cli set apples 5)" = OK
+dpkg --no-triggers --install /package.deb
+test "$(systemctl is-enabled ringwise-dht)" = disabled
+test "$(systemctl is-active ringwise-dht)" = inactive
+dht export 127.0.0.1 > keys.resp
+echo a-long-enough-password > password && chmod 600 password
+"""
+AFTER_THE_MOVE = """
+test "$(systemctl is-enabled ringwise-dht)" = enabled
+redis-cli get apples | grep NOAUTH
+test "$(REDISCLI_AUTH=$(cat password) redis-cli get apples)" = 5
+"""
 
-def test_a_package_is_installed_removed_and_purged(tmp_path, monkeypatch):
+
+@pytest.fixture(scope="module")
+def package(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("package")
     # The package is discarded right away, so use the fastest compression.
-    monkeypatch.setenv("DPKG_DEB_COMPRESSOR_TYPE", "gzip")
-    monkeypatch.setenv("DPKG_DEB_COMPRESSOR_LEVEL", "1")
-    command(str(ROOT / "scripts/package"), "dht", "--only", "deb", "--programs", str(PROGRAMS), "--to", str(tmp_path))
-    [package] = tmp_path.glob("ringwise-dht_*.deb")
+    fastest = ["env", "DPKG_DEB_COMPRESSOR_TYPE=gzip", "DPKG_DEB_COMPRESSOR_LEVEL=1"]
+    command(
+        *fastest,
+        str(ROOT / "scripts/package"),
+        "dht",
+        "--only",
+        "deb",
+        "--programs",
+        str(PROGRAMS),
+        "--to",
+        str(folder),
+    )
+    [package] = folder.glob("ringwise-dht_*.deb")
+    return package
+
+
+def test_a_package_is_installed_removed_and_purged(package):
     with overlay() as root:
         shutil.copy(package, root / "package.deb")
         boot(root, LIFE)
+
+
+def test_the_service_leaves_the_port_to_redis_until_the_steps_of_the_manual(package):
+    [steps] = re.findall(r"(?s)```sh\n(sudo install.*?)```", (ROOT / "docs/dht/README.md").read_text())
+    with overlay() as root:
+        shutil.copy(package, root / "package.deb")
+        boot(root, BESIDE_REDIS + steps + AFTER_THE_MOVE)
