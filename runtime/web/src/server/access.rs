@@ -13,7 +13,8 @@ use wire::http::RequestHead;
 fn other_user() -> &'static str {
     option_or_api(
         "without --auth-file only the user who runs this program may send requests, \
-         because they run programs as that user; add --insecure-open to allow all users",
+         because they run programs as that user; use sudo, or connect to a server of your own \
+         (--insecure-open would let every user run programs)",
         "only the user who runs this program may send requests; to allow others, pass tokens to \
          `HttpServer::guard`",
     )

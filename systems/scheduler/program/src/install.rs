@@ -128,7 +128,8 @@ fn client_for(config: &Path, port: u16) -> Result<Server, ExitError> {
         Err(_) => {
             TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map_err(|why| {
                 ExitError::taken(format!(
-                    "port {port}: {why}; stop the program that uses it, or pass another --port"
+                    "port {port}: {why}; stop the program that uses it, or pass another --port. The cluster of \
+                     the Debian package uses ports from 3001 on: sudo systemctl disable --now ringwise-scheduler"
                 ))
             })?;
             toml::Table::from_iter([("port".to_owned(), i64::from(port).into())])
