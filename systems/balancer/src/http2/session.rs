@@ -133,7 +133,7 @@ pub(super) struct Session {
     pub(super) timer_at: Option<Instant>,
     pub(super) flood_guard: FloodGuard,
     /// The number of requests that were sent to a replica.
-    requests: u32,
+    pub(super) requests: u32,
 }
 
 impl Session {
