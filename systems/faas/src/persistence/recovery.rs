@@ -43,6 +43,9 @@ impl Store {
     /// twice has no further effect.
     pub(crate) fn recover(&mut self, stored: Recovered<'_>) {
         let (Recovered::SnapshotPart(bytes) | Recovered::Record(bytes)) = stored;
+        if matches!(stored, Recovered::Record(_)) {
+            self.snapshot.recovered_bytes += bytes.len() as u64;
+        }
         let Ok(record) = record::read(bytes) else { return };
         let is_own = |id| self.ownership.owner(id) == self.core;
         let tasks = &mut self.tasks;

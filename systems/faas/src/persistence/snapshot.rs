@@ -28,6 +28,9 @@ pub(super) struct Snapshot {
     stage: SnapshotStage,
     /// The value of `Log::appended_bytes` when the last snapshot began.
     began_at_bytes: u64,
+    /// The size of the records that recovery has read from the logs of all cores, until this core begins a snapshot. Without it, a service
+    /// that restarts often would never compact its log.
+    pub(super) recovered_bytes: u64,
     scratch: Vec<u8>,
 }
 
@@ -53,7 +56,10 @@ impl Store {
                 let bytes = self.tasks.bytes();
                 let held = (bytes.open + bytes.ended + self.logged_data_bytes()) as u64;
                 let wanted = LOG_BYTES_MIN.max(2 * held);
-                if self.log.appended_bytes - self.snapshot.began_at_bytes < wanted {
+                let appended = self.log.appended_bytes - self.snapshot.began_at_bytes;
+                let recovered = self.snapshot.recovered_bytes / u64::from(cx.shard().cores);
+                // A snapshot needs the position of the log's end, which is known only after the first append.
+                if appended == 0 || appended + recovered < wanted {
                     return None;
                 }
                 self.begin_snapshot(cx);
@@ -88,6 +94,7 @@ impl Store {
             snapshot.write(&Record::Key { id, at: at.micros(), key }, cx);
         }
         snapshot.began_at_bytes = self.log.appended_bytes;
+        snapshot.recovered_bytes = 0;
         let all = self.tasks.iter().map(|(task, _)| task.id).collect();
         snapshot.stage = SnapshotStage::Writing(self.log.end, all);
     }

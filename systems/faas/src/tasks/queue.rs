@@ -87,6 +87,7 @@ impl Tasks {
 
     /// Returns a queue group that no function has. If two functions shared a group, a task that no worker can take would also block the
     /// tasks of the other function.
+    #[allow(clippy::disallowed_methods, reason = "the groups are collected into a sorted set")]
     fn unused_queue_group(&mut self) -> u32 {
         loop {
             self.last_queue_group = self.last_queue_group.wrapping_add(2);

@@ -306,6 +306,23 @@ fn snapshot_keeps_links_causes_and_settings() {
     assert_eq!(played.ask("GET", "/functions", Value::Null).1["functions"][0]["concurrency"], 1);
 }
 
+#[test]
+fn log_is_compacted_although_the_service_restarts_often() {
+    let mut played = Played::new(1, 1, Limits::default());
+    let f = played.register_limited(1);
+    played.submit(&[task(&f, 0, &[])]);
+    for _ in 0..3 {
+        for _ in 0..6 {
+            let task = played.call(&f, json!({"payload": "!".repeat(4 << 20)}));
+            played.ask("DELETE", &format!("/task/{task}"), Value::Null);
+        }
+        played.simulation.run_for(10 * SECOND);
+        played.crash_and_restart(1);
+    }
+    assert_eq!(played.simulation.counts().of("on_stored saved"), 1);
+    assert!(played.exists(0));
+}
+
 /// Each waiting task fills the write buffer of the simulated disk, so the snapshot must pause for 5 ms after each task.
 #[test]
 fn snapshot_waits_for_the_disk_between_tasks() {
