@@ -15,6 +15,9 @@ from support.processes import Process, ready, stop
 from support.programs import LOADGEN
 from support.timeouts import WAIT_SECONDS_MAX
 
+# The file of a server's log messages. It does not count as disk use, because scheduler logs every job.
+MESSAGES = "server.log"
+
 
 class Action(NamedTuple):
     """Something that happens to a server under load. Requests may fail in that round only if `is_disruptive`."""
@@ -67,7 +70,7 @@ class Service:
     def start(self) -> None:
         env = environment(XDG_STATE_HOME=str(self.data), TMPDIR=str(self.folder))
         options = {"cwd": self.folder, "env": env, "stdout": subprocess.PIPE, "text": True}
-        self.process = Process(self.command(), self.folder / "server.log", **options)
+        self.process = Process(self.command(), self.folder / MESSAGES, **options)
         ready(self.process, self.name)
 
     def crash(self) -> None:
@@ -114,14 +117,14 @@ class Service:
         report.update(json.loads(output) if output else {"errors": {errors[-300:]: 1}})
 
     def usage(self) -> dict[str, float]:
-        """Returns the resources of the server and all its child processes. The disk use includes the log messages."""
+        """Returns the resources of the server and all its child processes."""
         pids = [pid for root in self.roots() for pid in (root, *descendants(root))]
         descriptors = disk_bytes = 0
         for pid in pids:
             with contextlib.suppress(OSError):
                 descriptors += len(os.listdir(f"/proc/{pid}/fd"))
         for folder, _, names in os.walk(self.folder):
-            for name in names:
+            for name in set(names) - {MESSAGES}:
                 with contextlib.suppress(FileNotFoundError):
                     disk_bytes += os.lstat(Path(folder, name)).st_blocks * 512
         return {"memory": sum(map(private_bytes, pids)) / 1e6, "descriptors": descriptors, "disk": disk_bytes / 1e6}
