@@ -6,10 +6,13 @@ from pathlib import Path
 
 import pytest
 from support.ports import claim
+from support.programs import FAAS
+from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
 from faas.calls import Call, post
 from faas.deployment import check_works
+from faas.pythons import environment
 from faas.server import Faas
 from faas.stores import Stores
 
@@ -144,3 +147,12 @@ def test_a_full_disk_of_the_log_is_reported(public_path):
             assert response.status_code == 503 and "disk is full" in response.text
         filler.unlink()
         wait_for_recovery(service)
+
+
+def test_the_service_exits_if_its_workers_could_never_connect(tmp_path):
+    folder = tmp_path / ("x" * 100)
+    folder.mkdir()
+    command = [FAAS, "serve", "--port", "0", "--store", "memory"]
+    env = environment(TMPDIR=str(folder))
+    done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX, check=False)
+    assert done.returncode != 0 and "set TMPDIR" in done.stderr, done

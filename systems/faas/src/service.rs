@@ -87,8 +87,17 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
     }
 
     fn on_listen(&mut self, listener: ListenerId, event: Listening, cx: &mut impl Cx) {
-        if self.worker_listener == Some(listener) && matches!(event, Listening::Bound(_)) {
-            self.dispatcher.on_listening(cx);
+        if self.worker_listener != Some(listener) {
+            return;
+        }
+        match (event, &self.config.workers) {
+            (Listening::Bound(_), _) => self.dispatcher.on_listening(cx),
+            (Listening::Failed(why), Workers::Local(local)) => cx.fail(&format!(
+                "cannot create the workers' socket {}: {why}; set TMPDIR to a writable directory with a short path",
+                local.socket_path
+            )),
+            // The program has already bound this address, and has reported any error.
+            (Listening::Failed(_), Workers::External(_)) => {}
         }
     }
 
