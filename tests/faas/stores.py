@@ -22,7 +22,9 @@ class Stores(contextlib.ExitStack):
         if kind == "redis":
             self.url = "redis://{}:{}".format(*self.enter_context(Redis()).resp)
         elif kind == "dht":
-            dht = self.enter_context(Member(self.new_folder(), "dht", DHT, "serve", "--port", 0))
+            # On a busy machine, a script that stores a large value can run long enough to cause BUSY errors.
+            command = [DHT, "serve", "--port", 0, "--busy-reply-threshold", 0]
+            dht = self.enter_context(Member(self.new_folder(), "dht", *command))
             self.url = f"redis://{dht.keys['resp']}"
 
     def new_folder(self) -> str:

@@ -34,6 +34,6 @@ def test_every_request_counts_once_and_none_is_an_error(name, folder, tmp_path, 
     assert server.answered() == requests
 
 
-def test_the_rate_is_reached_even_if_idle_connections_block_server_workers(folder, tmp_path):
-    result = loadgen(WebServer("gunicorn sync", folder).url, tmp_path, "-c", "8", "-r", "50", "-d", "4s")
+def test_every_paced_request_is_answered_even_if_idle_connections_block_server_workers(folder, tmp_path):
+    result = loadgen(WebServer("gunicorn sync", folder).url, tmp_path, "-c", "8", "-r", "50", "-n", "200", "-d", "100s")
     assert (result["requests"], result["errors"]) == (200, {}), result

@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import subprocess
+import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -44,6 +45,9 @@ class Service:
         self.http = requests.Session()
         self.http.trust_env = False
         folder.mkdir()
+        # A killed server leaves its temporary files behind. The path of `folder` may be too long for a Unix socket.
+        self.temporary = tempfile.TemporaryDirectory(ignore_cleanup_errors=True)
+        os.chmod(self.temporary.name, 0o711)
 
     def command(self) -> list[object]:
         raise NotImplementedError
@@ -68,7 +72,7 @@ class Service:
         return {}
 
     def start(self) -> None:
-        env = environment(XDG_STATE_HOME=str(self.data), TMPDIR=str(self.folder))
+        env = environment(XDG_STATE_HOME=str(self.data), TMPDIR=self.temporary.name)
         options = {"cwd": self.folder, "env": env, "stdout": subprocess.PIPE, "text": True}
         self.process = Process(self.command(), self.folder / MESSAGES, **options)
         ready(self.process, self.name)
