@@ -2,6 +2,7 @@
 
 import collections
 import concurrent.futures
+import http.client
 import itertools
 import math
 import threading
@@ -14,6 +15,7 @@ SHARES = (0.2, 0.5, 1.0, 0.05, 0.7)
 # A restart would hide a leak, so servers are killed only before and after this part of the run.
 UNINTERRUPTED = (0.25, 0.95)
 CRASH_EVERY_ROUNDS = 4
+UNAVAILABLE = (OSError, http.client.HTTPException)
 
 
 def is_crash_round(index: int, rounds: int) -> bool:
@@ -51,7 +53,7 @@ class Driver:
             # A request that was still unsent when loadgen ended has never reached the server.
             errors += [f"loadgen: {count} {kind}" for kind, count in load["errors"].items() if kind != "unsent"]
             self.service.verify()
-        except (AssertionError, OSError) as error:
+        except (AssertionError, *UNAVAILABLE) as error:
             problems.append(repr(error))
         if not action.is_disruptive:
             problems += errors[:3]
@@ -65,7 +67,7 @@ class Driver:
             try:
                 self.service.request(next(self.numbers))
                 latencies.append(time.monotonic() - start)
-            except OSError as error:
+            except UNAVAILABLE as error:
                 errors.append(repr(error))
             time.sleep(max(0, start + interval - time.monotonic()))
 

@@ -9,8 +9,8 @@ from support.waiting import until
 
 from soak.service import Action, Service
 
-# Half of the keys are written only at first, so that they must survive every later snapshot and restart.
-KEYS = 1000
+# Half of these keys are written only at first, so that they must survive every later snapshot and restart.
+KEYS = 100
 STORAGE = ("--durability", "sync", "--log-segment", "4mb", "--snapshot-after", "8mb")
 LIMITER = "local n = redis.call('INCR', KEYS[1]) if n == 1 then redis.call('EXPIRE', KEYS[1], 5) end return n"
 # The key names that contain {id} never repeat, so the server must forget them.

@@ -24,7 +24,7 @@ def soak(folder, seconds, round_seconds, on_sample):
     """Returns the samples. Fails if a server has lost a write, or if an action or an event has never happened."""
     site = Site("")
     # The balancer renews a certificate after two thirds of its lifetime.
-    with site.pebble(lifetime_seconds=6 * round_seconds):
+    with site.pebble(lifetime_seconds=max(60, 6 * round_seconds)):
         kinds = (Store, ReplicatedStore, Scheduler, Functions, Network)
         services = [Website(folder / "Website", site), *(kind(folder / kind.__name__) for kind in kinds)]
         for service in services:

@@ -90,4 +90,5 @@ class Website(Service):
         return [f"https://{HOST}/", "--compressed", *files, *protocol]
 
     def events(self):
+        until(lambda: self.verify() or len(self.serials) > 1, "a renewal")
         return {"renewed certificates": len(self.serials) - 1}

@@ -2,6 +2,7 @@
 
 import os
 import signal
+import time
 
 from faas.server import pickled, unpickled
 from support.process_tree import children
@@ -14,6 +15,8 @@ from soak.service import Action, Service
 
 # Results are kept for a day by default. A shorter time lets the servers reach their steady state.
 RESULT_TTL = "5m"
+# One result of each round is read again in later rounds, until it has this age.
+RECHECK_SECONDS = 180
 JOBS = """
 [job.tick]
 command = "echo $SCHEDULED_TIME >> {folder}/ticks"
@@ -30,6 +33,7 @@ class Queue(Service):
     def __init__(self, folder):
         super().__init__(folder)
         self.acknowledged = {}
+        self.earlier = []
 
     def submit(self, number):
         """Returns the ID of new work whose result is `number`."""
@@ -45,8 +49,13 @@ class Queue(Service):
         until(lambda: self.result(work) is not None, f"the result of {work}", ignoring=())
 
     def verify(self):
-        while self.acknowledged:
-            work, number = self.acknowledged.popitem()
+        now = time.monotonic()
+        self.earlier = [(since, item) for since, item in self.earlier if now - since < RECHECK_SECONDS]
+        items = [*self.acknowledged.items(), *(item for _, item in self.earlier)]
+        if self.acknowledged:
+            self.earlier.append((now, self.acknowledged.popitem()))
+            self.acknowledged.clear()
+        for work, number in items:
             until(lambda work=work: self.result(work) is not None, f"the result of {work}")
             assert self.result(work) == number, f"{work} has the result {self.result(work)!r}, not {number}"
 
@@ -118,14 +127,13 @@ class Functions(Queue):
         return unpickled(task["result"]) if task["status"] in ("COMPLETED", "FAILED") else None
 
     def actions(self):
-        return [Action("killed workers", self.kill_worker)]
+        return [Action("killed slots", self.kill_slot)]
 
-    def kill_worker(self):
-        workers = until(
-            lambda: [pid for pid, words in children(self.process.pid) if words.startswith("ringwise-faas: slot")],
-            "a worker",
-        )
-        os.kill(workers[0], signal.SIGKILL)
+    def kill_slot(self):
+        def slots():
+            return [pid for pid, words in children(self.process.pid) if words.startswith("ringwise-faas: slot")]
+
+        os.kill(until(slots, "a slot")[0], signal.SIGKILL)
 
 
 class Network(Service):
@@ -135,7 +143,7 @@ class Network(Service):
     UNITS = 8
 
     def command(self):
-        return [WAVES, "up"]
+        return [WAVES, "up", "--edge-timeout", "10s"]
 
     def request(self, number):
         tree = self.fetch("GET", f"{self.URL}/echo").json()
