@@ -21,7 +21,7 @@ pub(crate) use arguments::{parse_run, script_arguments, take_option};
 pub(crate) use cli::{
     AgentArgs, Arrival, Cli, Command, CompareArgs, DoctorArgs, EventSource, RunArgs, ScenarioArgs, SeriesArgs,
 };
-pub(crate) use credential_args::{CredentialArgs, PasswordArgs, read_password};
+pub(crate) use credential_args::{CredentialArgs, PasswordArgs, REDIS_PASSWORD_VARIABLE, read_password};
 pub(crate) use fail_if::{FailIf, Figure};
 pub(crate) use http_args::HttpArgs;
 pub(crate) use key_choice::KeyChoice;

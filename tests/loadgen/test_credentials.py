@@ -5,9 +5,13 @@ import json
 import os
 import subprocess
 
+import pytest
+from dht.server import Server as Dht
 from support.ports import claim
 from support.processes import Process, ready
 from support.programs import LOADGEN
+from support.redis_server import Redis
+from support.timeouts import WAIT_SECONDS_MAX
 from support.web_servers import start_server
 
 from loadgen.test_requests import Server
@@ -68,6 +72,19 @@ def test_redis_takes_the_password_as_redis_cli_does(tmp_path, monkeypatch):
     ]:
         monkeypatch.setenv("REDISCLI_AUTH", variable)
         assert subprocess.call([LOADGEN, "run", url, "--keys", "1", *ONE]) == status, url
+    monkeypatch.setenv("REDISCLI_AUTH", "walrus")
+    command = [LOADGEN, "run", f"redis://:{port}", *ONE]
+    done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
+    assert done.returncode == 1 and "REDISCLI_AUTH" in done.stderr and "walrus" not in done.stderr, done
+
+
+@pytest.mark.parametrize("start", [Dht, Redis], ids=["dht", "redis"])
+def test_the_variable_of_redis_cli_does_not_affect_a_server_without_a_password(start, monkeypatch):
+    with start() as server:
+        monkeypatch.setenv("REDISCLI_AUTH", "of another server")
+        command = [LOADGEN, "run", "redis://{}:{}".format(*server.resp), "--keys", "1", "--json", *ONE]
+        result = json.loads(subprocess.check_output(command, timeout=WAIT_SECONDS_MAX))
+    assert (result["requests"], result["errors"]) == (1, {})
 
 
 def test_an_agent_uses_its_own_credentials(tmp_path):

@@ -5,7 +5,7 @@ use clap::Args;
 use std::path::{Path, PathBuf};
 
 /// The variable from which redis-cli takes its password.
-const REDIS_PASSWORD_VARIABLE: &str = "REDISCLI_AUTH";
+pub(crate) const REDIS_PASSWORD_VARIABLE: &str = "REDISCLI_AUTH";
 
 #[derive(Args, Clone, Debug, Default, PartialEq)]
 pub(crate) struct PasswordArgs {

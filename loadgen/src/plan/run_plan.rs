@@ -138,7 +138,11 @@ pub(super) fn login(target: &Target<'_>, transport: Transport) -> Result<Login, 
     match (target.scheme, credentials) {
         (Scheme::Frame, Some(_)) => Err(ExitError::misuse("frame:// does not support passwords")),
         _ if target.scheme.is_http() => Ok(Login::new(transport, None, None)),
-        _ => Ok(Login::new(transport, credentials, target.database()?.filter(|number| *number != 0))),
+        _ => {
+            let database = target.database()?.filter(|number| *number != 0);
+            Ok(Login::new(transport, credentials, database)
+                .with_implicit_password(target.is_password_implicit))
+        }
     }
 }
 

@@ -1,7 +1,6 @@
 //! A blocking connection to a RESP server, for single commands before or after a run and for `loadgen append`.
 
 use super::login::Login;
-use crate::options::without_arguments;
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -25,10 +24,10 @@ impl BlockingConnection {
     pub(crate) fn open(server: SocketAddr, login: &Login, timeout: Duration) -> io::Result<Self> {
         let stream = login.transport.connect(server, timeout)?;
         let mut connection = Self { stream, received: Vec::new() };
-        for command in login.commands() {
+        for (index, command) in login.commands().iter().enumerate() {
             connection.send(command)?;
             connection.receive(|reply| match reply {
-                Reply::Error(why) => Err(invalid(&String::from_utf8_lossy(without_arguments(why)))),
+                Reply::Error(why) => Err(invalid(&login.describe_refusal(index, why))),
                 _ => Ok(()),
             })??;
         }

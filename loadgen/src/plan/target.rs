@@ -68,6 +68,8 @@ pub(super) struct Target<'a> {
     pub(super) is_tls: bool,
     /// The user name, which may be empty, and the password.
     pub(super) credentials: Option<(Cow<'a, [u8]>, Cow<'a, [u8]>)>,
+    /// Whether the password was taken from `REDISCLI_AUTH`, which may have been exported for another server.
+    pub(super) is_password_implicit: bool,
     /// Whether the credentials were written without a colon.
     is_single_word: bool,
     /// The addresses, each as `host:port`.
@@ -115,7 +117,7 @@ impl<'a> Target<'a> {
         if credentials.is_none() && text.contains('@') && !addresses.iter().all(has_port) {
             return wrong("in a password, write / as %2F, ? as %3F and # as %23");
         }
-        Ok(Self { scheme, is_tls, credentials, is_single_word, addresses, path })
+        Ok(Self { scheme, is_tls, credentials, is_password_implicit: false, is_single_word, addresses, path })
     }
 
     /// Completes the credentials. A password from an option replaces the one in the URL. Without such an option, a Redis target follows
@@ -127,7 +129,11 @@ impl<'a> Target<'a> {
             Some(password) => (user, password.into_bytes().into()),
             None if is_redis && self.is_single_word => (Cow::default(), user),
             None if is_redis && typed.is_empty() => {
-                (user, args.of_redis_cli().unwrap_or_default().into_bytes().into())
+                let password = args.of_redis_cli().unwrap_or_default();
+                self.is_password_implicit = !password.is_empty();
+                // A server without a password refuses `AUTH PASSWORD`, but accepts `AUTH default PASSWORD`.
+                let needs_user = self.is_password_implicit && user.is_empty();
+                (if needs_user { Cow::from(b"default") } else { user }, password.into_bytes().into())
             }
             None => (user, typed),
         };
