@@ -90,6 +90,20 @@ def test_a_transaction_goes_to_the_node_of_its_first_key():
     assert (result["requests"], result["errors"], result["redirects"]) == (500, {}, 0)
 
 
+@pytest.mark.parametrize("option", ["--command", "--replay"])
+def test_the_operations_hash_depends_on_the_scripts(option, tmp_path):
+    capture, library = tmp_path / "capture.txt", tmp_path / "library.lua"
+    capture.write_text('1.000000 [0 a:1] "FCALL" "answer" "0"\n')
+    requests = capture if option == "--replay" else "FCALL answer 0"
+
+    def operations_hash(answer):
+        library.write_text(f"#!lua name=library\nredis.register_function('answer', function() return {answer} end)")
+        return run(url(server), "-n", 1, "--seed", 1, "--script", library, option, requests)["operations_hash"]
+
+    with Redis() as server:
+        assert operations_hash(1) == operations_hash(1) != operations_hash(2)
+
+
 @pytest.mark.parametrize(
     ("template", "message"),
     [

@@ -67,11 +67,15 @@ impl RedisLoad {
         }
     }
 
-    /// Returns the bytes that distinguish this load from others.
-    pub(super) fn fingerprint(&self) -> &[u8] {
-        match &self.source {
-            Source::Templates(templates) => templates.text.as_bytes(),
-            Source::Capture(capture) => &capture.bytes,
-        }
+    /// Returns the bytes that distinguish this load from others: its requests, and the digests of its scripts.
+    pub(super) fn fingerprint(&self) -> impl Iterator<Item = u8> {
+        let (requests, digests): (&[u8], Vec<&String>) = match &self.source {
+            // The order of the files determines the script to which `{sha}` refers.
+            Source::Templates(templates) => {
+                (templates.text.as_bytes(), self.scripts.of_files.iter().collect())
+            }
+            Source::Capture(capture) => (&capture.bytes, self.scripts.digests().collect()),
+        };
+        requests.iter().copied().chain(digests.into_iter().flat_map(|digest| digest.bytes()))
     }
 }

@@ -56,7 +56,7 @@ impl Operations {
 pub(crate) fn operations_hash(load: &Load, cores: u16) -> String {
     let mut hash = scramble(0x7269_6e67);
     let mut add = |word: u64| hash = scramble(hash ^ word).rotate_left(5);
-    load.redis.iter().flat_map(|redis| redis.fingerprint()).for_each(|byte| add(u64::from(*byte)));
+    load.redis.iter().flat_map(|redis| redis.fingerprint()).for_each(|byte| add(u64::from(byte)));
     if load.capture().is_some() {
         // A replay depends neither on the seed nor on the options for keys and values.
         return format!("{hash:016x}");

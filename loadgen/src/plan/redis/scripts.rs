@@ -75,6 +75,11 @@ impl Scripts {
         libraries.any(|source| quoted.iter().any(|name| contains(source, name)))
     }
 
+    /// Returns the sorted digests of the scripts and libraries that are loaded before the run.
+    pub(super) fn digests(&self) -> impl Iterator<Item = &String> {
+        self.sources.keys()
+    }
+
     pub(super) fn load_commands(&self) -> impl Iterator<Item = Words> {
         self.sources.values().map(|source| {
             let command = if is_library(source) { "FUNCTION LOAD REPLACE" } else { "SCRIPT LOAD" };
