@@ -3,6 +3,7 @@
 //! A *request* consists of one or more commands, such as a whole transaction. They are written together, and the request is answered when
 //! the last reply arrives.
 
+mod acknowledgements;
 mod capture;
 #[cfg(test)]
 mod capture_tests;

@@ -5,6 +5,7 @@
 //! reconfigure the server. This module resolves all of that before the run, so that the client only copies bytes.
 
 use super::Shape;
+use super::acknowledgements::BlockedWorkers;
 use super::monitor_line::{self, MonitorLine};
 use super::scripts::{Scripts, digest, is_script_call};
 use super::words::{UNPAIRED, Words, has_keyword, is_among, name_of};
@@ -68,8 +69,13 @@ impl Capture {
             return Err("the file is compressed: unpack it with gunzip".to_owned());
         }
         let text = normalize_text(text)?;
-        let mut builder =
-            Builder { capture: Self::default(), scripts, clients: BTreeMap::new(), time: Duration::ZERO };
+        let mut builder = Builder {
+            capture: Self::default(),
+            scripts,
+            clients: BTreeMap::new(),
+            workers: BlockedWorkers::default(),
+            time: Duration::ZERO,
+        };
         builder.read(&text)?;
         let mut capture = builder.finish();
         let Some(start) = capture.requests.first().map(|request| request.offset) else {
@@ -135,7 +141,8 @@ struct Client {
 
 /// A command whose treatment depends on the client's next command.
 enum Held {
-    /// A blocking command had returned by the time of the client's next command, so it is replayed at that time.
+    /// A blocking command had returned by the time of the client's next command, so it is replayed at that time, unless another client
+    /// acknowledges its job earlier.
     Blocking(Command),
     /// An `EVALSHA` that called no command, with its digest and time. If the client loads the script next, the reply was `NOSCRIPT`.
     IdleScript(Command, String, Duration),
@@ -145,6 +152,7 @@ struct Builder<'a> {
     capture: Capture,
     scripts: &'a mut Scripts,
     clients: BTreeMap<&'a [u8], Client>,
+    workers: BlockedWorkers<'a>,
     /// The latest time so far. The server's clock may have been set back during the capture.
     time: Duration,
 }
@@ -194,10 +202,25 @@ impl<'a> Builder<'a> {
             Some(Held::IdleScript(_, digest, _)) if loaded.as_ref() == Some(&digest) => {
                 self.capture.skip("EVALSHA before its script was loaded");
             }
-            held => self.release(&mut client, held),
+            held => self.release(line.client, &mut client, held),
+        }
+        for words in calls.iter().chain([&command.words]) {
+            self.release_acknowledged(&mut client, command.database, words);
         }
         self.add_command(&mut client, command, calls);
+        if let Some(Held::Blocking(command)) = &client.held {
+            self.workers.insert(line.client, command.database, &command.words);
+        }
         self.clients.insert(line.client, client);
+    }
+
+    /// Releases the blocking commands whose jobs `client` may acknowledge with `words`. They become requests of `client`, because a server
+    /// keeps the order only within a connection.
+    fn release_acknowledged(&mut self, client: &mut Client, database: u32, words: &[Vec<u8>]) {
+        for address in self.workers.acknowledged_by(database, words) {
+            let held = self.clients.get_mut(address).and_then(|worker| worker.held.take());
+            self.release(address, client, held);
+        }
     }
 
     /// If the command contains a script or a library, records it and returns its digest.
@@ -250,9 +273,13 @@ impl<'a> Builder<'a> {
         }
     }
 
-    fn release(&mut self, client: &mut Client, held: Option<Held>) {
+    /// Adds the command that was held for the client at `address` to the requests of `client`.
+    fn release(&mut self, address: &[u8], client: &mut Client, held: Option<Held>) {
         match held {
-            Some(Held::Blocking(command)) => self.push_alone(client, command),
+            Some(Held::Blocking(command)) => {
+                self.workers.remove(address, command.database, &command.words);
+                self.push_alone(client, command);
+            }
             Some(Held::IdleScript(mut command, _, time)) => {
                 self.resolve_script(&mut command, Vec::new());
                 self.push(client, &command.name.clone(), &[command], time);
@@ -331,9 +358,9 @@ impl<'a> Builder<'a> {
     }
 
     fn finish(mut self) -> Capture {
-        for mut client in core::mem::take(&mut self.clients).into_values() {
+        for (address, mut client) in core::mem::take(&mut self.clients) {
             let held = client.held.take();
-            self.release(&mut client, held);
+            self.release(address, &mut client, held);
             if !client.transaction.is_empty() {
                 self.capture.skip("incomplete transaction");
             }

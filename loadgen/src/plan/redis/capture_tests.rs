@@ -96,6 +96,35 @@ fn a_blocking_command_is_sent_when_it_had_returned_and_does_not_wait() {
 }
 
 #[test]
+fn a_blocking_command_precedes_its_acknowledgement_on_the_same_connection() {
+    check(
+        "0 a BRPOPLPUSH wait active 5\n0 b LLEN active\n1 b LREM active 1 job\n0 b LREM active 1 job\n0 a PING",
+        &[
+            "0 c0 d0 LLEN active",
+            "1 c0 d1 LREM active 1 job",
+            "2 c0 d0 MULTI BRPOPLPUSH wait active 5 EXEC",
+            "2 c0 d0 LREM active 1 job",
+            "3 c1 d0 PING",
+        ],
+    );
+    check(
+        "0 a XREADGROUP GROUP streams c BLOCK 0 STREAMS s t > >\n0 b XACK t other 1\n0 b XACK t streams 1\n\
+         0 a BRPOP q 0\n0 b XACK s streams 1",
+        &[
+            "0 c0 d0 XACK t other 1",
+            "1 c0 d0 XREADGROUP GROUP streams c STREAMS s t > >",
+            "1 c0 d0 XACK t streams 1",
+            "3 c0 d0 XACK s streams 1",
+            "3 c1 d0 MULTI BRPOP q 0 EXEC",
+        ],
+    );
+    check(
+        "0 a BLMOVE wait active LEFT LEFT 0\n0 b EVAL source 0\n0 lua lrem active 1 job",
+        &["0 c0 d0 MULTI BLMOVE wait active LEFT LEFT 0 EXEC", "0 c0 d0 EVAL source 0"],
+    );
+}
+
+#[test]
 fn each_script_runs_once() {
     let (sha, stand_in) = (digest(b"source"), digest(STAND_IN.as_bytes()));
     check(
