@@ -37,6 +37,8 @@ struct Connection {
     node: u16,
     conn: Option<ConnId>,
     is_open: bool,
+    /// Whether the server still answers the requests in flight, but accepts no new ones.
+    is_closing: bool,
     dialled_at: Instant,
     reader: ReplyReader,
     in_flight: VecDeque<Request>,
@@ -45,6 +47,13 @@ struct Connection {
     is_queued: bool,
     is_thinking: bool,
     opens_after_thinking: bool,
+}
+
+impl Connection {
+    #[inline]
+    fn has_room(&self, depth: usize) -> bool {
+        self.is_open && !self.is_closing && self.in_flight.len() < depth
+    }
 }
 
 #[derive(Debug, Default)]
@@ -89,6 +98,7 @@ impl Connections {
             node,
             conn: None,
             is_open: false,
+            is_closing: false,
             dialled_at: Instant::ZERO,
             reader: ReplyReader::new(&self.protocol),
             in_flight: VecDeque::with_capacity(self.depth),
@@ -160,6 +170,7 @@ impl Connections {
     pub(super) fn on_open(&mut self, index: u32, first: &[Request], now: Instant) -> Instant {
         let connection = &mut self.all[index as usize];
         connection.is_open = true;
+        connection.is_closing = false;
         connection.reader = ReplyReader::new(&self.protocol);
         connection.free_since = now;
         connection.in_flight.extend(first);
@@ -170,6 +181,11 @@ impl Connections {
             self.queue_if_free(index);
         }
         self.all[index as usize].dialled_at
+    }
+
+    /// Keeps new requests away from the connection until it is reopened.
+    pub(super) fn on_closing(&mut self, index: u32) {
+        self.all[index as usize].is_closing = true;
     }
 
     /// Marks the connection as closed. Returns whether it had been open, and the requests that were in flight on it.
@@ -190,7 +206,7 @@ impl Connections {
         while let Some(&index) = free.front() {
             let connection = &mut self.all[index as usize];
             match connection.conn {
-                Some(conn) if connection.is_open && connection.in_flight.len() < self.depth => {
+                Some(conn) if connection.has_room(self.depth) => {
                     return Some((index, conn, connection.free_since));
                 }
                 _ => {
@@ -205,8 +221,7 @@ impl Connections {
     /// Like [`longest_free`](Self::longest_free), but returns the given connection if it has room for a request.
     pub(super) fn if_free(&self, index: u32) -> Option<(u32, ConnId, Instant)> {
         let connection = &self.all[index as usize];
-        let is_free = connection.is_open && connection.in_flight.len() < self.depth;
-        is_free.then_some((index, connection.conn?, connection.free_since))
+        connection.has_room(self.depth).then_some((index, connection.conn?, connection.free_since))
     }
 
     /// Returns the request to which the next reply belongs.
@@ -265,6 +280,20 @@ impl Connections {
         }
     }
 
+    /// Removes and returns the operation with this number, which will get no reply on this connection.
+    pub(super) fn withdraw(&mut self, index: u32, number: u64) -> Option<Request> {
+        let requests = &mut self.all[index as usize].in_flight;
+        let position = requests.iter().position(|request| request.operation.version == number)?;
+        self.in_flight -= 1;
+        requests.remove(position)
+    }
+
+    /// Cancels the think time that the latest reply has started on this connection.
+    pub(super) fn cancel_thinking(&mut self, index: u32) {
+        self.thinking.pop_back_if(|(_, latest)| *latest == index);
+        self.all[index as usize].is_thinking = false;
+    }
+
     /// Frees the next connection whose think time is over. Returns its index and whether it has to be reopened.
     pub(super) fn end_thinking(&mut self, now: Instant) -> Option<(u32, bool)> {
         let (_, index) = self.thinking.pop_front_if(|(until, _)| *until <= now)?;
@@ -301,7 +330,7 @@ impl Connections {
 
     fn queue_if_free(&mut self, index: u32) {
         let connection = &mut self.all[index as usize];
-        if connection.is_open && !connection.is_queued && connection.in_flight.len() < self.depth {
+        if !connection.is_queued && connection.has_room(self.depth) {
             connection.is_queued = true;
             self.nodes[usize::from(connection.node)].free.push_back(index);
         }

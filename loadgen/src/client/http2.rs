@@ -30,6 +30,8 @@ pub(super) struct Session {
     streams: Vec<Stream>,
     /// Whether the session accepts no more requests, usually because the server has sent GOAWAY.
     is_closing: bool,
+    /// The numbers of the requests that have no stream, and will therefore get no response in this session.
+    unprocessed: Vec<u64>,
     /// The result of the connection, once `h2` has ended it.
     ended: Option<Result<(), h2::Error>>,
     has_answered: bool,
@@ -90,13 +92,14 @@ impl Session {
             sender,
             streams: Vec::new(),
             is_closing: false,
+            unprocessed: Vec::new(),
             ended: None,
             has_answered: false,
         }
     }
 
-    /// Adds a request, which is given as HTTP/1.1 text. If the session cannot carry it, the request stays unanswered until the session
-    /// [ends](Self::ending).
+    /// Adds a request, which is given as HTTP/1.1 text. If the session cannot carry it, the request becomes
+    /// [unprocessed](Self::take_unprocessed).
     pub(super) fn send(&mut self, number: u64, text: &[u8]) {
         let open = || {
             let (head, body) = self.request.to_http2(text).ok()?;
@@ -109,7 +112,10 @@ impl Session {
         };
         match open() {
             Some(response) => self.streams.push(Stream { number, response, body: None, location: None }),
-            None => self.is_closing = true,
+            None => {
+                self.is_closing = true;
+                self.unprocessed.push(number);
+            }
         }
     }
 
@@ -118,10 +124,15 @@ impl Session {
         // The write fails only if `h2` has ended the connection.
         let _ = Pin::new(&mut self.pipe).poll_write(&mut task(), bytes);
         self.poll_connection();
+        // This detects a GOAWAY even if the server still processes all open streams.
+        self.is_closing |= matches!(self.sender.poll_ready(&mut task()), Poll::Ready(Err(_)));
         self.streams.retain_mut(|stream| {
             let Poll::Ready(reply) = stream.poll(&self.request) else { return true };
             match reply {
-                Err(error) if !error.is_reset() => self.is_closing = true,
+                Err(error) if !error.is_reset() => {
+                    self.is_closing = true;
+                    self.unprocessed.push(stream.number);
+                }
                 reply => {
                     self.has_answered = true;
                     finished.push(Finished {
@@ -147,6 +158,16 @@ impl Session {
                 bytes => write(bytes),
             }
         }
+    }
+
+    pub(super) fn is_closing(&self) -> bool {
+        self.is_closing
+    }
+
+    /// Removes and returns the numbers of the requests that the server has not processed. They can be sent again if the session has not
+    /// [ended](Self::ending). Otherwise, the kind of ending decides.
+    pub(super) fn take_unprocessed(&mut self) -> Vec<u64> {
+        std::mem::take(&mut self.unprocessed)
     }
 
     /// Returns how the session has ended, or `None` if it may still deliver responses.

@@ -96,6 +96,12 @@ impl Request {
         Self { purpose: Purpose::Preparation, ..Self::unmeasured(NO_OPERATION, now) }
     }
 
+    /// Returns the request for another attempt, which keeps the original send time. The send time is updated only for requests whose
+    /// redirect count is zero.
+    pub(super) fn resent(self) -> Self {
+        Self { redirects: self.redirects.max(1), ..self }
+    }
+
     pub(super) fn check(&self, reply: Reply<'_>, load: &Load) -> Result<Success, ErrorKind> {
         use OperationKind::{Del, Get, Set};
         match (self.operation.kind, reply) {

@@ -6,6 +6,8 @@
 mod cluster;
 #[cfg(test)]
 mod cluster_tests;
+#[cfg(test)]
+mod http2_tests;
 mod http_endings;
 #[cfg(test)]
 mod http_tests;

@@ -80,7 +80,9 @@ impl Client {
         let request = Request { redirects: request.redirects + 1, ..request };
         match self.connections.conn(index) {
             Some(conn) if !needs_queue => {
-                cx.write(conn, &bytes);
+                // The think time begins after the final response.
+                self.connections.cancel_thinking(index);
+                self.sessions.write(index, conn, number, &bytes, cx);
                 self.result.written += 1;
                 self.connections.on_sent_before(index, request);
             }
@@ -126,10 +128,7 @@ impl Client {
     /// earlier request on this connection, so each new connection makes progress and resending cannot go on forever.
     pub(super) fn on_graceful_close(&mut self, index: u32) {
         let unanswered = self.connections.on_close(index).1;
-        // Set the redirect count to at least 1, so that the resent request keeps its original send time. The send time is updated only for
-        // requests whose redirect count is zero.
-        let again = |request: Request| Request { redirects: request.redirects.max(1), ..request };
-        self.resend_queue.extend(unanswered.map(again));
+        self.resend_queue.extend(unanswered.map(Request::resent));
         if !self.resend_queue.is_empty() || !self.connections.opens_after_thinking(index) {
             self.resting.push_back(index);
         }

@@ -81,17 +81,21 @@ impl Client {
         let count = input.bytes().len();
         session.receive(input.bytes(), &mut finished);
         session.flush(|frames| cx.write(conn, frames));
-        let ending = session.ending();
+        let (ending, is_closing) = (session.ending(), session.is_closing());
+        let unprocessed = session.take_unprocessed();
         input.consume(count);
         self.result.received += count as u64;
         let reconnects = self.load.reconnect && self.stage == Stage::Running && !finished.is_empty();
+        let ending = ending.or(reconnects.then_some(Ending::Graceful));
         for stream in finished.drain(..) {
-            self.on_stream_end(index, stream, input.received_at, cx);
+            self.on_stream_end(index, stream, is_closing || ending.is_some(), input.received_at, cx);
         }
         self.sessions.finished = finished;
-        if let Some(ending) = ending.or(reconnects.then_some(Ending::Graceful)) {
+        if let Some(ending) = ending {
             cx.abort(conn);
             self.on_session_end(index, ending, cx.now());
+        } else if is_closing {
+            self.on_session_closing(index, &unprocessed);
         }
         self.advance(cx);
     }
@@ -100,6 +104,7 @@ impl Client {
         &mut self,
         index: u32,
         stream: Finished,
+        is_closing: bool,
         received: Instant,
         cx: &mut impl Context<Message = Message>,
     ) {
@@ -109,7 +114,7 @@ impl Client {
             self.connections.on_reply(index, received, None).expect("each stream has a request in flight");
         match stream.reply {
             Ok(reply) => match (stream.location, reply.status()) {
-                (Some(to), Some(status)) => self.follow(index, request, (status, &to), true, cx),
+                (Some(to), Some(status)) => self.follow(index, request, (status, &to), is_closing, cx),
                 _ => self.on_reply(index, request, reply, received, cx.now()),
             },
             Err(error) => {
@@ -117,6 +122,17 @@ impl Client {
                 self.result.record_refusal(message.as_bytes());
                 self.on_reply(index, request, Reply::Error(message.as_bytes()), received, cx.now());
             }
+        }
+    }
+
+    /// Moves the load to other connections while the session finishes its remaining streams. Those streams are not resent here, so every
+    /// session makes progress and resending cannot go on forever.
+    fn on_session_closing(&mut self, index: u32, unprocessed: &[u64]) {
+        self.connections.on_closing(index);
+        for request in unprocessed.iter().filter_map(|number| self.connections.withdraw(index, *number)) {
+            self.resend_queue.push_back(request.resent());
+            // The request is counted again when it is resent.
+            self.result.written -= 1;
         }
     }
 
