@@ -9,6 +9,7 @@ import subprocess
 import pytest
 import redis
 from dht.server import Server
+from support.ports import claim
 from support.processes import Process
 from support.programs import LOADGEN, ROOT
 from support.redis_server import Redis
@@ -88,6 +89,27 @@ def test_a_transaction_goes_to_the_node_of_its_first_key():
         target = url(server).replace("redis", "resp-cluster")
         result = run(target, "-n", 500, "--command", "MULTI; INCR {{key}}:a; INCR {{key}}:b; EXEC")
     assert (result["requests"], result["errors"], result["redirects"]) == (500, {}, 0)
+
+
+def test_each_command_runs_once_in_a_migrating_slot():
+    bus_port = claim()
+    with (
+        Redis(cluster_enabled="yes", cluster_port=claim()) as source,
+        Redis(cluster_enabled="yes", cluster_port=bus_port) as destination,
+    ):
+        old, new = client(source), client(destination)
+        old.execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        old.execute_command("CLUSTER", "MEET", *destination.resp, bus_port)
+        old_id, new_id = (node.execute_command("CLUSTER", "MYID") for node in (old, new))
+        until(lambda: all("cluster_state:ok" in node.execute_command("CLUSTER", "INFO") for node in (old, new)))
+        slot = old.execute_command("CLUSTER", "KEYSLOT", "count")
+        new.execute_command("CLUSTER", "SETSLOT", slot, "IMPORTING", old_id)
+        old.execute_command("CLUSTER", "SETSLOT", slot, "MIGRATING", new_id)
+        template = "INCR count; EXPIRE count 600; MULTI; INCR count; INCR count; EXEC; INCR count"
+        done = loadgen("run", url(source).replace("redis", "resp-cluster"), "--json", "-n", 10, "--command", template)
+        result = json.loads(done.stdout)
+        assert (result["requests"], result["redirects"], result["errors"]) == (10, 10, {})
+        assert new.pipeline(transaction=False).execute_command("ASKING").get("count").execute()[1] == "40"
 
 
 @pytest.mark.parametrize("option", ["--command", "--replay"])

@@ -69,7 +69,7 @@ impl Client {
                 let Some(routing) = &mut self.routing else { return };
                 let Some(QueuedRequest { request, asking }) = routing.pop_front(node) else { break };
                 if asking {
-                    // ASKING makes the node accept the next request although the request's slot is still being migrated.
+                    // ASKING makes the node accept the next command although the request's slot is still being migrated.
                     self.message.clear();
                     resp::write_request(&mut self.message, &[b"ASKING"]);
                     cx.write(conn, &self.message);
@@ -77,7 +77,7 @@ impl Client {
                     self.connections.on_sent_before(index, Request::preparation(cx.now()));
                 }
                 let sent = if request.redirects == 0 { cx.now() } else { request.sent };
-                self.send_on(free, Request { sent, ..request }, cx);
+                self.send_on(free, Request { sent, ..request }, asking, cx);
             }
         }
     }

@@ -140,7 +140,7 @@ impl Client {
         {
             let Some(request) = self.resend_queue.pop_front() else { return };
             match self.redirected.get(&request.operation.version) {
-                None => self.send_on(free, request, cx),
+                None => self.send_on(free, request, false, cx),
                 Some(bytes) => {
                     self.sessions.write(index, conn, request.operation.version, bytes, cx);
                     self.result.written += 1;

@@ -66,11 +66,12 @@ impl RedisRequests {
     }
 
     /// Appends the commands of an operation that is sent on connection `index`.
-    fn write(&mut self, index: u32, operation: &Operation, into: &mut Vec<u8>) -> Shape {
+    fn write(&mut self, index: u32, operation: &Operation, asking: bool, into: &mut Vec<u8>) -> Shape {
         let mut shape = self.shape(operation);
         match &self.load.source {
             Source::Templates(all) => {
-                self.writer.write(all.of(operation.version, self.seed), operation, into)
+                shape.commands =
+                    self.writer.write(all.of(operation.version, self.seed), operation, asking, into);
             }
             Source::Capture(capture) => {
                 let request = &capture.requests[operation.key as usize];
@@ -93,11 +94,12 @@ impl Client {
         &mut self,
         (index, conn): (u32, ConnId),
         request: Request,
+        asking: bool,
         cx: &mut impl Context<Message = Message>,
     ) -> Request {
         let Some(redis) = &mut self.redis else { return request };
         self.message.clear();
-        let shape = redis.write(index, &request.operation, &mut self.message);
+        let shape = redis.write(index, &request.operation, asking, &mut self.message);
         cx.write(conn, &self.message);
         self.result.written += u64::from(shape.commands);
         self.result.commands.script_calls += u64::from(shape.script_calls);
@@ -127,7 +129,7 @@ impl Client {
         let operation = Operation { kind: OperationKind::Get, key: redis.position as u64, version: 0 };
         redis.position = (redis.position + 1) % redis.load.capture().map_or(1, |all| all.requests.len());
         let request =
-            self.write_commands((index, conn), Request::new(operation, due, cx.now(), measured), cx);
+            self.write_commands((index, conn), Request::new(operation, due, cx.now(), measured), false, cx);
         self.connections.on_sent_before(index, Request { ready: due.max(free_since), ..request });
     }
 

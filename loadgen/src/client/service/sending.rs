@@ -149,20 +149,21 @@ impl Client {
     fn send(&mut self, request: Request, cx: &mut impl Context<Message = Message>) {
         let node = self.node_for(&request);
         match self.connections.longest_free(node) {
-            Some(free) => self.send_on(free, request, cx),
+            Some(free) => self.send_on(free, request, false, cx),
             None => self.queue_or_fail(node, request),
         }
     }
 
-    /// Sends the request on a connection that has been free since `free_since`.
+    /// Sends the request on a connection that has been free since `free_since`. `asking` means that the caller has just sent `ASKING`.
     pub(super) fn send_on(
         &mut self,
         (index, conn, free_since): (u32, ConnId, Instant),
         request: Request,
+        asking: bool,
         cx: &mut impl Context<Message = Message>,
     ) {
         if self.redis.is_some() {
-            let request = self.write_commands((index, conn), request, cx);
+            let request = self.write_commands((index, conn), request, asking, cx);
             return self
                 .connections
                 .on_sent(index, Request { ready: request.ready.max(free_since), ..request });

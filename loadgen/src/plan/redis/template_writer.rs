@@ -36,7 +36,15 @@ impl TemplateWriter {
         }
     }
 
-    pub(crate) fn write(&mut self, template: &Template, operation: &Operation, into: &mut Vec<u8>) {
+    /// Appends the commands of a request, and returns their number. `asking` means that `ASKING` precedes the request. It covers only one
+    /// command or transaction, so it is repeated before each further one.
+    pub(crate) fn write(
+        &mut self,
+        template: &Template,
+        operation: &Operation,
+        asking: bool,
+        into: &mut Vec<u8>,
+    ) -> u32 {
         let mut keys = [operation.key; KEYS_MAX];
         for (distance, key) in (1..).zip(&mut keys[1..template.keys]) {
             *key = match self.is_sequential {
@@ -45,7 +53,13 @@ impl TemplateWriter {
             };
         }
         let mut writer = Writer::new(into, Version::Two);
-        for command in &template.commands {
+        let mut count = template.shape.commands;
+        for (index, command) in template.commands.iter().enumerate() {
+            if asking && index > 0 && !template.is_in_transaction[index] {
+                writer.array(1);
+                writer.bulk(b"ASKING");
+                count += 1;
+            }
             writer.array(command.len());
             for argument in command {
                 match &argument[..] {
@@ -54,6 +68,7 @@ impl TemplateWriter {
                 }
             }
         }
+        count
     }
 
     /// Returns the key that selects the request's node. The further keys of a request must be in the same slot as `{key}`, so their

@@ -19,6 +19,8 @@ pub(crate) struct Templates {
 #[derive(Debug)]
 pub(crate) struct Template {
     pub(super) commands: Vec<Vec<Argument>>,
+    /// For each command, whether it follows a `MULTI` that has not been ended yet.
+    pub(super) is_in_transaction: Vec<bool>,
     /// The argument that selects the node of a cluster.
     pub(super) routing_key: Argument,
     /// The highest number of a key placeholder, and at least 1.
@@ -87,7 +89,7 @@ fn parse(text: &str, name: usize, scripts: &Scripts) -> Result<(u32, String, Tem
     };
     let words = split_commands(text.as_bytes())?;
     let names: Vec<String> = words.iter().map(|words| name_of(words)).collect();
-    check(&words, &names)?;
+    let is_in_transaction = check(&words, &names)?;
     let mut commands = Vec::new();
     for (words, name) in words.iter().zip(&names) {
         // In Lua, `{key}` is a table, so the source of a script has no placeholders.
@@ -107,7 +109,7 @@ fn parse(text: &str, name: usize, scripts: &Scripts) -> Result<(u32, String, Tem
         has_transaction: names.iter().any(|name| name == "EXEC"),
     };
     let routing_key = routing_key.cloned().unwrap_or_default();
-    Ok((weight, names.join(" "), Template { commands, routing_key, keys, shape }))
+    Ok((weight, names.join(" "), Template { commands, is_in_transaction, routing_key, keys, shape }))
 }
 
 /// Returns the argument that is the command's first key. For a rare command, this may be another argument; the cluster then redirects the
@@ -123,11 +125,13 @@ fn first_key<'a>(name: &str, arguments: &'a [Argument]) -> Option<&'a Argument> 
     })
 }
 
-/// Refuses requests that would disturb the following requests on the connection.
-fn check(commands: &[Words], names: &[String]) -> Result<(), String> {
+/// Refuses requests that would disturb the following requests on the connection. Returns [`Template::is_in_transaction`].
+fn check(commands: &[Words], names: &[String]) -> Result<Vec<bool>, String> {
     const TRANSACTION: &str = "write a whole transaction in one template, such as 'MULTI; INCR {key}; EXEC'";
     let mut is_in_transaction = false;
+    let mut of_commands = Vec::new();
     for (words, name) in commands.iter().zip(names) {
+        of_commands.push(is_in_transaction);
         let has = |keyword| (1..words.len()).any(|index| has_keyword(words, index, keyword));
         let has_password = match name.split(['|', ' ']).next().unwrap_or_default() {
             "AUTH" => true,
@@ -153,7 +157,7 @@ fn check(commands: &[Words], names: &[String]) -> Result<(), String> {
     match (commands.is_empty(), is_in_transaction) {
         (true, _) => Err("the template has no command".to_owned()),
         (_, true) => Err(TRANSACTION.to_owned()),
-        (false, false) => Ok(()),
+        (false, false) => Ok(of_commands),
     }
 }
 
