@@ -14,6 +14,8 @@ mod http_tests;
 #[cfg(test)]
 mod known_times_tests;
 mod redis;
+#[cfg(test)]
+mod replay_tests;
 mod replies;
 mod sending;
 mod stages;

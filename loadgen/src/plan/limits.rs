@@ -15,6 +15,11 @@ const VALUE_SIZE_MAX: usize = 16 << 20;
 const KEY_SIZE_MAX: usize = 64 << 10;
 const AGENTS_MAX: u64 = 256;
 
+/// Returns the deepest pipeline that requests of this size may fill. One request is always allowed.
+pub(super) fn pipeline_max(request_bytes: usize) -> u32 {
+    (IN_FLIGHT_BYTES_MAX / request_bytes.max(1)).max(1) as u32
+}
+
 pub(super) fn check_limits(args: &RunArgs) -> Result<(), ExitError> {
     let limits = [
         ("--connections", args.connections, 1, CONNECTIONS_MAX),

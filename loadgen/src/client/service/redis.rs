@@ -20,6 +20,11 @@ pub(super) struct RedisRequests {
     writer: TemplateWriter,
     /// The index of the next request of a capture.
     position: usize,
+    /// Whether the next request of a capture has found no room on its connection.
+    is_blocked: bool,
+    /// When the replay was last unblocked. Requests are sent in order, so a full connection also delays those of other connections, and
+    /// that wait is not a delay of the generator.
+    unblocked_at: Instant,
     /// The database of each connection that has sent `SELECT` in a replay.
     databases: BTreeMap<u32, u32>,
     /// For each connection, the first error among the replies so far to its oldest request.
@@ -33,6 +38,8 @@ impl RedisRequests {
             seed: load.seed,
             writer: TemplateWriter::new(load, core, cores),
             position: 0,
+            is_blocked: false,
+            unblocked_at: Instant::ZERO,
             databases: BTreeMap::new(),
             errors: BTreeMap::new(),
         }))
@@ -109,12 +116,14 @@ impl Client {
     /// Returns the connection for the next request of a replay, if it has room. All requests of a captured client use the same
     /// connection, which keeps them in order. While that connection is closed, they use any other.
     pub(super) fn replay_connection(&mut self) -> Option<(u32, ConnId, Instant)> {
-        let redis = self.redis.as_ref()?;
+        let redis = self.redis.as_mut()?;
         let index = redis.load.capture()?.requests[redis.position].client % self.connections.count();
-        match self.connections.is_open(index) {
+        let free = match self.connections.is_open(index) {
             true => self.connections.if_free(index),
             false => self.connections.longest_free(0),
-        }
+        };
+        redis.is_blocked |= free.is_none();
+        free
     }
 
     /// Sends the next request of a replay. Call this only if `replay_connection` returns a connection.
@@ -128,9 +137,13 @@ impl Client {
         let Some(redis) = &mut self.redis else { return };
         let operation = Operation { kind: OperationKind::Get, key: redis.position as u64, version: 0 };
         redis.position = (redis.position + 1) % redis.load.capture().map_or(1, |all| all.requests.len());
+        if core::mem::take(&mut redis.is_blocked) {
+            redis.unblocked_at = redis.unblocked_at.max(free_since);
+        }
+        let ready = due.max(free_since).max(redis.unblocked_at);
         let request =
             self.write_commands((index, conn), Request::new(operation, due, cx.now(), measured), false, cx);
-        self.connections.on_sent_before(index, Request { ready: due.max(free_since), ..request });
+        self.connections.on_sent_before(index, Request { ready, ..request });
     }
 
     pub(super) fn read_command_replies(

@@ -3,13 +3,14 @@
 use super::scripts::Scripts;
 use super::{Capture, RedisLoad, Source, Templates};
 use crate::options::{KeyChoice, RunArgs, Speed};
+use crate::plan::limits::pipeline_max;
 use crate::plan::{BlockingConnection, Load, Protocol, STATUS_UNREACHABLE};
 use reactor::ExitError;
 use std::sync::Arc;
 use wire::resp::Reply;
 
-/// The minimum pipeline depth of a replay that follows a schedule. A capture does not show which commands a client pipelined, so a request
-/// is sent when it is due, even if its connection still awaits replies.
+/// The pipeline depth of a replay that follows a schedule, unless `--pipeline` is higher or the requests are large. A capture does not show
+/// which commands a client pipelined, so a request is sent when it is due, even if its connection still awaits replies.
 const SCHEDULED_DEPTH: u32 = 256;
 
 impl RedisLoad {
@@ -44,6 +45,8 @@ impl RedisLoad {
                 if load.rate.is_some() || capture.speed.is_some() {
                     load.pipeline = load.pipeline.max(SCHEDULED_DEPTH);
                 }
+                let largest = capture.requests.iter().map(|request| request.bytes.len()).max();
+                load.pipeline = load.pipeline.min(pipeline_max(largest.unwrap_or(0)));
                 if args.duration.is_none() && args.requests.is_none() {
                     (load.duration, load.requests) = (None, Some(capture.requests.len() as u64));
                 }
