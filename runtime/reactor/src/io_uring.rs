@@ -10,6 +10,7 @@
 //! the request uses must stay valid until the request completes.
 
 mod buffers;
+mod pool_size;
 mod request;
 
 use ::io_uring::types::{SubmitArgs, Timespec};

@@ -292,8 +292,7 @@ impl<S: Service> Core<S> {
         }
         completions.clear();
         self.completions = completions;
-        self.buffers.publish();
-        self.cx.restart_starved();
+        self.restart_starved();
         busy
     }
 

@@ -61,12 +61,6 @@ impl<M> CoreContext<M> {
         }
     }
 
-    pub(crate) fn restart_starved(&mut self) {
-        for id in std::mem::take(&mut self.connections.starved) {
-            self.update_receive(id);
-        }
-    }
-
     /// Returns the time at which the current input arrived. This is the kernel's receive timestamp if there is one, and
     /// otherwise the time at which the core took the completion from the ring.
     fn received_at(&self) -> Instant {
@@ -86,6 +80,19 @@ impl<M> CoreContext<M> {
 }
 
 impl<S: Service> Core<S> {
+    /// Offers the free buffers to the kernel, and submits the receives again that found none.
+    pub(crate) fn restart_starved(&mut self) {
+        let mut starved = std::mem::take(&mut self.cx.connections.starved);
+        self.buffers.publish(starved.len());
+        // The connection that emptied the pool is the first to starve. If it stayed first, a fast sender could keep all buffers.
+        if starved.first().is_some_and(|id| Some(*id) == self.cx.connections.last_served) {
+            starved.rotate_left(1);
+        }
+        for id in starved {
+            self.cx.update_receive(id);
+        }
+    }
+
     /// Handles one completion of a multishot receive into provided buffers.
     pub(crate) fn received(&mut self, id: ConnId, completion: Completion) {
         let Completion { mut result, buffer, more, .. } = completion;
@@ -95,6 +102,7 @@ impl<S: Service> Core<S> {
             conn.receive = Receive::Nothing;
         }
         if let Some(buffer) = buffer {
+            connections.last_served = Some(id);
             let mut from = 0;
             if let (true, Some(timestamps), 1..) =
                 (conn.has_rx_timestamps, &connections.rx_timestamps, result)
@@ -111,11 +119,11 @@ impl<S: Service> Core<S> {
                 }
             }
             self.cx.connections.received_at = None;
-            self.buffers.give_back(buffer);
+            self.buffers.give_back(buffer, result.max(0) as usize);
         }
         let is_starved = result == -libc::ENOBUFS;
         if is_starved {
-            self.cx.counters.no_buffers += 1;
+            self.cx.counters.no_buffers += u64::from(!self.buffers.is_kept_small());
             self.cx.connections.starved.push(id);
         } else if result <= 0 {
             self.received_no_bytes(id, result);

@@ -1,5 +1,6 @@
 //! The pool of receive buffers, which is shared with the kernel.
 
+use super::pool_size::PoolSize;
 use super::{BUFFER_GROUP, Ring};
 use ::io_uring::types::BufRingEntry;
 use std::io;
@@ -7,24 +8,17 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 /// A pool of receive buffers, which io_uring calls provided buffers. When data arrives, the kernel takes a buffer from
 /// the pool and reports the buffer's ID in the completion. [`give_back`](Self::give_back) returns the buffer to the
-/// pool.
-///
-/// The kernel uses the buffers in turn, so all buffers in the pool become resident, and a large pool does not stay in the CPU's cache. The
-/// pool therefore starts small, and doubles whenever one turn of the event loop has used half of it.
+/// pool. [`PoolSize`] decides how many of the reserved buffers belong to the pool.
 pub(crate) struct ReceiveBuffers {
     entries: *mut BufRingEntry,
     bytes: *mut u8,
     count: u16,
     size: usize,
     tail: u16,
-    /// The number of buffers that the pool has so far.
-    offered: u16,
-    /// The number of buffers that were given back since the last `publish`.
-    returned: usize,
+    wanted: PoolSize,
+    /// The buffers that are not in the pool. Those that were never used come first, so that they are taken last.
+    spare: Vec<u16>,
 }
-
-/// The number of buffers with which a pool starts.
-const OFFERED_MIN: u16 = 32;
 
 impl ReceiveBuffers {
     /// Reserves `count` buffers of `size` bytes each. `count` must be a power of two and at most 32,768.
@@ -32,10 +26,9 @@ impl ReceiveBuffers {
         assert!(count.is_power_of_two(), "the number of buffers must be a power of two");
         let entries = map(count as usize * size_of::<BufRingEntry>(), libc::MAP_PRIVATE)?;
         let bytes = map(count as usize * size, libc::MAP_PRIVATE)?;
-        let mut buffers =
-            Self { entries: entries.cast(), bytes, count, size, tail: 0, offered: 0, returned: 0 };
-        buffers.grow_to(OFFERED_MIN);
-        buffers.publish();
+        let (wanted, spare) = (PoolSize::new(count), (0..count).rev().collect());
+        let mut buffers = Self { entries: entries.cast(), bytes, count, size, tail: 0, wanted, spare };
+        buffers.publish(0);
         Ok(buffers)
     }
 
@@ -61,16 +54,24 @@ impl ReceiveBuffers {
         unsafe { std::slice::from_raw_parts_mut(self.bytes.add(buffer as usize * self.size), len) }
     }
 
-    /// Returns a buffer to the pool. The kernel sees it after the next [`publish`](Self::publish).
-    pub(crate) fn give_back(&mut self, buffer: u16) {
-        self.returned += 1;
-        self.add(buffer);
+    /// Returns a buffer into which `len` bytes were received. The kernel sees it after the next [`publish`](Self::publish), unless the
+    /// pool is shrinking.
+    pub(crate) fn give_back(&mut self, buffer: u16, len: usize) {
+        self.wanted.count_use(len);
+        if self.pooled() > self.wanted.buffers() {
+            self.spare.push(buffer);
+        } else {
+            self.add(buffer);
+        }
     }
 
-    fn grow_to(&mut self, offered: u16) {
-        let offered = offered.min(self.count);
-        (self.offered..offered).for_each(|buffer| self.add(buffer));
-        self.offered = offered;
+    /// Whether the pool is smaller than it could be, in order to stay in the CPU's cache.
+    pub(crate) fn is_kept_small(&self) -> bool {
+        self.wanted.has_bulk_data() && !self.spare.is_empty()
+    }
+
+    fn pooled(&self) -> u16 {
+        self.count - self.spare.len() as u16
     }
 
     fn add(&mut self, buffer: u16) {
@@ -86,9 +87,13 @@ impl ReceiveBuffers {
         self.tail = self.tail.wrapping_add(1);
     }
 
-    pub(crate) fn publish(&mut self) {
-        if std::mem::take(&mut self.returned) * 2 > self.offered.into() {
-            self.grow_to(self.offered.saturating_mul(2));
+    /// Offers the free buffers to the kernel, after a turn in which `starved` receives found none.
+    pub(crate) fn publish(&mut self, starved: usize) {
+        self.wanted.end_turn(starved);
+        while self.pooled() < self.wanted.buffers()
+            && let Some(buffer) = self.spare.pop()
+        {
+            self.add(buffer);
         }
         // SAFETY: the tail lives in the first mapped entry, is aligned, and only we write it.
         let tail = unsafe { &*BufRingEntry::tail(self.entries).cast::<AtomicU16>() };
@@ -129,9 +134,32 @@ mod tests {
     fn entries_stay_in_order_when_the_tail_wraps() {
         let mut buffers = ReceiveBuffers::new(4, 16).unwrap();
         buffers.tail = u16::MAX - 1;
-        (0..4).for_each(|buffer| buffers.give_back(buffer));
+        (0..4).for_each(|buffer| buffers.give_back(buffer, 1));
         // SAFETY: the mapping holds four entries, and is not registered with the kernel.
         let ids = [0, 1, 2, 3].map(|slot| unsafe { (*buffers.entries.add(slot)).bid() });
         assert_eq!((ids, buffers.tail), ([2, 3, 0, 1], 2));
+    }
+
+    #[test]
+    fn every_buffer_is_either_offered_once_or_spare() {
+        let mut buffers = ReceiveBuffers::new(128, 16).unwrap();
+        // SAFETY: the slot is within the mapping, which is not registered with the kernel.
+        let id_at = |buffers: &ReceiveBuffers, at: u16| unsafe {
+            (*buffers.entries.add(usize::from(at % 128))).bid()
+        };
+        let mut head = 0;
+        for (len, pooled) in [(100, 128), (100_000, 4), (100, 128)] {
+            for _ in 0..100 {
+                for at in std::mem::replace(&mut head, buffers.tail)..head {
+                    buffers.give_back(id_at(&buffers, at), len);
+                }
+                buffers.publish(0);
+                let mut ids: Vec<u16> = (head..buffers.tail).map(|at| id_at(&buffers, at)).collect();
+                ids.extend(&buffers.spare);
+                ids.sort_unstable();
+                assert!(ids.into_iter().eq(0..128));
+            }
+            assert_eq!(buffers.tail - head, pooled);
+        }
     }
 }
