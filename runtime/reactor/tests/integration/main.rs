@@ -6,6 +6,7 @@ mod long_events;
 mod messages;
 mod names;
 mod stalls;
+mod starved_receives;
 mod work;
 
 use reactor::RuntimeConfig;
