@@ -21,6 +21,8 @@ pub struct Directory {
     pub shows_hidden: bool,
     /// Whether the last blocking lookup found a file system that answers from its cache without waiting.
     supports_cached_lookups: AtomicBool,
+    /// Whether it found no symbolic link and no mount point on the way to the directory.
+    supports_direct_lookups: AtomicBool,
 }
 
 /// The result of a lookup.
@@ -62,7 +64,14 @@ impl Directory {
     #[must_use]
     pub fn new(root: PathBuf) -> Self {
         let index = vec!["index.html".into()];
-        Self { root, index, fallback: None, shows_hidden: false, supports_cached_lookups: false.into() }
+        Self {
+            root,
+            index,
+            fallback: None,
+            shows_hidden: false,
+            supports_cached_lookups: false.into(),
+            supports_direct_lookups: false.into(),
+        }
     }
 
     /// Returns the path of the directory.
@@ -77,6 +86,12 @@ impl Directory {
         if !self.supports_cached_lookups.load(Relaxed) {
             return None;
         }
+        // A direct lookup cannot tell a missing file from a missing directory, so only a file is a final result.
+        if self.supports_direct_lookups.load(Relaxed)
+            && let Ok(found @ Found::File(_)) = self.find_in(&Root::Direct(&self.root), path, encodings)
+        {
+            return Some(found);
+        }
         Root::open_cached(&self.root).and_then(|root| self.find_in(&root, path, encodings)).ok()
     }
 
@@ -87,10 +102,11 @@ impl Directory {
     pub fn find(&self, path: &[u8], encodings: Encodings) -> io::Result<Found> {
         let root = Root::open_blocking(&self.root)?;
         self.supports_cached_lookups.store(root.supports_cached_lookups(), Relaxed);
+        self.supports_direct_lookups.store(Root::supports_direct_lookups(&self.root), Relaxed);
         self.find_in(&root, path, encodings)
     }
 
-    fn find_in(&self, root: &Root, path: &[u8], encodings: Encodings) -> io::Result<Found> {
+    fn find_in(&self, root: &Root<'_>, path: &[u8], encodings: Encodings) -> io::Result<Found> {
         if is_hidden(path) && !self.shows_hidden {
             return Ok(Found::Missing);
         }
@@ -104,11 +120,12 @@ impl Directory {
         }
     }
 
-    fn resolve(&self, root: &Root, path: &[u8]) -> io::Result<Found> {
+    fn resolve(&self, root: &Root<'_>, path: &[u8]) -> io::Result<Found> {
         let open = |path: Vec<u8>| {
             Ok(match root.entry(&path)? {
                 Entry::File { file, stamp, is_local } => {
-                    let (media, real_root) = (media_types::of_name(&path), root.real_path.clone());
+                    let (media, real_root) =
+                        (media_types::of_name(&path), root.real_path().map(Path::to_owned));
                     Found::File(OpenFile { path, real_root, file, stamp, is_local, media, encoding: None })
                 }
                 Entry::Directory => Found::NoIndex,
@@ -132,7 +149,7 @@ impl Directory {
 }
 
 /// Returns the best compressed copy of a file, such as `app.js.br`, or else the file itself. A copy that is older than the file is stale.
-fn precompressed(root: &Root, original: OpenFile, encodings: Encodings) -> io::Result<OpenFile> {
+fn precompressed(root: &Root<'_>, original: OpenFile, encodings: Encodings) -> io::Result<OpenFile> {
     for encoding in encodings.iter().filter(|_| media_types::is_compressible(original.media.as_bytes())) {
         match root.entry(&[&original.path, encoding.extension().as_bytes()].concat()) {
             Ok(Entry::File { file, stamp, is_local }) if stamp.seconds >= original.stamp.seconds => {

@@ -8,6 +8,7 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
+use std::path::Component::{CurDir, Normal};
 use std::path::{Path, PathBuf};
 
 /// `NONBLOCK` keeps a FIFO from blocking the call.
@@ -37,45 +38,65 @@ pub(super) enum Entry {
     Missing,
 }
 
-/// An open directory.
-pub(super) struct Root {
-    descriptor: OwnedFd,
-    /// The path without symbolic links. It is `None` if calls must not block; they then fail with `WouldBlock` instead.
-    pub(super) real_path: Option<PathBuf>,
+/// Without these flags, a path could lead outside the directory, or onto a file system that blocks.
+const DIRECT: ResolveFlags = ResolveFlags::NO_SYMLINKS.union(ResolveFlags::NO_XDEV);
+
+/// A directory, and the way to open paths below it. Except with `Blocking`, a call that would block fails with `WouldBlock`.
+pub(super) enum Root<'a> {
+    /// The directory is not opened, which saves two system calls. Any symbolic link or mount point gives `WouldBlock`.
+    Direct(&'a Path),
+    Cached(OwnedFd),
+    Blocking {
+        descriptor: OwnedFd,
+        /// The path without symbolic links.
+        real_path: PathBuf,
+    },
 }
 
-impl Root {
+impl Root<'_> {
     pub(super) fn open_cached(path: &Path) -> io::Result<Self> {
         let descriptor = openat2(CWD, path, SEARCH, Mode::empty(), ResolveFlags::CACHED);
-        Ok(Self { descriptor: descriptor.map_err(|_| io::ErrorKind::WouldBlock)?, real_path: None })
+        Ok(Self::Cached(descriptor.map_err(|_| io::ErrorKind::WouldBlock)?))
     }
 
     pub(super) fn open_blocking(path: &Path) -> io::Result<Self> {
         let real_path = path.canonicalize()?;
-        Ok(Self { descriptor: openat(CWD, &real_path, SEARCH, Mode::empty())?, real_path: Some(real_path) })
+        Ok(Self::Blocking { descriptor: openat(CWD, &real_path, SEARCH, Mode::empty())?, real_path })
     }
 
-    /// Returns whether [`open_cached`](Self::open_cached) works for this directory. It also fails where a sandbox forbids `openat2`. This
-    /// call may block.
+    /// Returns whether [`Direct`](Self::Direct) can reach a directory. This call may block.
+    pub(super) fn supports_direct_lookups(path: &Path) -> bool {
+        openat2(CWD, path, SEARCH, Mode::empty(), DIRECT).is_ok()
+    }
+
+    /// Returns whether the other kinds of lookup work for a directory that was opened as `Blocking`. They also fail where a sandbox forbids
+    /// `openat2`. This call may block.
     pub(super) fn supports_cached_lookups(&self) -> bool {
-        is_local(&self.descriptor)
-            && openat2(&self.descriptor, ".", SEARCH, Mode::empty(), ResolveFlags::BENEATH).is_ok()
+        let Self::Blocking { descriptor, .. } = self else { return false };
+        is_local(descriptor) && openat2(descriptor, ".", SEARCH, Mode::empty(), ResolveFlags::BENEATH).is_ok()
+    }
+
+    pub(super) fn real_path(&self) -> Option<&Path> {
+        match self {
+            Self::Blocking { real_path, .. } => Some(real_path),
+            Self::Direct(_) | Self::Cached(_) => None,
+        }
     }
 
     /// Opens a normalized path, which begins with a slash.
     pub(super) fn entry(&self, path: &[u8]) -> io::Result<Entry> {
         let relative =
             Path::new(OsStr::from_bytes(path.get(1..).filter(|rest| !rest.is_empty()).unwrap_or(b".")));
-        let opened = match &self.real_path {
-            Some(real_path) => self.open_resolved(real_path, relative),
-            None => {
-                let resolve = ResolveFlags::CACHED | ResolveFlags::BENEATH | ResolveFlags::NO_XDEV;
-                openat2(&self.descriptor, relative, READ, Mode::empty(), resolve).map_err(|error| match error
-                {
-                    Errno::NOENT | Errno::NOTDIR => error,
-                    _ => Errno::WOULDBLOCK,
-                })
+        let opened = match self {
+            // The kernel does not confine this lookup, so it must not rely on the caller's normalization.
+            Self::Direct(root) if relative.components().all(|part| matches!(part, Normal(_) | CurDir)) => {
+                open_from_cache(CWD, &root.join(relative), DIRECT)
             }
+            Self::Direct(_) => Err(Errno::WOULDBLOCK),
+            Self::Cached(descriptor) => {
+                open_from_cache(descriptor, relative, ResolveFlags::BENEATH | ResolveFlags::NO_XDEV)
+            }
+            Self::Blocking { descriptor, real_path } => open_resolved(descriptor, real_path, relative),
         };
         let file = match opened {
             Ok(descriptor) => File::from(descriptor),
@@ -86,7 +107,7 @@ impl Root {
         };
         Ok(match file.metadata()? {
             metadata if metadata.is_file() => {
-                let is_local = self.real_path.is_none() || is_local(&file);
+                let is_local = self.real_path().is_none() || is_local(&file);
                 let seconds = metadata.mtime().max(0).unsigned_abs();
                 Entry::File {
                     file,
@@ -98,24 +119,48 @@ impl Root {
             _ => Entry::Missing,
         })
     }
+}
 
-    /// Resolves the links in a path, and then opens it one component at a time without following any. A link that appears in between
-    /// therefore makes the call fail.
-    fn open_resolved(&self, real_path: &Path, relative: &Path) -> Result<OwnedFd, Errno> {
-        let resolved = real_path.join(relative).canonicalize();
-        let resolved = resolved.map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::NOENT))?;
-        let mut names = resolved.strip_prefix(real_path).map_err(|_| Errno::NOENT)?.iter();
-        let last = names.next_back().unwrap_or(OsStr::new("."));
-        let mut parent = None;
-        for name in names {
-            let above = parent.as_ref().unwrap_or(&self.descriptor);
-            parent = Some(openat(above, name, SEARCH | OFlags::NOFOLLOW, Mode::empty())?);
-        }
-        openat(parent.as_ref().unwrap_or(&self.descriptor), last, READ | OFlags::NOFOLLOW, Mode::empty())
+fn open_from_cache(from: impl AsFd, path: &Path, resolve: ResolveFlags) -> Result<OwnedFd, Errno> {
+    openat2(from, path, READ, Mode::empty(), resolve | ResolveFlags::CACHED).map_err(|error| match error {
+        Errno::NOENT | Errno::NOTDIR => error,
+        _ => Errno::WOULDBLOCK,
+    })
+}
+
+/// Resolves the links in a path, and then opens it one component at a time without following any. A link that appears in between
+/// therefore makes the call fail.
+fn open_resolved(root: &OwnedFd, real_path: &Path, relative: &Path) -> Result<OwnedFd, Errno> {
+    let resolved = real_path.join(relative).canonicalize();
+    let resolved = resolved.map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::NOENT))?;
+    let mut names = resolved.strip_prefix(real_path).map_err(|_| Errno::NOENT)?.iter();
+    let last = names.next_back().unwrap_or(OsStr::new("."));
+    let mut parent = None;
+    for name in names {
+        let above = parent.as_ref().unwrap_or(root);
+        parent = Some(openat(above, name, SEARCH | OFlags::NOFOLLOW, Mode::empty())?);
     }
+    openat(parent.as_ref().unwrap_or(root), last, READ | OFlags::NOFOLLOW, Mode::empty())
 }
 
 /// This call may block.
 fn is_local(file: impl AsFd) -> bool {
     fstatfs(file).is_ok_and(|system| LOCAL_FILE_SYSTEMS.contains(&(system.f_type as u32)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_direct_lookup_stays_inside_the_directory() {
+        // A relative path avoids the mount points above the working directory, which is that of the crate.
+        let root = Root::Direct(Path::new("src"));
+        assert!(Path::new("src/../Cargo.toml").exists());
+        let absolute =
+            [b"/", Path::new("Cargo.toml").canonicalize().unwrap().as_os_str().as_bytes()].concat();
+        for path in [b"/../Cargo.toml", &absolute[..]] {
+            assert!(root.entry(path).is_err(), "{}", path.escape_ascii());
+        }
+    }
 }

@@ -11,15 +11,22 @@ const MONTHS: [&str; 12] =
 /// The last second of the year 9999, after which the year no longer fits the format.
 const LAST: u64 = 253_402_300_799;
 
-/// Formats a Unix time as an HTTP date, clamped to the year 9999. Callers should cache the result for each second.
+/// Formats a Unix time as an HTTP date, clamped to the year 9999.
 #[must_use]
 pub fn date(unix_seconds: u64) -> [u8; DATE_BYTES] {
     let seconds = unix_seconds.min(LAST);
     let days = seconds / 86_400;
     let (year, month, day) = civil(days);
     let (weekday, month) = (DAYS[(days % 7) as usize], MONTHS[month as usize]);
-    let text = format!("{weekday}, {day:02} {month} {year:04} {} GMT", clock(seconds));
-    text.as_bytes().try_into().expect("dates have a fixed length")
+    let mut text = *b"Www, DD Mmm YYYY hh:mm:ss GMT";
+    text[..3].copy_from_slice(weekday.as_bytes());
+    text[8..11].copy_from_slice(month.as_bytes());
+    let (hour, minute, second) = clock(seconds);
+    for (at, number) in [(5, day), (12, year / 100), (14, year % 100), (17, hour), (20, minute), (23, second)]
+    {
+        (text[at], text[at + 1]) = (b'0' + (number / 10) as u8, b'0' + (number % 10) as u8);
+    }
+    text
 }
 
 /// Formats a Unix time as an RFC 3339 timestamp in UTC with milliseconds, clamped to the year 9999.
@@ -30,12 +37,13 @@ pub fn timestamp(unix_millis: u64) -> String {
         _ => (LAST, 999),
     };
     let (year, month, day) = civil(seconds / 86_400);
-    format!("{year:04}-{:02}-{day:02}T{}.{millis:03}Z", month + 1, clock(seconds))
+    let (hour, minute, second) = clock(seconds);
+    format!("{year:04}-{:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millis:03}Z", month + 1)
 }
 
-/// Formats the time of day, as in `08:49:37`.
-fn clock(seconds: u64) -> String {
-    format!("{:02}:{:02}:{:02}", seconds / 3600 % 24, seconds / 60 % 60, seconds % 60)
+/// Returns the hour, minute and second of the day.
+fn clock(seconds: u64) -> (u64, u64, u64) {
+    (seconds / 3600 % 24, seconds / 60 % 60, seconds % 60)
 }
 
 /// Converts days since 1970-01-01 to the year, the month (from 0) and the day (from 1). This is `civil_from_days` from
