@@ -51,8 +51,10 @@ pub(crate) struct Connections {
     pub(crate) dirty: Vec<ConnId>,
     /// Connections whose receive request ended because no buffer was free.
     starved: Vec<ConnId>,
-    /// The connection that took a receive buffer last.
+    /// The connection that took the latest receive buffer in this turn.
     last_served: Option<ConnId>,
+    /// Connections whose receive request ended after it had taken buffers in this turn.
+    served: Vec<ConnId>,
     /// The connections that go to another core once their requests have completed.
     transfers: Vec<(ConnId, CoreId, Arrival)>,
     /// The time at which the current batch of sends was started. The batch's results are collected in `send_results`.

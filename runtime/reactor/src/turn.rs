@@ -292,7 +292,7 @@ impl<S: Service> Core<S> {
         }
         completions.clear();
         self.completions = completions;
-        self.restart_starved();
+        self.restart_receives();
         busy
     }
 
@@ -339,8 +339,8 @@ impl<S: Service> Core<S> {
         self.cx.stall_detector.skip_sleep();
         // Call `io_uring_enter` even if a few completions are ready. Some requests, such as polls of a busy pipe, always
         // complete immediately. Many others complete only during that call, and would starve if a single ready completion made the core
-        // skip the call.
-        if !self.cx.ring.has_enough() {
+        // skip the call. With a small pool of buffers, the failures of starved receives alone could be enough in every turn.
+        if !self.cx.ring.has_enough() || self.buffers.is_kept_small() {
             self.cx.ring.enter(None);
         }
     }

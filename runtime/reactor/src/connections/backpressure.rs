@@ -10,7 +10,6 @@
 //! connection is polled for errors instead.
 
 use super::connection::{Delivery, Kind, SendRoom};
-use super::socket::disconnect_reason;
 use super::tag;
 use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::Op;
@@ -48,6 +47,9 @@ impl<M> CoreContext<M> {
     pub(crate) fn pause_delivery(&mut self, id: ConnId) {
         if let Some(conn) = self.connections.usable(id) {
             conn.delivery = Delivery::Paused;
+            if let Some(reason) = conn.failure {
+                return self.disconnect(id, reason);
+            }
             self.update_receive(id);
             self.poll_hangup(id);
         }
@@ -84,9 +86,10 @@ impl<M> CoreContext<M> {
         if is_broken && conn.kind == Kind::Pipe {
             self.disconnect(id, DisconnectReason::Reset);
         } else if is_broken && let Some(fd) = &conn.fd {
-            let error = socket2::SockRef::from(fd).take_error().ok().flatten();
-            let reason = error.map_or(DisconnectReason::Reset, |error| disconnect_reason(&error));
-            self.disconnect(id, reason);
+            match socket2::SockRef::from(fd).take_error() {
+                Ok(Some(error)) => self.fail_socket(id, &error),
+                Ok(None) | Err(_) => self.disconnect(id, DisconnectReason::Reset),
+            }
         }
     }
 }

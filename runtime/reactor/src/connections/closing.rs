@@ -8,13 +8,14 @@
 
 use super::connection::{Kind, Owner, ReadHalf, Receive, SendRoom, State, WriteHalf};
 use super::input_buffer::UnconsumedInput;
-use super::socket::shut_down_write;
+use super::socket::{disconnect_reason, shut_down_write};
 use super::tag;
 use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::Op;
 use crate::timers::RuntimeTimer;
 use machine::closing::Next;
 use machine::{Closing, ConnId, DisconnectReason, Ending};
+use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -93,6 +94,20 @@ impl<M> CoreContext<M> {
         };
         if self.connections.usable(id).is_some_and(is_closed) {
             self.disconnect(id, DisconnectReason::Closed);
+        }
+    }
+
+    /// Disconnects after an error. If the peer has reset the connection, input that has only waited for a receive buffer is delivered
+    /// first, because it may say why. After other errors, the receive might never complete.
+    pub(super) fn fail_socket(&mut self, id: ConnId, error: &io::Error) {
+        let is_reset = matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe);
+        let reason = disconnect_reason(error);
+        match self.connections.usable(id) {
+            Some(conn) if is_reset && conn.was_starved && conn.wants_input() => {
+                conn.failure.get_or_insert(reason);
+                conn.output.clear();
+            }
+            Some(_) | None => self.disconnect(id, reason),
         }
     }
 

@@ -8,7 +8,7 @@ use super::tls_layer::{Handshake, TlsLayer};
 use crate::listeners::policy::AddressPermit;
 use machine::address_race::AddressRace;
 use machine::id::Key;
-use machine::{Closing, ConnId, Instant, Progress};
+use machine::{Closing, ConnId, DisconnectReason, Instant, Progress};
 use socket2::SockAddr;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
@@ -106,6 +106,10 @@ pub(super) struct Connection {
     pub(super) owner: Owner,
     pub(super) state: State,
     pub(super) receive: Receive,
+    /// Whether the latest receive found no buffer, so that input may be waiting in the socket.
+    pub(super) was_starved: bool,
+    /// An error of the socket, which is reported once the waiting input has been delivered.
+    pub(super) failure: Option<DisconnectReason>,
     pub(super) delivery: Delivery,
     pub(super) read_half: ReadHalf,
     pub(super) write_half: WriteHalf,
@@ -152,6 +156,8 @@ impl Connection {
             owner,
             state,
             receive: Receive::Nothing,
+            was_starved: false,
+            failure: None,
             delivery: Delivery::Running,
             read_half: ReadHalf::Open,
             write_half: WriteHalf::Open,

@@ -27,6 +27,9 @@ impl<M> CoreContext<M> {
         let fd = conn.raw();
         let op = if conn.kind == Kind::Pipe { Op::Readable } else { Op::Receive };
         match (&conn.receive, conn.wants_input()) {
+            (Receive::Nothing, true) if self.connections.last_served == Some(id) => {
+                self.connections.served.push(id)
+            }
             (Receive::Nothing, true) => {
                 conn.receive = Receive::Anything;
                 if conn.kind == Kind::Pipe {
@@ -80,15 +83,14 @@ impl<M> CoreContext<M> {
 }
 
 impl<S: Service> Core<S> {
-    /// Offers the free buffers to the kernel, and submits the receives again that found none.
-    pub(crate) fn restart_starved(&mut self) {
-        let mut starved = std::mem::take(&mut self.cx.connections.starved);
-        self.buffers.publish(starved.len());
-        // The connection that emptied the pool is the first to starve. If it stayed first, a fast sender could keep all buffers.
-        if starved.first().is_some_and(|id| Some(*id) == self.cx.connections.last_served) {
-            starved.rotate_left(1);
-        }
-        for id in starved {
+    /// Offers the free buffers to the kernel, and submits the receives again that have ended in this turn. Those that found no buffer come
+    /// first, so that a fast sender cannot keep all buffers.
+    pub(crate) fn restart_receives(&mut self) {
+        let connections = &mut self.cx.connections;
+        self.buffers.publish(connections.starved.len());
+        connections.last_served = None;
+        connections.starved.append(&mut connections.served);
+        for id in std::mem::take(&mut connections.starved) {
             self.cx.update_receive(id);
         }
     }
@@ -101,6 +103,8 @@ impl<S: Service> Core<S> {
         if !more {
             conn.receive = Receive::Nothing;
         }
+        conn.was_starved = result == -libc::ENOBUFS;
+        let must_wait = conn.was_starved && connections.last_served != Some(id);
         if let Some(buffer) = buffer {
             connections.last_served = Some(id);
             let mut from = 0;
@@ -121,14 +125,15 @@ impl<S: Service> Core<S> {
             self.cx.connections.received_at = None;
             self.buffers.give_back(buffer, result.max(0) as usize);
         }
-        let is_starved = result == -libc::ENOBUFS;
-        if is_starved {
-            self.cx.counters.no_buffers += u64::from(!self.buffers.is_kept_small());
+        if must_wait {
             self.cx.connections.starved.push(id);
+        }
+        if result == -libc::ENOBUFS {
+            self.cx.counters.no_buffers += u64::from(!self.buffers.is_kept_small());
         } else if result <= 0 {
             self.received_no_bytes(id, result);
         }
-        self.cx.after_receive(id, !more && !is_starved);
+        self.cx.after_receive(id, !more && !must_wait);
     }
 
     pub(crate) fn received_large(&mut self, id: ConnId, result: i32) {
@@ -185,10 +190,12 @@ impl<S: Service> Core<S> {
 
     /// Handles a receive that returned no data: the peer's FIN, an interruption or an error.
     fn received_no_bytes(&mut self, id: ConnId, result: i32) {
-        match -result {
-            0 => self.read_closed(id),
-            libc::ECANCELED | libc::EINTR | libc::EAGAIN => {}
-            error => self.cx.disconnect(id, disconnect_reason(&io::Error::from_raw_os_error(error))),
+        let failure = self.cx.connections.table.get(id.0).and_then(|conn| conn.failure);
+        match (-result, failure) {
+            (_, Some(reason)) => self.cx.disconnect(id, reason),
+            (0, None) => self.read_closed(id),
+            (libc::ECANCELED | libc::EINTR | libc::EAGAIN, None) => {}
+            (error, None) => self.cx.disconnect(id, disconnect_reason(&io::Error::from_raw_os_error(error))),
         }
     }
 

@@ -3,7 +3,7 @@
 use super::budget::THROTTLED_OUTPUT_MAX;
 use super::connection::{Connection, Kind, Owner, State, WriteHalf};
 use super::output_buffer::{OutputBuffer, SLICES_MAX};
-use super::socket::{disconnect_reason, prepare_for_files, shut_down_write};
+use super::socket::{prepare_for_files, shut_down_write};
 use super::tag;
 use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::{Op, Tag};
@@ -69,7 +69,7 @@ impl<M> CoreContext<M> {
             Ok(sent) => sent,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
             Err(error) => {
-                self.disconnect(id, disconnect_reason(&error));
+                self.fail_socket(id, &error);
                 return 0;
             }
         };
@@ -245,7 +245,7 @@ impl<M> CoreContext<M> {
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.wait_for_send_room(id),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => self.mark_dirty(id),
-            Err(error) => return self.disconnect(id, disconnect_reason(&error)),
+            Err(error) => return self.fail_socket(id, &error),
         }
         self.after_flush(id);
     }

@@ -1,4 +1,4 @@
-//! Tests that connections take turns when there are too few receive buffers for all of them.
+//! Tests that connections take turns and lose no input when there are too few receive buffers for all of them.
 
 use crate::{run_alone, start_server};
 use machine::{Address, ConnId, Context, Input, Service};
@@ -19,6 +19,8 @@ static ORDER: Mutex<Vec<u8>> = Mutex::new(Vec::new());
 
 struct Recorder {
     missing_bytes: usize,
+    /// The client that resets its connection. Every delivery causes a write to it.
+    leaver: Option<ConnId>,
 }
 
 impl Service for Recorder {
@@ -27,7 +29,7 @@ impl Service for Recorder {
 
     fn start(at: &SocketAddr, cx: &mut impl Context<Message = ()>) -> Self {
         cx.listen(Address::Ip(*at));
-        Self { missing_bytes: SENDERS.len() * PIECES * BUFFER_BYTES }
+        Self { missing_bytes: SENDERS.len() * PIECES * BUFFER_BYTES, leaver: None }
     }
 
     fn on_bytes(&mut self, conn: ConnId, input: &mut Input<'_>, cx: &mut impl Context<Message = ()>) {
@@ -36,12 +38,18 @@ impl Service for Recorder {
         match bytes[0] {
             b'?' => cx.write(conn, b"!"),
             b'.' => {
+                self.leaver = Some(conn);
+                cx.write(conn, b"!");
+            }
+            b'z' => ORDER.lock().unwrap().push(b'z'),
+            b'-' => {
                 SENT.wait();
                 SENT.wait();
             }
             sender => {
                 ORDER.lock().unwrap().push(sender);
                 self.missing_bytes -= bytes.len();
+                self.leaver.inspect(|leaver| cx.write(*leaver, b"!"));
             }
         }
         if self.missing_bytes == 0 {
@@ -51,7 +59,7 @@ impl Service for Recorder {
 }
 
 #[test]
-fn a_fast_sender_does_not_keep_all_buffers() {
+fn every_sender_is_served_early_even_if_it_resets() {
     let _alone = run_alone();
     let mut config = RuntimeConfig::new("recorder", SocketAddr::from(([127, 0, 0, 1], 0)));
     config.config = config.listen.reserve(config.config).unwrap();
@@ -62,19 +70,26 @@ fn a_fast_sender_does_not_keep_all_buffers() {
 
     let mut streams = SENDERS.map(|_| {
         let mut stream = TcpStream::connect(at).unwrap();
+        stream.set_nodelay(true).unwrap();
         stream.write_all(b"?").unwrap();
         stream.read_exact(&mut [0]).unwrap();
         stream
     });
-    streams[0].write_all(b".").unwrap();
+    let mut leaver = TcpStream::connect(at).unwrap();
+    leaver.write_all(b".").unwrap();
+    // The reply stays unread, so that closing the socket resets the connection.
+    leaver.peek(&mut [0]).unwrap();
+    streams[0].write_all(b"-").unwrap();
     SENT.wait();
     for (stream, sender) in streams.iter_mut().zip(SENDERS) {
         stream.write_all(&[sender; PIECES * BUFFER_BYTES]).unwrap();
     }
+    leaver.write_all(b"z").unwrap();
+    drop(leaver);
     SENT.wait();
     server.join().unwrap().unwrap();
 
     let order = ORDER.lock().unwrap();
     let early = &order[..PIECES];
-    assert!(SENDERS.iter().all(|sender| early.contains(sender)), "{}", order.escape_ascii());
+    assert!(b"abcz".iter().all(|sender| early.contains(sender)), "{}", order.escape_ascii());
 }

@@ -111,7 +111,10 @@ impl Directory {
             return Ok(Found::Missing);
         }
         let found = match (self.resolve(root, path)?, &self.fallback) {
-            (Found::NoIndex | Found::Missing, Some(fallback)) => self.resolve(root, fallback)?,
+            // Between two direct lookups, a deploy may replace the directory by one that has the file.
+            (Found::NoIndex | Found::Missing, Some(fallback)) if !matches!(root, Root::Direct(_)) => {
+                self.resolve(root, fallback)?
+            }
             (found, _) => found,
         };
         match found {
