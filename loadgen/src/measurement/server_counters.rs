@@ -99,7 +99,7 @@ impl CounterReading {
 
 fn missing_password(target: SocketAddr, why: &[u8]) -> String {
     let why = String::from_utf8_lossy(why);
-    format!("{target} requires a password: write resp://:PASSWORD@{target} (the server replied: {why})")
+    format!("{target} requires a password: pass --password-file FILE (the server replied: {why})")
 }
 
 fn commands_processed(reply: Reply<'_>) -> Option<u64> {
