@@ -23,6 +23,13 @@ const _: () = {
     is_shareable::<(Dht, DhtWithSettings, ClientPage)>();
 };
 
+// rustdoc omits the auto traits of hidden types, so `rust_api.txt` lacks them for these types too.
+const _: () = {
+    const fn is_movable<S: Send + Unpin>() {}
+    is_movable::<(balancer::message::PoolChange, machine::TlsRole)>();
+    is_shareable::<(balancer::message::PoolChange, machine::TlsRole)>();
+};
+
 // A service that wraps another one names its constants like this. That would not compile if the type had a parameter.
 const _: [bool; 5] = [
     Dht::CAUSAL_DELIVERY,
