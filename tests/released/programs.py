@@ -60,13 +60,14 @@ def run(*args, cwd=None, stdin=""):
 
 
 def request(address, method, path, body=None, headers=()):
-    """Sends an HTTP request, with `body` as JSON. Returns the response, with its body in the attribute `text`."""
+    """Sends an HTTP request, with `body` as JSON. Returns the response, with its body in `body` and `text`."""
     with contextlib.closing(http.client.HTTPConnection(address, timeout=WAIT_SECONDS_MAX)) as connection:
         if body is not None:
             body, headers = json.dumps(body), {"Content-Type": "application/json", **dict(headers)}
         connection.request(method, path, body, dict(headers))
         response = connection.getresponse()
-        response.text = response.read().decode(errors="replace")
+        response.body = response.read()
+        response.text = response.body.decode(errors="replace")
         return response
 
 

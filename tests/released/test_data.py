@@ -24,6 +24,10 @@ def test_recorded_data_opens_whole(archive):
         assert read(pathlib.Path(where), json.loads(archive.with_name(f"{name}.json").read_text())) == []
 
 
+def test_every_kind_of_archive_is_recorded():
+    assert {archive.name.removesuffix(".tar.xz") for archive in recorded("*.tar.xz")} == set(ARCHIVES)
+
+
 @functools.cache
 def is_refused(program, subcommand, flag):
     """Returns whether a program refuses an option. Most options are in several releases, so the result is cached."""

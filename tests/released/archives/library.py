@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import os
+import shutil
 from functools import partial
 
 from support.ports import claim
@@ -130,8 +131,31 @@ def read_bank(where, facts, nodes):
     return wrong
 
 
+def table_backup(folder, *file_to_restore):
+    """Returns a backup of `folder/node-0`. The program responds only after it has restored the file, if any."""
+    address = f"127.0.0.1:{claim()}"
+    with running([[EXAMPLES / "table_backup", address, "node-0", *file_to_restore]], folder):
+        response = until(lambda: request(address, "GET", "/backup"), "a backup")
+    assert response.status == 200, response.text
+    return response.body
+
+
+def write_backup(folder):
+    """Both examples write to one directory, so that the backup has both kinds of tables."""
+    facts = write_bank(folder, nodes=1) | write_links(folder / "node-0")
+    (folder / "backup").write_bytes(table_backup(folder))
+    shutil.rmtree(folder / "node-0")
+    return facts
+
+
+def read_backup(where, facts):
+    table_backup(where, "backup")
+    return read_links(where / "node-0", facts) + read_bank(where, facts, nodes=1)
+
+
 ARCHIVES = {
     "tables": (write_links, read_links),
     "tables-transactional": (partial(write_bank, nodes=1), partial(read_bank, nodes=1)),
     "tables-replicated": (partial(write_bank, nodes=3), partial(read_bank, nodes=3)),
+    "tables-backup": (write_backup, read_backup),
 }
