@@ -1,6 +1,6 @@
 """Installs the third-party packages of all tests in advance, so that no installation disturbs a running test.
 
-With --extended, it installs those of the extended tests as well.
+With --benchmarks, it also builds and installs the peers of the benchmarks, which tests/tools runs.
 """
 
 import sys
@@ -13,10 +13,9 @@ for lock in installs.TESTS.rglob("package-lock.json"):
     installs.node_modules(lock.parent)
 for requirements in installs.TESTS.glob("*/requirements*.txt"):
     installs.python_with(requirements)
-installs.cargo_output(installs.TESTS / "dht/redis_rs")
 for reason in references()[1]:
     print(reason)
-if "--extended" in sys.argv:
+if "--benchmarks" in sys.argv:
     sys.path.append(str(ROOT / "scripts"))
     from benchmarks import tools
 

@@ -1,8 +1,9 @@
 """Tests dht with unmodified client libraries for Node and Rust. The checks are in the directories node and redis_rs."""
 
 import pytest
-from support.installs import TESTS, cargo_output, node_modules
+from support.installs import TESTS, node_modules
 from support.namespaces import host, ip, unshared
+from support.programs import PROGRAMS
 
 from dht.external import run_client
 from dht.server import Server
@@ -15,7 +16,7 @@ CLUSTER_CLIENTS = ["ioredis.js", "node_redis.js", "redis_rs"]
 def client(request):
     """Installs a client, and returns a function that runs it against a server."""
     if request.param == "redis_rs":
-        command, variables = [cargo_output(TESTS / "dht/redis_rs") / "ringwise-clients-redis-rs"], {}
+        command, variables = [PROGRAMS / "redis-rs-client"], {}
     else:
         command, variables = ["node", NODE / request.param], {"NODE_PATH": node_modules(NODE)}
     return lambda *target: run_client(command, *target, **variables)

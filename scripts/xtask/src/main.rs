@@ -26,14 +26,14 @@ enum Task {
     Tidy,
     /// Run the parts of the test suite and print a summary
     Test {
-        /// The set of parts to run
-        #[arg(value_enum, default_value_t = parts::Which::Fast)]
-        which: parts::Which,
+        /// A tier or a system; see `scripts/test --help`
+        #[arg(default_value = "fast")]
+        which: String,
         /// Run only the parts whose name contains this text
         #[arg(long)]
         only: Option<String>,
     },
-    /// Run rustfmt, clippy, the tests (including tidy), rustdoc and cargo-deny
+    /// The same as `test ci`
     Ci,
     /// Generate systems/NAME, a small working system to start from
     NewSystem {
@@ -46,8 +46,8 @@ fn main() -> ExitCode {
     let root = xtask::root();
     let done = match Cli::parse().task {
         Task::Tidy => tidy::report(&root),
-        Task::Test { which, only } => parts::run(&root, which, only.as_deref()),
-        Task::Ci => parts::run(&root, parts::Which::Ci, None),
+        Task::Test { which, only } => parts::run(&root, &which, only.as_deref()),
+        Task::Ci => parts::run(&root, "ci", None),
         Task::NewSystem { name } => new_system::write(&root, &name),
     };
     match done {

@@ -1,95 +1,80 @@
 //! The parts of the test suite.
 //!
-//! A failure does not stop the run. Each part reports its duration, and the last line counts the parts that passed and
+//! A failure does not stop the run. Each part reports its duration, and the last line counts the tests that passed and
 //! failed. Every program that a part starts has a time limit, so a hang is reported as a failure.
 
+mod counts;
 mod deny;
 mod end_to_end;
+mod features;
 mod fuzz;
 mod lanes;
 mod minutes;
 mod new_system;
 mod programs;
 mod python;
-mod quick;
 mod released;
+mod selection;
 mod test_run;
 mod tool;
 
-use Which::{All, Ci, Fast, Simulations, Soak};
-use clap::ValueEnum;
+use counts::Counts;
 use lanes::Lane::{Background, Compiler, Foreground};
 use lanes::Part;
+use selection::Selection;
+use selection::Tier::{self, All, Ci, Fast, Simulations, Soak, System};
 use std::path::Path;
 use test_run::run_captured;
 use xtask::command::{self, cargo, combined, program, with};
 
-/// Which parts to run.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
-pub(crate) enum Which {
-    /// The quick check to run before and after a change
-    Fast,
-    /// Everything that continuous integration runs
-    Ci,
-    /// The same, and also fuzzing, `new-system`, the packages and the demo
-    All,
-    /// The simulation tests, with ten times their usual number of seeds
-    Simulations,
-    /// All servers together, under load for two hours
-    Soak,
-}
-
-/// Enables the optional modules of the library. Passing the same features lets Cargo commands reuse each other's build artifacts.
-const LIBRARY_FEATURES: &str = "--features=ringwise/raft,ringwise/tls";
-
 const CLIPPY: &[&str] =
     &["clippy", "--workspace", "--all-targets", "--locked", "--quiet", "--", "-D", "warnings"];
 
-/// The last part of the lane that compiles. Parts with real servers wait for it, because compilers take so much
-/// CPU time and memory bandwidth that they cause timeouts.
-const COMPILED: &str = "released api";
-
-/// All parts, each with the selections that include it. The parts of one lane run in this order.
-const PARTS: &[(&[Which], Part)] = &[
-    (&[Ci, All], Part::new("build", Compiler, end_to_end::build)),
-    (&[Ci, All], Part::new("build tests", Compiler, |root| programs::all(root).map(drop))),
-    (&[Ci, All], Part::new("doctests", Compiler, doctests)),
-    (&[Ci, All], Part::new("clippy", Compiler, clippy)),
-    (&[All], Part::new("new system", Compiler, new_system::check)),
-    (&[Ci, All], Part::new("documents", Compiler, released::documents)),
-    (&[Fast, Ci, All], Part::new("format", Foreground, format)),
-    (&[Fast, Ci, All], Part::new("python", Foreground, python::check)),
-    (&[Ci, All], Part::new("lint", Foreground, lint)),
-    (&[Ci, All], Part::new("install", Foreground, end_to_end::install)),
-    (&[Ci, All], Part::new("deny", Foreground, deny::check)),
-    (&[Ci, All], Part::new("released library", Foreground, released::library)),
-    (&[All], Part::new("install extended", Foreground, end_to_end::install_extended)),
-    (&[All], Part::new("scaling", Foreground, scaling)),
-    (&[All], Part::new("fuzz", Foreground, fuzz::run_all)),
-    (&[Ci, All], Part::new("semver tool", Foreground, |root| released::tool(root).map(drop))),
-    (&[Ci, All], Part::new(COMPILED, Compiler, released::api).after("semver tool")),
-    (&[Ci, All], Part::new("simulations", Background, programs::simulations).after("build tests")),
-    (&[Fast], Part::new("quick tests", Foreground, quick::tests)),
-    (&[Fast], Part::new("quick end-to-end", Foreground, end_to_end::quick)),
-    (&[Ci, All], Part::new("rust tests", Foreground, programs::tests).after(COMPILED)),
-    (&[Ci, All], Part::new("end-to-end", Foreground, end_to_end::usual)),
-    (&[All], Part::new("extended", Foreground, end_to_end::extended)),
+/// All parts, each with the tiers that include it. The parts of one lane run in this order.
+///
+/// Parts with real servers wait for the lane that compiles, because compilers take so much CPU time and memory bandwidth that they cause
+/// timeouts.
+const PARTS: &[(&[Tier], Part)] = &[
+    (&[Fast, Ci, System, All], Part::new("build", Compiler, end_to_end::build)),
+    (&[Fast, Ci, System, All], Part::new("build tests", Compiler, programs::build)),
+    (&[Ci, System, All], Part::new("doctests", Compiler, |root, _| doctests(root))),
+    (&[Ci, System, All], Part::new("clippy", Compiler, |root, _| clippy(root))),
+    (&[All], Part::new("new system", Compiler, |root, _| new_system::check(root))),
+    (&[Ci, System, All], Part::new("documents", Compiler, |root, _| released::documents(root))),
+    (&[Ci, System, All], Part::new("released api", Compiler, |root, _| released::api(root))),
+    (&[All], Part::new("semver", Compiler, |root, _| released::semver(root))),
+    (&[Fast, Ci, System, All], Part::new("format", Foreground, |root, _| format(root))),
+    (&[Fast, Ci, System, All], Part::new("python", Foreground, |root, _| python::check(root))),
+    (&[Ci, System, All], Part::new("lint", Foreground, |root, _| lint(root))),
+    (&[Ci, System, All], Part::new("install", Foreground, end_to_end::install)),
+    (&[Ci, All], Part::new("deny", Foreground, |root, _| deny::check(root))),
+    (&[Ci, All], Part::new("features", Foreground, |root, _| features::check(root))),
+    (&[All], Part::new("released library", Foreground, |root, _| released::library(root))),
+    (&[All], Part::new("scaling", Foreground, |root, _| scaling(root))),
+    (&[All], Part::new("fuzz", Foreground, |root, _| fuzz::run_all(root))),
+    (&[Ci, System, All], Part::new("simulations", Background, programs::simulations).after(Compiler)),
+    (&[Fast, Ci, System, All], Part::new("rust tests", Foreground, programs::tests).after(Compiler)),
+    (&[Fast, Ci, System, All], Part::new("end-to-end", Foreground, end_to_end::parallel)),
+    (&[Ci, System, All], Part::new("end-to-end alone", Foreground, end_to_end::alone).after(Background)),
+    (&[All], Part::new("tools", Foreground, end_to_end::tools)),
     (&[All], Part::new("demo", Foreground, demo)),
-    (&[Simulations], Part::new("all simulations", Foreground, |root| programs::simulate(root, "10x"))),
+    (&[Simulations], Part::new("all simulations", Foreground, programs::long_simulations)),
     (&[Soak], Part::new("soak", Foreground, end_to_end::soak)),
 ];
 
-/// Runs the parts that `which` selects, then prints their durations and the number that passed.
+/// Runs the parts that `which` selects, then prints their durations and the number of tests that passed.
 ///
 /// # Errors
-/// Fails if a part failed or if `only` matches no part.
-pub(crate) fn run(root: &Path, which: Which, only: Option<&str>) -> Result<(), String> {
-    let chosen = PARTS.iter().filter(|(included_in, _)| included_in.contains(&which)).map(|(_, part)| part);
+/// Fails if a part failed, or if `which` or `only` selects nothing.
+pub(crate) fn run(root: &Path, which: &str, only: Option<&str>) -> Result<(), String> {
+    let selection = Selection::parse(root, which)?;
+    let chosen =
+        PARTS.iter().filter(|(included_in, _)| included_in.contains(&selection.tier)).map(|(_, part)| part);
     let chosen: Vec<&Part> = chosen.filter(|part| only.is_none_or(|word| part.name.contains(word))).collect();
     if chosen.is_empty() {
         return Err("no part has that name".to_owned());
     }
-    let outcomes = lanes::run(root, &chosen);
+    let outcomes = lanes::run(root, &selection, &chosen);
     let rows: Vec<_> = outcomes.iter().map(|outcome| (outcome.name, outcome.minutes.clone())).collect();
     println!("\n{}", test_run::slowest());
     println!("{}", minutes::table(&rows, minutes::children_cpu_minutes()));
@@ -100,7 +85,7 @@ pub(crate) fn run(root: &Path, which: Which, only: Option<&str>) -> Result<(), S
             failed += 1;
         }
     }
-    println!("{} passed, {failed} failed", outcomes.len() - failed);
+    println!("{}", Counts::total().with_failed_parts(failed));
     if failed == 0 { Ok(()) } else { Err("scripts/test did not pass".to_owned()) }
 }
 
@@ -119,8 +104,11 @@ fn doctests(root: &Path) -> Result<(), String> {
     run_captured(cargo(root, &["test", "--workspace", "--locked", "--doc", "--quiet"]))
 }
 
+/// Lints the workspace, where the library has all its features, and then the library alone, as its users build it.
 fn clippy(root: &Path) -> Result<(), String> {
-    run_captured(cargo(root, CLIPPY))
+    const LIBRARY: &str = "clippy -p ringwise --locked --quiet -- -D warnings";
+    run_captured(cargo(root, CLIPPY))?;
+    run_captured(cargo(root, &LIBRARY.split(' ').collect::<Vec<_>>()))
 }
 
 /// Lints and tests the tool for scaling runs, which is a workspace of its own.
@@ -135,8 +123,8 @@ fn scaling(root: &Path) -> Result<(), String> {
 }
 
 /// Runs the demo with the debug binaries, because a release build takes minutes.
-fn demo(root: &Path) -> Result<(), String> {
-    end_to_end::build(root)?;
+fn demo(root: &Path, selection: &Selection) -> Result<(), String> {
+    end_to_end::build(root, selection)?;
     let mut command = program(root.join("scripts/demo").to_str().unwrap_or("scripts/demo"));
     command
         .args(["--yes", "--connections", "1000", "--seconds", "5", "--programs", "target/debug"])

@@ -1,10 +1,13 @@
 //! Builds the programs, and runs the end-to-end tests in tests/ with pytest.
 
+use super::counts::Counts;
 use super::python;
+use super::selection::{Selection, Tier};
 use super::test_run::{processors, run_captured};
 use std::path::Path;
+use std::process::Command;
 use std::sync::OnceLock;
-use xtask::command::{builder, cargo, combined, limited, run};
+use xtask::command::{builder, cargo, limited, run};
 
 /// More workers would make elections and health checks unreliable, and the longest module limits the gain anyway.
 const WORKERS_MAX: usize = 8;
@@ -12,65 +15,95 @@ const WORKERS_MAX: usize = 8;
 /// The time limit for the soak test. `RINGWISE_SOAK_MINUTES` can extend the test to several days.
 const SOAK_SECONDS_MAX: u32 = 7 * 24 * 3600;
 
+/// The list of the tests that continuous integration runs.
+const CI_TESTS: &str = "tests/ci.txt";
+
+/// The tests of the benchmarks, scaling runs and packages. They generate enough load to disturb other tests.
+const TOOL_TESTS: &str = "tests/tools";
+
+/// The binaries are listed by name, so that xtask is not rebuilt while it runs.
+const PROGRAMS: &str = "--bin balancer --bin dht --bin faas --bin loadgen --bin scheduler --bin waves";
+
+/// The programs that only tests use. The quick tests need none of them.
+const TEST_PROGRAMS: &str = "--bin redis-rs-client --example stand --example known_times --example shortener --example bank \
+     --example table_backup";
+
 /// Builds the programs that the tests use. Only the first call runs cargo, so that later calls need not wait while
 /// another part has locked target/debug.
-pub(super) fn build(root: &Path) -> Result<(), String> {
-    // Binaries are listed by name so that xtask is not rebuilt. `--workspace` selects the same features as the Rust
-    // tests. All targets are built in one call, because cargo enables the features of dev-dependencies only if the call
-    // includes an example.
-    const WORDS: &str = "build --locked --workspace --bin balancer --bin dht --bin faas --bin loadgen --bin scheduler \
-                         --bin waves --example stand --example known_times --example shortener --example bank";
+pub(super) fn build(root: &Path, selection: &Selection) -> Result<(), String> {
     static BUILT: OnceLock<Result<(), String>> = OnceLock::new();
-    BUILT.get_or_init(|| run(cargo(root, &WORDS.split_whitespace().collect::<Vec<_>>()))).clone()
+    let mut command = cargo(root, &["build", "--locked", "--workspace"]);
+    command.args(PROGRAMS.split(' '));
+    if selection.tier != Tier::Fast {
+        command.args(TEST_PROGRAMS.split(' '));
+    }
+    BUILT.get_or_init(|| run(command)).clone()
 }
 
 /// Installs the third-party clients and servers that the tests use.
-pub(super) fn install(root: &Path) -> Result<(), String> {
-    prepare(root, &[])
-}
-
-/// Builds and installs the peers of the benchmarks, which the extended tests run.
-pub(super) fn install_extended(root: &Path) -> Result<(), String> {
-    prepare(root, &["--extended"])
-}
-
-fn prepare(root: &Path, options: &[&str]) -> Result<(), String> {
+pub(super) fn install(root: &Path, selection: &Selection) -> Result<(), String> {
     let mut command = builder(&python::environment(root)?);
-    command.args(["-B", "tests/prepare.py"]).args(options).current_dir(root);
+    command.args(["-B", "tests/prepare.py"]).current_dir(root);
+    command.args((selection.tier == Tier::All).then_some("--benchmarks"));
     run_captured(command)
 }
 
-pub(super) fn quick(root: &Path) -> Result<(), String> {
-    pytest(root, "quick", workers())
+/// Runs the selected tests, except for those that need an idle machine.
+pub(super) fn parallel(root: &Path, selection: &Selection) -> Result<(), String> {
+    let mut command = builder(&python::environment(root)?);
+    command.args(["-m", "pytest", &workers_option()]);
+    match selection.tier {
+        Tier::Fast => command.args(["-m", "quick"]),
+        Tier::Ci => command.args(["-m", "not (alone or extended or by_hand)"]).args(ci_tests(root)?),
+        Tier::System | Tier::All | Tier::Simulations | Tier::Soak => command
+            .args(["-m", "not (alone or by_hand)", "--ignore", TOOL_TESTS])
+            .args(selection.end_to_end_directories()),
+    };
+    run_pytest(root, selection, command, "parallel")
 }
 
-pub(super) fn usual(root: &Path) -> Result<(), String> {
-    // The tests that need an idle machine come last, when the background has ended.
-    let groups = [("not (alone or extended or by_hand)", workers()), ("alone", 0)];
-    combined(groups.into_iter().map(|(markers, workers)| pytest(root, markers, workers)))
+/// Runs the tests that need an idle machine.
+pub(super) fn alone(root: &Path, selection: &Selection) -> Result<(), String> {
+    let mut command = builder(&python::environment(root)?);
+    command.args(["-m", "pytest", "-m", "alone"]).args(selection.end_to_end_directories());
+    run_pytest(root, selection, command, "alone")
 }
 
-pub(super) fn extended(root: &Path) -> Result<(), String> {
-    pytest(root, "extended", workers())
+pub(super) fn tools(root: &Path, selection: &Selection) -> Result<(), String> {
+    let mut command = builder(&python::environment(root)?);
+    command.args(["-m", "pytest", &workers_option(), "-m", "not by_hand", TOOL_TESTS]);
+    run_pytest(root, selection, command, "tools")
 }
 
-pub(super) fn soak(root: &Path) -> Result<(), String> {
-    build(root)?;
+pub(super) fn soak(root: &Path, selection: &Selection) -> Result<(), String> {
     let mut command = limited(SOAK_SECONDS_MAX, &python::environment(root)?);
-    command.args("-B -m pytest --quiet --capture=no -m by_hand tests/soak".split(' ')).current_dir(root);
-    run(command)
+    command.args(["-m", "pytest", "--capture=no", "-m", "by_hand", "tests/soak"]);
+    run_pytest(root, selection, command, "soak")
 }
 
 /// The tests spend about half of their time waiting, so there are more workers than CPUs.
-fn workers() -> usize {
-    (2 * processors()).min(WORKERS_MAX)
+fn workers_option() -> String {
+    format!("--numprocesses={}", (2 * processors()).min(WORKERS_MAX))
 }
 
-/// Runs the tests that the expression `markers` selects. With no `workers`, pytest runs them in its own process.
-fn pytest(root: &Path, markers: &str, workers: usize) -> Result<(), String> {
-    build(root)?;
-    let mut command = builder(&python::environment(root)?);
-    command.args(["-m", "pytest", "--quiet", "--strict-skips", "--durations=15", "-m", markers]);
-    command.arg(format!("--numprocesses={workers}")).env("PYTHONDONTWRITEBYTECODE", "1").current_dir(root);
-    run(command)
+fn ci_tests(root: &Path) -> Result<Vec<String>, String> {
+    let list =
+        std::fs::read_to_string(root.join(CI_TESTS)).map_err(|error| format!("{CI_TESTS}: {error}"))?;
+    Ok(list.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).map(str::to_owned).collect())
+}
+
+/// Runs pytest and counts its tests. The result and duration of each test are left in `target/pytest/NAME.xml`.
+fn run_pytest(root: &Path, selection: &Selection, mut command: Command, name: &str) -> Result<(), String> {
+    build(root, selection)?;
+    let report = root.join(format!("target/pytest/{name}.xml"));
+    let _ = std::fs::remove_file(&report);
+    command
+        .args(["--quiet", "--strict-skips", "--durations=15"])
+        .arg(format!("--junitxml={}", report.display()));
+    command.env("PYTHONDONTWRITEBYTECODE", "1").current_dir(root);
+    let result = run(command);
+    if let Some(counts) = std::fs::read_to_string(&report).ok().and_then(|xml| Counts::of_junit(&xml)) {
+        counts.record();
+    }
+    result
 }

@@ -6,6 +6,7 @@
 //! background.
 
 use super::minutes::Minutes;
+use super::selection::Selection;
 use std::path::Path;
 use std::process::Command;
 use std::sync::OnceLock;
@@ -18,26 +19,28 @@ pub(super) enum Lane {
     Foreground,
     /// All builds in target/debug, because cargo locks that directory.
     Compiler,
-    /// Parts that only compute, and that no other part waits for.
+    /// Parts that only compute.
     Background,
 }
+
+type Action = fn(&Path, &Selection) -> Result<(), String>;
 
 /// One part of the test suite.
 pub(super) struct Part {
     pub(super) name: &'static str,
     lane: Lane,
-    /// A part of another lane that must end before this part starts, if both are chosen.
-    after: Option<&'static str>,
-    run: fn(&Path) -> Result<(), String>,
+    /// Another lane, all of whose parts must end before this part starts.
+    after: Option<Lane>,
+    run: Action,
 }
 
 impl Part {
-    pub(super) const fn new(name: &'static str, lane: Lane, run: fn(&Path) -> Result<(), String>) -> Self {
+    pub(super) const fn new(name: &'static str, lane: Lane, run: Action) -> Self {
         Self { name, lane, after: None, run }
     }
 
-    pub(super) const fn after(self, name: &'static str) -> Self {
-        Self { after: Some(name), ..self }
+    pub(super) const fn after(self, lane: Lane) -> Self {
+        Self { after: Some(lane), ..self }
     }
 }
 
@@ -48,16 +51,16 @@ pub(super) struct Outcome {
 }
 
 /// Runs all `parts`, and returns their outcomes in the same order.
-pub(super) fn run(root: &Path, parts: &[&Part]) -> Vec<Outcome> {
+pub(super) fn run(root: &Path, selection: &Selection, parts: &[&Part]) -> Vec<Outcome> {
     let origin = Instant::now();
     let slots: Vec<(&Part, OnceLock<Outcome>)> = parts.iter().map(|part| (*part, OnceLock::new())).collect();
     let has_parts = |lane| parts.iter().any(|part| part.lane == lane);
     let run_lane = |lane| {
         for (part, outcome) in slots.iter().filter(|(part, _)| part.lane == lane) {
-            if let Some((_, earlier)) = slots.iter().find(|(other, _)| Some(other.name) == part.after) {
+            for (_, earlier) in slots.iter().filter(|(other, _)| Some(other.lane) == part.after) {
                 earlier.wait();
             }
-            outcome.get_or_init(|| run_part(root, part, origin));
+            outcome.get_or_init(|| run_part(root, selection, part, origin));
         }
     };
     std::thread::scope(|scope| {
@@ -77,13 +80,13 @@ pub(super) fn run(root: &Path, parts: &[&Part]) -> Vec<Outcome> {
     slots.into_iter().filter_map(|(_, outcome)| outcome.into_inner()).collect()
 }
 
-fn run_part(root: &Path, part: &Part, origin: Instant) -> Outcome {
+fn run_part(root: &Path, selection: &Selection, part: &Part, origin: Instant) -> Outcome {
     let minute = || origin.elapsed().as_secs_f64() / 60.0;
     let start = minute();
     // A part must have an outcome even if it panics, or the parts that wait for it would never start.
     let result = std::panic::catch_unwind(|| {
         println!("\n== {}", part.name);
-        let result = (part.run)(root);
+        let result = (part.run)(root, selection);
         println!("== {}: {}", part.name, if result.is_ok() { "passed" } else { "FAILED" });
         result
     });
@@ -102,7 +105,8 @@ mod tests {
     use super::*;
 
     fn results(parts: &[Part]) -> Vec<Result<(), String>> {
-        run(Path::new("."), &parts.iter().collect::<Vec<_>>())
+        let root = Path::new(".");
+        run(root, &Selection::parse(root, "ci").unwrap(), &parts.iter().collect::<Vec<_>>())
             .into_iter()
             .map(|outcome| outcome.result)
             .collect()
@@ -111,13 +115,13 @@ mod tests {
     #[test]
     fn part_waits_for_a_part_of_another_lane() {
         static WRITTEN: OnceLock<()> = OnceLock::new();
-        let read = |_: &Path| WRITTEN.get().copied().ok_or("too early".to_owned());
-        let write = |_: &Path| {
+        let read = |_: &Path, _: &Selection| WRITTEN.get().copied().ok_or("too early".to_owned());
+        let write = |_: &Path, _: &Selection| {
             std::thread::sleep(std::time::Duration::from_millis(50));
             WRITTEN.set(()).map_err(|()| "ran twice".to_owned())
         };
         let parts = [
-            Part::new("read", Lane::Foreground, read).after("write"),
+            Part::new("read", Lane::Foreground, read).after(Lane::Background),
             Part::new("write", Lane::Background, write),
         ];
         assert_eq!(results(&parts), [Ok(()), Ok(())]);
@@ -126,9 +130,9 @@ mod tests {
     #[test]
     fn failed_or_omitted_part_does_not_block_later_parts() {
         let parts = [
-            Part::new("panics", Lane::Background, |_| panic!("on purpose")),
-            Part::new("fails", Lane::Background, |_| Err("no".to_owned())).after("omitted"),
-            Part::new("passes", Lane::Foreground, |_| Ok(())).after("panics"),
+            Part::new("panics", Lane::Background, |_, _| panic!("on purpose")),
+            Part::new("fails", Lane::Background, |_, _| Err("no".to_owned())).after(Lane::Compiler),
+            Part::new("passes", Lane::Foreground, |_, _| Ok(())).after(Lane::Background),
         ];
         let expected = [Err("the part panicked".to_owned()), Err("no".to_owned()), Ok(())];
         assert_eq!(results(&parts), expected);
@@ -136,19 +140,20 @@ mod tests {
 
     #[test]
     fn programs_of_a_background_part_get_only_spare_cpu_time() {
-        let policy = |_: &Path| Err(output(Command::new("sh").args(["-c", "chrt --pid $$"]))?);
-        let parts =
-            [Part::new("back", Lane::Background, policy), Part::new("front", Lane::Foreground, |_| Ok(()))];
+        let policy = |_: &Path, _: &Selection| Err(output(Command::new("sh").args(["-c", "chrt --pid $$"]))?);
+        let parts = [
+            Part::new("back", Lane::Background, policy),
+            Part::new("front", Lane::Foreground, |_, _| Ok(())),
+        ];
         let results = results(&parts);
         assert!(results[0].as_ref().is_err_and(|policy| policy.contains("SCHED_IDLE")), "{results:?}");
     }
 
     #[test]
     fn parts_of_the_suite_wait_only_for_parts_that_are_listed_before_them() {
-        let mut earlier = Vec::new();
-        for (_, part) in crate::parts::PARTS {
-            assert!(part.after.is_none_or(|name| earlier.contains(&name)), "{}", part.name);
-            earlier.push(part.name);
+        let parts = crate::parts::PARTS;
+        for (index, (_, part)) in parts.iter().enumerate() {
+            assert!(parts[index..].iter().all(|(_, later)| Some(later.lane) != part.after), "{}", part.name);
         }
     }
 }

@@ -1,6 +1,5 @@
 //! Runs `new-system` in a copy of the tree, and checks that the generated system passes its tests and `tidy`.
 
-use super::LIBRARY_FEATURES;
 use super::test_run::run_captured;
 use std::path::Path;
 use xtask::command::{cargo, program, run, with};
@@ -24,11 +23,8 @@ pub(super) fn check(root: &Path) -> Result<(), String> {
         }))
     };
     in_copy(&["fmt", "--package", "tally", "--package", "ringwise-tally", "--check"])?;
-    // Cargo recompiles the dependencies, because one package enables fewer features than the workspace. Without optimization, that takes
-    // less time.
-    in_copy(&["test", "--quiet", "--package", "tally", "--config", "profile.dev.opt-level=0"])?;
-    let program = "check --quiet --workspace --bin tally";
-    in_copy(&program.split(' ').chain([LIBRARY_FEATURES]).collect::<Vec<_>>())?;
+    in_copy(&["test", "--quiet", "--package", "tally"])?;
+    in_copy(&["check", "--quiet", "--workspace", "--bin", "tally"])?;
     crate::tidy::report(&copy)?;
     std::fs::remove_dir_all(&copy).map_err(|error| format!("{}: {error}", copy.display()))
 }

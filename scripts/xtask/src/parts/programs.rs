@@ -1,8 +1,9 @@
-//! Builds all test programs of the workspace in one cargo call and runs them as cargo would.
+//! Builds the selected test programs in one cargo call and runs them as cargo would.
 
+use super::selection::{Selection, Tier};
 use super::test_run::{TestRun, processors, run_parallel};
 use cargo_metadata::camino::{Utf8Path, Utf8PathBuf};
-use cargo_metadata::{Artifact, Message, MetadataCommand};
+use cargo_metadata::{Artifact, Message, MetadataCommand, Package};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Stdio;
@@ -15,8 +16,31 @@ const TAKES_SEEDS: &str = "seeds(";
 /// The name of the reactor crate. The tests of packages that depend on it start real cores, processes and sockets.
 const REAL: &str = "reactor";
 
+/// How many programs with real cores run at once. They pin their cores to the same CPUs, so a larger machine does not allow more.
+const REAL_PROGRAMS_MAX: usize = 2;
+
+/// The targets of the plain `scripts/test`. It compiles without optimization, so it leaves out long simulations and load tests.
+const QUICK_TARGETS: &[&str] = &["--lib", "--bins", "--test=program", "--test=wire"];
+
+/// Parts of the names of unit tests that take five seconds or more without optimization. The plain `scripts/test` leaves them to the other tiers.
+const SLOW_UNIT_TESTS: &[&str] = &[
+    "arrangement::planner::tests::steady_load",
+    "client::service::known_times_tests",
+    "client::service::tests::a_connection_that_is_not_answered",
+    "client::service::tests::a_shutdown_ends_a_run",
+    "job_store::tests::earlier_output",
+    "matching_bound::tests::whole_tasks",
+    "pipeline_tests::examples::large_array",
+    "pipeline_tests::examples::long_chain",
+    "pipeline_tests::properties",
+    "placement::tests::every_change",
+    "placement::tests::long_histories",
+    "report::comparison::tests",
+    "slot_tests::slots_of_any_size",
+];
+
 /// One test program.
-pub(super) struct Program {
+struct Program {
     package: String,
     /// The cargo arguments that select this target, such as `--lib`.
     target: String,
@@ -67,42 +91,57 @@ impl Program {
     }
 }
 
-/// Builds all test programs, and runs the simulations among them.
-pub(super) fn simulations(root: &Path) -> Result<(), String> {
-    run(all(root)?.iter().filter(|program| program.is_simulation()), None)
+pub(super) fn build(root: &Path, selection: &Selection) -> Result<(), String> {
+    selected(root, selection).map(drop)
 }
 
-/// Runs all test programs except the simulations.
-pub(super) fn tests(root: &Path) -> Result<(), String> {
-    run(all(root)?.iter().filter(|program| !program.is_simulation()), None)
+pub(super) fn simulations(root: &Path, selection: &Selection) -> Result<(), String> {
+    run(selected(root, selection)?.iter().filter(|program| program.is_simulation()), selection.tier)
 }
 
-/// Returns all test programs of the workspace. Only the first call runs cargo, so that later calls need not wait while
-/// another part has locked target/debug.
-pub(super) fn all(root: &Path) -> Result<&'static [Program], String> {
+/// Runs the test programs that are not simulations.
+pub(super) fn tests(root: &Path, selection: &Selection) -> Result<(), String> {
+    run(selected(root, selection)?.iter().filter(|program| !program.is_simulation()), selection.tier)
+}
+
+/// Runs every seeded test with more seeds than usual. This is useful after a change to the runtime.
+pub(super) fn long_simulations(root: &Path, selection: &Selection) -> Result<(), String> {
+    run(
+        selected(root, selection)?.iter().filter(|program| contains(&program.source, TAKES_SEEDS)),
+        selection.tier,
+    )
+}
+
+/// Returns the selected test programs. Only the first call runs cargo, so that later calls need not wait while another part has locked
+/// target/debug.
+fn selected(root: &Path, selection: &Selection) -> Result<&'static [Program], String> {
     static BUILT: OnceLock<Result<Vec<Program>, String>> = OnceLock::new();
-    BUILT.get_or_init(|| build(root, &[])).as_deref().map_err(String::clone)
+    BUILT.get_or_init(|| compile(root, selection)).as_deref().map_err(String::clone)
 }
 
-/// Runs the test programs. Programs that only compute run first, in parallel. Programs that start real cores and
-/// processes then run one at a time. `seeds` is the value of `RINGWISE_SEEDS`.
-///
-/// # Errors
-/// Returns the messages of all programs that failed.
-pub(super) fn run<'a>(
-    programs: impl IntoIterator<Item = &'a Program>,
-    seeds: Option<&str>,
-) -> Result<(), String> {
-    let (real, others) = programs.into_iter().partition(|program| program.is_real);
-    let runs =
-        |chosen: Vec<&Program>| chosen.iter().map(|program| with_seeds(program.test_run(), seeds)).collect();
-    combined([run_parallel(runs(others), processors()), run_parallel(runs(real), 1)].into_iter())
+/// Runs the programs that only compute, one for each CPU, and then those that start real cores and processes.
+fn run<'a>(programs: impl Iterator<Item = &'a Program>, tier: Tier) -> Result<(), String> {
+    let mut programs: Vec<&Program> = programs.collect();
+    // Cargo reports the programs in the order in which they happened to be built.
+    programs.sort_by_key(|program| (&program.package, &program.target));
+    combined([(false, processors()), (true, processors().min(REAL_PROGRAMS_MAX))].into_iter().map(
+        |(is_real, at_a_time)| {
+            let chosen = programs.iter().filter(|program| program.is_real == is_real);
+            run_parallel(chosen.map(|program| for_tier(program.test_run(), tier)).collect(), at_a_time)
+        },
+    ))
 }
 
-fn with_seeds(mut run: TestRun, seeds: Option<&str>) -> TestRun {
-    if let Some(seeds) = seeds {
-        run.rerun = format!("RINGWISE_SEEDS={seeds} {}", run.rerun);
-        run.command.env("RINGWISE_SEEDS", seeds);
+fn for_tier(mut run: TestRun, tier: Tier) -> TestRun {
+    match tier {
+        Tier::Fast => {
+            run.command.args(SLOW_UNIT_TESTS.iter().flat_map(|name| ["--skip", name]));
+        }
+        Tier::Simulations => {
+            run.rerun = format!("RINGWISE_SEEDS=10x {}", run.rerun);
+            run.command.env("RINGWISE_SEEDS", "10x");
+        }
+        Tier::Ci | Tier::System | Tier::All | Tier::Soak => {}
     }
     run
 }
@@ -127,25 +166,27 @@ fn package_name(id: &str, folder: &Utf8Path) -> Option<String> {
     named.or(folder.file_name()).map(str::to_owned)
 }
 
-/// Runs every seeded test with more seeds than usual. This is useful after a change to the runtime.
-pub(super) fn simulate(root: &Path, seeds: &str) -> Result<(), String> {
-    let mut programs = build(root, &[])?;
-    programs.retain(|program| contains(&program.source, TAKES_SEEDS));
-    run(&programs, Some(seeds))
+/// Returns the arguments with which Cargo builds the selected test programs.
+fn cargo_selection(root: &Path, selection: &Selection) -> Result<Vec<String>, String> {
+    let targets = match selection.tier {
+        Tier::System => {
+            let mut packages = packages(root)?;
+            packages.retain(|package| {
+                selection.directories.iter().any(|each| package.manifest_path.starts_with(root.join(each)))
+            });
+            return Ok(packages.iter().map(|package| format!("--package={}", package.name)).collect());
+        }
+        Tier::Fast => QUICK_TARGETS,
+        Tier::Ci | Tier::All | Tier::Simulations | Tier::Soak => &[],
+    };
+    Ok(["--workspace"].iter().chain(targets).map(|word| (*word).to_owned()).collect())
 }
 
-/// Builds the test programs that the cargo arguments `selection` select, along with their binaries.
-///
-/// # Errors
-/// Fails if the build fails.
-pub(super) fn build(root: &Path, selection: &[&str]) -> Result<Vec<Program>, String> {
-    let words = [
-        &["test", "--workspace"],
-        selection,
-        &["--locked", "--no-run", "--message-format=json-render-diagnostics"],
-    ]
-    .concat();
-    let mut command = cargo(root, &words);
+/// Builds the selected test programs, along with their binaries.
+fn compile(root: &Path, selection: &Selection) -> Result<Vec<Program>, String> {
+    let mut command =
+        cargo(root, &["test", "--locked", "--no-run", "--message-format=json-render-diagnostics"]);
+    command.args(cargo_selection(root, selection)?);
     let line = command_line(&command);
     println!("$ {line}");
     let output = command.stderr(Stdio::inherit()).output().map_err(|error| format!("`{line}`: {error}"))?;
@@ -159,11 +200,15 @@ pub(super) fn build(root: &Path, selection: &[&str]) -> Result<Vec<Program>, Str
     Ok(programs.collect())
 }
 
+/// Returns the members of the workspace.
+pub(super) fn packages(root: &Path) -> Result<Vec<Package>, String> {
+    let metadata = MetadataCommand::new().current_dir(root).no_deps().exec();
+    Ok(metadata.map_err(|error| format!("cargo metadata: {error}"))?.packages)
+}
+
 /// Returns [`REAL`] and the packages that depend on it, including through dev-dependencies.
 fn real_packages(root: &Path) -> Result<BTreeSet<String>, String> {
-    let metadata = MetadataCommand::new().current_dir(root).no_deps().exec();
-    let packages = metadata.map_err(|error| format!("cargo metadata: {error}"))?.packages;
-    let real = packages.into_iter().filter(|package| {
+    let real = packages(root)?.into_iter().filter(|package| {
         package.name == REAL || package.dependencies.iter().any(|dependency| dependency.name == REAL)
     });
     Ok(real.map(|package| package.name.to_string()).collect())

@@ -15,22 +15,23 @@ pub(super) fn documents(root: &Path) -> Result<(), String> {
     WRITTEN.get_or_init(|| script(root, "python3", &[RUST_API, "current"])).clone()
 }
 
-/// Builds and tests the services that were written against earlier releases.
+/// Builds and tests the services that were written against earlier releases, each with its own manifest.
 pub(super) fn library(root: &Path) -> Result<(), String> {
     script(root, "tests/released/library", &[])
 }
 
-/// Returns the path of cargo-semver-checks, which is built if needed.
-pub(super) fn tool(root: &Path) -> Result<String, String> {
-    super::tool::path(root, "cargo-semver-checks", "cargo-semver-checks@0.51.0")
+/// Compares the Rust API with the committed listing.
+pub(super) fn api(root: &Path) -> Result<(), String> {
+    documents(root)?;
+    let checks: [&[&str]; 2] = [&[RUST_API, "check"], &["tests/released/documented_types.py"]];
+    combined(checks.into_iter().map(|words| script(root, "python3", words)))
 }
 
-/// Compares the Rust API with that of the release.
-pub(super) fn api(root: &Path) -> Result<(), String> {
-    let tool = tool(root)?;
+/// Compares the Rust API with the sources of the releases, using cargo-semver-checks.
+pub(super) fn semver(root: &Path) -> Result<(), String> {
+    let tool = super::tool::path(root, "cargo-semver-checks", "cargo-semver-checks@0.51.0")?;
     documents(root)?;
-    let checks: [&[&str]; 2] = [&[RUST_API, "compare", &tool], &["tests/released/documented_types.py"]];
-    combined(checks.into_iter().map(|words| script(root, "python3", words)))
+    script(root, "python3", &[RUST_API, "compare", &tool])
 }
 
 fn script(root: &Path, path: &str, arguments: &[&str]) -> Result<(), String> {

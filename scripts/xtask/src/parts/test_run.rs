@@ -4,6 +4,7 @@
 //! of lines and people often read only the end. The error message therefore repeats the names and the output of the
 //! failed tests.
 
+use super::counts::Counts;
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Command, ExitStatus, Stdio};
@@ -49,6 +50,7 @@ impl TestRun {
         let began = Instant::now();
         let mut lines = Vec::new();
         let result = check_status(&self.rerun, capture(self.command, &mut lines));
+        lines.iter().filter_map(|line| Counts::of_rust_summary(line)).for_each(Counts::record);
         let word = if result.is_ok() { "passed" } else { "FAILED" };
         let elapsed = began.elapsed();
         DURATIONS.lock().expect("the lock is not poisoned").push((elapsed, self.rerun.clone()));

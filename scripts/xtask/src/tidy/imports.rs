@@ -16,6 +16,9 @@ struct Row {
     in_tests: &'static [&'static str],
 }
 
+/// The crates whose names begin with this have no code. Any crate may have them as dev-dependencies.
+const FEATURES: &str = "workspace-features";
+
 /// The allowed dependencies of each crate. A system (a crate in systems/) needs a row here only if `SYSTEM` does not
 /// allow enough. For example, `dht` also depends on its helper crate `scripting`. A crate outside systems/ must have a
 /// row, or it is reported as an error.
@@ -23,7 +26,7 @@ const TABLE: &[Row] = &[
     Row { name: "machine", may: &[], in_tests: &[] },
     Row { name: "state", may: &["machine"], in_tests: &[] },
     Row { name: "wire", may: &["machine"], in_tests: &[] },
-    Row { name: "consensus", may: &["machine"], in_tests: &["ringwise", "sim", "wire"] },
+    Row { name: "consensus", may: &["machine"], in_tests: &["sim", "wire"] },
     Row { name: "peers", may: &["machine", "wire"], in_tests: &["sim"] },
     Row { name: "sim", may: &["machine"], in_tests: &["reactor", "wire"] },
     Row { name: "reactor", may: &["machine", "wire"], in_tests: &[] },
@@ -36,7 +39,7 @@ const TABLE: &[Row] = &[
     Row {
         name: "ringwise",
         may: &["consensus", "machine", "reactor", "ringwise-macros", "sim", "tls", "web", "wire"],
-        in_tests: &[],
+        in_tests: &["ringwise"],
     },
     Row { name: "scripting", may: &["wire"], in_tests: &["machine"] },
     Row {
@@ -58,7 +61,11 @@ const TABLE: &[Row] = &[
         in_tests: &[],
     },
     Row { name: "loadgen", may: &["machine", "manual", "wire", "reactor", "tls", "web"], in_tests: &["sim"] },
-    Row { name: "xtask", may: &[], in_tests: &[] },
+    Row { name: "xtask", may: &[FEATURES], in_tests: &[] },
+    Row { name: FEATURES, may: &[], in_tests: &[] },
+    Row { name: "workspace-features-tls", may: &[FEATURES], in_tests: &[] },
+    Row { name: "redis-rs-client", may: &[], in_tests: &[] },
+    Row { name: "released-programs", may: &["machine"], in_tests: &["reactor", "ringwise", "sim"] },
     Row {
         name: "released-names",
         may: &[
@@ -134,7 +141,10 @@ fn violations(metadata: &Metadata) -> Vec<String> {
             if REACTOR_ONLY.contains(&on) && name != "reactor" {
                 problems.push(format!("{name}: depends on {on}, which only the reactor may use"));
             }
-            if on == "tokio" && (!matches!(name, "balancer" | "loadgen") || !dependency.features.is_empty()) {
+            if on == "tokio"
+                && name != FEATURES
+                && (!matches!(name, "balancer" | "loadgen") || !dependency.features.is_empty())
+            {
                 problems.push(format!(
                     "{name}: only the balancer and loadgen may depend on tokio, and without features"
                 ));
@@ -142,7 +152,8 @@ fn violations(metadata: &Metadata) -> Vec<String> {
             if !ours.contains(&on) {
                 continue;
             }
-            let in_tests = dependency.kind == DependencyKind::Development && row.in_tests.contains(&on);
+            let in_tests = dependency.kind == DependencyKind::Development
+                && (row.in_tests.contains(&on) || on.starts_with(FEATURES));
             if !(row.may.contains(&on) || in_tests || system_of_program(package) == Some(on)) {
                 problems.push(format!(
                     "{name}: depends on {on}; it may depend on {:?}, and in tests also on {:?}",
