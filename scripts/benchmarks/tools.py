@@ -58,10 +58,10 @@ def cargo(*words: object) -> None:
 
 def build(names: set[str]) -> Path:
     if binaries := sorted(names - {"stand"}):
-        cargo("build", "--release", "--locked", *(f"--bin={name}" for name in binaries))
+        cargo("build", "--profile=dist", "--locked", *(f"--bin={name}" for name in binaries))
     if "stand" in names:
-        cargo("build", "--release", "--locked", "--workspace", "--example=stand")
-    return ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "release"
+        cargo("build", "--profile=dist", "--locked", "--workspace", "--example=stand")
+    return ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "dist"
 
 
 def find_program(name: str, may_install: bool) -> str:

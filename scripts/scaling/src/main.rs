@@ -126,7 +126,7 @@ struct Options {
     /// For `dht`, replace the previous run in bench-results
     #[arg(long, conflicts_with = "save")]
     record: bool,
-    /// The binary to run instead of the release build
+    /// The binary to run instead of building one
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
 }
@@ -182,22 +182,22 @@ fn run(root: &Path, options: &Options) -> Result<(), String> {
 
 impl Options {
     fn program(&self, root: &Path, program: Program) -> PathBuf {
-        self.program
-            .as_deref()
-            .map_or_else(|| root.join("target/release").join(program.to_string()), executable)
+        self.program.as_deref().map_or_else(|| root.join("target/dist").join(program.to_string()), executable)
     }
 
     fn loadgen(&self, program: &Path) -> PathBuf {
         self.loadgen.as_deref().map_or_else(|| program.with_file_name("loadgen"), executable)
     }
 
-    /// Builds `programs` in release mode, unless `--program` was given.
+    /// Builds `programs` with the profile `dist`, unless `--program` was given.
     fn build(&self, root: &Path, programs: &[&str]) -> Result<(), String> {
         if self.program.is_some() {
             return Ok(());
         }
         let mut cargo = Command::new("cargo");
-        cargo.args(["build", "--release", "--locked"]).args(programs.iter().flat_map(|name| ["--bin", name]));
+        cargo
+            .args(["build", "--profile=dist", "--locked"])
+            .args(programs.iter().flat_map(|name| ["--bin", name]));
         let status = cargo.current_dir(root).status().map_err(|error| format!("cargo: {error}"))?;
         status.success().then_some(()).ok_or_else(|| "the programs cannot be built".to_owned())
     }
