@@ -3,6 +3,7 @@
 import concurrent.futures
 import itertools
 import json
+import os
 import random
 import re
 import threading
@@ -12,6 +13,7 @@ import requests
 from support.ports import claim
 from support.processes import Process, stop
 from support.programs import EXAMPLES
+from support.relay import Relay
 from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
@@ -20,10 +22,18 @@ OPENING_BALANCE = 100
 
 
 class Bank:
-    def __init__(self, directory, nodes):
+    def __init__(self, directory, nodes, examples=EXAMPLES, relay=None, backup=None):
         self.directory = directory
+        self.examples = examples
+        self.environment = os.environ | ({"RESTORE": str(backup)} if backup else {})
         self.addresses = [f"127.0.0.1:{claim()}" for _ in range(nodes)]
         self.links = [f"127.0.0.1:{claim()}" for _ in range(nodes)]
+        self.relayed = {}
+        for node, link in enumerate(self.links if relay else []):
+            port = claim()
+            relay.forward(("127.0.0.1", port), ("127.0.0.1", int(link.split(":")[1])))
+            self.relayed[node] = f"127.0.0.1:{port}"
+        directory.mkdir(exist_ok=True)
         (directory / "key").write_text("a key that is long enough for a cluster")
         self.processes = [self.start(node) for node in range(nodes)]
         self.cookies = {}
@@ -31,12 +41,17 @@ class Bank:
             self.cookies[name] = self.send(name, "POST", "/login", {"name": name, "password": "p"}).cookies
 
     def start(self, node):
-        cluster = [node, self.directory / "key", *self.links] if len(self.links) > 1 else []
-        return Process([EXAMPLES / "bank", self.addresses[node], self.directory / str(node), *cluster])
+        links = [link if other == node else self.relayed.get(other, link) for other, link in enumerate(self.links)]
+        cluster = [node, self.directory / "key", *links] if len(links) > 1 else []
+        command = [self.examples / "bank", self.addresses[node], self.directory / str(node), *cluster]
+        return Process(command, env=self.environment)
 
-    def kill_and_restart(self, node):
+    def kill(self, node):
         self.processes[node].kill()
         self.processes[node].wait()
+
+    def kill_and_restart(self, node):
+        self.kill(node)
         self.processes[node] = self.start(node)
 
     def leader(self):
@@ -63,6 +78,9 @@ class Bank:
 
         until(is_final, "a final response")
         return responses[-1]
+
+    def pay(self, name, amount=1):
+        assert self.send("alice", "PUT", f"/transfers/{name}", {"to": "bob", "amount": amount}).status_code == 204
 
     def history(self, user):
         entries, query = [], ""
@@ -143,3 +161,60 @@ def test_link_address_in_use_is_reported_in_one_sentence(tmp_path):
     second = Process(command)
     assert second.wait(WAIT_SECONDS_MAX) == 3
     assert "cannot accept links from other nodes" in second.logged()
+
+
+def test_key_encrypts_the_links(tmp_path):
+    with Relay() as relay:
+        bank = Bank(tmp_path, 3, relay=relay)
+        assert relay.has_seen("replicated-app")
+        assert not relay.has_seen(bank.cookies["alice"]["session"])
+        assert "not encrypted" not in bank.processes[0].logged()
+
+
+def test_rolling_upgrade_loses_nothing_and_encrypts_the_links(tmp_path, older):
+    with Relay() as relay:
+        bank = Bank(tmp_path, 3, examples=older / "examples", relay=relay)
+        bank.examples = EXAMPLES
+        for node in range(3):
+            bank.kill(node)
+            bank.pay(f"without-{node}")
+            bank.kill_and_restart(node)
+            until(lambda node=node: "is the leader" in bank.processes[node].logged(), "the upgraded node to join")
+        bank.pay("after-the-upgrade")
+        assert not relay.has_seen("after-the-upgrade")
+        assert bank.history("bob") == [("alice", 1)] * 4
+
+
+def back_up(directory, node, file):
+    process = Process([EXAMPLES / "backup", directory, node, file])
+    return process.wait(WAIT_SECONDS_MAX), process.logged()
+
+
+@pytest.mark.parametrize("missed", [3, pytest.param(2600, marks=pytest.mark.extended)])
+def test_backup_of_the_last_node_has_every_confirmed_transfer(tmp_path, missed):
+    bank = Bank(tmp_path, 3)
+    _, leader = bank.leader()
+    survivor, third = (node for node in range(3) if node != leader)
+    # If the survivor misses more than 16 MiB of changes, it receives a snapshot.
+    bank.kill(survivor)
+    for number in range(missed):
+        bank.attempt(leader, "alice", "PUT", f"/transfers/{number:07000}", {"to": "bob", "amount": 0})
+    bank.kill_and_restart(survivor)
+    # Without the third node, a transfer is confirmed only when the survivor has stored it.
+    bank.kill(third)
+    bank.pay("last", 7)
+    expected = bank.send("bob", "GET", "/account").json()
+    bank.kill(leader)
+
+    directory, backup = tmp_path / str(survivor), tmp_path / "backup"
+    assert "stop it first" in back_up(directory, survivor, backup)[1]
+    bank.kill(survivor)
+    assert f"belongs to node {survivor}" in back_up(directory, leader, backup)[1]
+    assert "has no data" in back_up(tmp_path, survivor, backup)[1]
+    before = {path: path.stat().st_mtime_ns for path in directory.rglob("*")}
+    assert back_up(directory, survivor, backup) == (0, "")
+    assert {path: path.stat().st_mtime_ns for path in directory.rglob("*")} == before
+
+    restored = Bank(tmp_path / "restored", 3, backup=backup)
+    assert restored.send("bob", "GET", "/account").json() == expected
+    assert expected["balance"] == OPENING_BALANCE + 7

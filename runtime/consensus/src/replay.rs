@@ -35,6 +35,12 @@ impl Replay {
         self.store.replay(Record::read(record)?)
     }
 
+    /// Takes the snapshot that the node has received from a leader, if it is newer than the service's own snapshot.
+    #[doc(hidden)]
+    pub fn take_received_snapshot(&mut self) -> Option<Vec<u8>> {
+        self.store.replayed.take()
+    }
+
     /// Treats all entries as committed. Use this when a node leaves its group permanently. Such a node can no longer
     /// learn which of its entries were committed, so it must apply all of them.
     pub fn commit_all(&mut self) {

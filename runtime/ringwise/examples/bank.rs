@@ -1,13 +1,15 @@
 //! A bank with logins, atomic transfers, a paged history and a live feed. The same handlers run on one node and on three.
 //!
 //! ```text
-//! cargo run -p ringwise --features raft --example bank -- ADDRESS DIRECTORY [NODE KEY_FILE LINK_ADDRESS...]
+//! cargo run -p ringwise --features raft,tls --example bank -- ADDRESS DIRECTORY [NODE KEY_FILE LINK_ADDRESS...]
 //! curl -c alice localhost:8080/login -d '{"name": "alice", "password": "secret"}'
 //! curl -c bob localhost:8080/login -d '{"name": "bob", "password": "secret"}'
 //! curl -b bob localhost:8080/feed &
 //! curl -b alice -X PUT localhost:8080/transfers/rent -d '{"to": "bob", "amount": 30}'
 //! curl -b alice localhost:8080/history
 //! ```
+//!
+//! The variable `RESTORE` names a backup with which to fill an empty directory.
 
 use ringwise::app::{App, Core, HttpError, Keys, Request, Response, Result, Table, Transaction};
 use ringwise::{ClusterKey, Runtime};
@@ -137,6 +139,8 @@ fn app(address: &str) -> App {
 }
 
 fn main() -> ringwise::Result {
+    let backup = std::env::var_os("RESTORE").map(std::fs::read).transpose()?;
+    let app = |address: &str| backup.into_iter().fold(app(address), App::restore);
     match &std::env::args().collect::<Vec<_>>()[..] {
         [_, address, directory] => Runtime::new(app(address)).data(directory).serve(),
         [_, address, directory, node, key_file, links @ ..] => {

@@ -36,6 +36,8 @@ mod tasks;
 
 pub use builder::App;
 pub use cookie::Cookie;
+#[cfg(feature = "raft")]
+pub(crate) use data::backup_of_survivor;
 pub use data::{Keys, Table, Transaction, Watch};
 pub use error::HttpError;
 pub use group::Group;

@@ -116,6 +116,8 @@ impl<C: Clone + Send> Runtime<C> {
 
     /// Runs the service as a node of a cluster. Each node is a process, and can send messages to the cores of the
     /// others.
+    ///
+    /// With the feature `tls`, the cluster's key also encrypts the links. Otherwise, the node logs that they are not encrypted.
     #[must_use]
     pub fn cluster(self, node: NodeId, others: ClusterConfig) -> Self {
         self.with(|settings| (settings.node, settings.cluster) = (node, Some(others)))
@@ -183,6 +185,11 @@ impl<C: Clone + Send> Runtime<C> {
         if self.has_children && self.settings.supervisor.is_none() {
             self.settings.supervisor = Some(ProcessSupervisor::fork(cores)?);
         }
+        if self.settings.cluster.is_some()
+            && let Err(advice) = self.encrypt_links()
+        {
+            log::warn!("the links between the nodes are not encrypted: {advice}");
+        }
         // The TLS private keys are read after the supervisor has been forked, so that the supervisor has no copy of them.
         #[cfg(feature = "tls")]
         self.settings.listen.set_tls(tls::Credentials::load(self.tls).map_err(ExitError::misuse)?);
@@ -205,6 +212,26 @@ impl<C: Clone + Send> Runtime<C> {
         });
         Ok(self.settings)
     }
+
+    /// Derives the certificates of the links from the cluster's key, unless the program has its own. An error explains why the links
+    /// stay plain.
+    #[cfg(feature = "tls")]
+    fn encrypt_links(&mut self) -> std::result::Result<(), &'static str> {
+        let key = self.settings.cluster.as_ref().and_then(|cluster| cluster.key.clone());
+        let key = key.ok_or("set `ClusterConfig::key`")?;
+        if self.tls.link_tls == wire::link_tls::LinkTls::Off {
+            return Err("`TlsConfig::link_tls` is `Off`");
+        }
+        self.tls.links.get_or_insert(tls::LinkConfig::Key(key));
+        Ok(())
+    }
+
+    #[cfg(not(feature = "tls"))]
+    fn encrypt_links(&self) -> std::result::Result<(), &'static str> {
+        Err(
+            "enable the feature `tls` of ringwise, or anyone on the network can read and change their plain text",
+        )
+    }
 }
 
 #[cfg(feature = "http")]
@@ -225,7 +252,7 @@ impl<S: 'static> Runtime<crate::app::App<S>> {
 
     /// [Replicates](crate::guide::data#three-nodes) the app's tables. `nodes` has the addresses at which the nodes accept each other's
     /// links, in the same order on every node, and `node` is this node's index in that list. All nodes need the same key, and each needs
-    /// its own [data directory](Self::data).
+    /// its own [data directory](Self::data). With the feature `tls`, the key also encrypts the links.
     #[cfg(feature = "raft")]
     #[must_use]
     pub fn replicate(mut self, node: u16, nodes: &[SocketAddr], key: reactor::ClusterKey) -> Self {
@@ -238,6 +265,25 @@ impl<S: 'static> Runtime<crate::app::App<S>> {
         let others = (0..).map(NodeId).zip(nodes.iter().copied()).filter(|(other, _)| other.0 != node);
         self.settings.config = self.settings.config.replicated(nodes.len() as u16);
         self.cluster(NodeId(node), ClusterConfig { at, version: 1, nodes: others.collect(), key: Some(key) })
+    }
+
+    /// Makes a [backup](crate::guide::data#when-most-nodes-are-lost) from the [data directory](Self::data) of a stopped node of a
+    /// replicated app, without the other nodes. `node` is the index that the node had. The directory is not changed.
+    ///
+    /// The backup lacks any writes that had not reached this node, and may include its last writes that were never confirmed.
+    ///
+    /// # Errors
+    /// Fails if the directory is in use, is damaged, has no data, or belongs to another node or service.
+    #[cfg(feature = "raft")]
+    pub fn backup_of_node(&self, node: u16) -> Result<Vec<u8>> {
+        let directory = self.settings.data.as_ref().ok_or("set the node's directory with `Runtime::data`")?;
+        let name = self.name.unwrap_or(REPLICATED_APP);
+        let version = self.settings.log_version;
+        let backup = crate::app::backup_of_survivor(|read| {
+            reactor::inspect_logs(directory, NodeId(node), name, version, &mut |_, stored| read(stored))?;
+            Ok(())
+        })?;
+        Ok(backup.ok_or_else(|| format!("{} has no data of a replicated app", directory.display()))?)
     }
 
     fn serve_as<T: Service<Config = crate::app::App<S>>>(self, kind: &'static str) -> Result {

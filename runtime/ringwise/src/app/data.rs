@@ -5,12 +5,16 @@ mod backup;
 mod keys;
 mod leader;
 mod migration;
+mod migrator;
 mod preparation;
 mod schema;
+mod staging;
 mod table;
 mod transaction;
 mod watch;
 
+#[cfg(feature = "raft")]
+pub(crate) use backup::backup_of_survivor;
 pub use keys::Keys;
 pub(super) use leader::while_leader;
 pub(super) use migration::Migration;

@@ -14,6 +14,9 @@ impl<S: 'static> App<S> {
     /// Adds a [migration](crate::guide::data#migrations), which is a transaction that runs once, before any handler uses a table. Afterwards,
     /// a program that lacks this migration refuses the data. If the migration fails, it changes nothing, and the program exits.
     ///
+    /// Unlike other transactions, a migration may write more than 3 MiB, so it can build an index over a whole table. After a crash or a
+    /// failover, `body` may be called again, and the changes of only one call take effect.
+    ///
     /// # Panics
     /// Panics unless the migrations are numbered 1, 2, 3 and so on.
     #[track_caller]

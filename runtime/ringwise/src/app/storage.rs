@@ -11,8 +11,13 @@ mod local;
 mod watchers;
 
 #[cfg(feature = "raft")]
+pub(super) use cluster::entries_of_survivor;
+#[cfg(feature = "raft")]
 pub use cluster::{ArchivedNodeMessage, NodeMessage};
-pub(super) use draft::{Draft, PREPARATION_BYTES_MAX, TABLE_BYTES_MAX, TRANSACTION_BYTES_MAX};
+pub(super) use draft::{
+    Draft, ENTRY_BYTES_MAX, MIGRATED_BYTES_MAX, PREPARATION_BYTES_MAX, STEP_BYTES, TABLE_BYTES_MAX,
+    TRANSACTION_BYTES_MAX,
+};
 
 use super::error::HttpError;
 use machine::id::Key;

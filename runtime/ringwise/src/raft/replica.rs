@@ -2,6 +2,7 @@
 
 use super::requests::{Error, Outcome, PENDING_MAX, Pending};
 use super::state_machine::StateMachine;
+use super::stored::{self, COMMAND, PIECE_BYTES_MAX, Reader, tagged};
 use consensus::{Effect, Group, ParseError, Refused, Standing};
 use machine::{
     Context, CoreId, Instant, LinkEvent, LogPosition, NodeId, Peer, Recovered, StorageEvent, TimerId,
@@ -14,14 +15,6 @@ pub const TIMER: TimerId = TimerId(u64::from_be_bytes(*b"raftwake"));
 
 /// The maximum length of a command. Together with [`Config::snapshot_every`], it bounds the memory that the Raft log uses.
 pub const COMMAND_BYTES_MAX: usize = 64 << 10;
-
-/// The first byte of an entry that holds a command. Raft reserves empty entries for itself, and this prefix keeps an
-/// empty command from becoming an empty entry.
-const COMMAND: u8 = b'C';
-/// The first byte of the snapshot part that holds the Raft group's own persistent state.
-const GROUP: u8 = b'G';
-/// The first byte of the snapshot part that holds the state machine.
-const STATE: u8 = b'S';
 
 const HEARTBEATS_PER_ELECTION_TIMEOUT: u32 = 6;
 const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(10);
@@ -65,6 +58,8 @@ pub struct Message(consensus::Message);
 #[derive(Clone, Copy)]
 pub(crate) struct Sizes {
     pub(crate) command_max: usize,
+    /// The most bytes of the state machine in one snapshot part.
+    pub(crate) piece_max: usize,
     /// If set, a snapshot is due when the commands since the last snapshot exceed that snapshot's size by this margin. The time that
     /// is spent on snapshots then stays in proportion to the writes. `snapshot_every` then only sets the number of retained commands.
     pub(crate) slack_bytes: Option<usize>,
@@ -89,7 +84,7 @@ pub struct Replica<M: StateMachine, R> {
     group: Group,
     state: M,
     stage: Stage,
-    recovery_error: Option<String>,
+    reader: Reader,
     writes: Pending<R>,
     reads: Pending<(R, Vec<u8>)>,
     /// The number of reads for which the Raft group has not yet reported `ReadReady`. A read that has timed out still counts, because the
@@ -121,7 +116,8 @@ impl<M: StateMachine, R> Replica<M, R> {
             cx.shard().cores == 1,
             "a replica needs a node with one core: pass one CPU to `Runtime::cores`"
         );
-        Self::with_sizes(config, Sizes { command_max: COMMAND_BYTES_MAX, slack_bytes: None }, cx)
+        let sizes = Sizes { command_max: COMMAND_BYTES_MAX, piece_max: PIECE_BYTES_MAX, slack_bytes: None };
+        Self::with_sizes(config, sizes, cx)
     }
 
     pub(crate) fn with_sizes(config: &Config, sizes: Sizes, cx: &impl Context) -> Self {
@@ -142,7 +138,7 @@ impl<M: StateMachine, R> Replica<M, R> {
             group: Group::with_identity(cx.shard().node, &config.nodes, settings, cx.seed()),
             state: M::default(),
             stage: Stage::Recovering,
-            recovery_error: None,
+            reader: Reader::default(),
             writes: Pending::new(),
             reads: Pending::new(),
             unconfirmed_reads: 0,
@@ -206,22 +202,13 @@ impl<M: StateMachine, R> Replica<M, R> {
 
     /// Replays stored data. If the data is unreadable, `on_ready` stops the node.
     pub fn on_recover(&mut self, stored: Recovered<'_>) {
-        if self.recovery_error.is_some() {
-            return;
-        }
-        self.recovery_error = match stored {
-            Recovered::Record(record) | Recovered::SnapshotPart([GROUP, record @ ..]) => {
-                self.group.on_replay(record).err().map(|error| error.to_string())
-            }
-            Recovered::SnapshotPart([STATE, snapshot @ ..]) => self.restore(snapshot).err(),
-            Recovered::SnapshotPart(_) => Some("the snapshot was not written by a replica".to_owned()),
-        };
+        self.reader.read(stored, &mut self.state, |record| self.group.on_replay(record));
     }
 
     /// Starts to take part in the cluster.
     pub fn on_ready(&mut self, cx: &mut impl Context) {
-        if let Some(error) = self.recovery_error.take() {
-            return self.fail(&format!("the stored data cannot be read: {error}"), cx);
+        if let Err(error) = self.reader.finish() {
+            return self.fail(&error, cx);
         }
         self.group.on_start(cx.now());
         self.stage = Stage::Running;
@@ -316,7 +303,7 @@ impl<M: StateMachine, R> Replica<M, R> {
                 cx.send_to_node(to, CoreId(0), C::Message::from(Message(message)))
             }
             Effect::Committed { bytes, ours, .. } => {
-                let command = bytes.strip_prefix(&[COMMAND]).ok_or("a log entry has an unknown format")?;
+                let command = stored::command_of(&bytes)?;
                 let output = self.state.apply(command);
                 self.applied_bytes += command.len();
                 if let Some(request) = ours.and_then(|id| self.writes.remove(id.0)) {
@@ -335,7 +322,7 @@ impl<M: StateMachine, R> Replica<M, R> {
                     self.outcomes.push((request, Ok(self.state.query(&query))));
                 }
             }
-            Effect::Restore { bytes, .. } => self.restore(&bytes)?,
+            Effect::Restore { bytes, .. } => self.state = stored::restore(&bytes)?,
             Effect::SnapshotWanted => self.group.offer_snapshot(cx.now(), self.state.snapshot()),
             Effect::Role { leader: Some(leader), term, .. } => {
                 log::info!("node {} is the leader in term {term}", leader.0);
@@ -367,16 +354,10 @@ impl<M: StateMachine, R> Replica<M, R> {
         }
         let state = self.state.snapshot();
         (self.snapshot_bytes, self.applied_bytes) = (state.len(), 0);
-        cx.write_snapshot(&tagged(GROUP, &self.group.keep()));
-        cx.write_snapshot(&tagged(STATE, &state));
+        stored::write_snapshot(&self.group.keep(), &state, self.sizes.piece_max, cx);
         cx.commit_snapshot(log_end);
         self.snapshot_index = applied;
         self.is_snapshot_pending = true;
-    }
-
-    fn restore(&mut self, snapshot: &[u8]) -> Result<(), String> {
-        self.state = M::restore(snapshot).ok_or("`StateMachine::restore` rejected a snapshot")?;
-        Ok(())
     }
 
     fn fail(&mut self, why: &str, cx: &mut impl Context) {
@@ -417,8 +398,4 @@ impl<M: StateMachine, R> Replica<M, R> {
 /// Ensures that `on_turn_end` runs again, even if it has already run in this turn.
 fn wake(cx: &mut impl Context) {
     cx.set_timer(TIMER, Duration::ZERO);
-}
-
-fn tagged(tag: u8, bytes: &[u8]) -> Vec<u8> {
-    [&[tag], bytes].concat()
 }

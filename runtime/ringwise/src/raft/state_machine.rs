@@ -17,7 +17,7 @@ pub trait StateMachine: Default {
     /// Executes a read-only query, on the node that received it.
     fn query(&self, query: &[u8]) -> Self::Output;
 
-    /// Serializes the whole state. The result must be smaller than 1 GiB.
+    /// Serializes the whole state. The result must be smaller than 4 GiB.
     fn snapshot(&self) -> Vec<u8>;
 
     /// Parses a [snapshot](Self::snapshot), which this node or another node may have written. Returning `None` stops this node with an

@@ -39,7 +39,7 @@ where
             Schema::load(draft)?.admit(data)?;
         }
         let result = body(draft)?;
-        if draft.grows_full_tables() {
+        if draft.grows_beyond(TABLE_BYTES_MAX) {
             let message = format!("the tables have reached their limit of {} MiB", TABLE_BYTES_MAX >> 20);
             return Err(HttpError::new(507, message));
         }
@@ -61,6 +61,11 @@ where
     R: Send + 'static,
 {
     core.submit(owner, Job::Data(access(core, kind, scope, PREPARATION_BYTES_MAX, body)))
+}
+
+/// Returns whether a failed [`request_early`] should be repeated.
+pub(super) fn is_temporary(error: &HttpError) -> bool {
+    matches!(error.status, 503 | 504 | 507)
 }
 
 fn access<S: 'static, R: Send + 'static>(

@@ -4,15 +4,19 @@ use super::access::{Kind, pinned_keys, request, request_early};
 use super::schema::{self, Schema, Unfinished};
 use crate::app::error::HttpError;
 use crate::app::handle::{Core, await_each};
-use crate::app::storage::{Draft, Scope, TABLE_BYTES_MAX, TRANSACTION_BYTES_MAX};
+use crate::app::storage::{
+    Draft, ENTRY_BYTES_MAX, MIGRATED_BYTES_MAX, STEP_BYTES, Scope, TABLE_BYTES_MAX, TRANSACTION_BYTES_MAX,
+};
 use crate::durable_map::{Operation, PINNED, read_record, write_record};
 use machine::CoreId;
 
 const MAGIC: &[u8] = b"ringwise backup 1\n";
+/// Replaces [`MAGIC`] if a migration is under way, which earlier releases would take for complete.
+const MAGIC_UNSETTLED: &[u8] = b"ringwise backup 2\n";
 /// Sorts after every stored key.
 const END: &[u8] = &[PINNED; 3];
-/// One step of a restore writes at most this many bytes, unless it has only one entry.
-const STEP_BYTES: usize = 256 << 10;
+/// A staged part of a migration is larger than its only entry by less than this.
+const PART_OVERHEAD_BYTES: usize = 64;
 
 impl<S: 'static> Core<S> {
     /// Returns a copy of all tables, which [`App::restore`](crate::app::App::restore) accepts.
@@ -33,13 +37,31 @@ impl<S: 'static> Core<S> {
         let (core, parts) = (self.clone(), await_each(parts.collect()));
         async move {
             let parts = parts.await.into_iter().collect::<Result<Vec<_>, _>>()?;
-            Ok(core.blocking(|| assemble(parts)).await?)
+            Ok(core.blocking(|| assemble(MAGIC, parts)).await?)
         }
     }
 }
 
-fn assemble(parts: Vec<Vec<u8>>) -> Vec<u8> {
-    let mut backup = MAGIC.to_vec();
+/// Makes a backup from the stored data of a stopped node, which `read_log` passes to its argument. Returns `None` if there is no data.
+#[cfg(feature = "raft")]
+pub(crate) fn backup_of_survivor(
+    read_log: impl FnOnce(&mut dyn FnMut(machine::Recovered<'_>)) -> crate::Result,
+) -> crate::Result<Option<Vec<u8>>> {
+    let Some(entries) = crate::app::storage::entries_of_survivor(read_log)? else { return Ok(None) };
+    let schema =
+        Schema::parse(entries.get(schema::KEY).map(|json| &**json)).map_err(|error| error.to_string())?;
+    if let Some(Unfinished::Restore { .. }) = schema.unfinished {
+        return Err("the node has only a part of the backup that it was restoring: use that backup".into());
+    }
+    let mut part = Vec::new();
+    entries
+        .into_iter()
+        .for_each(|(key, value)| Operation::Insert { key: &key, value: &value }.write(&mut part));
+    Ok(Some(assemble(if schema.is_settled() { MAGIC } else { MAGIC_UNSETTLED }, vec![part])))
+}
+
+fn assemble(magic: &[u8], parts: Vec<Vec<u8>>) -> Vec<u8> {
+    let mut backup = magic.to_vec();
     write_record([], &mut backup);
     parts.into_iter().for_each(|part| backup.extend(part));
     backup.extend(crc32fast::hash(&backup).to_le_bytes());
@@ -56,14 +78,14 @@ fn all_keys() -> Scope {
 
 /// A backup that has been verified.
 pub(super) struct Backup<'a> {
-    checksum: u32,
-    pub(super) schema_version: u32,
+    /// The schema that the data has after the restore.
+    pub(super) schema: Schema,
     entries: Vec<(&'a [u8], &'a [u8])>,
 }
 
 impl<'a> Backup<'a> {
     pub(super) fn parse(bytes: &'a [u8]) -> Result<Self, HttpError> {
-        if !bytes.starts_with(MAGIC) {
+        if !bytes.starts_with(MAGIC) && !bytes.starts_with(MAGIC_UNSETTLED) {
             return Err("the file to restore is not a backup that this release can read".into());
         }
         let verified = bytes.split_last_chunk().map(|(content, sum)| (content, u32::from_le_bytes(*sum)));
@@ -76,26 +98,28 @@ impl<'a> Backup<'a> {
             Operation::Insert { key, value } => entries.push((key, value)),
             Operation::Remove { .. } | Operation::Clear { .. } => {}
         })?;
-        let schema: Schema = schema.map(serde_json::from_slice).transpose()?.unwrap_or_default();
-        Ok(Self { checksum, schema_version: schema.version, entries })
+        Ok(Self { schema: Schema { backup: Some(checksum), ..Schema::parse(schema)? }, entries })
     }
 
-    /// Fails if a cluster could not hold the entries. A cluster's own backup may exceed the limit of its tables by one batch.
+    /// Fails if a cluster could not hold the entries, which happens only with the backup of a single node. The tables of a cluster may
+    /// exceed their limit by one batch.
     pub(super) fn check_cluster_limits(&self) -> Result<(), String> {
-        let sizes = self.entries.iter().map(|&(key, value)| Operation::Insert { key, value }.size());
-        if sizes.clone().any(|size| size > TRANSACTION_BYTES_MAX) {
-            Err(format!(
-                "the backup has a value of more than {} MiB, which a cluster cannot store",
-                TRANSACTION_BYTES_MAX >> 20
-            ))
-        } else if sizes.sum::<usize>() > TABLE_BYTES_MAX + 2 * TRANSACTION_BYTES_MAX {
-            Err(format!(
-                "the backup has more than the {} MiB that a cluster can store",
-                TABLE_BYTES_MAX >> 20
-            ))
+        let mut sizes = self.entries.iter().map(|&(key, value)| Operation::Insert { key, value }.size());
+        let total: usize = sizes.clone().sum();
+        let excess = if sizes.any(|size| size > ENTRY_BYTES_MAX + PART_OVERHEAD_BYTES) {
+            format!("a value of more than {} MiB", TRANSACTION_BYTES_MAX >> 20)
+        } else if total > MIGRATED_BYTES_MAX + 2 * TRANSACTION_BYTES_MAX {
+            format!("more than {} GiB", MIGRATED_BYTES_MAX >> 30)
         } else {
-            Ok(())
-        }
+            if total >= TABLE_BYTES_MAX {
+                let limit = TABLE_BYTES_MAX >> 20;
+                log::warn!(
+                    "the backup has more than {limit} MiB, so handlers can add no data until some is removed"
+                );
+            }
+            return Ok(());
+        };
+        Err(format!("the backup has {excess}, which a cluster cannot store: restore it on a single node"))
     }
 
     /// Fills empty tables, or continues to. Does nothing if the tables have been restored from this backup before. Several nodes may run
@@ -104,7 +128,7 @@ impl<'a> Backup<'a> {
         let mut schema = self.begin(core).await?;
         while let Some(Unfinished::Restore { entries_done }) = schema.unfinished {
             schema = self.step(core, entries_done).await?;
-            if schema.unfinished.is_none() {
+            if !matches!(schema.unfinished, Some(Unfinished::Restore { .. })) {
                 log::info!("restored {} entries from the backup", self.entries.len());
             }
         }
@@ -117,11 +141,11 @@ impl<'a> Backup<'a> {
         for owner in owners(core).skip(1) {
             are_others_empty &= request_early(core, owner, Kind::Read, all_keys(), is_empty).await?;
         }
-        let (backup, version) = (Some(self.checksum), self.schema_version);
+        let backup = self.schema.backup;
+        let begun = self.schema_at(0);
         let begin = move |draft: &mut Draft<'_>| {
             if are_others_empty && is_empty(draft)? {
-                Schema { version, unfinished: Some(Unfinished::Restore { entries_done: 0 }), backup }
-                    .store(draft)?;
+                begun.store(draft)?;
             }
             let schema = Schema::load(draft)?;
             if schema.backup != backup {
@@ -133,6 +157,12 @@ impl<'a> Backup<'a> {
             Ok(schema)
         };
         request_early(core, CoreId(0), Kind::Write, all_keys(), begin).await
+    }
+
+    /// Returns the schema of a restore that has written this many entries.
+    fn schema_at(&self, entries_done: usize) -> Schema {
+        let unfinished = Some(Unfinished::Restore { entries_done });
+        Schema { version: self.schema.required_version(), unfinished, staging: None, ..self.schema }
     }
 
     async fn step<S: 'static>(&self, core: &Core<S>, start: usize) -> Result<Schema, HttpError> {
@@ -156,12 +186,12 @@ impl<'a> Backup<'a> {
             }
         }
         await_each(sharded).await.into_iter().collect::<Result<(), _>>()?;
-        let unfinished = (end < self.entries.len()).then_some(Unfinished::Restore { entries_done: end });
+        let next = if end < self.entries.len() { self.schema_at(end) } else { self.schema.clone() };
         let commit = move |draft: &mut Draft<'_>| {
             let mut schema = Schema::load(draft)?;
             if schema.unfinished == Some(Unfinished::Restore { entries_done: start }) {
                 pinned.into_iter().for_each(|(key, value)| draft.set(&key, value));
-                schema.unfinished = unfinished;
+                schema = next;
                 schema.store(draft)?;
             }
             Ok(schema)

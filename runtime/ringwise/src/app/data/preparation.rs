@@ -1,12 +1,12 @@
 //! The task that restores and migrates the data at startup. The handlers' accesses wait until it has opened the tables.
 
-use super::access::{Kind, pinned_keys, request_early};
+use super::access::{Kind, is_temporary, pinned_keys, request_early};
 use super::backup::Backup;
-use super::migration::{self, Migration};
+use super::migration::Migration;
+use super::migrator::Migrator;
 use super::schema::{Schema, Unfinished};
 use crate::app::error::HttpError;
 use crate::app::handle::{Core, Job};
-use crate::app::storage::Draft;
 use machine::CoreId;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +37,7 @@ impl Preparation {
         let is_replicated = core.data().is_replicated;
         let backup = self.backup.as_ref().map(|bytes| Backup::parse(bytes)).transpose()?;
         if let Some(backup) = &backup {
-            self.check_version("the backup", backup.schema_version)?;
+            self.check_version("the backup", backup.schema.required_version())?;
             if is_replicated {
                 backup.check_cluster_limits()?;
             }
@@ -45,10 +45,11 @@ impl Preparation {
         if is_replicated && backup.is_none() && self.migrations.is_empty() {
             open(core);
         }
+        let mut migrator = Migrator::new(core, &self.migrations);
         let mut logged = String::new();
         loop {
-            match self.attempt(core, backup.as_ref()).await {
-                Err(error) if matches!(error.status, 503 | 504 | 507) => {
+            match self.attempt(core, backup.as_ref(), &mut migrator).await {
+                Err(error) if is_temporary(&error) => {
                     if error.message != logged {
                         log::warn!("the tables are not ready yet: {error}");
                         logged = error.message;
@@ -68,6 +69,7 @@ impl Preparation {
         &self,
         core: &Core<S>,
         backup: Option<&Backup<'_>>,
+        migrator: &mut Migrator<'_, S>,
     ) -> Result<(), HttpError> {
         if let Some(backup) = backup {
             backup.restore(core).await?;
@@ -76,7 +78,7 @@ impl Preparation {
         loop {
             match schema.unfinished {
                 // An older node must stay in its cluster, because the upgraded nodes may need its vote.
-                _ if core.data().is_replicated && schema.version > core.data().schema_version => {
+                _ if core.data().is_replicated && schema.required_version() > core.data().schema_version => {
                     return Ok(());
                 }
                 Some(Unfinished::Restore { .. }) if core.data().is_replicated => {
@@ -87,15 +89,13 @@ impl Preparation {
                         "the restore of a backup was interrupted: start again with the same backup".into()
                     );
                 }
-                None if schema.version == core.data().schema_version => return Ok(()),
+                None if schema.is_settled() && schema.version == core.data().schema_version => return Ok(()),
                 Some(Unfinished::Migration { .. }) | None => {
-                    self.check_version("the data", schema.version)?
+                    self.check_version("the data", schema.required_version())?
                 }
             }
-            let migrations = self.migrations.clone();
-            let step = move |draft: &mut Draft<'_>| migration::step(draft, &migrations);
-            schema = request_early(core, CoreId(0), Kind::Write, pinned_keys(), step).await?;
-            if schema.unfinished.is_none() {
+            schema = migrator.step(schema).await?;
+            if schema.is_settled() {
                 log::info!("the data has schema {}", schema.version);
             }
         }

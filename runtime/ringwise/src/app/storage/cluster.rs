@@ -17,8 +17,8 @@ use super::draft::{Changes, PREPARATION_BYTES_MAX};
 use super::watchers::Watchers;
 use super::{Access, Caller, Outcome, Sealed, Storage, StorageSettings};
 use crate::app::error::HttpError;
-use crate::durable_map::StoreError;
-use crate::raft::{self, Replica, Sizes};
+use crate::durable_map::{Entries, StoreError};
+use crate::raft::{self, PIECE_BYTES_MAX, Replica, Sizes};
 use machine::{
     Archived, Context, CoreId, LinkEvent, Metrics, NodeId, Peer, Recovered, StorageEvent, TimerId,
 };
@@ -26,7 +26,7 @@ use message::{ArchivedKind, Kind, Step};
 use state::State;
 use std::collections::VecDeque;
 use std::time::Duration;
-use submitter::{BATCH_BYTES, Submitter, Waiting};
+use submitter::{HEADER_BYTES, Submitter, Waiting};
 use turns::Turns;
 
 /// Only wakes the core, so that `on_turn_end` runs.
@@ -164,8 +164,12 @@ impl Storage for Cluster {
         // A simulation gets small limits, so that a short test also writes and transfers snapshots.
         let (tail, slack_bytes) = if settings.is_simulated { (4, 1 << 10) } else { (256, 16 << 20) };
         config.snapshot_every = tail;
-        let sizes =
-            Sizes { command_max: BATCH_BYTES + PREPARATION_BYTES_MAX, slack_bytes: Some(slack_bytes) };
+        let piece_max = if settings.is_simulated { 1 << 20 } else { PIECE_BYTES_MAX };
+        let sizes = Sizes {
+            command_max: HEADER_BYTES + PREPARATION_BYTES_MAX,
+            piece_max,
+            slack_bytes: Some(slack_bytes),
+        };
         let me = cx.shard().node;
         // The time keeps the IDs of batches distinct across restarts, even if the seed is fixed.
         let first_id = cx.seed().stream("batches").next_u64() ^ (cx.wall_time().millis() << 20);
@@ -213,7 +217,7 @@ impl Storage for Cluster {
     }
 
     fn on_recover(&mut self, stored: Recovered<'_>) {
-        if !matches!(stored, Recovered::Record(NO_ENTRIES) | Recovered::SnapshotPart(NO_ENTRIES)) {
+        if is_of_replica(&stored) {
             self.replica.on_recover(stored);
         }
     }
@@ -268,4 +272,22 @@ impl Storage for Cluster {
             self.replica.transfer_leadership(node, cx);
         }
     }
+}
+
+fn is_of_replica(stored: &Recovered<'_>) -> bool {
+    !matches!(stored, Recovered::Record(NO_ENTRIES) | Recovered::SnapshotPart(NO_ENTRIES))
+}
+
+/// Returns the entries of a stopped node, or `None` if it has received no batch. See [`raft::state_of_survivor`].
+pub(in crate::app) fn entries_of_survivor(
+    read_log: impl FnOnce(&mut dyn FnMut(Recovered<'_>)) -> crate::Result,
+) -> crate::Result<Option<Entries>> {
+    let state: State = raft::state_of_survivor(|read| {
+        read_log(&mut |stored| {
+            if is_of_replica(&stored) {
+                read(stored);
+            }
+        })
+    })?;
+    Ok((state.version > 0).then_some(state.entries))
 }

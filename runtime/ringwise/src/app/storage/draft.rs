@@ -10,10 +10,18 @@ use std::ops::Bound;
 /// The maximum size of one transaction's changes. A batch of transactions must fit into one message between nodes, which has at most 4 MiB.
 /// A single node has the same limit, so that the same handlers work on both.
 pub(in crate::app) const TRANSACTION_BYTES_MAX: usize = 3 << 20;
-/// A step of a migration or a restore may be a little larger, so that it can hold the largest value together with other changes.
-pub(in crate::app) const PREPARATION_BYTES_MAX: usize = TRANSACTION_BYTES_MAX + (384 << 10);
-/// Handlers cannot grow the tables of a cluster beyond this size, because a snapshot is one buffer that must stay below 1 GiB.
+/// A batch takes no further transaction once it has about this size.
+pub(super) const BATCH_BYTES: usize = 512 << 10;
+/// The size of the largest entry that a transaction can write, which it reaches by replacing the earlier changes of its batch.
+pub(in crate::app) const ENTRY_BYTES_MAX: usize = TRANSACTION_BYTES_MAX + BATCH_BYTES;
+/// Migrations and restores proceed in steps of about this size.
+pub(in crate::app) const STEP_BYTES: usize = 256 << 10;
+/// A step has room for the largest entry and the schema too. No changes precede it in its batch, because handlers refuse unprepared data.
+pub(in crate::app) const PREPARATION_BYTES_MAX: usize = STEP_BYTES + ENTRY_BYTES_MAX + (127 << 10);
+/// Handlers cannot grow the tables of a cluster beyond this size, because core 0 serves nothing while it copies them into a snapshot.
 pub(in crate::app) const TABLE_BYTES_MAX: usize = 512 << 20;
+/// Migrations cannot grow the tables of a cluster beyond this size, because a node accepts no snapshot of more than 4 GiB.
+pub(in crate::app) const MIGRATED_BYTES_MAX: usize = 3 << 30;
 
 /// The new value of a key, or `None` if the key is removed.
 type Change = Option<Box<[u8]>>;
@@ -29,12 +37,14 @@ pub(super) struct Changes {
     undo: Vec<(Box<[u8]>, Option<Change>)>,
     /// The number of bytes by which the running transaction grows the tables. It is counted only if they are full.
     growth: Option<isize>,
+    /// The size of the tables in a cluster, and 0 on a single node, which has no limit.
+    table_bytes: usize,
 }
 
 impl Changes {
     #[cfg(feature = "raft")]
     pub(super) fn in_cluster(table_bytes: usize) -> Self {
-        Self { growth: (table_bytes >= TABLE_BYTES_MAX).then_some(0), ..Self::default() }
+        Self { growth: (table_bytes >= TABLE_BYTES_MAX).then_some(0), table_bytes, ..Self::default() }
     }
 
     /// Runs a transaction. If it fails or panics, its changes are undone, and those of earlier transactions remain.
@@ -97,7 +107,9 @@ impl Draft<'_> {
     /// Sets or removes a key.
     pub(in crate::app) fn set(&mut self, key: &[u8], value: Option<Vec<u8>>) {
         if let Some(growth) = self.changes.growth {
-            let size = |value: Option<&[u8]>| value.map_or(0, |value| (key.len() + value.len()) as isize);
+            let size = |value: Option<&[u8]>| {
+                value.map_or(0, |value| Operation::Insert { key, value }.size() as isize)
+            };
             self.changes.growth = Some(growth + size(value.as_deref()) - size(self.get(key)));
         }
         let changes = &mut *self.changes;
@@ -110,8 +122,24 @@ impl Draft<'_> {
         }
     }
 
-    pub(in crate::app) fn grows_full_tables(&self) -> bool {
-        self.changes.growth.is_some_and(|growth| growth > 0)
+    /// Returns whether this transaction grows tables that have reached `limit`, which is at least [`TABLE_BYTES_MAX`].
+    pub(in crate::app) fn grows_beyond(&self, limit: usize) -> bool {
+        self.changes.growth.is_some_and(|growth| growth > 0 && self.changes.table_bytes >= limit)
+    }
+
+    /// Returns the size of the largest change in the batch.
+    pub(in crate::app) fn largest_change(&self) -> usize {
+        self.changes.operations().map(Operation::size).max().unwrap_or(0)
+    }
+
+    /// Undoes the changes of this transaction, and passes them to `take`.
+    pub(in crate::app) fn take_changes(&mut self, mut take: impl FnMut(Operation<'_>)) {
+        assert!(self.changes.earlier_bytes == 0, "the batch has the changes of another transaction");
+        self.changes.bytes = 0;
+        self.changes.growth = self.changes.growth.and(Some(0));
+        for (key, change) in std::mem::take(&mut self.changes.keys) {
+            take(operation(&key, &change));
+        }
     }
 
     /// Returns the number of bytes that this transaction has added to the changes.

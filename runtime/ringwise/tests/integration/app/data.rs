@@ -1,6 +1,7 @@
 //! Transactions, watches, migrations and backups, on one node and in a cluster.
 
 mod cluster;
+mod large;
 mod lifetime;
 
 use ringwise::app::{

@@ -4,17 +4,15 @@ use super::message::Step;
 use super::state::{Stamp, State};
 use super::turns::TURN_TIMEOUT;
 use crate::app::error::HttpError;
-use crate::app::storage::draft::Changes;
+use crate::app::storage::draft::{BATCH_BYTES, Changes};
 use crate::app::storage::{Body, Caller, Outcome};
 use crate::durable_map::write_record;
 use machine::{Instant, NodeId};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A batch takes no further transaction once it has about this size.
-pub(super) const BATCH_BYTES: usize = 512 << 10;
 /// The room in a batch for its stamp and for the header of its record.
-const HEADER_BYTES: usize = 2 * Stamp::BYTES;
+pub(super) const HEADER_BYTES: usize = 2 * Stamp::BYTES;
 /// Limits the time for which a batch keeps the core busy.
 const BATCH_TRANSACTIONS_MAX: usize = 1024;
 /// A request waits this long for its turn or for a leader, and a batch waits this long for its outcome.
