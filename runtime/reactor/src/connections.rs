@@ -20,6 +20,7 @@ mod receive;
 mod rx_timestamps;
 mod send;
 mod socket;
+mod socket_file;
 mod tls_handshakes;
 mod tls_layer;
 mod transfer;

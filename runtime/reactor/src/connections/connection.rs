@@ -18,6 +18,8 @@ pub(super) struct Attempt {
     pub(super) socket: OwnedFd,
     /// Boxed, because the kernel reads it through a pointer.
     pub(super) to: Box<SockAddr>,
+    /// The descriptor to which `to` refers, for a Unix socket.
+    pub(super) _socket_file: Option<std::fs::File>,
     pub(super) has_rx_timestamps: bool,
 }
 

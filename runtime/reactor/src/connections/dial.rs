@@ -6,6 +6,7 @@
 
 use super::connection::{Attempt, Connection, Delivery, Kind, Owner, State};
 use super::socket::{disconnect_reason, new_client_socket};
+use super::socket_file;
 use super::tls_layer::Handshake;
 use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::{Op, Tag};
@@ -18,6 +19,7 @@ use machine::address_race::AddressRace;
 use machine::id::Key;
 use machine::{Address, ConnId, Dial, DisconnectReason, Instant, Opened, Ticket, distinct_addresses};
 use socket2::SockAddr;
+use std::fs::File;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::os::fd::{AsRawFd as _, OwnedFd};
@@ -83,9 +85,10 @@ impl<M> CoreContext<M> {
         }
         self.runtime_timers.set(RuntimeTimer::Connection(id), dial.by);
         match dial.to {
-            Address::Ip(to) => self.connect(id, &SockAddr::from(to), dial.from),
-            Address::Unix(path) => match SockAddr::unix(&*path) {
-                Ok(to) => self.connect(id, &to, None),
+            Address::Ip(to) => self.connect(id, &SockAddr::from(to), dial.from, None),
+            Address::Unix(path) => match socket_file::find(&path) {
+                Ok((to, file)) => self.connect(id, &to, None, file),
+                Err(error) if error.raw_os_error().is_some() => self.attempt_failed(id, &error),
                 Err(_) => self.disconnect(id, DisconnectReason::Unreachable),
             },
             Address::Name(host, port) => {
@@ -158,14 +161,14 @@ impl<M> CoreContext<M> {
         let (next, from) = (race.poll(self.now.at), race.local_address());
         self.runtime_timers.set(RuntimeTimer::Connection(id), race.wake_at());
         match next {
-            Ok(Some(to)) => self.connect(id, &SockAddr::from(to), from),
+            Ok(Some(to)) => self.connect(id, &SockAddr::from(to), from, None),
             Ok(None) => {}
             Err(reason) => self.disconnect(id, reason),
         }
     }
 
     /// Starts a connect attempt to one address.
-    fn connect(&mut self, id: ConnId, to: &SockAddr, from: Option<SocketAddr>) {
+    fn connect(&mut self, id: ConnId, to: &SockAddr, from: Option<SocketAddr>, file: Option<File>) {
         let Some(conn) = self.connections.table.get_mut(id.0) else { return };
         let socket = match new_client_socket(to, from) {
             Ok(socket) => OwnedFd::from(socket),
@@ -174,7 +177,8 @@ impl<M> CoreContext<M> {
         let fd = socket.as_raw_fd();
         let timestamps = self.connections.rx_timestamps.as_ref();
         let has_rx_timestamps = timestamps.is_some_and(|timestamps| timestamps.enable(fd).is_ok());
-        let attempt = Attempt { conn: id, socket, to: Box::new(to.clone()), has_rx_timestamps };
+        let attempt =
+            Attempt { conn: id, socket, to: Box::new(to.clone()), _socket_file: file, has_rx_timestamps };
         let (address, length) = (attempt.to.as_ptr().cast(), attempt.to.len());
         let key = self.connections.attempts.insert(attempt);
         conn.attempts.push(key);
