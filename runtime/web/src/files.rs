@@ -7,8 +7,10 @@
 mod body;
 mod conditions;
 mod directory;
+pub mod links;
 mod media_types;
 mod opening;
+mod permissions;
 
 pub use body::{BlockingRead, FileBody, Next};
 pub use conditions::{Conditions, FileResponse};

@@ -1,7 +1,7 @@
 //! Finds the file that answers a request. Nothing is cached, so a changed file or symbolic link takes effect with the next request.
 
 use super::media_types;
-use super::opening::{Entry, Root, Stamp};
+use super::opening::{CheckedRoot, Entry, Root, Stamp};
 use crate::encoding::{Encoding, Encodings};
 use std::fs::File;
 use std::io;
@@ -23,6 +23,7 @@ pub struct Directory {
     supports_cached_lookups: AtomicBool,
     /// Whether it found no symbolic link and no mount point on the way to the directory.
     supports_direct_lookups: AtomicBool,
+    checked_root: CheckedRoot,
 }
 
 /// The result of a lookup.
@@ -45,6 +46,12 @@ pub struct OpenFile {
     pub path: Vec<u8>,
     /// The directory's path without symbolic links. Only a blocking lookup knows it.
     pub real_root: Option<PathBuf>,
+    /// The path without links, if `path` has any within the directory.
+    pub link_target: Option<Vec<u8>>,
+    /// The path of the precompressed copy without links, if this is one.
+    pub copy: Option<Vec<u8>>,
+    /// Whether the file answers because the requested file does not exist.
+    pub is_fallback: bool,
     pub(super) file: File,
     pub(super) stamp: Stamp,
     pub(super) is_local: bool,
@@ -71,6 +78,7 @@ impl Directory {
             shows_hidden: false,
             supports_cached_lookups: false.into(),
             supports_direct_lookups: false.into(),
+            checked_root: CheckedRoot::default(),
         }
     }
 
@@ -92,7 +100,7 @@ impl Directory {
         {
             return Some(found);
         }
-        Root::open_cached(&self.root).and_then(|root| self.find_in(&root, path, encodings)).ok()
+        self.find_in(&Root::open_cached(&self.root, &self.checked_root)?, path, encodings).ok()
     }
 
     /// Looks up a [normalized](wire::http::path::normalize) path. This call may block.
@@ -100,10 +108,22 @@ impl Directory {
     /// # Errors
     /// Fails if the directory itself is missing, or if the file cannot be opened.
     pub fn find(&self, path: &[u8], encodings: Encodings) -> io::Result<Found> {
-        let root = Root::open_blocking(&self.root)?;
+        self.find_with_refusal(path, encodings).map(|(found, _)| found)
+    }
+
+    /// Like [`find`](Self::find), but also returns the reason if a symbolic link has counted as a missing file.
+    ///
+    /// # Errors
+    /// Fails like `find`.
+    pub fn find_with_refusal(
+        &self,
+        path: &[u8],
+        encodings: Encodings,
+    ) -> io::Result<(Found, Option<String>)> {
+        let root = Root::open_blocking(&self.root, &self.checked_root)?;
         self.supports_cached_lookups.store(root.supports_cached_lookups(), Relaxed);
         self.supports_direct_lookups.store(Root::supports_direct_lookups(&self.root), Relaxed);
-        self.find_in(&root, path, encodings)
+        Ok((self.find_in(&root, path, encodings)?, root.into_refusal()))
     }
 
     fn find_in(&self, root: &Root<'_>, path: &[u8], encodings: Encodings) -> io::Result<Found> {
@@ -113,7 +133,10 @@ impl Directory {
         let found = match (self.resolve(root, path)?, &self.fallback) {
             // Between two direct lookups, a deploy may replace the directory by one that has the file.
             (Found::NoIndex | Found::Missing, Some(fallback)) if !matches!(root, Root::Direct(_)) => {
-                self.resolve(root, fallback)?
+                match self.resolve(root, fallback)? {
+                    Found::File(file) => Found::File(OpenFile { is_fallback: true, ..file }),
+                    other => other,
+                }
             }
             (found, _) => found,
         };
@@ -126,10 +149,21 @@ impl Directory {
     fn resolve(&self, root: &Root<'_>, path: &[u8]) -> io::Result<Found> {
         let open = |path: Vec<u8>| {
             Ok(match root.entry(&path)? {
-                Entry::File { file, stamp, is_local } => {
+                Entry::File { file, stamp, is_local, link_target } => {
                     let (media, real_root) =
                         (media_types::of_name(&path), root.real_path().map(Path::to_owned));
-                    Found::File(OpenFile { path, real_root, file, stamp, is_local, media, encoding: None })
+                    Found::File(OpenFile {
+                        path,
+                        real_root,
+                        link_target,
+                        copy: None,
+                        is_fallback: false,
+                        file,
+                        stamp,
+                        is_local,
+                        media,
+                        encoding: None,
+                    })
                 }
                 Entry::Directory => Found::NoIndex,
                 Entry::Missing => Found::Missing,
@@ -154,9 +188,13 @@ impl Directory {
 /// Returns the best compressed copy of a file, such as `app.js.br`, or else the file itself. A copy that is older than the file is stale.
 fn precompressed(root: &Root<'_>, original: OpenFile, encodings: Encodings) -> io::Result<OpenFile> {
     for encoding in encodings.iter().filter(|_| media_types::is_compressible(original.media.as_bytes())) {
-        match root.entry(&[&original.path, encoding.extension().as_bytes()].concat()) {
-            Ok(Entry::File { file, stamp, is_local }) if stamp.seconds >= original.stamp.seconds => {
-                return Ok(OpenFile { file, stamp, is_local, encoding: Some(encoding), ..original });
+        let path = [&original.path, encoding.extension().as_bytes()].concat();
+        match root.entry(&path) {
+            Ok(Entry::File { file, stamp, is_local, link_target })
+                if stamp.seconds >= original.stamp.seconds =>
+            {
+                let copy = link_target.or(Some(path));
+                return Ok(OpenFile { copy, file, stamp, is_local, encoding: Some(encoding), ..original });
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(error),
             Ok(_) | Err(_) => {}

@@ -1,7 +1,13 @@
 //! Opens a path below a directory, so that no symbolic link leads outside it, even while somebody changes the directory.
+//!
+//! Only a blocking lookup checks [links](super::links). A cached lookup follows none within the directory, and accepts those above it only
+//! if they still lead to the directory that was checked.
 
-use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, fstatfs, openat, openat2};
+use super::links::{SEARCH, Walk};
+use machine::Seed;
+use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, fstatfs, openat2};
 use rustix::io::Errno;
+use std::cell::OnceCell;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
@@ -9,11 +15,11 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Component::{CurDir, Normal};
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 
 /// `NONBLOCK` keeps a FIFO from blocking the call.
 const READ: OFlags = OFlags::RDONLY.union(OFlags::NONBLOCK).union(OFlags::NOCTTY).union(OFlags::CLOEXEC);
-const SEARCH: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 
 /// The file systems that open a cached path without waiting: ext4, XFS, Btrfs, F2FS, ZFS, tmpfs and overlayfs. NFS and FUSE do not.
 const LOCAL_FILE_SYSTEMS: [u32; 7] =
@@ -32,6 +38,8 @@ pub(super) enum Entry {
         file: File,
         stamp: Stamp,
         is_local: bool,
+        /// The path without links, if it has any within the directory.
+        link_target: Option<Vec<u8>>,
     },
     Directory,
     /// The path does not exist, leads outside the directory, or is a special file.
@@ -45,23 +53,70 @@ const DIRECT: ResolveFlags = ResolveFlags::NO_SYMLINKS.union(ResolveFlags::NO_XD
 pub(super) enum Root<'a> {
     /// The directory is not opened, which saves two system calls. Any symbolic link or mount point gives `WouldBlock`.
     Direct(&'a Path),
-    Cached(OwnedFd),
+    Cached {
+        descriptor: File,
+        /// The user who controls a link to the directory. Files of other owners give `WouldBlock`.
+        user: Option<u32>,
+    },
     Blocking {
-        descriptor: OwnedFd,
-        /// The path without symbolic links.
-        real_path: PathBuf,
+        walk: Walk,
+        /// The reason why a link was not followed.
+        refusal: OnceCell<String>,
     },
 }
 
+/// The directory to which links led in the last blocking lookup.
+#[derive(Debug, Default)]
+pub(super) struct CheckedRoot {
+    /// This is 0 if cached lookups may follow no link. It covers `user`, so the two fields need not change together.
+    fingerprint: AtomicU64,
+    /// The untrusted user who controls those links, or 0.
+    user: AtomicU32,
+}
+
+impl CheckedRoot {
+    fn record(&self, walk: &Walk) -> io::Result<()> {
+        let user = walk.foreign_links.first().map_or(0, |link| link.user);
+        let may_follow = walk.links > 0 && walk.foreign_links.iter().all(|link| link.user == user);
+        let fingerprint =
+            if may_follow { fingerprint(&walk.directory.try_clone()?.into(), user)? } else { 0 };
+        self.fingerprint.store(fingerprint, Relaxed);
+        self.user.store(user, Relaxed);
+        Ok(())
+    }
+}
+
+/// The time of the last change distinguishes a new directory that reuses an inode number.
+fn fingerprint(directory: &File, user: u32) -> io::Result<u64> {
+    let found = directory.metadata()?;
+    let parts = [found.dev(), found.ino(), found.ctime() as u64, found.ctime_nsec() as u64, user.into()];
+    Ok(parts.into_iter().fold(Seed::new(0), |hash, part| hash.derive("", part)).stream("").next_u64())
+}
+
 impl Root<'_> {
-    pub(super) fn open_cached(path: &Path) -> io::Result<Self> {
-        let descriptor = openat2(CWD, path, SEARCH, Mode::empty(), ResolveFlags::CACHED);
-        Ok(Self::Cached(descriptor.map_err(|_| io::ErrorKind::WouldBlock)?))
+    pub(super) fn open_cached(path: &Path, checked: &CheckedRoot) -> Option<Self> {
+        let open = |flags| {
+            openat2(CWD, path, SEARCH, Mode::empty(), ResolveFlags::CACHED | flags).ok().map(File::from)
+        };
+        let expected = checked.fingerprint.load(Relaxed);
+        if expected == 0 {
+            return Some(Self::Cached { descriptor: open(ResolveFlags::NO_SYMLINKS)?, user: None });
+        }
+        let descriptor = open(ResolveFlags::empty())?;
+        let user = checked.user.load(Relaxed);
+        let is_same = fingerprint(&descriptor, user).ok()? == expected;
+        is_same.then_some(Self::Cached { descriptor, user: (user != 0).then_some(user) })
     }
 
-    pub(super) fn open_blocking(path: &Path) -> io::Result<Self> {
-        let real_path = path.canonicalize()?;
-        Ok(Self::Blocking { descriptor: openat(CWD, &real_path, SEARCH, Mode::empty())?, real_path })
+    pub(super) fn open_blocking(path: &Path, checked: &CheckedRoot) -> io::Result<Self> {
+        let walk = Walk::to_directory(path)?;
+        checked.record(&walk)?;
+        Ok(Self::Blocking { walk, refusal: OnceCell::new() })
+    }
+
+    pub(super) fn into_refusal(self) -> Option<String> {
+        let Self::Blocking { refusal, .. } = self else { return None };
+        refusal.into_inner()
     }
 
     /// Returns whether [`Direct`](Self::Direct) can reach a directory. This call may block.
@@ -72,14 +127,15 @@ impl Root<'_> {
     /// Returns whether the other kinds of lookup work for a directory that was opened as `Blocking`. They also fail where a sandbox forbids
     /// `openat2`. This call may block.
     pub(super) fn supports_cached_lookups(&self) -> bool {
-        let Self::Blocking { descriptor, .. } = self else { return false };
+        let Self::Blocking { walk, .. } = self else { return false };
+        let descriptor = &walk.directory;
         is_local(descriptor) && openat2(descriptor, ".", SEARCH, Mode::empty(), ResolveFlags::BENEATH).is_ok()
     }
 
     pub(super) fn real_path(&self) -> Option<&Path> {
         match self {
-            Self::Blocking { real_path, .. } => Some(real_path),
-            Self::Direct(_) | Self::Cached(_) => None,
+            Self::Blocking { walk, .. } => Some(&walk.real_path),
+            Self::Direct(_) | Self::Cached { .. } => None,
         }
     }
 
@@ -87,16 +143,24 @@ impl Root<'_> {
     pub(super) fn entry(&self, path: &[u8]) -> io::Result<Entry> {
         let relative =
             Path::new(OsStr::from_bytes(path.get(1..).filter(|rest| !rest.is_empty()).unwrap_or(b".")));
+        let mut link_target = None;
         let opened = match self {
             // The kernel does not confine this lookup, so it must not rely on the caller's normalization.
             Self::Direct(root) if relative.components().all(|part| matches!(part, Normal(_) | CurDir)) => {
                 open_from_cache(CWD, &root.join(relative), DIRECT)
             }
             Self::Direct(_) => Err(Errno::WOULDBLOCK),
-            Self::Cached(descriptor) => {
-                open_from_cache(descriptor, relative, ResolveFlags::BENEATH | ResolveFlags::NO_XDEV)
+            Self::Cached { descriptor, .. } => {
+                open_from_cache(descriptor, relative, ResolveFlags::BENEATH | DIRECT)
             }
-            Self::Blocking { descriptor, real_path } => open_resolved(descriptor, real_path, relative),
+            Self::Blocking { walk, refusal } => {
+                open_within(walk, relative, &mut link_target).map_err(|error| {
+                    Errno::from_io_error(&error).unwrap_or_else(|| {
+                        refusal.get_or_init(|| error.to_string());
+                        Errno::NOENT
+                    })
+                })
+            }
         };
         let file = match opened {
             Ok(descriptor) => File::from(descriptor),
@@ -106,6 +170,9 @@ impl Root<'_> {
             Err(error) => return Err(error.into()),
         };
         Ok(match file.metadata()? {
+            metadata if matches!(self, Self::Cached { user: Some(user), .. } if *user != metadata.uid()) => {
+                return Err(io::ErrorKind::WouldBlock.into());
+            }
             metadata if metadata.is_file() => {
                 let is_local = self.real_path().is_none() || is_local(&file);
                 let seconds = metadata.mtime().max(0).unsigned_abs();
@@ -113,6 +180,7 @@ impl Root<'_> {
                     file,
                     stamp: Stamp { size: metadata.len(), seconds, nanos: metadata.mtime_nsec() },
                     is_local,
+                    link_target,
                 }
             }
             metadata if metadata.is_dir() => Entry::Directory,
@@ -128,19 +196,18 @@ fn open_from_cache(from: impl AsFd, path: &Path, resolve: ResolveFlags) -> Resul
     })
 }
 
-/// Resolves the links in a path, and then opens it one component at a time without following any. A link that appears in between
-/// therefore makes the call fail.
-fn open_resolved(root: &OwnedFd, real_path: &Path, relative: &Path) -> Result<OwnedFd, Errno> {
-    let resolved = real_path.join(relative).canonicalize();
-    let resolved = resolved.map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::NOENT))?;
-    let mut names = resolved.strip_prefix(real_path).map_err(|_| Errno::NOENT)?.iter();
-    let last = names.next_back().unwrap_or(OsStr::new("."));
-    let mut parent = None;
-    for name in names {
-        let above = parent.as_ref().unwrap_or(root);
-        parent = Some(openat(above, name, SEARCH | OFlags::NOFOLLOW, Mode::empty())?);
-    }
-    openat(parent.as_ref().unwrap_or(root), last, READ | OFlags::NOFOLLOW, Mode::empty())
+/// An error without an error number describes a link that was refused.
+fn open_within(root: &Walk, relative: &Path, link_target: &mut Option<Vec<u8>>) -> io::Result<OwnedFd> {
+    let mut walk = root.clone();
+    let end = walk.follow(relative)?;
+    let resolved = walk.real_path.join(&end.name);
+    let inner = resolved.strip_prefix(&root.real_path).map_err(|_| {
+        io::Error::other(format!(
+            "a link leads outside the directory, to {resolved:?}; give that target a route of its own"
+        ))
+    })?;
+    *link_target = (walk.links > root.links).then(|| [b"/", inner.as_os_str().as_bytes()].concat());
+    Ok(walk.open(&end)?.ok_or(Errno::NXIO)?)
 }
 
 /// This call may block.

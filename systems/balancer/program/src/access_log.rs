@@ -10,15 +10,16 @@ use balancer::access_log::LogSink;
 use cli::process::logs::{self, Level};
 use reactor::ExitError;
 use std::collections::VecDeque;
-use std::fs::{File, Metadata, OpenOptions};
+use std::fs::{File, Metadata};
 use std::io::{self, Write as _};
 use std::os::fd::AsFd as _;
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::Builder;
 use std::time::Duration;
+use web::files::links::{self, Purpose};
 
 /// The capacity of the queue, in bytes. At 100,000 requests per second, the queue fills in about half a second. Lines that do not
 /// fit are dropped.
@@ -289,7 +290,7 @@ impl Output {
 }
 
 fn append_to(path: &Path) -> io::Result<File> {
-    OpenOptions::new().append(true).create(true).mode(0o640).open(path)
+    links::open(path, Purpose::Log)
 }
 
 pub(super) fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {

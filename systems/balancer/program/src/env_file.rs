@@ -6,14 +6,17 @@
 use cli::security::auth;
 use std::collections::BTreeMap;
 use std::path::Path;
+use web::files::links::{self, Purpose};
 
 /// The maximum size of all variables in bytes. They must fit into one message to the process supervisor.
 const SIZE_MAX: usize = 96 * 1024;
+/// The size limit of the file, including its comments.
+const FILE_KIB_MAX: u64 = 4096;
 
 type Variables = Vec<(Box<str>, Box<str>)>;
 
 pub(super) fn read(path: &Path) -> Result<Variables, String> {
-    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
+    let bytes = links::read(path, Purpose::Configure, FILE_KIB_MAX).map_err(|error| error.to_string())?;
     parse(&auth::decode(&bytes)?)
 }
 

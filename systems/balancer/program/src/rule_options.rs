@@ -14,6 +14,7 @@ use cli::process::logs::{self, Level};
 use reactor::ExitError;
 use std::num::NonZeroU32;
 use std::time::Duration;
+use web::files::links::{self, Purpose};
 
 /// The maximum size of a page's file, in KiB. Each response holds a copy of the page.
 const PAGE_KIB_MAX: u64 = 256;
@@ -186,7 +187,7 @@ fn read_page(option: &str, file: &str) -> Result<Box<str>, ExitError> {
         if !metadata.is_file() || metadata.len() > PAGE_KIB_MAX * 1024 {
             return Err(format!("a page must be a regular file of at most {PAGE_KIB_MAX} KiB").into());
         }
-        Ok(config_text::decode(&std::fs::read(file)?)?)
+        Ok(config_text::decode(&links::read(file.as_ref(), Purpose::Publish, PAGE_KIB_MAX)?)?)
     };
     read().map(Into::into).map_err(|why| ExitError::misuse(format!("{option} {file}: {why}")))
 }

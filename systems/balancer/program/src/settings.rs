@@ -25,6 +25,7 @@ use reactor::ExitError;
 use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::time::Duration;
+use web::files::links::{self, Purpose};
 
 /// The image of the demo replica, built by `scripts/image`.
 const OWN_IMAGE: &str = "ringwise-replica";
@@ -428,7 +429,8 @@ fn seccomp(named: &str) -> Result<Box<str>, ExitError> {
     if named == "unconfined" {
         return Ok(named.into());
     }
-    let text = std::fs::read_to_string(named)
+    let text = links::open(named.as_ref(), Purpose::Configure)
+        .and_then(std::io::read_to_string)
         .map_err(|error| ExitError::misuse(format!("--docker-seccomp {named}: {error}")))?;
     match serde_json::from_str::<serde_json::Value>(&text) {
         Ok(profile) => Ok(profile.to_string().into()),

@@ -3,12 +3,12 @@
 use data_encoding::BASE64;
 use md5::{Digest as _, Md5};
 use sha1::Sha1;
-use std::io::Read as _;
 use std::path::Path;
+use web::files::links::{self, Purpose};
 use wire::auth::is_same;
 
 /// The size limit of a password file, which is enough for 50,000 users.
-const FILE_BYTES_MAX: u64 = 4 << 20;
+const FILE_KIB_MAX: u64 = 4096;
 const UNSUPPORTED: &str = "is not hashed with bcrypt, apr1 or SHA-1; set it again with `htpasswd -B`";
 
 /// A name and a password from `Authorization: Basic`.
@@ -90,18 +90,12 @@ pub(crate) fn verify(
 }
 
 fn read(file: &Path) -> Result<String, String> {
-    let mut bytes = Vec::new();
-    let read =
-        std::fs::File::open(file).and_then(|open| open.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-    match read {
+    match links::read(file, Purpose::Configure, FILE_KIB_MAX) {
         Err(error) => Err(format!("cannot read {}: {error}", file.display())),
-        Ok(length) if length as u64 > FILE_BYTES_MAX => {
-            Err(format!("{} is larger than 4 MiB", file.display()))
-        }
-        Ok(_) if bytes.contains(&0) => {
+        Ok(bytes) if bytes.contains(&0) => {
             Err(format!("{} is binary or UTF-16; save it as UTF-8", file.display()))
         }
-        Ok(_) => Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').replace("\r\n", "\n")),
+        Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').replace("\r\n", "\n")),
     }
 }
 
