@@ -53,6 +53,7 @@ REQUESTS = [
     ("synapse", "synapse.example/.well-known/matrix/server", [], "result: status 200"),
     ("wordpress", "wordpress.example/wp-content/uploads/a.php", [], DENIED),
     ("wordpress", "wordpress.example/wp-content/uploads/a.PHP/b.png", [], DENIED),
+    ("wordpress", "wordpress.example/wp-admin/profile.php/a.css", [], "result: no script runs"),
     ("wordpress", "wordpress.example/.git/config", [], DENIED),
     ("wordpress", "wordpress.example/2024/hello", [], "or else /index.php"),
     ("wordpress", "http://www.wordpress.example/a", [], "a redirect to http://wordpress.example/a with status 302"),
@@ -65,6 +66,7 @@ def test_an_example_handles_a_request(name, url, options, expected):
     done = subprocess.run(command, text=True, capture_output=True, timeout=WAIT_SECONDS_MAX, check=False)
     assert done.returncode == 0, done.stderr
     assert expected in done.stdout
+    assert "[app." not in done.stderr, "an example has a suspicious guard"
 
 
 def test_every_example_has_requests():

@@ -1,10 +1,10 @@
 //! Describes what the balancer would do with a request, for `balancer check --url`.
 
 use crate::config::{Handling, Settings};
-use crate::routes::split_script;
+use crate::routes::{Guard, split_script};
 use crate::routing::{RouteError, Router};
 use crate::rules::Redirect;
-use crate::selection::{Routes, Selection};
+use crate::selection::{Answer, Routes, Selection};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use web::Network;
 use wire::http::{Method, RequestHead};
@@ -33,9 +33,25 @@ pub fn explain(settings: &Settings, head: &RequestHead<'_>, is_https: bool) -> V
 }
 
 fn explain_in(settings: &Settings, stripped: &str, head: &RequestHead<'_>, is_https: bool) -> Vec<String> {
-    let routes = Routes::new(settings);
-    let Ok(selection) = routes.select(head) else { return vec![format!("result: {BAD_PATH}")] };
-    let Selection { guards, settings, .. } = &selection;
+    let routes = Routes::new(settings, stripped);
+    let Ok(mut selection) = routes.select(head) else { return vec![format!("result: {BAD_PATH}")] };
+    let number = (selection.route < settings.handling.routes.len()).then_some(selection.route + 1);
+    let settings = routes.settings(selection.route);
+    let inner = routes.inner_path(&selection);
+    let script = settings
+        .handling
+        .fastcgi
+        .as_ref()
+        .filter(|_| settings.handling.fixed.is_none())
+        .and_then(|_| split_script(&inner));
+    let answer = Answer {
+        path: script.map_or(&inner, |(script, _)| script),
+        runs: script.is_some(),
+        ..Answer::default()
+    };
+    let is_refused = answer.runs && !routes.may_run(head, &selection, &answer);
+    selection.guards.extend(routes.further_guards(head, &selection, &answer));
+    let guards = &selection.guards;
     let redirect = |rule: &Redirect| {
         Some(format!("a redirect to {} with status {}", rule.location(head, is_https)?, rule.status))
     };
@@ -45,7 +61,9 @@ fn explain_in(settings: &Settings, stripped: &str, head: &RequestHead<'_>, is_ht
         (None, Some(rest)) => rest,
     };
     let everyone = |ip: IpAddr| {
-        guards.deny.is_some_and(|list| Network::new(ip, 0).is_some_and(|all| list.contains(&all)))
+        Network::new(ip, 0).is_some_and(|all| {
+            guards.iter().any(|guard| matches!(guard, Guard::Deny(list) if list.contains(&all)))
+        })
     };
     let result = match settings.rules.redirects.iter().find_map(redirect) {
         _ if everyone(Ipv4Addr::UNSPECIFIED.into()) && everyone(Ipv6Addr::UNSPECIFIED.into()) => {
@@ -53,24 +71,49 @@ fn explain_in(settings: &Settings, stripped: &str, head: &RequestHead<'_>, is_ht
         }
         Some(redirect) => redirect,
         None if settings.rules.maintenance.is_some() => "status 503, because maintenance mode is on".into(),
+        None if is_refused => "no script runs at this path, because a route limits it to static files".into(),
         None => outcome(&settings.handling, head.method, target, selection.location.as_deref()),
     };
-    let lines = [
-        Some(
-            selection
-                .number
-                .map_or_else(|| "route: none matches".into(), |number| format!("route: {number}")),
-        ),
-        (settings.redirects_to_https && !is_https)
-            .then(|| "first: a redirect to HTTPS, if the host has a certificate".into()),
-        guards.allow.map(|list| format!("allow: {}", networks(list))),
-        guards.deny.map(|list| format!("deny: {}", networks(list))),
-        guards.passwords.map(|file| format!("basic-auth-file: {}", file.display())),
-        guards.forward_auth.map(|service| format!("forward-auth: {}", service.url)),
-        settings.handling.body_max.map(|bytes| format!("body-max: {bytes} bytes")),
-        Some(format!("result: {result}")),
-    ];
-    lines.into_iter().flatten().collect()
+    let mut lines =
+        vec![number.map_or_else(|| "route: none matches".into(), |number| format!("route: {number}"))];
+    if settings.redirects_to_https && !is_https {
+        lines.push("first: a redirect to HTTPS, if the host has a certificate".into());
+    }
+    lines.extend(guards.iter().filter_map(describe));
+    lines.extend(guards_of_substitutes(&routes, head, &selection));
+    lines.extend(settings.handling.body_max.map(|bytes| format!("body-max: {bytes} bytes")));
+    lines.push(format!("result: {result}"));
+    lines
+}
+
+/// Describes the further access rules of the index files and the fallback that may answer.
+fn guards_of_substitutes(routes: &Routes, head: &RequestHead<'_>, selection: &Selection) -> Vec<String> {
+    let handling = &routes.settings(selection.route).handling;
+    let Some(files) = handling.files.as_ref().filter(|_| handling.fixed.is_none()) else { return Vec::new() };
+    let inner = routes.inner_path(selection);
+    let names = files.directory.index.iter().filter(|_| inner.ends_with(b"/"));
+    let indexes = names.map(|name| ([&inner, name.as_bytes()].concat(), false));
+    let mut lines = Vec::new();
+    for (path, is_fallback) in
+        indexes.chain(files.directory.fallback.iter().map(|path| (path.to_vec(), true)))
+    {
+        let answer = Answer { path: &path, is_fallback, ..Answer::default() };
+        for rule in routes.further_guards(head, selection, &answer).iter().filter_map(describe) {
+            lines.push(format!("if {} answers, {rule}", String::from_utf8_lossy(&path)));
+        }
+    }
+    lines.dedup();
+    lines
+}
+
+fn describe(guard: &Guard) -> Option<String> {
+    match guard {
+        Guard::Allow(list) => Some(format!("allow: {}", networks(list))),
+        Guard::Deny(list) => Some(format!("deny: {}", networks(list))),
+        Guard::Passwords(file) => Some(format!("basic-auth-file: {}", file.display())),
+        Guard::Service(service) => Some(format!("forward-auth: {}", service.url)),
+        Guard::RateLimit(_) => None,
+    }
 }
 
 fn networks(list: &[Network]) -> String {

@@ -26,6 +26,7 @@ mod failure_log;
 mod fastcgi;
 mod forward_auth;
 mod forwarded;
+mod guarding;
 mod hang_up;
 mod headers;
 mod https;

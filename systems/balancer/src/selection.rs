@@ -5,11 +5,19 @@
 //!
 //! Routes match the normalized path, but a replica gets the path as the client has spelled it, and applications disagree on its meaning. For
 //! some, `/ADMIN`, `/admin;x` or `/public/..;/admin` is the admin page; for others, `/admin/../public` is. A request therefore gets the access
-//! rules of all these readings, and is refused if they conflict. It also gets the rules for its PHP script, and for its rewritten path.
+//! rules of all these readings, and those for its PHP script and for its rewritten path. Once the file that answers is known, [`answer`] adds
+//! the rules for that file. Rate limits are chosen like access rules.
+
+mod answer;
+mod guards;
+
+pub(crate) use answer::Answer;
 
 use crate::config::{Handling, InnerRoute, Rewrite, Settings};
-use crate::routes::{Access, Comparison, Guards, Matcher, Template, split_script};
+use crate::routes::{Comparison, Guard, Matcher, Template, USER_HEADER, split_script};
 use crate::routing::lenient_form;
+use answer::Mount;
+use guards::GuardTable;
 use std::sync::Arc;
 use wire::http::path::{BadPath, encode, has_dots, normalize, resolve_dots};
 use wire::http::{RequestHead, decode};
@@ -17,120 +25,152 @@ use wire::http::{RequestHead, decode};
 /// One core's copy of an application's routes. Its reference counts and the caches of its patterns are not shared with other cores.
 #[derive(Debug)]
 pub(crate) struct Routes {
+    /// The last entry matches every request, and has the application's own settings.
     routes: Vec<InnerRoute>,
-    own: Arc<Settings>,
+    guards: GuardTable,
+    mounts: Vec<Mount>,
+    /// The prefix that the application removes from paths. It may be empty.
+    stripped: Box<[u8]>,
     /// Whether the path makes a difference.
     reads_path: bool,
-    /// The headers that only an authentication service may set. They are removed on every route.
+    /// The headers that only a password check or an authentication service may set. They are removed on every route.
     pub(crate) identity_headers: Vec<Box<str>>,
 }
 
-/// The route, the settings and the access rules that apply to a request.
+/// The route and the guards that apply to a request.
 #[derive(Debug)]
-pub(crate) struct Selection<'a> {
-    /// The route's position, counted from 1.
-    pub(crate) number: Option<usize>,
-    pub(crate) settings: &'a Arc<Settings>,
-    pub(crate) guards: Guards<'a>,
+pub(crate) struct Selection {
+    /// The index of the route, or the number of routes if none matches.
+    pub(crate) route: usize,
+    pub(crate) guards: Vec<Guard>,
     /// The normalized path as the client has sent it. It is empty if no setting depends on it.
     pub(crate) path: Vec<u8>,
     /// The new target, and the prefix that was removed from it.
     pub(crate) rewritten: Option<(String, String)>,
     /// The `Location` of a fixed response.
     pub(crate) location: Option<String>,
-    /// The index files that have further access rules, and so must not answer for their directory.
-    pub(crate) guarded_indexes: Vec<Box<str>>,
 }
 
 impl Routes {
-    pub(crate) fn new(settings: &Settings) -> Self {
+    pub(crate) fn new(settings: &Settings, stripped: &str) -> Self {
         let mut own = settings.clone();
         let mut routes = core::mem::take(&mut own.handling.routes);
         for route in &mut routes {
             route.settings = Arc::new(Settings::clone(&route.settings));
         }
-        let all = routes.iter().map(|route| &*route.settings).chain([&own]);
-        let services = all.filter_map(|settings| settings.handling.access.forward_auth.value());
-        let identity_headers = services.flat_map(|service| service.headers.clone()).collect();
         let handling = &own.handling;
         let reads_path = !routes.is_empty()
             || handling.files.is_some()
             || handling.fastcgi.is_some()
             || handling.access.forward_auth.value().is_some();
-        Self { routes, own: own.into(), reads_path, identity_headers }
+        routes.push(InnerRoute {
+            matcher: Matcher::default(),
+            file_paths: None,
+            names_fallback: false,
+            settings: own.into(),
+        });
+        let mut rules = routes.iter().map(|route| &route.settings.handling.access);
+        let services = rules.clone().filter_map(|access| access.forward_auth.value());
+        let user = rules.any(|access| access.passwords.value().is_some()).then(|| USER_HEADER.into());
+        Self {
+            identity_headers: services.flat_map(|service| service.headers.clone()).chain(user).collect(),
+            guards: GuardTable::new(&routes),
+            mounts: Mount::all(&routes, stripped.as_bytes()),
+            stripped: stripped.as_bytes().into(),
+            routes,
+            reads_path,
+        }
     }
 
-    pub(crate) fn select(&self, head: &RequestHead<'_>) -> Result<Selection<'_>, BadPath> {
+    pub(crate) fn settings(&self, route: usize) -> &Arc<Settings> {
+        &self.routes[route].settings
+    }
+
+    fn handling(&self, route: usize) -> &Handling {
+        &self.settings(route).handling
+    }
+
+    /// Returns the index of the application's own entry.
+    fn own(&self) -> usize {
+        self.routes.len() - 1
+    }
+
+    pub(crate) fn select(&self, head: &RequestHead<'_>) -> Result<Selection, BadPath> {
         let path = if self.reads_path { normalize(head.path())? } else { Vec::new() };
-        let guards = Guards::first_of([&self.own.handling.access].into_iter());
-        let mut selection = Selection {
-            number: None,
-            settings: &self.own,
-            guards,
-            path,
-            rewritten: None,
-            location: None,
-            guarded_indexes: Vec::new(),
-        };
-        let is_match = |route: &InnerRoute| route.matcher.matches(head, &selection.path, Comparison::Exact);
-        if let Some(index) = self.routes.iter().position(is_match) {
-            selection.number = Some(index + 1);
-            selection.settings = &self.routes[index].settings;
-            selection.fill_templates(&self.routes[index].matcher, head)?;
-        }
-        if self.guarded().next().is_some() {
-            selection.guards = self.guards(head, &selection).ok_or(BadPath)?;
-            selection.guarded_indexes = self.guarded_indexes(head, &selection);
-        }
-        // The service sees only the normalized path, and may have rules of its own.
-        if selection.guards.forward_auth.is_some() && has_dots(&lenient(head.path())) {
-            return Err(BadPath);
-        }
+        let route = self.choose(head, &path);
+        let mut selection = Selection { route, guards: Vec::new(), path, rewritten: None, location: None };
+        selection.fill_templates(&self.routes[route], head)?;
+        selection.guards = self.request_guards(head, &selection).ok_or(BadPath)?;
+        check_for_services(head, &selection.guards)?;
         Ok(selection)
     }
 
-    fn guarded(&self) -> impl Iterator<Item = &InnerRoute> + Clone {
-        self.routes.iter().filter(|route| route.settings.handling.access.sets_any())
-    }
-
-    /// Returns the rules of the routes that `is_match` selects.
-    fn rules(&self, is_match: impl Fn(&Matcher) -> bool + Clone) -> impl Iterator<Item = &Access> + Clone {
-        self.guarded()
-            .filter(move |route| is_match(&route.matcher))
-            .map(|route| &route.settings.handling.access)
-    }
-
-    fn guards<'a>(&'a self, head: &RequestHead<'_>, selection: &Selection<'a>) -> Option<Guards<'a>> {
-        let normal = &selection.path[..];
-        let of = |is_match: &dyn Fn(&Matcher) -> bool| {
-            Guards::first_of(self.rules(is_match).chain([&self.own.handling.access]))
+    /// A `PATH_INFO` neither brings a script to a route for other files, nor takes it past a route that refuses it.
+    fn choose(&self, head: &RequestHead<'_>, path: &[u8]) -> usize {
+        let split = self.handling(self.own()).fastcgi.as_ref().and_then(|_| split_script(path));
+        let is_match = |route: &InnerRoute| {
+            let matches = |path| route.matcher.matches(head, path, Comparison::Exact);
+            let Some((script, info @ [_, ..])) = split else { return matches(path) };
+            match &route.settings.handling.fixed {
+                Some(fixed) => matches(path) || (fixed.status >= 400 && matches(script)),
+                None => {
+                    matches(path) && !(passes_to_scripts(route) && route.matcher.is_misled_by(script, info))
+                }
+            }
         };
-        let mut guards = of(&|route| route.matches(head, normal, Comparison::Exact));
+        self.routes[..self.own()].iter().position(is_match).unwrap_or(self.own())
+    }
+
+    /// Returns the normalized path after rewriting, which is the path within the directory.
+    pub(crate) fn inner_path(&self, selection: &Selection) -> Vec<u8> {
+        let path = match selection.rewritten_path() {
+            Some(path) => normalize(path).ok(),
+            None => selection.path.get(self.stripped.len()..).map(<[u8]>::to_vec),
+        };
+        path.filter(|path| !path.is_empty()).unwrap_or_else(|| b"/".into())
+    }
+
+    fn request_guards(&self, head: &RequestHead<'_>, selection: &Selection) -> Option<Vec<Guard>> {
+        let mut guards = Vec::new();
+        let normal = &selection.path[..];
+        let matches = |route: usize, path: &[u8], comparison| {
+            self.routes[route].matcher.matches(head, path, comparison)
+        };
+        let mut add = |is_match: &dyn Fn(usize) -> bool| self.guards.add(is_match, &mut guards);
+        add(&|route| matches(route, normal, Comparison::Exact));
+        if !self.guards.depends_on_routes() {
+            return Some(guards);
+        }
         // A path that is not decoded could never match a route whose own path needs encoding.
         if !is_canonical(head.path(), normal) {
-            guards =
-                guards.union(of(&|route| route.matches(head, head.path().as_bytes(), Comparison::Exact)))?;
+            add(&|route| matches(route, head.path().as_bytes(), Comparison::Exact));
         }
         for path in lenient_readings(head.path())? {
-            guards = guards.union(of(&|route| route.matches(head, &path, Comparison::Loose)))?;
+            add(&|route| matches(route, &path, Comparison::Loose));
         }
-        // `/admin.php/x.css` is not a style sheet. Only a prefix such as `/index.php/public` may refer to a part of a script.
-        if let Some((script, _)) = split_script(normal).filter(|_| self.own.handling.fastcgi.is_some()) {
-            let has_prefix = |route: &Matcher| {
-                route.prefix_of(normal).len() > script.len() && route.matches(head, normal, Comparison::Exact)
+        if let Some((script, info @ [_, ..])) = split_script(normal) {
+            // Only a route that names the script, such as `/index.php/public`, may refer to a part of it.
+            let is_part = |route: usize| {
+                matches(route, normal, Comparison::Exact)
+                    && !self.routes[route].matcher.is_misled_by(script, info)
             };
-            guards = guards
-                .union(of(&|route| route.matches(head, script, Comparison::Loose) || has_prefix(route)))?;
+            for comparison in [Comparison::Exact, Comparison::Loose] {
+                add(&|route| matches(route, script, comparison) || is_part(route));
+            }
         }
-        let handling = &selection.settings.handling;
-        if let Some((target, _)) = selection
-            .rewritten
-            .as_ref()
-            .filter(|_| handling.other_app.is_none() && !self.has_other_files(handling))
+        let handling = self.handling(selection.route);
+        if let Some(target) = selection.rewritten_path()
+            && handling.other_app.is_none()
+            && !self.has_other_files(handling)
         {
-            for path in lenient_readings(target.split('?').next().unwrap_or_default())? {
-                let matching = self.rules(|route| route.matches(head, &path, Comparison::Loose));
-                guards = guards.union(Guards::first_of([&handling.access].into_iter().chain(matching)))?;
+            let readings = lenient_readings(target)?.map(|path| [&self.stripped, &path[..]].concat());
+            let scripts = readings.iter().filter_map(|path| Some(split_script(path)?.0));
+            for path in readings.iter().map(Vec::as_slice).chain(scripts) {
+                self.guards.add_unless(
+                    |route| route != self.own() && matches(route, path, Comparison::Loose),
+                    |kind, _| kind.first(|route| route == selection.route).is_some(),
+                    &mut guards,
+                );
             }
         }
         Some(guards)
@@ -138,27 +178,29 @@ impl Routes {
 
     /// Whether only a directory other than the application's can answer.
     fn has_other_files(&self, handling: &Handling) -> bool {
-        let own = self.own.handling.files.as_ref().map(|files| files.directory.root());
+        let own = self.handling(self.own()).files.as_ref().map(|files| files.directory.root());
         handling
             .files
             .as_ref()
             .is_some_and(|files| !files.falls_back_to_replicas && Some(files.directory.root()) != own)
     }
+}
 
-    fn guarded_indexes(&self, head: &RequestHead<'_>, selection: &Selection<'_>) -> Vec<Box<str>> {
-        let files = selection.settings.handling.files.as_ref().filter(|_| selection.path.ends_with(b"/"));
-        let is_guarded = |name: &str| {
-            let path = [&selection.path, name.as_bytes()].concat();
-            let guards = Guards::first_of(self.rules(|route| route.matches(head, &path, Comparison::Exact)));
-            selection.guards.union(guards) != Some(selection.guards)
-        };
-        files
-            .into_iter()
-            .flat_map(|files| &files.directory.index)
-            .filter(|name| is_guarded(name))
-            .cloned()
-            .collect()
-    }
+/// Whether a route leaves the path as it is, and is not limited to existing files.
+fn passes_to_scripts(route: &InnerRoute) -> bool {
+    let handling = &route.settings.handling;
+    handling.rewrite.is_none()
+        && handling
+            .fastcgi
+            .as_ref()
+            .is_some_and(|fastcgi| fastcgi.front_controller.is_some() || !route.names_fallback)
+        && handling.files.as_ref().is_none_or(|files| files.runs_scripts)
+}
+
+/// An authentication service sees only the normalized path, and may have rules of its own.
+pub(crate) fn check_for_services(head: &RequestHead<'_>, guards: &[Guard]) -> Result<(), BadPath> {
+    let has_service = guards.iter().any(|guard| matches!(guard, Guard::Service(_)));
+    if has_service && has_dots(&lenient(head.path())) { Err(BadPath) } else { Ok(()) }
 }
 
 fn lenient(path: &str) -> Vec<u8> {
@@ -180,9 +222,14 @@ fn is_canonical(path: &str, normal: &[u8]) -> bool {
     decode(path).is_ok_and(|decoded| *decoded == *normal) && !escapes.any(is_needless)
 }
 
-impl Selection<'_> {
-    fn fill_templates(&mut self, matcher: &Matcher, head: &RequestHead<'_>) -> Result<(), BadPath> {
-        let handling = &self.settings.handling;
+impl Selection {
+    fn rewritten_path(&self) -> Option<&str> {
+        self.rewritten.as_ref()?.0.split('?').next()
+    }
+
+    fn fill_templates(&mut self, route: &InnerRoute, head: &RequestHead<'_>) -> Result<(), BadPath> {
+        let InnerRoute { matcher, settings, .. } = route;
+        let handling = &settings.handling;
         let fill = |template: &Template| {
             template.fill(&self.path, matcher.captures(&self.path).as_ref(), head.query())
         };
@@ -193,8 +240,7 @@ impl Selection<'_> {
             Some(Rewrite::StripPrefix) => Some(strip(matcher.prefix_of(&self.path), &self.path, head)),
         };
         // With the pattern `^/a(.*)` and the template `/b/$1`, the path `/a../c` would leave `/b`.
-        let path = self.rewritten.as_ref().and_then(|(target, _)| target.split('?').next());
-        if has_dots(&lenient(path.unwrap_or_default())) { Err(BadPath) } else { Ok(()) }
+        if has_dots(&lenient(self.rewritten_path().unwrap_or_default())) { Err(BadPath) } else { Ok(()) }
     }
 }
 

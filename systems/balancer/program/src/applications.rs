@@ -120,8 +120,9 @@ impl Section {
             own.config.shows_output = true;
             own.handling.lacks_replicas = true;
         }
+        let stripped = if route.strips_path { &*route.path } else { "" };
         let loaded = (1..).zip(routes).map(|(number, route)| {
-            route.load(&own, replicas, number).map_err(|error| route.place.locate(error))
+            route.load(&own, stripped, replicas, number).map_err(|error| route.place.locate(error))
         });
         own.handling.routes = loaded.collect::<Result<_, _>>()?;
         Ok(own)

@@ -2,6 +2,7 @@
 //! port or log and starts no process, so it is safe to use while a balancer is running.
 
 use super::command_options::CheckOptions;
+use super::guard_warnings;
 use super::options::{Action, Cli, Serve};
 use super::state::State;
 use balancer::config::{Driver, Handling};
@@ -20,6 +21,7 @@ use std::net::SocketAddr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use web::encoding::Encodings;
 use wire::Outcome;
 use wire::http::RequestReader;
 
@@ -97,6 +99,7 @@ fn check(args: &Serve) -> Result<Settings, ExitError> {
     }
     let cores = reactor::core_count(&common.cores());
     let settings = args.all_settings((traffic, admin), cores, &State::new(args), &BTreeSet::new())?;
+    guard_warnings::find(args, &settings).iter().for_each(|warning| logs::say(Level::Warn, warning));
     match args.sections.as_ref().zip(settings.applications.as_deref()) {
         Some((sections, apps)) => {
             for (section, app) in sections.iter().zip(apps) {
@@ -137,6 +140,9 @@ fn files_problem(handling: &Handling) -> Option<String> {
     let root = directory.root();
     if !root.is_dir() {
         return Some(format!("--files {} is not a directory", root.display()));
+    }
+    if let Err(error) = directory.find(b"/", Encodings::default()) {
+        return Some(format!("--files {}: {error}", root.display()));
     }
     let fallback = root.join(OsStr::from_bytes(&directory.fallback.as_ref()?[1..]));
     (!fallback.is_file()).then(|| format!("--fallback: there is no file {}", fallback.display()))

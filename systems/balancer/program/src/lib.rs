@@ -13,6 +13,7 @@ mod command_options;
 mod commands;
 pub mod container_cleanup;
 mod env_file;
+mod guard_warnings;
 mod handling_options;
 mod option_values;
 mod options;
@@ -129,6 +130,7 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
         state.lock(handover.is_some())?;
     }
     let mut settings = args.all_settings((traffic, admin), count, &state, &BTreeSet::new())?;
+    guard_warnings::find(args, &settings).iter().for_each(|warning| logs::say(Level::Warn, warning));
     commands::publish_admin_url(args, admin, &state);
     settings.admin_requires_tls = ports.requires_tls();
     settings.config.access_log = args.access_log()?;

@@ -7,6 +7,7 @@
 use super::acme::CertificateManager;
 use super::check;
 use super::commands::publish_admin_url;
+use super::guard_warnings;
 use super::options::{Action, Cli, DriverName, ReplicaOptions, Serve};
 use super::state::State;
 use balancer::Settings;
@@ -115,6 +116,7 @@ impl Reloader {
         )?;
         settings.container_output = args.container_output(&self.state)?;
         held_back.extend(check::request_problems(&settings).into_iter().map(Into::into));
+        held_back.extend(guard_warnings::find(&args, &settings).into_iter().map(Into::into));
         let config = &mut settings.config;
         if drivers[0] != DriverName::Static && args.sections.is_none() {
             // The Docker options were restored above, so a difference here means that the contents of the seccomp file have

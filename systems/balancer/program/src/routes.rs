@@ -9,6 +9,9 @@ use balancer::routes::{AccessRule, Matcher, Template};
 use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches as _};
 use cli::options::sections::Place;
 use reactor::ExitError;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
 
 /// The keys of an application that a route may set too, besides those of [`HandlingOptions`].
 const SHARED_KEYS: [&str; 14] = [
@@ -28,7 +31,11 @@ const SHARED_KEYS: [&str; 14] = [
     "response-timeout",
 ];
 
+pub(super) const ACCESS_KEYS: [&str; 4] = ["allow", "deny", "basic-auth-file", "forward-auth"];
+
 const DEFAULT_REDIRECT: u16 = 308;
+/// A pattern is compared with only this many entries of a directory, so that a huge directory cannot delay a reload.
+const LISTED_MAX: usize = 10_000;
 
 /// Returns all options that the parser of routes knows, and a function that tells whether a route may set one.
 pub(super) fn grammar() -> (Command, impl Fn(&Arg) -> bool) {
@@ -129,7 +136,7 @@ impl RouteSection {
         Err(self.place.error_at("app", &why))
     }
 
-    fn matcher(&self) -> Matcher {
+    pub(super) fn matcher(&self) -> Matcher {
         let RouteKeys { path, pattern, query, method, header, .. } = self.keys.clone();
         Matcher { paths: path, pattern, query, methods: method, headers: header }
     }
@@ -143,10 +150,12 @@ impl RouteSection {
         Some(FixedResponse { status, content, location })
     }
 
-    /// Builds the route from its application's settings. `number` counts the application's routes.
+    /// Builds the route from its application's settings. `stripped` is the prefix that the application removes, and `number` counts its
+    /// routes.
     pub(super) fn load(
         &self,
         app: &Settings,
+        stripped: &str,
         replicas: Replicas,
         number: usize,
     ) -> Result<InnerRoute, ExitError> {
@@ -170,12 +179,31 @@ impl RouteSection {
         handling.rate_limit_scope =
             place.sets("rate-limit").then(|| format!("{}/{number}", place.name).into());
         settings.handling = handling;
-        Ok(InnerRoute { matcher: self.matcher(), settings: settings.into() })
+        Ok(InnerRoute {
+            matcher: self.matcher(),
+            file_paths: self.file_paths(stripped.as_bytes()),
+            names_fallback: place.sets("fallback"),
+            settings: settings.into(),
+        })
+    }
+
+    /// While the directory is missing, any path may turn out to be in it.
+    fn file_paths(&self, stripped: &[u8]) -> Option<Matcher> {
+        let root = self.args.handling.directory().map(Path::new);
+        let exists = |path: &[u8]| {
+            let inner = path.get(stripped.len() + 1..).map(OsStr::from_bytes);
+            root.zip(inner).is_some_and(|(root, inner)| !root.exists() || root.join(inner).exists())
+        };
+        let listing = root.filter(|_| self.keys.pattern.is_some()).and_then(|root| root.read_dir().ok());
+        let entries = listing.into_iter().flatten().flatten().take(LISTED_MAX);
+        let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| !kind.is_file()));
+        let paths = directories.map(|entry| [stripped, b"/", entry.file_name().as_bytes(), b"/"].concat());
+        self.matcher().for_files(exists, &paths.collect::<Vec<_>>())
     }
 }
 
-fn sets_access(place: &Place) -> bool {
-    ["allow", "deny", "basic-auth-file", "forward-auth"].iter().any(|key| place.sets(key))
+pub(super) fn sets_access(place: &Place) -> bool {
+    ACCESS_KEYS.iter().any(|key| place.sets(key))
 }
 
 fn keep_if<T>(is_set: bool, rule: &mut AccessRule<T>) {

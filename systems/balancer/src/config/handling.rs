@@ -66,6 +66,10 @@ impl Handling {
 pub struct InnerRoute {
     /// The requests that the route matches.
     pub matcher: Matcher,
+    /// The paths for which the route was written with static files in mind. Its exceptions and caching rules do not extend to their fallback.
+    pub file_paths: Option<Matcher>,
+    /// Whether the route itself sets `fallback`.
+    pub names_fallback: bool,
     /// The complete settings for those requests. Their access rules are only those that the route itself sets.
     pub settings: Arc<Settings>,
 }

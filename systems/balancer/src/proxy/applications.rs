@@ -31,7 +31,7 @@ pub(crate) struct App {
     pub(crate) name: Box<str>,
     pub(crate) settings: Arc<Settings>,
     /// This is `None` if requests are only forwarded.
-    pub(super) routes: Option<Routes>,
+    pub(super) routes: Option<Arc<Routes>>,
     /// The prefix that is removed from paths. It may be empty.
     pub(super) stripped: Box<str>,
     pub(super) metrics: AppMetrics,
@@ -68,7 +68,7 @@ impl App {
     }
 
     fn configure(&mut self, settings: Arc<Settings>) {
-        self.routes = (!settings.handling.is_plain()).then(|| Routes::new(&settings));
+        self.routes = (!settings.handling.is_plain()).then(|| Routes::new(&settings, &self.stripped).into());
         self.settings = settings;
     }
 
@@ -110,8 +110,8 @@ impl Apps {
             removed.remove(&index);
             router.insert(route, index);
             let app = &mut self[index];
-            app.configure(configured.settings.clone());
             app.stripped = if route.strips_path { route.path.clone() } else { Box::default() };
+            app.configure(configured.settings.clone());
             app.is_configured = true;
         }
         self.router = Some(router);

@@ -4,11 +4,12 @@ use super::client::Phase;
 use super::plan::{FileRequest, FileTransfer, Job, Product, Progress, RequestKey};
 use super::{Proxy, compressing};
 use crate::message::Context;
+use crate::routes::is_script;
 use crate::rules::HeadEditor;
 use machine::ConnId;
 use machine::blob::BLOB_MIN;
 use std::io::{self, ErrorKind};
-use web::files::{FileResponse, Found};
+use web::files::{FileResponse, Found, OpenFile};
 use wire::http::{Asked, Framing, HeadWriter, Version};
 
 impl Proxy {
@@ -19,15 +20,17 @@ impl Proxy {
         }
         match request.files.directory.find_cached(&request.path, encodings) {
             // A script needs the directory's real path, which only a blocking lookup knows.
-            Some(Found::File(file)) if request.files.runs_scripts && FileRequest::is_script(&file) => {}
-            Some(found) => return self.on_found(key.conn, &request, found, cx),
+            Some(Found::File(file)) if request.files.runs_scripts && is_script(&file.path) => {}
+            Some(found) => return self.on_found(key.conn, request, found, cx),
             None => {}
         }
         self.begin_preparing(key.conn, cx);
         let (directory, path) = (request.files.directory.clone(), request.path.clone());
         self.jobs.run(
             Job::Lookup(key, request),
-            move || directory.find(&path, encodings).map(Product::Found),
+            move || {
+                directory.find_with_refusal(&path, encodings).map(|(found, why)| Product::Found(found, why))
+            },
             cx,
         );
     }
@@ -42,13 +45,21 @@ impl Proxy {
         if self.client_of(key).is_none() {
             return;
         }
+        let cause = |why: &str| {
+            let path = String::from_utf8_lossy(&request.path);
+            format!("cannot open {path:?} in {}: {why}", request.files.directory.root().display())
+        };
         let error = match result {
-            Ok(Product::Found(found)) => return self.on_found(key.conn, &request, found, cx),
+            Ok(Product::Found(found, refusal)) => {
+                if let Some(why) = refusal {
+                    self.log_failure(key.conn, format_args!("a file counts as missing"), &cause(&why), cx);
+                }
+                return self.on_found(key.conn, request, found, cx);
+            }
             Ok(_) => unreachable!("a lookup produces its result"),
             Err(error) => error,
         };
-        let path = String::from_utf8_lossy(&request.path);
-        let cause = format!("cannot open {path:?} in {}: {error}", request.files.directory.root().display());
+        let cause = cause(&error.to_string());
         let status = match error.kind() {
             _ if request.files.falls_back_to_replicas => {
                 self.log_failure(key.conn, format_args!("a request was passed to the replicas"), &cause, cx);
@@ -61,28 +72,39 @@ impl Proxy {
         self.send_private_error(key.conn, status, &cause, cx);
     }
 
-    fn on_found(&mut self, conn: ConnId, request: &FileRequest, found: Found, cx: &mut impl Context) {
+    fn on_found(&mut self, conn: ConnId, request: FileRequest, found: Found, cx: &mut impl Context) {
         if let Some((status, url)) = request.redirect(&found) {
             return self.send_redirect(conn, status, &url, cx);
         }
-        let Some(plan) = self.plan_mut(conn) else { return };
         match found {
-            Found::File(file) if FileRequest::is_script(&file) => {
-                match plan.script.as_mut().filter(|_| request.files.runs_scripts) {
-                    Some(script) => script.locate(file.path, file.real_root.as_deref()),
-                    None if request.files.falls_back_to_replicas => {}
-                    None => return self.send_refusal(conn, 404, "Not found", cx),
-                }
-                self.proceed(conn, cx);
-            }
-            Found::File(_) if !request.is_read => {
-                let response = self.error_response(conn, 405, "Method not allowed");
-                self.send_own(conn, response.with_header("Allow", "GET, HEAD"), cx);
-            }
-            Found::File(file) => self.send_file(conn, request.conditions.respond(file), cx),
+            Found::File(file) => self.guard_file(conn, request, file, cx),
             _ if request.files.falls_back_to_replicas => self.proceed(conn, cx),
             Found::NoIndex => self.send_refusal(conn, 403, "The directory has no index file", cx),
             Found::LacksSlash | Found::Missing => self.send_refusal(conn, 404, "Not found", cx),
+        }
+    }
+
+    /// Sends or runs a file whose guards the request has passed.
+    pub(super) fn answer_with(
+        &mut self,
+        conn: ConnId,
+        request: &FileRequest,
+        file: OpenFile,
+        cx: &mut impl Context,
+    ) {
+        let Some(plan) = self.plan_mut(conn) else { return };
+        if file.link_target.iter().chain(&file.copy).chain([&file.path]).any(|path| is_script(path)) {
+            match plan.script.as_mut().filter(|_| request.files.runs_scripts && is_script(&file.path)) {
+                Some(script) => script.locate(file.path, file.real_root.as_deref()),
+                None if request.files.falls_back_to_replicas => {}
+                None => return self.send_refusal(conn, 404, "Not found", cx),
+            }
+            self.proceed(conn, cx);
+        } else if request.is_read {
+            self.send_file(conn, request.conditions.respond(file), cx);
+        } else {
+            let response = self.error_response(conn, 405, "Method not allowed");
+            self.send_own(conn, response.with_header("Allow", "GET, HEAD"), cx);
         }
     }
 

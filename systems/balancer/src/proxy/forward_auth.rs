@@ -116,6 +116,12 @@ impl Proxy {
         let Some(client) = self.clients.get_mut(conn) else { return };
         let Some(plan) = &mut client.plan else { return };
         let mut head = HeadEditor::new(&mut client.buffer);
+        // A request may need two services, which must not both name the user.
+        service
+            .headers
+            .iter()
+            .filter(|name| response.header(name).is_some())
+            .for_each(|name| head.remove(name));
         for (name, value) in response.headers() {
             if name.eq_ignore_ascii_case("set-cookie") {
                 plan.cookies.push(value.into());

@@ -5,6 +5,7 @@
 use super::Proxy;
 use super::plan::{Job, Login, LoginCheck, Product, RequestKey};
 use crate::message::Context;
+use crate::routes::USER_HEADER;
 use crate::routes::passwords::{self, Credentials};
 use crate::rules::HeadEditor;
 use machine::{ConnId, Instant};
@@ -19,9 +20,6 @@ const TRUST_PERIOD: Duration = Duration::from_secs(1);
 const HASHING_MAX: usize = 2;
 const WAITING_MAX: usize = 512;
 const KNOWN_MAX: usize = 4096;
-
-/// The header in which the replicas get the user's name.
-const USER_HEADER: &str = "X-Forwarded-User";
 
 /// One core's state of basic authentication.
 #[derive(Debug, Default)]

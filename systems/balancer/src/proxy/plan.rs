@@ -18,22 +18,32 @@ use crate::compression::Compressor;
 use crate::config::Settings;
 use crate::routes::ForwardAuth;
 use crate::routes::passwords::Credentials;
+use crate::rules::Bucket;
+use crate::selection::{Routes, Selection};
 use std::path::Path;
 use std::sync::Arc;
 use web::client::ClientRequest;
 use web::encoding::Encodings;
+use web::files::OpenFile;
 
 /// The settings of a request, its remaining steps, and their state.
 #[derive(Debug)]
 pub(crate) struct Plan {
     pub(crate) key: RequestKey,
     pub(crate) settings: Arc<Settings>,
-    /// The target for the replica and the prefix that was removed from it.
-    pub(crate) rewritten: Option<(String, String)>,
-    pub(crate) login: Option<Login>,
-    pub(crate) approval: Option<(Arc<ForwardAuth>, ClientRequest)>,
-    pub(crate) location: Option<String>,
+    /// The routes at the start of the request, which a reload does not change.
+    pub(crate) routes: Arc<Routes>,
+    pub(crate) selection: Selection,
+    /// The client's head, if the rules for the file that answers will need it.
+    pub(crate) head: Option<Box<[u8]>>,
+    pub(crate) buckets: Vec<Bucket>,
+    pub(crate) logins: Vec<Login>,
+    pub(crate) approvals: Vec<(Arc<ForwardAuth>, ClientRequest)>,
     pub(crate) file: Option<FileRequest>,
+    /// The file that answers once its own guards have been passed.
+    pub(crate) found: Option<OpenFile>,
+    /// Whether a script answers in place of a static file, so that no header rule may make the response cacheable.
+    pub(crate) replaces_file: bool,
     pub(crate) script: Option<Script>,
     /// Whether the body is still to be buffered.
     pub(crate) must_buffer: bool,

@@ -108,7 +108,7 @@ impl Proxy {
                 if self.config.access_log.is_some() {
                     self.begin_entry(conn, &head);
                 }
-                self.begin_request(conn, &head, cx);
+                self.begin_request(conn, &head, &input.bytes()[..used], cx);
                 input.consume(used);
                 true
             }
@@ -130,7 +130,7 @@ impl Proxy {
         }
     }
 
-    fn begin_request(&mut self, conn: ConnId, head: &RequestHead<'_>, cx: &mut impl Context) {
+    fn begin_request(&mut self, conn: ConnId, head: &RequestHead<'_>, text: &[u8], cx: &mut impl Context) {
         let Some(client) = self.clients.get_mut(conn) else { return };
         client.asked = head.asked();
         client.version = head.version;
@@ -167,7 +167,7 @@ impl Proxy {
         {
             return self.send_redirect(conn, 308, &url, cx);
         }
-        if app.routes.is_none() || self.begin_plan(conn, head, cx) {
+        if app.routes.is_none() || self.begin_plan(conn, head, text, cx) {
             self.prepare_forwarding(conn, head, cx);
         }
     }
@@ -177,7 +177,7 @@ impl Proxy {
         let Some(client) = self.clients.get_mut(conn) else { return };
         let app = &self.apps[client.app];
         let (trusted, added) = (&self.config.trusted_proxies, app.settings.config.forwarded_headers);
-        let target = match client.plan.as_ref().and_then(|plan| plan.rewritten.as_ref()) {
+        let target = match client.plan.as_ref().and_then(|plan| plan.selection.rewritten.as_ref()) {
             Some((target, prefix)) => headers::ForwardedTarget::rewritten(target, prefix),
             None => headers::ForwardedTarget::new(head, &app.stripped, &mut self.stripped_target),
         };
@@ -186,7 +186,7 @@ impl Proxy {
             return self.reject(conn, 400, "the request cannot be forwarded", cx);
         }
         if let Some(plan) = &client.plan {
-            plan.edit_request(app, &mut client.buffer);
+            plan.edit_request(&mut client.buffer);
             let other = plan.settings.handling.other_app.as_deref().and_then(|name| self.apps.find(name));
             client.app = other.unwrap_or(client.app);
         }

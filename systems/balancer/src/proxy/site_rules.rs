@@ -64,7 +64,7 @@ impl Proxy {
         self.proceed(conn, cx);
     }
 
-    fn request_token(&mut self, conn: ConnId, bucket: Bucket, cx: &mut impl Context) {
+    pub(super) fn request_token(&mut self, conn: ConnId, bucket: Bucket, cx: &mut impl Context) {
         let owner = bucket.owner(cx.shard().cores);
         // During a shutdown, this core uses a bucket of its own, because the owning core may have stopped already.
         if owner == cx.shard().core || self.is_shutting_down {
@@ -129,7 +129,11 @@ pub(super) fn edit_response(
 ) {
     let mut head = HeadEditor::new(head);
     client.plan.iter().for_each(|plan| plan.edit_response(&mut head));
-    head.apply(&app.settings_for(client.plan.as_deref()).rules.response_headers, None);
+    for rule in &app.settings_for(client.plan.as_deref()).rules.response_headers {
+        if !client.plan.as_ref().is_some_and(|plan| plan.replaces_file && rule.promotes_caching()) {
+            head.apply(core::slice::from_ref(rule), None);
+        }
+    }
     if let Some(affinity) = client.affinity
         && let Some(cookie) = &app.settings.rules.cookie
         && let Some(replica) = view.replica(index)

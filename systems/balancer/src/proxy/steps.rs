@@ -1,23 +1,23 @@
 //! The steps of a request that has a [`Plan`].
 //!
 //! The address lists and the size limit apply first, and then the rules in `site_rules`. [`Proxy::proceed`] takes the remaining steps in
-//! order: basic authentication, forward authentication, a fixed response, files, buffering, and the replicas. A step that must wait calls
-//! `proceed` again when it is done. Meanwhile the request's body stays unread.
+//! order: further rate limits, basic authentication, forward authentication, a fixed response, files, buffering, and the replicas. The file
+//! that answers may add guards, which repeats the first steps. A step that must wait calls `proceed` again when it is done.
+//! Meanwhile the request's body stays unread.
 
+use super::Proxy;
 use super::applications::{App, BAD_PATH};
 use super::client::{Client, Phase};
 use super::error_responses::OwnResponse;
-use super::plan::{FileRequest, Job, Login, Plan, RequestKey, Script};
-use super::{Proxy, forward_auth};
+use super::plan::{FileRequest, Job, Plan, RequestKey, Script};
 use crate::config::Settings;
 use crate::message::Context;
-use crate::routes::passwords::Credentials;
 use crate::rules::HeadEditor;
-use crate::selection::Selection;
+use crate::selection::{Routes, Selection};
 use machine::{ConnId, Parcel, Rng};
 use std::io;
+use std::sync::Arc;
 use web::encoding::Encodings;
-use wire::http::path::normalize;
 use wire::http::{Body, Framing, Limits, RequestHead};
 
 const REQUEST_ID: &str = "X-Request-Id";
@@ -27,29 +27,17 @@ const REQUEST_ID_MAX: usize = 128;
 impl Plan {
     fn new(
         key: RequestKey,
-        selection: Selection<'_>,
+        routes: &Arc<Routes>,
+        selection: Selection,
         head: &RequestHead<'_>,
         client: &Client,
         app: &App,
     ) -> Self {
-        let Selection { settings, guards, path, rewritten, location, guarded_indexes, number: _ } = selection;
+        let settings = routes.settings(selection.route);
         let handling = &settings.handling;
-        let login = guards.passwords.map(|file| Login {
-            file: file.clone(),
-            credentials: head.fields.get("authorization").and_then(Credentials::parse),
-        });
         let trusted = &app.settings.config.trusted_proxies;
-        let approval = guards.forward_auth.map(|service| {
-            (service.clone(), forward_auth::request(service, head, &path, &client.address, trusted))
-        });
-        let (prefix, inner_path) = match &rewritten {
-            Some((target, prefix)) => {
-                (&**prefix, normalize(target.split('?').next().unwrap_or_default()).ok())
-            }
-            None if app.stripped.is_empty() => ("", Some(path)),
-            None => (&*app.stripped, path.get(app.stripped.len()..).map(<[u8]>::to_vec)),
-        };
-        let inner_path = inner_path.filter(|path| !path.is_empty()).unwrap_or_else(|| b"/".into());
+        let prefix = selection.rewritten.as_ref().map_or(&*app.stripped, |(_, prefix)| prefix);
+        let inner_path = routes.inner_path(&selection);
         let script = handling
             .fastcgi
             .as_ref()
@@ -60,14 +48,19 @@ impl Plan {
         let negotiates = handling.compresses || handling.files.is_some();
         Self {
             key,
-            file: handling.files.as_ref().map(|files| {
-                FileRequest::new(files, handling.rewrite.as_ref(), inner_path, guarded_indexes, head)
-            }),
+            file: handling
+                .files
+                .as_ref()
+                .map(|files| FileRequest::new(files, handling.rewrite.as_ref(), inner_path, head)),
             settings: settings.clone(),
-            rewritten,
-            login,
-            approval,
-            location,
+            routes: routes.clone(),
+            selection,
+            head: None,
+            buckets: Vec::new(),
+            logins: Vec::new(),
+            approvals: Vec::new(),
+            found: None,
+            replaces_file: false,
             script,
             must_buffer,
             expects_continue: head.expects_continue,
@@ -84,9 +77,9 @@ impl Plan {
     }
 
     /// Edits the head for the replica, before the header rules apply.
-    pub(super) fn edit_request(&self, app: &App, head: &mut Vec<u8>) {
+    pub(super) fn edit_request(&self, head: &mut Vec<u8>) {
         let mut head = HeadEditor::new(head);
-        app.routes.iter().flat_map(|routes| &routes.identity_headers).for_each(|name| head.remove(name));
+        self.routes.identity_headers.iter().for_each(|name| head.remove(name));
         if let Some(id) = &self.request_id {
             head.set(REQUEST_ID, id.as_bytes());
         }
@@ -112,21 +105,34 @@ fn request_id(head: &RequestHead<'_>, is_trusted: bool, rng: &mut Rng) -> Box<st
 }
 
 impl Proxy {
-    /// Gives a request its plan, if its application needs one. Returns false if the request has been refused.
-    pub(super) fn begin_plan(&mut self, conn: ConnId, head: &RequestHead<'_>, cx: &mut impl Context) -> bool {
+    /// Gives a request its plan, if its application needs one. `text` is the unparsed head. Returns false if the request has been refused.
+    pub(super) fn begin_plan(
+        &mut self,
+        conn: ConnId,
+        head: &RequestHead<'_>,
+        text: &[u8],
+        cx: &mut impl Context,
+    ) -> bool {
         let Some(client) = self.clients.get_mut(conn) else { return false };
         let app = &self.apps[client.app];
         let Some(routes) = &app.routes else { return true };
-        let Ok(selection) = routes.select(head) else {
+        let Ok(mut selection) = routes.select(head) else {
             self.reject(conn, 400, BAD_PATH, cx);
             return false;
         };
-        let handling = &selection.settings.handling;
-        let is_admitted =
-            selection.guards.admit(|| client.address.origin_ip(&head.fields, &self.config.trusted_proxies));
+        let handling = &routes.settings(selection.route).handling;
+        let guards = core::mem::take(&mut selection.guards);
         self.next_ticket += 1;
-        let mut plan =
-            Box::new(Plan::new(RequestKey { conn, ticket: self.next_ticket }, selection, head, client, app));
+        let mut plan = Box::new(Plan::new(
+            RequestKey { conn, ticket: self.next_ticket },
+            routes,
+            selection,
+            head,
+            client,
+            app,
+        ));
+        plan.head = routes.examines_answers(&plan.selection).then(|| text.into());
+        let is_admitted = plan.require(guards, head, &client.address, app);
         plan.request_id =
             handling.adds_request_id.then(|| request_id(head, client.address.is_trusted, &mut self.rng));
         client.log.take_if(|_| handling.is_unlogged);
@@ -165,15 +171,22 @@ impl Proxy {
         let Some(plan) = client.plan.as_deref_mut() else { return self.place(conn, cx) };
         let handling = &plan.settings.handling;
         let key = plan.key;
-        if let Some(login) = plan.login.take() {
+        if let Some(bucket) = plan.buckets.pop() {
+            self.request_token(conn, bucket, cx);
+        } else if let Some(login) = plan.logins.pop() {
             self.check_login(key, login, cx);
-        } else if let Some((service, request)) = plan.approval.take() {
+        } else if let Some((service, request)) = plan.approvals.pop() {
             self.request_approval(key, service, request, cx);
         } else if handling.fixed.is_some() {
-            let (settings, location) = (plan.settings.clone(), plan.location.take());
+            let (settings, location) = (plan.settings.clone(), plan.selection.location.take());
             self.send_fixed(conn, &settings, location.as_deref(), cx);
         } else if let Some(request) = plan.file.take() {
-            self.look_up_file(key, request, cx);
+            match plan.found.take() {
+                Some(file) => self.answer_with(conn, &request, file, cx),
+                None => self.look_up_file(key, request, cx),
+            }
+        } else if handling.files.is_none() && plan.head.is_some() {
+            self.guard_script(conn, cx);
         } else if handling.lacks_replicas {
             self.send_refusal(conn, 404, "Not found", cx);
         } else if core::mem::take(&mut plan.must_buffer)

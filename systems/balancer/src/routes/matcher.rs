@@ -36,14 +36,64 @@ impl Matcher {
             Comparison::Loose => method.eq_ignore_ascii_case(head.method.as_str()),
         };
         let has_method = |method: &str| is_sent(method) || (method == "GET" && is_sent("HEAD"));
-        (self.paths.is_empty() || self.paths.iter().any(|condition| condition.matches(path, comparison)))
+        self.matches_path(path, comparison)
             && (self.methods.is_empty() || self.methods.iter().any(|method| has_method(method)))
             && self
                 .query
                 .as_ref()
                 .is_none_or(|query| query.exact.is_match(head.query().unwrap_or_default().as_bytes()))
             && self.headers.iter().all(|condition| condition.matches(head))
+    }
+
+    pub(crate) fn matches_path(&self, path: &[u8], comparison: Comparison) -> bool {
+        (self.paths.is_empty() || self.paths.iter().any(|condition| condition.matches(path, comparison)))
             && self.pattern.as_ref().is_none_or(|pattern| pattern.matches(path, comparison))
+    }
+
+    /// Whether the pattern matches a script's path only because of its `PATH_INFO`, and without naming the script. For example,
+    /// `/admin.php/x.css` is not a style sheet.
+    pub(crate) fn is_misled_by(&self, script: &[u8], path_info: &[u8]) -> bool {
+        let stem = &script[..script.len() - ".php".len()];
+        self.pattern.as_ref().is_some_and(|Pattern { exact, .. }| {
+            !exact.is_match(script)
+                && exact.is_match(&[stem, path_info].concat())
+                && self.prefix_of(&[script, path_info].concat()).len() < script.len()
+        })
+    }
+
+    /// Returns the part of this matcher that selects static files: extensions, names of files, and directories. `exists` tests a path, and
+    /// `directories` has the paths of the top-level directories with a final slash.
+    #[must_use]
+    pub fn for_files(&self, exists: impl Fn(&[u8]) -> bool, directories: &[Vec<u8>]) -> Option<Self> {
+        if self.pattern.as_ref().is_some_and(|pattern| pattern.selects_files(directories)) {
+            return Some(self.clone());
+        }
+        let is_file = |path: &[u8]| {
+            let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+            let has_extension = name.windows(2).any(|pair| pair[0] == b'.' && pair[1].is_ascii_alphabetic());
+            !path.is_empty() && (has_extension || exists(path))
+        };
+        let paths: Vec<_> = self.paths.iter().filter(|path| is_file(path.prefix())).cloned().collect();
+        (!paths.is_empty()).then(|| Self { paths, ..Self::default() })
+    }
+
+    /// Whether this matcher certainly matches every request that `other` does.
+    #[must_use]
+    pub fn includes(&self, other: &Self) -> bool {
+        let has_path = |inner: &PathCondition| {
+            self.paths.iter().any(|outer| {
+                outer.matches(&inner.path, Comparison::Exact) && (inner.is_exact || !outer.is_exact)
+            })
+        };
+        let has_all_paths =
+            self.paths.is_empty() || self.paths.iter().any(|path| path.path == b"/" && !path.is_exact);
+        let [pattern, other_pattern] =
+            [self, other].map(|matcher| matcher.pattern.as_ref().map(Pattern::text));
+        (has_all_paths || (!other.paths.is_empty() && other.paths.iter().all(has_path)))
+            && (pattern.is_none() || pattern == other_pattern)
+            && (self.methods.is_empty() || self.methods == other.methods)
+            && self.query.is_none()
+            && self.headers.is_empty()
     }
 
     /// Returns the longest prefix that matches a normalized path, without its final slash.
@@ -68,6 +118,8 @@ impl Matcher {
 pub struct PathCondition {
     path: Vec<u8>,
     is_exact: bool,
+    /// The path as the operator has written it.
+    pub(super) text: Box<str>,
 }
 
 impl PathCondition {
@@ -97,7 +149,9 @@ impl FromStr for PathCondition {
         let (is_exact, path) = text.strip_prefix('=').map_or((false, text), |path| (true, path.trim_start()));
         let path = path.strip_suffix('*').filter(|path| path.ends_with('/') && !is_exact).unwrap_or(path);
         match normalize(path) {
-            Ok(normal) if !path.contains(['*', '?', '#', '^', '{']) => Ok(Self { path: normal, is_exact }),
+            Ok(normal) if !path.contains(['*', '?', '#', '^', '{']) => {
+                Ok(Self { path: normal, is_exact, text: path.into() })
+            }
             _ => Err("write a prefix such as /static, or =/exact; a regular expression belongs in `pattern`"
                 .into()),
         }
@@ -116,6 +170,19 @@ pub struct Pattern {
 }
 
 impl Pattern {
+    pub(super) fn text(&self) -> &str {
+        self.exact.as_str()
+    }
+
+    fn selects_files(&self, directories: &[Vec<u8>]) -> bool {
+        let selects = |start: &[u8], end: &str| self.exact.is_match(&[start, end.as_bytes()].concat());
+        let mut after_dots = [r"\.", "[.]"].into_iter().flat_map(|dot| self.text().split(dot).skip(1));
+        after_dots.any(|rest| !rest.starts_with(|first: char| first.is_ascii_digit()))
+            || (!selects(b"/", "a")
+                && (["a.css", "a.jpg", "a.js", "a.png"].iter().any(|name| selects(b"/", name))
+                    || directories.iter().any(|directory| selects(directory, "a"))))
+    }
+
     fn matches(&self, path: &[u8], comparison: Comparison) -> bool {
         match comparison {
             Comparison::Exact => self.exact.is_match(path),

@@ -43,6 +43,21 @@ pub struct HeaderRule {
     value: Box<str>,
 }
 
+impl HeaderRule {
+    /// Whether the rule could make a cache store a private response.
+    pub(crate) fn promotes_caching(&self) -> bool {
+        let name = self.name.to_ascii_lowercase();
+        match &*name {
+            "expires" | "pragma" | "surrogate-control" | "x-accel-expires" => true,
+            "set-cookie" | "vary" => self.action != Action::Add,
+            _ => {
+                name.ends_with("cache-control")
+                    && !["no-store", "no-cache", "private"].iter().any(|word| self.value.contains(word))
+            }
+        }
+    }
+}
+
 impl FromStr for HeaderRule {
     type Err = String;
 

@@ -14,7 +14,6 @@ pub(crate) struct FileRequest {
     pub(crate) path: Vec<u8>,
     /// The path and the query as the client has sent them.
     pub(crate) target: Box<str>,
-    pub(crate) guarded_indexes: Vec<Box<str>>,
     pub(crate) conditions: Conditions,
     pub(crate) is_read: bool,
     pub(crate) is_rewritten: bool,
@@ -25,7 +24,6 @@ impl FileRequest {
         files: &Files,
         rewrite: Option<&Rewrite>,
         mut path: Vec<u8>,
-        guarded_indexes: Vec<Box<str>>,
         head: &RequestHead<'_>,
     ) -> Self {
         if files.runs_scripts {
@@ -41,46 +39,45 @@ impl FileRequest {
             files: files.clone(),
             path,
             target,
-            guarded_indexes,
             conditions: Conditions::of(&head.fields),
             is_read,
             is_rewritten,
         }
     }
 
-    pub(crate) fn is_script(file: &OpenFile) -> bool {
-        file.path.last_chunk::<4>().is_some_and(|end| end.eq_ignore_ascii_case(b".php"))
+    /// Returns the name of a file if it is the index of the directory that the client has named.
+    fn index_name<'a>(&self, file: &'a OpenFile) -> Option<&'a [u8]> {
+        file.path.strip_prefix(&self.path[..]).filter(|_| self.path.ends_with(b"/") && !self.is_rewritten)
     }
 
-    /// Returns the status and the URL if the client must be sent to a directory's final slash, or to an index file that has access rules of
-    /// its own. The URL is built from the normalized path, so it cannot name another host.
+    /// Returns the URL of an index file.
+    pub(crate) fn index_url(&self, file: &OpenFile) -> Option<String> {
+        let name = self.index_name(file).filter(|_| !file.is_fallback)?;
+        self.url(|path| Some([path, name].concat()))
+    }
+
+    /// Returns the status and the URL if the client must be sent to a directory's final slash.
     pub(crate) fn redirect(&self, found: &Found) -> Option<(u16, String)> {
-        let (path, query) = self.target.split_at(self.target.find('?').unwrap_or(self.target.len()));
-        let index = match found {
-            Found::File(file) if self.path.ends_with(b"/") => file.path.strip_prefix(&self.path[..]),
-            _ => None,
-        };
-        let guarded = self.guarded_indexes.iter().find(|name| Some(name.as_bytes()) == index);
         let lacks_slash = match found {
             Found::LacksSlash => true,
             Found::NoIndex => !self.files.falls_back_to_replicas,
             // Removing the prefix `/docs` from the path `/docs` leaves the root.
-            Found::File(_) => index.is_some() && self.path == b"/" && !self.is_rewritten,
+            Found::File(file) => self.path == b"/" && self.index_name(file).is_some(),
             Found::Missing => false,
         };
-        if guarded.is_none() && !lacks_slash {
+        if !lacks_slash {
             return None;
         }
-        let normal = normalize(path).ok()?;
-        let (status, suffix) = match guarded {
-            Some(name) => (307, &**name),
-            None if normal.ends_with(b"/") => return None,
-            // Status 308 makes the client send a form to the script again.
-            None if !self.is_read && self.files.runs_scripts => (308, "/"),
-            None => (301, "/"),
-        };
+        // Status 308 makes the client send a form to the script again.
+        let status = if !self.is_read && self.files.runs_scripts { 308 } else { 301 };
+        Some((status, self.url(|path| (!path.ends_with(b"/")).then(|| [path, b"/"].concat()))?))
+    }
+
+    /// Returns the target with a changed path. The URL is built from the normalized path, so it cannot name another host.
+    fn url(&self, change: impl FnOnce(&[u8]) -> Option<Vec<u8>>) -> Option<String> {
+        let (path, query) = self.target.split_at(self.target.find('?').unwrap_or(self.target.len()));
         let mut url = String::new();
-        encode(&[&normal, suffix.as_bytes()].concat(), &mut url);
-        Some((status, url + query))
+        encode(&change(&normalize(path).ok()?)?, &mut url);
+        Some(url + query)
     }
 }

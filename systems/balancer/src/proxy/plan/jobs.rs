@@ -25,7 +25,8 @@ pub(crate) enum Job {
 
 #[derive(Debug)]
 pub(crate) enum Product {
-    Found(Found),
+    /// The result of a lookup, and the reason if it has refused a link.
+    Found(Found, Option<String>),
     Bytes(Vec<u8>),
     File(Arc<File>),
     /// The hash of a password that is right.

@@ -1,0 +1,256 @@
+//! Finds the rules for the file or script that answers a request.
+//!
+//! Routes match the paths of requests, but an index, a fallback, a rewrite or a link can bring a request to a file that its path does not
+//! name. An *address* of a file is a path that does name it. The request must also pass the guards of each address.
+
+use super::guards::Kind;
+use super::{Routes, Selection};
+use crate::config::{InnerRoute, Rewrite};
+use crate::routes::Comparison::{Exact, Loose};
+use crate::routes::{Guard, PathCondition, split_script};
+use std::path::PathBuf;
+use wire::http::RequestHead;
+
+/// No file has this name, so a route that matches it in a directory is meant for the whole directory.
+const ANY_NAME: &[u8] = b"/\0";
+
+/// The file that answers a request. Its paths are within the directory of the request's route.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Answer<'a> {
+    pub(crate) path: &'a [u8],
+    pub(crate) link_target: Option<&'a [u8]>,
+    pub(crate) is_fallback: bool,
+    /// Whether the file is run as a script.
+    pub(crate) runs: bool,
+}
+
+/// A directory that a route serves below a prefix. Neither path has a final slash.
+#[derive(Debug)]
+pub(super) struct Mount {
+    route: usize,
+    /// This is `None` if the route rewrites paths, so that a file has no known address in it.
+    prefix: Option<Vec<u8>>,
+    root: Vec<u8>,
+    runs_scripts: bool,
+}
+
+impl Mount {
+    pub(super) fn all(routes: &[InnerRoute], stripped: &[u8]) -> Vec<Self> {
+        let mut mounts = Vec::new();
+        for (route, InnerRoute { matcher, settings, .. }) in routes.iter().enumerate() {
+            let handling = &settings.handling;
+            let (root, runs_scripts) = match (&handling.files, &handling.fastcgi) {
+                (Some(files), _) => (files.directory.root(), files.runs_scripts),
+                (None, Some(fastcgi)) => (fastcgi.root.as_deref().unwrap_or_default().as_ref(), true),
+                (None, None) => continue,
+            };
+            let mut root = root.iter().collect::<PathBuf>().into_os_string().into_encoded_bytes();
+            root.pop_if(|last| *last == b'/');
+            let prefixes = match handling.rewrite {
+                None => vec![Some(stripped)],
+                Some(Rewrite::StripPrefix) => {
+                    matcher.paths.iter().map(PathCondition::prefix).map(Some).collect()
+                }
+                Some(Rewrite::Replace(_)) => vec![None],
+            };
+            mounts.extend(prefixes.into_iter().map(|prefix| Self {
+                route,
+                prefix: prefix.map(Vec::from),
+                root: root.clone(),
+                runs_scripts,
+            }));
+        }
+        mounts
+    }
+
+    /// Returns the address of a file that has `path` in another mount.
+    fn address(&self, other: &Self, path: &[u8]) -> Option<Vec<u8>> {
+        let location = [&other.root, path].concat();
+        let inner = location.strip_prefix(&self.root[..]).filter(|inner| inner.starts_with(b"/"))?;
+        Some([self.prefix.as_ref()?, inner].concat())
+    }
+}
+
+struct Address {
+    path: Vec<u8>,
+    /// For an address in another mount, the address there of [`ANY_NAME`] in the request's directory. An operator who serves a directory
+    /// twice wants different guards for it, so a guard for the whole directory does not carry over.
+    directory: Option<Vec<u8>>,
+}
+
+impl Routes {
+    /// Whether the file that answers a request can make a difference.
+    pub(crate) fn examines_answers(&self, selection: &Selection) -> bool {
+        self.own() > 0
+            && self
+                .mount_of(selection)
+                .is_some_and(|mount| mount.runs_scripts || self.guards.depends_on_routes())
+    }
+
+    fn mount_of(&self, selection: &Selection) -> Option<&Mount> {
+        self.mounts.iter().find(|mount| mount.route == selection.route)
+    }
+
+    /// Returns the guards of a file that the request does not have yet.
+    pub(crate) fn further_guards(
+        &self,
+        head: &RequestHead<'_>,
+        selection: &Selection,
+        answer: &Answer<'_>,
+    ) -> Vec<Guard> {
+        let mut guards = Vec::new();
+        if !self.guards.depends_on_routes() {
+            return guards;
+        }
+        // `select` has found the guards for this path.
+        let named = split_script(&selection.path).map_or(&selection.path[..], |(script, _)| script);
+        for Address { path, directory } in
+            self.addresses(selection, answer).iter().filter(|each| each.path != named)
+        {
+            for comparison in [Exact, Loose] {
+                let matches =
+                    |route: usize, path: &[u8]| self.routes[route].matcher.matches(head, path, comparison);
+                let is_waived = |kind: &Kind, route| {
+                    directory.as_ref().is_some_and(|directory| matches(route, directory))
+                        || self.has_exception(head, selection, answer, kind, route)
+                };
+                self.guards.add_unless(|route| matches(route, path), is_waived, &mut guards);
+            }
+        }
+        guards.retain(|guard| !selection.guards.contains(guard));
+        guards
+    }
+
+    /// Whether the request has an exception from a guard of the route `guarding` that is meant for this answer too.
+    fn has_exception(
+        &self,
+        head: &RequestHead<'_>,
+        selection: &Selection,
+        answer: &Answer<'_>,
+        kind: &Kind,
+        guarding: usize,
+    ) -> bool {
+        let matches = |route: usize, path: &[u8]| self.routes[route].matcher.matches(head, path, Exact);
+        let Some(deciding) = kind.first(|route| matches(route, &selection.path)) else { return false };
+        let is_handling = deciding == selection.route;
+        let is_overridden = matches(guarding, &selection.path);
+        let is_for_pages = !self.is_for_files(deciding, selection);
+        if answer.is_fallback {
+            let is_named = is_handling && self.routes[deciding].names_fallback && deciding < guarding;
+            is_named || (is_overridden && is_for_pages)
+        } else if selection.rewritten.is_none() {
+            is_overridden
+        } else if is_handling {
+            let target = [&self.stripped, &self.inner_path(selection)[..]].concat();
+            is_overridden || matches(guarding, split_script(&target).map_or(&target, |(script, _)| script))
+        } else {
+            // An exception for `\.css$` does not open the page or script to which another route rewrites `/api/x.css`.
+            let is_replaced = matches!(self.handling(selection.route).rewrite, Some(Rewrite::Replace(_)));
+            is_overridden
+                && (is_for_pages || !is_replaced || file_name(&selection.path) == file_name(answer.path))
+        }
+    }
+
+    fn is_for_files(&self, route: usize, selection: &Selection) -> bool {
+        self.routes[route].file_paths.as_ref().is_some_and(|paths| paths.matches_path(&selection.path, Exact))
+    }
+
+    /// Whether a script answers a request whose route expects a static file.
+    pub(crate) fn replaces_file(&self, selection: &Selection, answer: &Answer<'_>) -> bool {
+        answer.is_fallback
+            && !self.routes[selection.route].names_fallback
+            && self.is_for_files(selection.route, selection)
+    }
+
+    fn addresses(&self, selection: &Selection, answer: &Answer<'_>) -> Vec<Address> {
+        let mut addresses = Vec::new();
+        let Some(own) = self.mount_of(selection) else { return addresses };
+        let names = answer.link_target.into_iter().chain([answer.path]);
+        for file in names.clone().chain(names.filter_map(original_of)) {
+            addresses
+                .extend(self.own_addresses(selection, file).map(|path| Address { path, directory: None }));
+            let is_other = |mount: &&Mount| {
+                (mount.root != own.root || selection.rewritten.is_some())
+                    && (mount.runs_scripts || !answer.runs)
+            };
+            for mount in self.mounts.iter().filter(is_other) {
+                let path = mount
+                    .address(own, file)
+                    .filter(|path| self.routes[mount.route].matcher.matches_path(path, Exact));
+                addresses.extend(path.map(|path| Address { path, directory: mount.address(own, ANY_NAME) }));
+            }
+        }
+        addresses
+    }
+
+    /// Returns the addresses of a file in the request's route, and in the application if the route rewrites paths within its directory.
+    fn own_addresses(&self, selection: &Selection, file: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+        let handling = self.handling(selection.route);
+        let in_route = handling.rewrite.as_ref().and_then(|rewrite| match rewrite {
+            Rewrite::StripPrefix => {
+                Some([self.routes[selection.route].matcher.prefix_of(&selection.path), file].concat())
+            }
+            Rewrite::Replace(_) => {
+                // The template has kept the end of the path, and would do so for the file too.
+                let inner = self.inner_path(selection);
+                let kept = inner
+                    .iter()
+                    .rev()
+                    .zip(selection.path.iter().rev())
+                    .take_while(|(new, old)| new == old)
+                    .count();
+                let rest = file.strip_prefix(&inner[..inner.len() - kept])?;
+                Some([&selection.path[..selection.path.len() - kept], rest].concat())
+            }
+        });
+        let is_in_application = handling.rewrite.is_none() || !self.has_other_files(handling);
+        in_route.into_iter().chain(is_in_application.then(|| [&self.stripped, file].concat()))
+    }
+
+    /// Whether a script may run. It may not in a directory that a route serves as static files, whichever route handles the request.
+    pub(crate) fn may_run(&self, head: &RequestHead<'_>, selection: &Selection, answer: &Answer<'_>) -> bool {
+        let Some(own) = self.mount_of(selection).filter(|mount| mount.runs_scripts) else { return false };
+        let route = &self.routes[selection.route];
+        let is_replaced = matches!(route.settings.handling.rewrite, Some(Rewrite::Replace(_)));
+        let is_misled = split_script(&selection.path).is_some_and(|(script, info)| {
+            (!is_replaced || file_name(script) == file_name(answer.path))
+                && route.matcher.is_misled_by(script, info)
+        });
+        let is_static = |file: &[u8]| {
+            let address = [&self.stripped, file].concat();
+            let covers = |mount: &Mount| {
+                let matcher = &self.routes[mount.route].matcher;
+                let has_path = |path: &[u8]| {
+                    mount.address(own, path).is_some_and(|path| matcher.matches_path(&path, Exact))
+                };
+                // A route for all remaining paths leaves the scripts to the routes before it.
+                let is_for_all = matcher.matches_path(&[&self.stripped, ANY_NAME].concat(), Exact);
+                let is_covered = (has_path(file) && !has_path(ANY_NAME))
+                    || (matcher.matches(head, &address, Exact) && !is_for_all);
+                is_covered
+                    && !self.routes[..mount.route].iter().any(|earlier| names_script(earlier, head, &address))
+            };
+            self.mounts.iter().any(|mount| !mount.runs_scripts && covers(mount))
+        };
+        !is_misled && !is_static(answer.path) && !answer.link_target.is_some_and(is_static)
+    }
+}
+
+/// Returns the file whose content a precompressed copy has.
+fn original_of(path: &[u8]) -> Option<&[u8]> {
+    [".br", ".gz", ".zst"].iter().find_map(|extension| path.strip_suffix(extension.as_bytes()))
+}
+
+fn file_name(path: &[u8]) -> Option<&[u8]> {
+    path.rsplit(|byte| *byte == b'/').next()
+}
+
+/// Whether a route runs this very script, and not also those with similar names.
+fn names_script(route: &InnerRoute, head: &RequestHead<'_>, address: &[u8]) -> bool {
+    let Some((script, _)) = split_script(address) else { return false };
+    let stem = script.len() - ".php".len();
+    let similar = [&script[..stem], &script[stem - 1..]].concat();
+    route.settings.handling.files.as_ref().is_none_or(|files| files.runs_scripts)
+        && route.matcher.matches(head, script, Exact)
+        && !route.matcher.matches_path(&similar, Exact)
+}

@@ -1,0 +1,52 @@
+"""A FastCGI replica that names the script which it was told to run, and a site whose files contain their own paths."""
+
+import base64
+import contextlib
+import hashlib
+import os
+import re
+import socketserver
+import struct
+
+from balancer.routed import configured, origin
+from balancer.server import Balancer
+
+END_REQUEST, PARAMS, STDIN, STDOUT = 3, 4, 5, 6
+RECORD = struct.Struct(">BBHHBx")
+LOGIN = {"Authorization": "Basic " + base64.b64encode(b"anna:secret").decode()}
+FILES = [
+    f"{directory}/{name}"
+    for directory in ["", "/admin", "/assets", "/uploads"]
+    for name in ["index.php", "index.html", "index.html.gz", "tool.php", "site.css"]
+]
+
+
+class ScriptNamer(socketserver.StreamRequestHandler):
+    def handle(self):
+        parameters = b""
+        while head := self.rfile.read(RECORD.size):
+            _, kind, request, length, padding = RECORD.unpack(head)
+            content = self.rfile.read(length + padding)[:length]
+            if kind == PARAMS:
+                parameters += content
+            elif kind == STDIN and not content:
+                script = os.path.realpath(re.search(rb"SCRIPT_FILENAME(.*?\.php)", parameters)[1])
+                response = b"Cache-Control: private\r\n\r\n" + script.rpartition(b"/site")[2]
+                records = [(STDOUT, response), (END_REQUEST, bytes(8))]
+                self.wfile.write(b"".join(RECORD.pack(1, tag, request, len(data), 0) + data for tag, data in records))
+                return
+
+
+@contextlib.contextmanager
+def serving_scripts(config):
+    """`FASTCGI` stands for the lines that name the replica. The directory is `site`, and the password file is `users`."""
+    with origin(ScriptNamer) as replica:
+        lines = f'replica-address = "{replica.address}"\nreplica-protocol = "fastcgi"'
+        with configured(config.replace("FASTCGI", lines)) as site:
+            for path in FILES:
+                site.write(f"site{path}", "<?php" if path.endswith(".php") else path)
+            (site.folder / "site/to-admin").symlink_to("admin")
+            (site.folder / "site/to-uploads").symlink_to("uploads")
+            site.write("users", b"anna:{SHA}" + base64.b64encode(hashlib.sha1(b"secret").digest()))
+            with Balancer("--config", "balancer.toml", folder=site.folder) as site.balancer:
+                yield site
