@@ -47,6 +47,15 @@ def serving_scripts(config):
                 site.write(f"site{path}", "<?php" if path.endswith(".php") else path)
             (site.folder / "site/to-admin").symlink_to("admin")
             (site.folder / "site/to-uploads").symlink_to("uploads")
+            (site.folder / "site/admin/themes").mkdir()
+            site.write("volume/..2026_01_31.1/page.html", "page")
+            site.write("volume/..2026_01_31.1/.env", "secret")
+            for name, target in {
+                "..data": "..2026_01_31.1",
+                "page.html": "..data/page.html",
+                "env": "..data/.env",
+            }.items():
+                (site.folder / "volume" / name).symlink_to(target)
             site.write("users", b"anna:{SHA}" + base64.b64encode(hashlib.sha1(b"secret").digest()))
             with Balancer("--config", "balancer.toml", folder=site.folder) as site.balancer:
                 yield site

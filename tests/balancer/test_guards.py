@@ -37,6 +37,39 @@ APPLICATIONS = {
             **dict.fromkeys(["/assets/missing", "/tool.php/other"], 401),
         },
     ),
+    "nested-and-future-directories": (
+        'files = "site"\nbasic-auth-file = "users"',
+        [
+            "pattern = '^/admin/(icons|themes)/', basic-auth-file = ''",
+            "pattern = '^/admin/hooks/', basic-auth-file = ''",
+            "pattern = '^/img/', basic-auth-file = ''",
+            "path = ['/static', '/admin/uploads', '/api/images'], basic-auth-file = ''",
+        ],
+        {
+            **dict.fromkeys(["/admin/themes/a", "/img/a", "/static/a", "/admin/uploads/a"], 401),
+            **dict.fromkeys(["/admin/hooks/a", "/api/images/a"], "/index.php"),
+        },
+    ),
+    "path-info": (
+        'files = "site"',
+        [
+            "pattern = '/checkout$', maintenance = true",
+            "pattern = '/dav/', body-max = '1gb', deny = []",
+            "path = '/admin', deny = 'all'",
+            "path = '/uploads', files = 'site'",
+        ],
+        {
+            "/index.php/checkout": 503,
+            "/tool.php/dav/a": "/tool.php",
+            "/admin/tool.php/dav/a": 403,
+            "/uploads/tool.php/dav/a": 404,
+        },
+    ),
+    "kubernetes-volume": (
+        'files = "volume"',
+        ["pattern = '/[.]', deny = 'all'"],
+        {"/page.html": "page", "/env": 403, "/..2026_01_31.1/page.html": 403},
+    ),
     "uploads": (
         'files = "site"',
         [

@@ -16,6 +16,7 @@ pub(crate) use answer::Answer;
 use crate::config::{Handling, InnerRoute, Rewrite, Settings};
 use crate::routes::{Comparison, Guard, Matcher, Template, USER_HEADER, split_script};
 use crate::routing::lenient_form;
+use crate::rules::HeaderRule;
 use answer::Mount;
 use guards::GuardTable;
 use std::sync::Arc;
@@ -114,7 +115,10 @@ impl Routes {
             match &route.settings.handling.fixed {
                 Some(fixed) => matches(path) || (fixed.status >= 400 && matches(script)),
                 None => {
-                    matches(path) && !(passes_to_scripts(route) && route.matcher.is_misled_by(script, info))
+                    matches(path)
+                        && !(passes_to_scripts(route)
+                            && expects_files(route)
+                            && route.matcher.is_misled_by(script, info))
                 }
             }
         };
@@ -195,6 +199,12 @@ fn passes_to_scripts(route: &InnerRoute) -> bool {
             .as_ref()
             .is_some_and(|fastcgi| fastcgi.front_controller.is_some() || !route.names_fallback)
         && handling.files.as_ref().is_none_or(|files| files.runs_scripts)
+}
+
+/// Whether a route selects static files, or makes its responses cacheable. Other patterns, such as `/dav/`, may refer to a `PATH_INFO`.
+fn expects_files(route: &InnerRoute) -> bool {
+    route.file_paths.is_some()
+        || route.settings.rules.response_headers.iter().any(HeaderRule::promotes_caching)
 }
 
 /// An authentication service sees only the normalized path, and may have rules of its own.

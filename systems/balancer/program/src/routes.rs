@@ -36,6 +36,8 @@ pub(super) const ACCESS_KEYS: [&str; 4] = ["allow", "deny", "basic-auth-file", "
 const DEFAULT_REDIRECT: u16 = 308;
 /// A pattern is compared with only this many entries of a directory, so that a huge directory cannot delay a reload.
 const LISTED_MAX: usize = 10_000;
+/// These directories count as existing, because a build or the first upload often creates them after the configuration is loaded.
+const USUAL_DIRECTORIES: [&str; 8] = ["assets", "css", "fonts", "images", "img", "js", "static", "uploads"];
 
 /// Returns all options that the parser of routes knows, and a function that tells whether a route may set one.
 pub(super) fn grammar() -> (Command, impl Fn(&Arg) -> bool) {
@@ -192,14 +194,22 @@ impl RouteSection {
         let root = self.args.handling.directory().map(Path::new);
         let exists = |path: &[u8]| {
             let inner = path.get(stripped.len() + 1..).map(OsStr::from_bytes);
-            root.zip(inner).is_some_and(|(root, inner)| !root.exists() || root.join(inner).exists())
+            root.zip(inner).is_some_and(|(root, inner)| {
+                !root.exists() || root.join(inner).exists() || is_usual(root, Path::new(inner))
+            })
         };
         let listing = root.filter(|_| self.keys.pattern.is_some()).and_then(|root| root.read_dir().ok());
         let entries = listing.into_iter().flatten().flatten().take(LISTED_MAX);
         let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| !kind.is_file()));
         let paths = directories.map(|entry| [stripped, b"/", entry.file_name().as_bytes(), b"/"].concat());
-        self.matcher().for_files(exists, &paths.collect::<Vec<_>>())
+        let named = self.keys.pattern.iter().flat_map(|pattern| pattern.named_paths(stripped, exists));
+        self.matcher().for_files(exists, &paths.chain(named).collect::<Vec<_>>())
     }
+}
+
+fn is_usual(root: &Path, inner: &Path) -> bool {
+    USUAL_DIRECTORIES.iter().any(|name| inner.ends_with(name))
+        && inner.parent().is_some_and(|parent| root.join(parent).is_dir())
 }
 
 pub(super) fn sets_access(place: &Place) -> bool {

@@ -62,7 +62,7 @@ impl Matcher {
     }
 
     /// Returns the part of this matcher that selects static files: extensions, names of files, and directories. `exists` tests a path, and
-    /// `directories` has the paths of the top-level directories with a final slash.
+    /// `directories` has the paths of directories with a final slash.
     #[must_use]
     pub fn for_files(&self, exists: impl Fn(&[u8]) -> bool, directories: &[Vec<u8>]) -> Option<Self> {
         if self.pattern.as_ref().is_some_and(|pattern| pattern.selects_files(directories)) {
@@ -172,6 +172,23 @@ pub struct Pattern {
 impl Pattern {
     pub(super) fn text(&self) -> &str {
         self.exact.as_str()
+    }
+
+    /// Returns the existing paths below `prefix` that consist of the pattern's words in their order, each with a final slash.
+    #[must_use]
+    pub fn named_paths(&self, prefix: &[u8], exists: impl Fn(&[u8]) -> bool) -> Vec<Vec<u8>> {
+        /// Each word can double the number of paths, so only this many are extended.
+        const PARENTS_MAX: usize = 64;
+        let text = self.text().replace('\\', "");
+        let words = text.split(|each: char| !each.is_alphanumeric() && !"-_".contains(each));
+        let mut paths = vec![[prefix, b"/"].concat()];
+        for word in words.filter(|word| !word.is_empty()) {
+            let children =
+                paths.iter().take(PARENTS_MAX).map(|parent| [&parent[..], word.as_bytes(), b"/"].concat());
+            let mut found: Vec<_> = children.filter(|path| exists(path)).collect();
+            paths.append(&mut found);
+        }
+        paths.split_off(1)
     }
 
     fn selects_files(&self, directories: &[Vec<u8>]) -> bool {

@@ -4,7 +4,7 @@
 //! name. An *address* of a file is a path that does name it. The request must also pass the guards of each address.
 
 use super::guards::Kind;
-use super::{Routes, Selection};
+use super::{Routes, Selection, passes_to_scripts};
 use crate::config::{InnerRoute, Rewrite};
 use crate::routes::Comparison::{Exact, Loose};
 use crate::routes::{Guard, PathCondition, split_script};
@@ -165,7 +165,7 @@ impl Routes {
     fn addresses(&self, selection: &Selection, answer: &Answer<'_>) -> Vec<Address> {
         let mut addresses = Vec::new();
         let Some(own) = self.mount_of(selection) else { return addresses };
-        let names = answer.link_target.into_iter().chain([answer.path]);
+        let names = answer.link_target.into_iter().chain([answer.path]).map(without_volume_version);
         for file in names.clone().chain(names.filter_map(original_of)) {
             addresses
                 .extend(self.own_addresses(selection, file).map(|path| Address { path, directory: None }));
@@ -213,7 +213,8 @@ impl Routes {
         let route = &self.routes[selection.route];
         let is_replaced = matches!(route.settings.handling.rewrite, Some(Rewrite::Replace(_)));
         let is_misled = split_script(&selection.path).is_some_and(|(script, info)| {
-            (!is_replaced || file_name(script) == file_name(answer.path))
+            !passes_to_scripts(route)
+                && (!is_replaced || file_name(script) == file_name(answer.path))
                 && route.matcher.is_misled_by(script, info)
         });
         let is_static = |file: &[u8]| {
@@ -232,8 +233,16 @@ impl Routes {
             };
             self.mounts.iter().any(|mount| !mount.runs_scripts && covers(mount))
         };
-        !is_misled && !is_static(answer.path) && !answer.link_target.is_some_and(is_static)
+        !is_misled
+            && !is_static(answer.path)
+            && !answer.link_target.map(without_volume_version).is_some_and(is_static)
     }
+}
+
+/// Kubernetes links each name in a volume into a directory such as `..2026_01_31_12_00_00.123`, which is not part of the file's address.
+fn without_volume_version(path: &[u8]) -> &[u8] {
+    let [b'/', b'.', b'.', b'0'..=b'9', rest @ ..] = path else { return path };
+    rest.iter().position(|byte| *byte == b'/').map_or(path, |slash| &rest[slash..])
 }
 
 /// Returns the file whose content a precompressed copy has.
