@@ -1,4 +1,4 @@
-//! Settings in which the nodes of a simulation may differ: the configuration, the number of cores and the clock rate.
+//! Settings in which the nodes of a simulation may differ: the configuration, the number of cores and the clocks.
 
 use super::Simulation;
 use machine::{NodeId, Service};
@@ -6,6 +6,9 @@ use std::net::IpAddr;
 
 /// The largest drift of a monotonic clock, in parts per million.
 const DRIFT_MAX: u32 = 100_000;
+
+/// The sizes of random steps of a wall clock, in seconds: a leap second, accumulated drift, a wrong time zone, and two wrong dates.
+const CLOCK_STEPS: [i64; 5] = [1, 90, 3600, 3 * 86_400, 400 * 86_400];
 
 impl<S: Service> Simulation<S> {
     /// Sets the configuration for all later starts of this node. If the node is running, it keeps its current configuration until it
@@ -44,6 +47,23 @@ impl<S: Service> Simulation<S> {
         for core in self.core_ids(node) {
             self.wake_soon(node, core);
         }
+    }
+
+    /// Steps the wall clocks of `nodes` forward or back by one random amount, and returns that amount in microseconds. The step either
+    /// corrects the clock of the first node, or makes it wrong by between a second and 400 days. The nodes may be down.
+    ///
+    /// [`counts`](Self::counts) has the steps as `clock set forward` and `clock set back`.
+    ///
+    /// # Panics
+    /// If `nodes` is empty.
+    pub fn step_clocks(&mut self, nodes: &[NodeId]) -> i64 {
+        let error_us = self.node(nodes[0]).wall_shift_us;
+        let errors = CLOCK_STEPS.iter().flat_map(|seconds| [-1, 0, 1].map(|sign| sign * seconds * 1_000_000));
+        let steps: Vec<i64> = errors.map(|new_us| new_us - error_us).filter(|by_us| *by_us != 0).collect();
+        let by_us = *self.rngs.faults.pick(&steps).expect("there are steps");
+        self.counts.count(if by_us < 0 { "clock set back" } else { "clock set forward" });
+        nodes.iter().for_each(|node| self.move_wall(*node, by_us));
+        by_us
     }
 
     /// Returns the IP address at which other nodes reach this node. Nodes can also reach each other by the host names `node0`, `node1` and

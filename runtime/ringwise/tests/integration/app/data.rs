@@ -1,5 +1,6 @@
 //! Transactions, watches, migrations and backups, on one node and in a cluster.
 
+mod clocks;
 mod cluster;
 mod large;
 mod lifetime;
