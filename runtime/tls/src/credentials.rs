@@ -9,7 +9,7 @@ use machine::{Metrics, TlsRole};
 use reactor::option_or_api;
 use reactor::tls::{LinkTls, Provider, Purpose, Stream};
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{ServerName, UnixTime};
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -26,6 +26,8 @@ struct State {
     /// The stamp of each file, taken just before the last attempt to read the files. A different stamp shows that the file has changed
     /// since then.
     stamps: Vec<Option<Stamp>>,
+    /// When the files were last checked for changes.
+    checked_at: UnixTime,
     /// The error of the last reload, if it has not been reported yet. A certificate and its key are replaced one after the other, so a
     /// reload between the two replacements fails harmlessly. The error is therefore reported only if the files are still unchanged at the
     /// next check.
@@ -35,6 +37,10 @@ struct State {
     /// Whether the last reported reload failed.
     is_failing: bool,
 }
+
+/// If the wall clock moves further between two checks, it has been set, and the files are loaded again. Loading depends on the date, because
+/// it leaves out expired authorities and refuses an invalid certificate for links.
+const CLOCK_STEP_SECONDS: u64 = 300;
 
 /// A file's inode, size and change time.
 type Stamp = (u64, u64, i64, i64);
@@ -58,6 +64,7 @@ impl Credentials {
             state: State {
                 loaded,
                 stamps,
+                checked_at: UnixTime::now(),
                 unreported: None,
                 reloads: 0,
                 failed_reloads: 0,
@@ -191,7 +198,10 @@ impl Provider for Credentials {
     fn reload_if_changed(&self) -> Option<String> {
         let config = &self.loaded().config;
         let stamps = stamps(config);
-        if self.state().stamps == stamps {
+        let now = UnixTime::now();
+        let checked_at = std::mem::replace(&mut self.state().checked_at, now);
+        if self.state().stamps == stamps && now.as_secs().abs_diff(checked_at.as_secs()) <= CLOCK_STEP_SECONDS
+        {
             let why = self.state().unreported.take()?;
             return self.report(Err(why));
         }
