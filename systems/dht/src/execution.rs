@@ -8,6 +8,7 @@
 
 pub(crate) mod blocking;
 pub(crate) mod checks;
+mod clock;
 mod common;
 mod deliveries;
 mod distribution;
@@ -80,7 +81,7 @@ use following::Following;
 use job_reviews::JobReviews;
 use locks::Locks;
 use long_script::LongScript;
-use machine::{CoreId, Recovered, Seed, ShardInfo, WallTime};
+use machine::{CoreId, Instant, Recovered, Seed, ShardInfo, WallTime};
 use maintenance::Maintenance;
 use memory::MemoryLimit;
 use migration::cores::MigrationWork;
@@ -119,8 +120,10 @@ pub(crate) struct Engine {
     /// Whether the latest change to the users came from the leader's log. If so, clients may have logged in against a stale user table.
     pub(crate) were_users_outdated: bool,
     journal: Journal,
-    /// The time that commands see. It never goes back.
+    /// The time that commands see. See [`clock`] for how it follows the wall clock.
     now: WallTime,
+    /// When this core last read the wall clock.
+    clock_read_at: Instant,
     locks: Locks<Box<Transaction>>,
     pipelined_writes: PipelinedWrites,
     /// The number of running transactions that have turned pipelining off (`Order::Strict`). While the number is above 0, each client is
@@ -181,6 +184,7 @@ impl Engine {
             were_users_outdated: false,
             journal,
             now: WallTime::default(),
+            clock_read_at: Instant::ZERO,
             locks: Locks::default(),
             pipelined_writes: PipelinedWrites::default(),
             strict_transactions: 0,
@@ -249,11 +253,6 @@ impl Engine {
         self.copy_common(Source::ThisNode);
         self.pass_settings_to_stores();
         self.run_instructions();
-    }
-
-    #[inline]
-    pub(crate) fn advance_time(&mut self, now: WallTime) {
-        self.now = self.now.max(now);
     }
 
     /// Whether a transaction has borrowed this core's stores.

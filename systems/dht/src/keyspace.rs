@@ -378,7 +378,16 @@ impl<'a> Keyspace<'a> {
     /// this method. A write must remove the expired key, because it may create a new key with the same name.
     #[cold]
     fn expire_on_read(&mut self, key: Key<'_>, place: Place) -> Option<Place> {
-        if self.journal.are_removals_suspended { None } else { self.expire(key, place) }
+        /// A key with this expiry stays expired even if the clock is set back.
+        const LONG_AGO: Option<WallTime> = Some(WallTime::from_millis(1));
+        if !self.journal.are_removals_suspended {
+            return self.expire(key, place);
+        }
+        if self.journal.is_only_paused && self.entry(key, place).expiry != LONG_AGO {
+            self.as_expiry(key, |keyspace| keyspace.record(key, &Effect::Expiry(LONG_AGO)));
+            self.table_mut(key).set_expiry(place, LONG_AGO);
+        }
+        None
     }
 
     fn remove_at(&mut self, key: Key<'_>, place: Place) {

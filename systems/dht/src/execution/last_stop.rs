@@ -18,7 +18,7 @@ use crate::stats::core_stats::StoreStats;
 impl Engine {
     /// Executes a transaction at its last stop, and then releases its locks on all cores that it has visited.
     pub(super) fn finish(&mut self, mut transaction: Box<Transaction>) {
-        self.advance_time(transaction.now);
+        self.adopt_time(transaction.now);
         if transaction.has(CHANGES_USERS) && self.role.is_replicated() {
             transaction.flags |= WRITE;
         }
@@ -175,7 +175,8 @@ impl Engine {
             }
             stop.loans.iter_mut().for_each(|loan| self.stores.of_slot_mut(loan.slot).lend(loan));
             let wakes = self.wakes.extract_if(.., |wake| wake.stops[0].core == stop.core).collect();
-            self.release(Release { stop, now: self.now, has_changed, snapshot, wakes }, transaction.access);
+            let access = transaction.access;
+            self.release(Release { stop, access, now: self.clocks(), has_changed, snapshot, wakes });
         }
         if transaction.access == Access::Store {
             self.share_common(Source::ThisNode);

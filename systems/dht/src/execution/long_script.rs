@@ -235,7 +235,7 @@ impl Engine {
             writer.array(words.len());
             words.iter().for_each(|word| writer.bulk(word));
             writer.bulk(b"duration_ms");
-            writer.integer((self.now.millis() - self.long_script.announced_at.millis()) as i64);
+            writer.integer(self.now.millis().saturating_sub(self.long_script.announced_at.millis()) as i64);
         } else {
             writer.null();
         }

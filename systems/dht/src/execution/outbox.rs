@@ -22,7 +22,7 @@ use crate::replicaof::batch::Batch;
 use crate::replication::directive::Directive;
 use crate::shard_map::topology::Topology;
 use machine::id::Key;
-use machine::{ConnId, CoreId, Parcel, ShardInfo, WallTime};
+use machine::{ConnId, CoreId, Now, Parcel, ShardInfo, WallTime};
 use state::table::Object;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -100,7 +100,7 @@ pub(crate) struct Resumption {
     pub(super) lock: Option<Key>,
     /// The memory use of each new holder.
     pub(super) memory: Arc<[MemoryUse]>,
-    pub(super) now: WallTime,
+    pub(super) now: Now,
 }
 
 /// A message between cores about REPLICAOF.

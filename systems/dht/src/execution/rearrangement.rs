@@ -116,7 +116,7 @@ impl Engine {
                 stores: shares.pop().unwrap_or_default(),
                 lock: transaction.stops.get(core.index()).and_then(|stop| stop.lock),
                 memory: memory.clone(),
-                now: self.now,
+                now: self.clocks(),
             };
             self.outbox
                 .ship(core, Shipment::Rearrangement(RearrangementMessage::Resume(Box::new(resumption))));
@@ -128,7 +128,7 @@ impl Engine {
         Resumption { plan, stores, lock, memory, now }: Resumption,
         cx: &mut impl DhtContext,
     ) {
-        self.advance_time(now);
+        self.adopt_time(now);
         self.stores = stores;
         if plan.to != self.cluster.arrangement() {
             self.cluster.rearrange(plan.to);

@@ -22,13 +22,7 @@ use crate::replication::directive::Directive;
 use crate::shard_map::ShardId;
 use crate::shard_map::slot_ranges::SlotRanges;
 use crate::shard_map::topology::Topology;
-use core::time::Duration;
 use std::sync::Arc;
-
-/// Each log entry carries its leader's time. On a follower, each entry advances the clock that commands see, so that this clock never goes
-/// back after a failover. However, an entry can move that clock at most this far ahead of the machine's own clock. Without the limit, one
-/// leader with a date in the future would stop expiry in the whole cluster until that date.
-const CLOCK_LEAD_MAX: Duration = Duration::from_secs(600);
 
 impl Engine {
     /// Makes this a core of a replicated node. It must be called before the recovery.
@@ -114,9 +108,9 @@ impl Engine {
         let role = self.role.replicated().map(|state| state.role);
         self.journal.is_following = role == Some(RaftRole::Following);
         self.journal.keeps_expired = self.journal.is_following || self.follows_primary();
-        self.journal.are_removals_suspended = self.follows_primary()
-            || self.is_client_paused
-            || matches!(role, Some(RaftRole::Following | RaftRole::Pausing { .. }));
+        let is_read_only = self.journal.keeps_expired || matches!(role, Some(RaftRole::Pausing { .. }));
+        self.journal.are_removals_suspended = is_read_only || self.is_client_paused;
+        self.journal.is_only_paused = self.is_client_paused && !is_read_only;
         if let Some(state) = self.role.replicated() {
             self.journal.term = state.term();
             self.log_state = if self.journal.is_following {
@@ -203,7 +197,7 @@ impl Engine {
                     }
                     self.on_effects_applied(Source::Leader);
                     self.journal.changes += u64::from(!effects.is_empty());
-                    self.advance_time(time.min(cx.wall_time() + CLOCK_LEAD_MAX));
+                    self.adopt_leader_time(time, cx.wall_time());
                 }
                 Directive::BeginCheck { cutoff } => {
                     self.stores.iter_mut().for_each(|store| begin_check(store, cutoff))

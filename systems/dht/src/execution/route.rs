@@ -14,7 +14,7 @@ use crate::keyspace::loan::Loan;
 use crate::keyspace::waiters::WaitToken;
 use crate::protocol::buffer::{Buffer, Mark};
 use crate::protocol::reply::ReplyTo;
-use machine::{CoreId, WallTime};
+use machine::{CoreId, Now};
 use state::Slot;
 
 /// The information that is needed to compute a transaction's route.
@@ -53,7 +53,7 @@ impl Transaction {
             admission: Admission::default(),
             scan_end: 0,
             is_from_cluster_client: false,
-            now: WallTime::default(),
+            now: Now::default(),
             saw_pending_write: false,
             generation: None,
         })

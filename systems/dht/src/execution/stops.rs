@@ -8,6 +8,7 @@ use crate::execution::locks::Access;
 use crate::execution::outbox::Shipment;
 use crate::execution::route::Router;
 use crate::execution::transaction::{Attempt, Order, Purpose, Release, Stop, Transaction};
+use crate::keyspace::Keyspace;
 use crate::message::DhtContext;
 use crate::stats::core_stats::StoreStats;
 use machine::CoreId;
@@ -146,7 +147,9 @@ impl Engine {
 
     pub(super) fn send_on(&mut self, mut transaction: Box<Transaction>) {
         self.stats.counters.forwarded_to_core += 1;
-        transaction.now = transaction.now.max(self.now);
+        if self.clock_read_at >= transaction.now.at {
+            transaction.now = self.clocks();
+        }
         self.outbox.ship(transaction.stops[transaction.next_stop].core, Shipment::Transaction(transaction));
     }
 
@@ -232,12 +235,13 @@ impl Engine {
             let visited = core::mem::replace(stop, stop.unvisited());
             let release = Release {
                 stop: visited,
-                now: self.now,
+                access: transaction.access,
+                now: self.clocks(),
                 has_changed: false,
                 snapshot: None,
                 wakes: Vec::new(),
             };
-            self.release(release, transaction.access);
+            self.release(release);
         }
     }
 
@@ -268,15 +272,21 @@ impl Engine {
     }
 
     pub(super) fn on_release(&mut self, release: Release, cx: &mut impl DhtContext) {
-        let Release { mut stop, now, has_changed, snapshot, wakes } = release;
+        let Release { mut stop, access, now, has_changed, snapshot, wakes } = release;
         let returns_stores = stop.stores.is_some();
-        self.advance_time(now);
+        self.adopt_time(now);
         if let Some(stores) = stop.stores.take() {
             self.stores = *stores;
             self.configure_stores();
             if has_changed {
                 self.journal.add_barrier(None);
             }
+        }
+        if access == Access::Shared && has_changed {
+            // The transaction has found copies expired. The originals must not outlive them, even if the clock has been set back since.
+            let mut keyspace = Keyspace::new(&mut self.stores, &mut self.journal, now.wall);
+            stop.loans.drain(..).for_each(|loan| keyspace.expire_in_all_databases(&loan.key));
+            self.end_removals();
         }
         for loan in &mut stop.loans {
             self.stores.of_slot_mut(loan.slot).accept(loan);
@@ -296,9 +306,10 @@ impl Engine {
         self.run_granted();
     }
 
-    /// Sends a stop's borrowed keys back to the core that owns them. Keys that were only copied are dropped instead.
-    pub(super) fn release(&mut self, mut release: Release, access: Access) {
-        if access == Access::Shared {
+    /// Sends a stop's borrowed keys back to the core that owns them. Keys that were only copied are dropped instead, unless
+    /// some of them have expired.
+    pub(super) fn release(&mut self, mut release: Release) {
+        if release.access == Access::Shared && !release.has_changed {
             release.stop.loans.clear();
         }
         self.outbox.ship(release.stop.core, Shipment::Release(Box::new(release)));

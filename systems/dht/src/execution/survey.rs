@@ -31,7 +31,7 @@ impl Surveys {
         }
     }
 
-    /// Forgets the surveys of stores that have moved.
+    /// Forgets the surveys after the stores have moved or the time has gone back.
     pub(super) fn abandon(&mut self) {
         *self = Self::default();
     }

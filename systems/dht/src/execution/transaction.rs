@@ -22,7 +22,7 @@ use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::ReplyTo;
 use crate::replicaof::batch::Batch;
 use machine::id::Key;
-use machine::{CoreId, Instant, WallTime};
+use machine::{CoreId, Instant, Now, WallTime};
 use state::Slot;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -76,8 +76,8 @@ pub(crate) struct Transaction {
     /// A scan continues in the next store only if that store's number is below this value.
     pub(super) scan_end: u16,
     pub(crate) is_from_cluster_client: bool,
-    /// The latest wall-clock time among the cores that the transaction has visited.
-    pub(super) now: WallTime,
+    /// The most recent reading of the clocks among the cores that the transaction has visited.
+    pub(super) now: Now,
     /// The transaction has borrowed a key with a change that was not durable yet.
     pub(super) saw_pending_write: bool,
     /// On a replicated node, a reference to `MigrationWork::generation` of the core on which the transaction began. That core uses the
@@ -207,7 +207,8 @@ pub(crate) struct Collected {
 #[derive(Debug)]
 pub(crate) struct Release {
     pub(super) stop: Stop,
-    pub(super) now: WallTime,
+    pub(super) access: Access,
+    pub(super) now: Now,
     /// The transaction has changed something.
     pub(super) has_changed: bool,
     pub(super) snapshot: Option<SnapshotStart>,

@@ -78,7 +78,7 @@ impl Keyspace<'_> {
     }
 
     #[inline]
-    fn remove_due_fields(&mut self, key: Key<'_>) -> Result {
+    pub(super) fn remove_due_fields(&mut self, key: Key<'_>) -> Result {
         let now_ms = self.now.millis();
         if self.store(key).may_have_due_fields(key.database, now_ms)
             && !self.journal.keeps_expired

@@ -63,6 +63,8 @@ pub(crate) struct Journal {
     /// While this is set, for example during CLIENT PAUSE, no key is evicted, and expired keys stay in their tables. Commands still treat
     /// those keys as missing.
     pub(crate) are_removals_suspended: bool,
+    /// Set if only CLIENT PAUSE has suspended the removals, so that the log still accepts effects.
+    pub(crate) is_only_paused: bool,
     /// The node is not the leader of its cluster.
     pub(crate) is_following: bool,
     /// Set while this node follows a leader or a Redis primary, which decides when data expires. The node then never removes an expired key
@@ -241,6 +243,7 @@ impl Journal {
         Self {
             is_enabled: self.is_enabled,
             are_removals_suspended: self.are_removals_suspended,
+            is_only_paused: self.is_only_paused,
             keeps_expired: self.keeps_expired,
             events: self.events.fork(),
             notifications: self.notifications,

@@ -55,6 +55,18 @@ impl Keyspace<'_> {
         }
     }
 
+    /// Removes the keys with this name that have expired, and the expired fields of the others.
+    pub(crate) fn expire_in_all_databases(&mut self, name: &[u8]) {
+        let key = self.key(name);
+        for key in self.store(key).databases.numbers().map(|database| key.in_database(database)) {
+            if self.find_for_read(key).is_some()
+                && (!self.journal.are_removals_suspended || self.journal.is_only_paused)
+            {
+                self.remove_due_fields(key).expect("only a hash has due fields");
+            }
+        }
+    }
+
     /// Removes a bounded number of expired keys. A snapshot in progress may miss these keys, which is harmless because they have expired.
     pub(super) fn expire_keys(&mut self, database: u8) {
         if self.journal.are_removals_suspended || self.journal.keeps_expired {

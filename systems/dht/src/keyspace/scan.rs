@@ -1,10 +1,14 @@
 //! The methods for commands that look at all keys: SCAN, KEYS, DBSIZE, RANDOMKEY and the commands that count or list the keys of a slot.
 
 use super::Keyspace;
+use crate::keyspace::databases::BEFORE_ANY_EXPIRY;
 use state::{Entry, Slot};
 
 /// The maximum number of keys that RANDOMKEY draws. If all of them have expired, it scans for a key that has not.
 const DRAWS_MAX: usize = 1024;
+
+/// One command that lists keys removes at most this many expired keys, and leaves the rest to active expiry.
+const REMOVALS_MAX: usize = 4096;
 
 /// A position in the keys of a node.
 ///
@@ -37,7 +41,31 @@ impl From<Cursor> for u64 {
 impl Keyspace<'_> {
     /// Calls `visit` with each key, starting at `cursor`. After `visit` has returned false, it may still be called for a few more keys.
     /// Returns the next cursor, or `None` at the end. A key that exists from the start to the end of a scan is visited exactly once.
-    pub(crate) fn scan(&self, cursor: Cursor, mut visit: impl FnMut(&Entry<'_>) -> bool) -> Option<Cursor> {
+    pub(crate) fn scan(&mut self, cursor: Cursor, visit: impl FnMut(&Entry<'_>) -> bool) -> Option<Cursor> {
+        self.visit_live(visit, |keyspace, visit| keyspace.scan_stored(cursor, visit))
+    }
+
+    /// Passes the live keys that `walk` finds to `visit`. The expired keys are removed, so that they cannot return if the clock is set back.
+    pub(super) fn visit_live<R>(
+        &mut self,
+        mut visit: impl FnMut(&Entry<'_>) -> bool,
+        walk: impl FnOnce(&Self, &mut dyn FnMut(&Entry<'_>) -> bool) -> R,
+    ) -> R {
+        let mut expired = Vec::new();
+        let result = walk(self, &mut |entry| {
+            let is_expired = entry.expiry.is_some_and(|expiry| expiry <= self.now);
+            if is_expired && expired.len() < REMOVALS_MAX {
+                expired.push(entry.key.to_vec());
+            }
+            is_expired || visit(entry)
+        });
+        for name in expired {
+            self.find_for_read(self.key(&name));
+        }
+        result
+    }
+
+    fn scan_stored(&self, cursor: Cursor, mut visit: impl FnMut(&Entry<'_>) -> bool) -> Option<Cursor> {
         let mut goes_on = true;
         for store in self.visible_stores().filter(|store| u64::from(store.id.0) >= cursor.store) {
             let id = u64::from(store.id.0);
@@ -50,7 +78,7 @@ impl Keyspace<'_> {
                     return Some(next);
                 }
                 next.within_slot =
-                    table.scan(slot, next.within_slot, self.now, |entry| goes_on &= visit(&entry));
+                    table.scan(slot, next.within_slot, BEFORE_ANY_EXPIRY, |entry| goes_on &= visit(&entry));
                 if next.within_slot == 0 {
                     let Some(slot) = Slot::new(slot.number() + 1) else { break };
                     next.slot = slot;

@@ -1,6 +1,7 @@
 //! Scans keys in the order of their slots, so that a SCAN can continue on whichever shard owns the next slot.
 
 use super::Keyspace;
+use crate::keyspace::databases::BEFORE_ANY_EXPIRY;
 use state::{Entry, Slot};
 
 /// A SCAN call normally stops between two slots. It may stop inside a slot only after it has visited this many keys of that slot. The
@@ -56,6 +57,14 @@ impl From<SlotCursor> for u64 {
 impl Keyspace<'_> {
     /// Like [`scan`](Self::scan), but also stops at the first slot that this shard does not serve. It needs the stores of all cores.
     pub(crate) fn scan_slots(
+        &mut self,
+        start: SlotCursor,
+        visit: impl FnMut(&Entry<'_>) -> bool,
+    ) -> Option<SlotCursor> {
+        self.visit_live(visit, |keyspace, visit| keyspace.scan_stored_slots(start, visit))
+    }
+
+    fn scan_stored_slots(
         &self,
         start: SlotCursor,
         mut visit: impl FnMut(&Entry<'_>) -> bool,
@@ -71,11 +80,15 @@ impl Keyspace<'_> {
                 if (slot, table) == (start.slot, start.table) { start.within_slot } else { 0 };
             let mut visited = 0;
             loop {
-                within_slot =
-                    store.databases.table(self.database).scan(slot, within_slot, self.now, |entry| {
+                within_slot = store.databases.table(self.database).scan(
+                    slot,
+                    within_slot,
+                    BEFORE_ANY_EXPIRY,
+                    |entry| {
                         visited += 1;
                         goes_on &= visit(&entry);
-                    });
+                    },
+                );
                 if within_slot == 0 {
                     break;
                 }

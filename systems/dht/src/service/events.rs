@@ -8,7 +8,7 @@ impl DhtCore {
     /// deliver the shipments that it addresses to its own core.
     #[inline]
     pub(super) fn on_event<C: DhtContext>(&mut self, cx: &mut C, handle: impl FnOnce(&mut Self, &mut C)) {
-        self.engine.advance_time(cx.wall_time());
+        self.engine.follow_clock(cx.clocks());
         handle(self, cx);
         self.deliver_own_shipments(cx);
         if self.checks_invariants {
@@ -19,7 +19,7 @@ impl DhtCore {
     /// Ends a turn. Each phase depends on those before it, for the reasons that their comments give.
     #[inline]
     pub(super) fn end_turn(&mut self, cx: &mut impl DhtContext) {
-        self.engine.advance_time(cx.wall_time());
+        self.engine.follow_clock(cx.clocks());
         self.start_background_work(cx);
         self.clean_up_after_clients(cx);
         self.send_output(cx);

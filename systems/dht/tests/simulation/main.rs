@@ -2,6 +2,7 @@
 //! compile the simulated service again.
 
 mod against_model;
+mod clocks;
 mod cluster;
 mod concurrent;
 #[path = "../../../../fuzz/src/corpus_files.rs"]

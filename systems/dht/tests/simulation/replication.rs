@@ -5,6 +5,7 @@
 //! To test a hundred times as many seeds, run `RINGWISE_SEEDS=100x cargo test -p dht --test simulation replication::`.
 
 mod clients;
+mod clocks;
 mod cluster;
 mod disks;
 mod faults;
