@@ -9,6 +9,8 @@
 
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod clock_steps;
 pub mod hash;
 pub mod placement;
 pub mod queue;

@@ -41,6 +41,7 @@ use pipelines::Watches;
 use record::Record;
 use recovery::Recovery;
 use snapshot::Snapshot;
+use state::clock_steps::ClockSteps;
 use state::queue::{Keys, Lost, State};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -87,6 +88,7 @@ pub(crate) struct Store {
     refused: (usize, Option<Instant>),
     /// Maps each idempotency key to its task.
     idempotency_keys: Keys<Uuid>,
+    clock_steps: ClockSteps,
     pub log: Log,
     snapshot: Snapshot,
     recovery: Recovery,
@@ -113,6 +115,7 @@ impl Store {
             worker_kinds: WorkerKinds::new(cx.shard().cores, matches!(config.workers, Workers::Local(_))),
             refused: (0, None),
             idempotency_keys: Keys::new(),
+            clock_steps: ClockSteps::default(),
             log: Log::new(config.is_durable),
             snapshot: Snapshot::default(),
             recovery: Recovery::default(),
@@ -129,9 +132,16 @@ impl Store {
     }
 
     /// Looks up the task of an idempotency key.
-    pub(crate) fn task_of_key(&mut self, key: &[u8], now: WallTime) -> Option<Uuid> {
-        self.idempotency_keys.forget(now, KEY_TTL, KEYS_MAX);
+    pub(crate) fn task_of_key(&mut self, key: &[u8], now: Now) -> Option<Uuid> {
+        self.forget_old_keys(now);
         self.idempotency_keys.get(key)
+    }
+
+    /// After a step of the clock, the ages of the idempotency keys are unknown, so only their number is limited.
+    fn forget_old_keys(&mut self, now: Now) {
+        self.clock_steps.observe(now);
+        let time = if self.clock_steps.is_steady_for(KEY_TTL) { now.wall } else { WallTime::default() };
+        self.idempotency_keys.forget(time, KEY_TTL, KEYS_MAX);
     }
 
     /// Returns the task IDs for a request that submits `count` calls. They are derived from the first task's ID, which is `first` or else a

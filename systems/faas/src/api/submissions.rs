@@ -155,7 +155,7 @@ impl Api {
         store: &mut Store,
         cx: &impl Cx,
     ) -> (Vec<Uuid>, Part, BTreeMap<CoreId, Part>) {
-        let known = key.and_then(|key| store.task_of_key(key, cx.wall_time()));
+        let known = key.and_then(|key| store.task_of_key(key, cx.clocks()));
         let mut local = Part::default();
         let mut ids: Vec<Uuid> = calls.iter().map_while(|call| call.id).collect();
         let digest = key.and_then(|_| digest_of_ids(&calls));

@@ -9,8 +9,8 @@
 //! Watches are not logged. After a restart, each core rebuilds them from its tasks, and no core evicts anything until
 //! all cores have done so.
 
+use super::Store;
 use super::record::Record;
-use super::{KEY_TTL, KEYS_MAX, Store};
 use crate::data::{hashes, ids};
 use crate::message::{ArchivedPipelineMessage, Message, PipelineMessage, SubmissionMessage, pack, unpack};
 use crate::tasks::{Outcome, TaskOutput, TaskResult};
@@ -65,7 +65,7 @@ impl Store {
     /// Eviction waits while the end of a task may be about to release inputs. Those inputs are older than the results that would be
     /// evicted now, and evicting them may free enough space.
     pub(crate) fn expire_results(&mut self, cx: &mut impl Context) -> Option<Instant> {
-        self.idempotency_keys.forget(cx.wall_time(), KEY_TTL, KEYS_MAX);
+        self.forget_old_keys(cx.clocks());
         let Watches { by_task, in_flight, postponed, postpones_eviction, .. } = &mut self.watches;
         let has_unused = self.tasks.inputs.has_unused();
         let is_settling =

@@ -34,6 +34,7 @@ pub(super) const SOURCE: &str = concat!(
     include_str!("lua/exchange.lua"),
     block!("lua/queries.lua"),
     include_str!("lua/probe.lua"),
+    include_str!("lua/clock.lua"),
     include_str!("lua/main.lua"),
 );
 

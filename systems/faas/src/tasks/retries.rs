@@ -47,9 +47,7 @@ impl Tasks {
         if task.retried >= options.retries {
             return None;
         }
-        let doubled = Duration::from_millis(options.retry_delay_ms.into())
-            .saturating_mul(1_u32 << task.retried.min(20))
-            .min(RETRY_DELAY_MAX);
+        let doubled = backoff(options.retry_delay_ms, task.retried);
         if !self.queue.postpone(item, attempt.number, holder, now.at + doubled) {
             return None;
         }
@@ -69,11 +67,15 @@ impl Tasks {
         }
     }
 
-    /// Delays a ready task until its `not_before` time.
+    /// Delays a ready task until its `not_before` time, but for no longer than its whole delay, because the clock may have been set back.
     pub(crate) fn pause(&mut self, id: Uuid, now: Now) {
         let Some(item) = self.queue_key(id) else { return };
-        let not_before = self.get(id).map_or(0, |task| task.not_before);
-        let left = Duration::from_micros(not_before.saturating_sub(now.wall.micros()));
+        let Some(task) = self.get(id) else { return };
+        let whole = match task.retried.checked_sub(1) {
+            Some(earlier) => backoff(task.call.options.retry_delay_ms, earlier),
+            None => Duration::from_millis(task.call.options.delay_ms.into()),
+        };
+        let left = Duration::from_micros(task.not_before.saturating_sub(now.wall.micros())).min(whole);
         if !left.is_zero() {
             self.queue.delay(item, now.at + left);
         }
@@ -134,6 +136,11 @@ impl Tasks {
         let attempts = task.attempts;
         self.queue.resume(item, attempts, used.unwrap_or(self.queue.tried(item)));
     }
+}
+
+/// Returns the delay before the retry that follows `retried` earlier retries.
+fn backoff(retry_delay_ms: u32, retried: u16) -> Duration {
+    Duration::from_millis(retry_delay_ms.into()).saturating_mul(1_u32 << retried.min(20)).min(RETRY_DELAY_MAX)
 }
 
 /// Returns the error of a task that has used up its attempts.

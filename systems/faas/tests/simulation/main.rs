@@ -3,6 +3,7 @@
 //! no response to a client may be undone.
 
 mod between_cores;
+mod clocks;
 mod data;
 mod data_files;
 mod fairness;

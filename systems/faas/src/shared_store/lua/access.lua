@@ -2,7 +2,7 @@
 --
 -- The files of this directory are joined into one script, in the order that script.rs lists. Each file begins with
 -- the keys that it owns. All keys start with the same prefix, which has a hash tag. Times are Unix microseconds by the
--- store's clock, and durations are microseconds.
+-- store's clock, as corrected by clock.lua, and durations are microseconds.
 --
 --   totals   hash: the format version, sequence numbers, and the counts and sizes of all tasks
 
@@ -264,6 +264,16 @@ end
 local function next_time()
   totals.last_time = math.max(now, totals.last_time + 1)
   return totals.last_time
+end
+
+-- Converts a time to the store's own clock. A time of 0, which means never, stays 0.
+local function wall_time(time)
+  return time > 0 and time - totals.set_back or 0
+end
+
+-- Returns the end of a retention period that began at `since`.
+local function kept_until(since, ttl)
+  return math.max(since, totals.resumed_at) + ttl
 end
 
 local function next_sequence()

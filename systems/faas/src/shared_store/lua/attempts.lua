@@ -88,7 +88,7 @@ function reports.detached(task, attempt)
   if is_held(task, attempt) then
     dequeue(task)
     hold(task, attempt, 'detached:' .. caller)
-    write('ZADD', 'leases', now + limits.resume_grace, task.holder)
+    write('ZADD', 'leases', wall_time(now) + limits.resume_grace, task.holder)
   end
 end
 

@@ -9,7 +9,7 @@
 local LAST_CHANCE = 0.2 * SECOND
 
 local function live_dispatchers()
-  return call('ZRANGEBYSCORE', 'leases', now, '+inf')
+  return call('ZRANGEBYSCORE', 'leases', wall_time(now), '+inf')
 end
 
 -- Returns a JSON list of the kinds of workers for each dispatcher.
@@ -25,14 +25,14 @@ end
 -- Requeues the tasks of the dispatcher whose lease expired first. Their attempts do not count as lost.
 local function expire_lease(not_before)
   local holder, expiry = lowest('leases')
-  local at = holder and math.max(expiry, not_before) or math.huge
+  local at = holder and math.max(expiry + totals.set_back, not_before) or math.huge
   remind(at)
   if at > now or holder == caller then
     return
   end
   call('HDEL', 'worker_lists', holder)
   if call('HDEL', 'dispatchers', holder) == 1 then
-    return write('ZADD', 'leases', now + LAST_CHANCE, holder)
+    return write('ZADD', 'leases', wall_time(now) + LAST_CHANCE, holder)
   end
   local ids = prefetch_tasks(call('SPOP', 'held:' .. holder, STEP))
   for _, id in ipairs(ids) do
@@ -112,7 +112,7 @@ function operations.exchange()
     reply = { 'diverged', refused, held_attempts() }
   end
   local is_busy = call('EXISTS', 'held:' .. caller) == 1
-  write('ZADD', 'leases', now + (is_busy and request.lease or request.idle_lease), caller)
+  write('ZADD', 'leases', wall_time(now) + (is_busy and request.lease or request.idle_lease), caller)
   return reply
 end
 

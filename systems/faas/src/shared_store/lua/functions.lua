@@ -66,7 +66,7 @@ local function evict_functions(count, bytes_max)
   local evicted = 0
   for _ = 1, math.min(STEP, totals.functions) do
     local id, used = lowest('function_use')
-    if not id or (evicted >= count and function_bytes() <= bytes_max and used + FUNCTION_TTL > now) then
+    if not id or (evicted >= count and function_bytes() <= bytes_max and kept_until(used, FUNCTION_TTL) > now) then
       break
     elseif function_uses[id].tasks > 0 then
       mark_used(id)

@@ -20,7 +20,11 @@ elseif totals.format ~= FORMAT then
     .. FORMAT .. ': upgrade this service, or give it another key prefix')
 end
 
+local has_stepped = follow_clock()
 local reply = operations[operation]()
+if has_stepped then
+  ignore_memory_limit()
+end
 close_empty_lanes()
 flush_tasks()
 flush_keys()

@@ -6,10 +6,12 @@ local RESULT_HEAD_BYTES = 4100
 
 local function describe_task(task)
   local head = HAS_ENDED[task.state] and call('GETRANGE', 'result:' .. task.id, 0, RESULT_HEAD_BYTES)
+  local delayed_until = task.state == 'delayed' and tonumber(call('ZSCORE', 'delayed', task.id))
   return {
     task.id, shown_state(task), head or false, task.extra.cause or false, task.function_id, function_name(task.function_id),
-    task.attempts, task.accepted, task.sent, task.ended, group_of(task) and task.extra.group_name or false,
-    now, task.state == 'delayed' and tonumber(call('ZSCORE', 'delayed', task.id)) or false,
+    task.attempts, wall_time(task.accepted), wall_time(task.sent), wall_time(task.ended),
+    group_of(task) and task.extra.group_name or false,
+    wall_time(now), delayed_until and wall_time(delayed_until) or false,
   }
 end
 

@@ -66,9 +66,9 @@ local function trim_results(is_store_full)
     if not oldest then
       return
     end
-    local victim = since + limits.result_ttl <= now and oldest or pick_result(count - evicted, oldest)
+    local victim = kept_until(since, limits.result_ttl) <= now and oldest or pick_result(count - evicted, oldest)
     if not victim then
-      return remind(since + limits.result_ttl)
+      return remind(kept_until(since, limits.result_ttl))
     end
     evict_result(victim)
   end
@@ -148,7 +148,7 @@ local function trim_data(is_store_full)
   local searched = 0
   for _ = 1, STEP do
     local id, since = lowest('unused_data')
-    local at = id and since + ((is_store_full or is_data_full()) and 0 or limits.result_ttl) or math.huge
+    local at = id and ((is_store_full or is_data_full()) and since or kept_until(since, limits.result_ttl)) or math.huge
     if at < next_time() then
       remove_data(id)
     elseif searched >= STEP then

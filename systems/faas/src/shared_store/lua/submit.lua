@@ -12,7 +12,7 @@ function trim.receipts()
   end
   for _ = 1, STEP do
     local key, since = lowest('receipt_times')
-    if not key or (since + RECEIPT_TTL > now and totals.receipts <= RECEIPTS_MAX) then
+    if not key or (kept_until(since, RECEIPT_TTL) > now and totals.receipts <= RECEIPTS_MAX) then
       return
     end
     call('ZREM', 'receipt_times', key)
