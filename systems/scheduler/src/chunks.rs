@@ -18,8 +18,9 @@ use crate::state_machine::JobStore;
 use crate::state_machine::files::{FileOperation, UploadedChunk};
 use copies::{Copies, FETCHES_MAX, Outcome};
 use core::time::Duration;
-use machine::{Blob, BlobEvent, ConnId, Context, Metrics, Parcel};
+use machine::{Blob, BlobEvent, ConnId, Context, Metrics, Parcel, WallTime};
 use repair::Repair;
+use state::clock_steps::ClockSteps;
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use sweep::Sweeper;
@@ -258,6 +259,7 @@ impl ChunkStore {
         &mut self,
         store: &JobStore,
         is_leader: bool,
+        clock: (WallTime, &ClockSteps),
         cx: &mut impl Context,
     ) -> Option<ChunkMessage> {
         // List the disk even if the catalog is empty, because garbage may remain from before a restart.
@@ -265,7 +267,7 @@ impl ChunkStore {
             self.copies.request_list(cx);
         }
         let missing = self.repair.missing.len();
-        self.operations.extend(self.sweeper.tick(store, (&mut self.copies, missing), is_leader, cx));
+        self.operations.extend(self.sweeper.tick(store, (&mut self.copies, missing), is_leader, clock, cx));
         (store.topics.files.chunk_count() > 0).then(|| ChunkMessage::Complete(self.repair.complete_index()))
     }
 

@@ -102,6 +102,8 @@ pub(crate) struct Leader {
     /// has room for it, although some worker still has room for smaller jobs.
     passed_since: BTreeMap<Demand, Instant>,
     purge_at: Instant,
+    /// This is false after a step of the cluster's time, which can make new results look old.
+    pub(crate) are_ages_known: bool,
     /// The last value of the job store's clock, in Unix milliseconds, and the time at which this leader first saw that value.
     store_clock: (u64, Instant),
 }
@@ -125,6 +127,7 @@ impl Leader {
             backing_off: BTreeMap::new(),
             passed_since: BTreeMap::new(),
             purge_at: now,
+            are_ages_known: true,
             store_clock: (0, now),
         }
     }
@@ -357,7 +360,7 @@ impl Leader {
         }
         let now_ms = store.now_ms() + now.since(self.store_clock.1).as_millis() as u64;
         let before_ms = now_ms.saturating_sub(result_ttl.as_millis() as u64);
-        if store.oldest_end_ms().is_some_and(|oldest| oldest < before_ms) {
+        if self.are_ages_known && store.oldest_end_ms().is_some_and(|oldest| oldest < before_ms) {
             actions.push(Action::Propose(Change::Purged { before_ms }));
         }
     }

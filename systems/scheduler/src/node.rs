@@ -56,6 +56,7 @@ use reconfiguration::Reconfiguration;
 use requests::PendingReads;
 use schedules::ScheduleTimer;
 use shutdown::Shutdown;
+use state::clock_steps::ClockSteps;
 use std::collections::BTreeMap;
 use storage::Storage;
 use web::RequestId;
@@ -125,6 +126,8 @@ pub struct Node {
     ticked_at: Instant,
     /// A recent wall-clock time, in Unix milliseconds. It is used only for display.
     wall_ms: u64,
+    /// The steps of the cluster's time.
+    clock_steps: ClockSteps,
     logs: Logs,
     /// Whether the node is simulating a crash, which a user can request with `/stop`.
     pub(crate) is_stopped: bool,
@@ -179,6 +182,7 @@ impl Node {
             heartbeats: 0,
             ticked_at: Instant::ZERO,
             wall_ms: 0,
+            clock_steps: ClockSteps::default(),
             logs: Logs::default(),
             is_stopped: false,
             shutdown: None,

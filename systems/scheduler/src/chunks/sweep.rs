@@ -10,9 +10,10 @@
 use super::copies::Copies;
 use crate::file_set::Digest;
 use crate::state_machine::JobStore;
-use crate::state_machine::files::FileOperation;
+use crate::state_machine::files::{FileOperation, UPLOAD_IDLE_MS};
 use core::time::Duration;
-use machine::{Context, Instant};
+use machine::{Context, Instant, WallTime};
+use state::clock_steps::ClockSteps;
 use std::collections::BTreeSet;
 
 /// The interval between searches for garbage is the result TTL, clamped to this range.
@@ -52,29 +53,39 @@ impl Sweeper {
         self.candidates.remove(&digest);
     }
 
-    /// Returns the operation to propose. `missing` is the number of the catalog's chunks that this node lacks.
+    /// Returns the operation to propose. `missing` is the number of the catalog's chunks that this node lacks, and `time` is the
+    /// cluster's time.
     pub(super) fn tick(
         &mut self,
         store: &JobStore,
         (copies, missing): (&mut Copies, usize),
         is_leader: bool,
+        (time, steps): (WallTime, &ClockSteps),
         cx: &mut impl Context,
     ) -> Option<FileOperation> {
         let catalog = &store.topics.files;
         let is_garbage =
             |digest, copies: &Copies| catalog.index_of(digest).is_none() && !copies.is_in_use(digest);
         let keep_ms = self.result_ttl.clamp(UNUSED_KEPT_FOR[0], UNUSED_KEPT_FOR[1]).as_millis() as u64;
+        let has_expired = || store.expired_files(time.millis(), keep_ms) != Default::default();
         if !self.is_pending && self.candidates.is_empty() && cx.now() >= self.next_search {
             self.next_search = cx.now() + self.result_ttl.clamp(SEARCH_EVERY[0], SEARCH_EVERY[1]);
             if copies.present.len() + missing > catalog.chunk_count() {
                 self.candidates =
                     copies.present.iter().copied().filter(|digest| is_garbage(*digest, copies)).collect();
             }
-            let has_expired = || store.expired_files(cx.wall_time().millis(), keep_ms) != Default::default();
             self.is_pending = !self.candidates.is_empty() || (is_leader && has_expired());
             self.token = self.token.wrapping_add(1);
         }
         self.is_pending &= catalog.sweeps.get(&self.node) != Some(&self.token);
+        // After a step of the clock, a sweep would also drop the uploads in progress and the inputs that have just been uploaded.
+        if self.is_pending
+            && !steps.is_steady_for(Duration::from_millis(keep_ms.max(UPLOAD_IDLE_MS)))
+            && has_expired()
+        {
+            self.is_pending = false;
+            self.candidates.clear();
+        }
         if self.is_pending {
             return Some(FileOperation::Sweep { node: self.node, token: self.token, keep_ms });
         }

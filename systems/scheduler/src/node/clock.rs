@@ -5,7 +5,7 @@
 
 use super::Node;
 use core::time::Duration;
-use machine::Now;
+use machine::{Now, WallTime};
 
 /// Once a peer's clock reading is this old, it is used only to break ties. Peers send a reading with each heartbeat.
 const READING_TTL: Duration = Duration::from_secs(3);
@@ -39,6 +39,14 @@ impl Node {
         // If there are still two middle readings, use the earlier. A slow clock is safer, because it only delays scheduled jobs.
         let median_ms = readings[(readings.len() - 1) / 2];
         Some(if own_ms.abs_diff(median_ms) <= TOLERANCE_MS { own_ms } else { median_ms })
+    }
+
+    /// Returns `now` with the [cluster's time](Self::cluster_time_ms), and brings `clock_steps` up to date.
+    pub(super) fn observe_cluster_time(&mut self, now: Now) -> Now {
+        let Some(agreed_ms) = self.agreed_time_ms(now) else { return now };
+        let agreed = Now { wall: WallTime::from_millis(agreed_ms), ..now };
+        self.clock_steps.observe(agreed);
+        agreed
     }
 
     /// Returns the cluster's time in Unix milliseconds if it is known, and this node's time otherwise.

@@ -87,7 +87,8 @@ impl Node {
     pub(super) fn tick_files(&mut self, cx: &mut impl Cx) {
         let now = cx.now();
         self.chunks.forget_unreachable(|node| self.peers.get(&node).is_some_and(|peer| peer.is_alive(now)));
-        let report = self.chunks.tick(&self.store, self.leader.is_some(), cx);
+        let time = self.observe_cluster_time(cx.clocks()).wall;
+        let report = self.chunks.tick(&self.store, self.leader.is_some(), (time, &self.clock_steps), cx);
         self.chunks.messages.extend(self.raft.leader().map(|leader| leader.0).zip(report));
         if self.copy_goal.version != self.member_list().version {
             self.copy_goal = CopyGoal { version: self.member_list().version, index: self.store.applied() };

@@ -82,7 +82,7 @@ impl Node {
                 "the features of this release are off until {name} has been upgraded or removed"
             ));
         }
-        let is_old = |at_ms: u64| now.wall.millis().saturating_sub(at_ms) >= UNDELIVERED_MS;
+        let is_old = |at_ms: u64| self.cluster_time_ms(now).saturating_sub(at_ms) >= UNDELIVERED_MS;
         let slow = self.store.slow_runs().take(SLOW_RUNS_MAX);
         problems.extend(slow.map(|run| format!("the run {} of {} takes too long", run.id, run.name)));
         let failures = &self.webhooks.failures;

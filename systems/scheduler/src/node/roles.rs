@@ -22,6 +22,7 @@ impl Node {
         self.raise_alarms(cx.clocks());
         self.deliver_notifications(cx);
         let is_full = self.storage.is_full;
+        let clocks = self.observe_cluster_time(cx.clocks());
         if let Some(leader) = self.leader.as_mut().filter(|_| !is_full) {
             let me = self.me.node.0;
             let takes_jobs = |node: u16| match self.peers.get(&node) {
@@ -37,7 +38,8 @@ impl Node {
             };
             let is_ready = |node| takes_jobs(node) && is_registered(node);
             leader.may_forget = self.storage.is_deferring();
-            let actions = leader.step(cx.clocks(), &self.store, is_ready, self.config.result_ttl);
+            leader.are_ages_known = self.clock_steps.is_steady_for(self.config.result_ttl);
+            let actions = leader.step(clocks, &self.store, is_ready, self.config.result_ttl);
             for action in actions {
                 self.carry_out(action, cx);
             }

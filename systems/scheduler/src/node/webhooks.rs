@@ -171,7 +171,8 @@ impl Node {
                 .failures
                 .insert(webhook.clone(), (now.at, format!("{target}{}: {why}", subject.unwrap_or_default())));
         }
-        if is_refused || now.wall.millis().saturating_sub(*at_ms) >= AGE_MAX_MS {
+        let is_old = self.observe_cluster_time(now).wall.millis().saturating_sub(*at_ms) >= AGE_MAX_MS;
+        if is_refused || (is_old && self.clock_steps.is_steady_for(Duration::from_millis(AGE_MAX_MS))) {
             self.log(&format!("Notification {number} ({target}) is dropped: {why}"));
             return self.settle(now.at, notification, false);
         }

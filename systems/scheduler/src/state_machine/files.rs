@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// An upload is dropped if it gains no chunk for this long.
-const UPLOAD_IDLE_MS: u64 = 15 * 60 * 1000;
+pub(crate) const UPLOAD_IDLE_MS: u64 = 15 * 60 * 1000;
 
 /// The maximum number of chunks in all sets and uploads, which allows up to 2 TiB. It bounds the catalog's memory.
 const REFERENCES_MAX: usize = 2 << 20;

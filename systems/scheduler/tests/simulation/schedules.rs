@@ -1,5 +1,6 @@
 //! Tests named jobs and their cron schedules on a simulated cluster, through the HTTP API.
 
+mod clocks;
 mod definitions;
 mod harness;
 mod oracle;

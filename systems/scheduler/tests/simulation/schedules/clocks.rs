@@ -1,0 +1,52 @@
+//! Steps of the wall clocks of one node or of all nodes.
+
+use super::harness::{Harness, MINUTE, NODES, job};
+use machine::BlobKey;
+use scheduler::job::{JobId, JobState};
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
+use sim::{Counts, for_seeds};
+
+#[test]
+fn clock_steps_lose_no_job_result_or_upload_and_stall_no_schedule() {
+    let mut counts = Counts::new();
+    for_seeds(12, |seed| {
+        let mut cluster = Harness::with_nodes(seed, if seed % 2 == 0 { &NODES } else { &NODES[..1] });
+        if seed % 3 == 0 {
+            // The nodes start with wrong clocks, which the next step may correct.
+            cluster.nodes.iter().for_each(|node| cluster.simulation.power_cut(*node));
+            cluster.simulation.step_clocks(cluster.nodes);
+            cluster.settle();
+        }
+        cluster.apply(&json!({"jobs": {"work": job(500)}, "schedules": {"s": {"cron": "* * * * *"}}}));
+        let chunk = BlobKey(Sha256::digest("1").into());
+        let upload = cluster.send("POST", &format!("uploads/1/data/0/{chunk}"), "", &json!(1));
+        cluster.simulation.run_until(|simulation| simulation.received(upload).starts_with(b"HTTP/1.1 200"));
+        let (status, body) = cluster.request("POST", "jobs", &job(5));
+        assert_eq!(status, 201, "{body}");
+        cluster.settle();
+        let ended = body["id"].as_str().and_then(JobId::parse).expect("the job should have an ID");
+        let (running, _) = cluster.start_job("work");
+        let leader = [cluster.leader()];
+        let stepped = if cluster.simulation.workload().below(3) == 0 { &leader } else { cluster.nodes };
+        let by_ms = cluster.simulation.step_clocks(stepped) / 1000;
+        // Old files are searched for once a minute. After a small step back, schedules wait until the clock has caught up.
+        cluster.run(65_000);
+        if cluster.started("s").is_empty() {
+            cluster.run(3 * MINUTE);
+        }
+        let started = cluster.started("s");
+        assert!(
+            !started.is_empty(),
+            "the schedule has stalled after a step of {by_ms} ms: {}",
+            cluster.schedule("s")
+        );
+        assert!(started.is_sorted_by(|one, next| one < next), "an occurrence has run twice");
+        for job in [ended, running].map(|id| cluster.job(id)) {
+            assert_eq!((job.state, job.attempt), (JobState::Finished, 1));
+        }
+        assert!(cluster.simulation.stored_blobs(leader[0]).contains_key(&chunk), "the upload is lost");
+        counts.add(cluster.simulation.counts());
+    });
+    counts.assert_all(&["clock set back", "clock set forward"]);
+}
