@@ -19,15 +19,21 @@ const INTERVAL_DEFAULT: Millis = 6 * 3600 * SECOND;
 pub(super) struct Advice {
     /// A time within the window that the authority has suggested.
     pub(super) renew_at: Option<Millis>,
-    /// When to ask again.
-    pub(super) ask_at: Millis,
+    /// The authority is not asked during this period, which also ends if the clock is set back to a time before it began.
+    pub(super) pause: Range<Millis>,
 }
 
 impl Advice {
     /// Returns the advice for a certificate that has just been issued. Waiting before the first question keeps an authority that wants
     /// every certificate renewed at once from causing a rapid series of orders.
     pub(super) fn for_new_certificate() -> Self {
-        Self { renew_at: None, ask_at: schedule::now() + INTERVAL_DEFAULT }
+        let now = schedule::now();
+        Self { renew_at: None, pause: now..now + INTERVAL_DEFAULT }
+    }
+
+    /// Returns when to ask again, which is `now` at the earliest.
+    pub(super) fn ask_at(&self, now: Millis) -> Millis {
+        if self.pause.contains(&now) { self.pause.end } else { now }
     }
 
     /// Asks the authority. After a failure, the earlier advice stays.
@@ -39,8 +45,8 @@ impl Advice {
             Ok::<_, Error>(account.renewal_info(&id).await?.0.suggested_window)
         });
         let interval = Some(authority.transport.take_retry_after()).filter(|delay| *delay > 0);
-        self.ask_at =
-            schedule::now() + interval.unwrap_or(INTERVAL_DEFAULT).clamp(INTERVAL.start, INTERVAL.end);
+        let now = schedule::now();
+        self.pause = now..now + interval.unwrap_or(INTERVAL_DEFAULT).clamp(INTERVAL.start, INTERVAL.end);
         if let Ok(window) = window {
             let [start, end] = [window.start, window.end].map(|time| time.unix_timestamp() * SECOND);
             // The serial number is random, and selects the same point of the window each time.
@@ -56,4 +62,17 @@ impl Advice {
 pub(super) fn identifier(certificate: &HostCertificate) -> Option<CertificateIdentifier<'static>> {
     let (issuer, serial) = certificate.issuer_and_serial()?;
     Some(CertificateIdentifier::new(issuer.into(), serial.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn authority_is_asked_again_after_the_clock_is_set_back() {
+        let advice = Advice::for_new_certificate();
+        let issued_at = advice.pause.start;
+        assert_eq!(advice.ask_at(issued_at + SECOND), issued_at + INTERVAL_DEFAULT);
+        assert_eq!(advice.ask_at(issued_at / 2), issued_at / 2);
+    }
 }

@@ -48,7 +48,7 @@ impl Host {
 
     pub(super) fn request_retry(&mut self) {
         self.is_retry_requested = true;
-        self.advice.ask_at = 0;
+        self.advice.pause = Range::default();
         self.progress.skip_back_off();
     }
 
@@ -63,7 +63,7 @@ impl Host {
         if self.needs_certificate() {
             self.due_at(now)
         } else {
-            self.due_at(now).min(self.advice.ask_at.max(now))
+            self.due_at(now).min(self.advice.ask_at(now))
         }
     }
 
@@ -86,6 +86,8 @@ impl Host {
     /// Takes the next step, unless another process has already taken it.
     pub(super) fn step(&mut self, authority: &Authority) {
         if let Some(certificate) = self.certificate.as_ref().filter(|_| !self.needs_certificate()) {
+            // Any failures are from a time when a wrong clock made the certificate look due.
+            self.progress = Progress::default();
             return self.advice.update(authority, certificate);
         }
         let failures = self.progress.failures;
