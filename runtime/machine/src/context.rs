@@ -421,6 +421,12 @@ pub trait Context {
     /// durable up to that position.
     fn append_record(&mut self, record: &[u8]) -> LogPosition;
 
+    /// Returns whether the disk is running out of space, so that the service should begin a snapshot now, even if its own schedule does
+    /// not call for one yet. If the service waits, the log may take the space that a snapshot needs. The call is cheap.
+    fn is_snapshot_needed(&self) -> bool {
+        false
+    }
+
     /// Adds a part to the current snapshot, starting a new snapshot if none is in progress.
     fn write_snapshot(&mut self, part: &[u8]);
 

@@ -24,6 +24,7 @@ pub mod child_options;
 pub mod closing;
 pub mod context;
 mod core_call;
+mod disk_use;
 pub mod event;
 #[doc(hidden)]
 pub mod forward;
@@ -55,6 +56,8 @@ pub use buffer_pressure::BufferPressure;
 pub use closing::{Closing, Ending, Progress, Reader};
 pub use context::Context;
 pub use core_call::{ArchivedCoreCall, Caller, CoreCall, CoreCallEvent};
+#[doc(hidden)]
+pub use disk_use::DiskUse;
 pub use event::{
     Address, ChildEvent, Command, Dial, DisconnectReason, Identity, Limit, LinkEvent, Listening, Opened,
     PipeKind, Recovered, Signal, StorageEvent, Tls, User,

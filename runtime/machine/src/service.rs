@@ -63,6 +63,12 @@ pub trait Service: Sized + 'static {
         true
     }
 
+    /// Whether this core acknowledges writes before they are durable. If so, an exit that may have lost records has status 6.
+    #[doc(hidden)]
+    fn acknowledges_early(&self) -> bool {
+        false
+    }
+
     /// Called for each stored snapshot part and log record, after `start` and before any other event.
     fn on_recover(&mut self, stored: Recovered<'_>) {
         missing::<Self>("on_recover", "there is stored data to recover");

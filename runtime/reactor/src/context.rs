@@ -345,6 +345,10 @@ impl<M: Message> Context for CoreContext<M> {
         self.storage.write_snapshot(part);
     }
 
+    fn is_snapshot_needed(&self) -> bool {
+        self.storage.is_snapshot_needed()
+    }
+
     fn snapshot_bytes_free(&self) -> usize {
         self.storage.snapshot_bytes_free()
     }

@@ -57,6 +57,8 @@ pub use supervisor::ProcessSupervisor;
 #[doc(hidden)]
 pub use supervisor::accounts::{Account, with_privilege_in_supervisor};
 pub use wal::WalOptions;
+#[doc(hidden)]
+pub use wal::file_names::damage_of;
 pub use wal::generations::first_snapshot::FirstSnapshot;
 pub use wal::generations::{LogSummary, RecoveryScope, inspect_logs};
 #[doc(hidden)]

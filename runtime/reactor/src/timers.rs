@@ -10,7 +10,7 @@ use machine::{ConnId, Instant, TimerId, Timers};
 pub(crate) enum RuntimeTimer {
     /// Retry accepting after descriptors ran out.
     Accept,
-    /// Retry writing to a full disk.
+    /// Retry writing to a full disk, and do the log's other periodic work.
     Disk,
     Redial,
     /// Time out the oldest request to collect the metrics of all cores.

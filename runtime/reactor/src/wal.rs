@@ -10,7 +10,7 @@
 //!
 //! There are two disk queues, each with at most one operation in flight. The first queue writes records in batches
 //! called *groups* ([`group_commit`]), and clients wait for these writes. The second queue prepares spares and writes
-//! snapshots ([`background_tasks`]).
+//! snapshots ([`background_tasks`]). Beside these queues, the core writes the log's [`watermark`].
 
 mod aligned_blocks;
 mod background_tasks;
@@ -19,36 +19,35 @@ mod current_segment;
 mod directory;
 mod disk_format;
 mod disk_io;
-mod file_names;
+pub(crate) mod file_names;
 pub(crate) mod generations;
 mod group_commit;
+mod opening;
 mod operation;
 pub mod power_cut;
 mod record_reader;
 mod recovery;
 mod segments;
 mod snapshot;
+mod space;
 pub(crate) mod storage;
+mod watermark;
 
 pub use directory::WalOptions;
 pub use disk_format::RECORD_MAX;
+pub use opening::Opening;
 pub use operation::{Operation, WRITE_MAX};
 pub use recovery::Replayed;
 
 use crate::lifecycle::fatal::ExitError;
-use aligned_blocks::BLOCK;
 use background_tasks::{BackgroundTasks, Outcome};
-use current_segment::CurrentSegment;
-use directory::{LogDirectory, LogFile, Segment};
-use disk_format::HEADER;
+use directory::LogDirectory;
 use group_commit::GroupCommit;
 use machine::{LogPosition, Recovered, ShardInfo, StorageEvent};
-use recovery::{FoundLog, FoundSegment, OnRecovered, Source};
-use segments::Segments;
-use std::fs::File;
-use std::io;
-use std::os::unix::fs::FileExt;
+use recovery::Source;
+use space::Space;
 use std::path::Path;
+use watermark::{Watermark, WatermarkWriter};
 
 /// While the disk is full, call [`Log::retry`] at this interval, in milliseconds.
 pub const RETRY_MS: u64 = 250;
@@ -73,6 +72,10 @@ pub struct Log {
     directory: LogDirectory,
     groups: GroupCommit,
     background: BackgroundTasks,
+    watermark: Option<WatermarkWriter>,
+    space: Space,
+    /// The position up to which the durable snapshot covers the log, if there is one.
+    covered: Option<u64>,
     has_failed: bool,
 }
 
@@ -115,55 +118,33 @@ impl Log {
         })
     }
 
-    /// Prepares a recovered log for appending.
-    fn reopen(mut directory: LogDirectory, mut found: FoundLog) -> io::Result<Self> {
-        directory.scan_names()?;
-        // The recovered data may be in the page cache but not yet on the disk, so sync it.
-        for segment in &found.segments {
-            File::open(directory.source.path.join(&segment.name))?.sync_all()?;
-        }
-        directory.remove_unfinished_snapshot();
-        // Remove the damaged files whose records have been rewritten to other segments. The only evidence that a file
-        // has been replaced is a notice (see `disk_format`) in the new segment, and that segment can be deleted after a
-        // later snapshot. The damaged files must therefore be removed while that segment still exists.
-        found.broken.iter().try_for_each(|(name, _)| directory.remove(name))?;
-        directory.file.sync_all()?;
-        let mut spares = Vec::new();
-        for name in &found.spares {
-            let size = std::fs::metadata(directory.source.path.join(name))?.len();
-            if size == directory.segment_bytes && spares.is_empty() {
-                spares.push(directory.open_file(name, size)?);
-            } else {
-                // The spare is incomplete, has the wrong size, or is not needed.
-                directory.remove(name)?;
-            }
-        }
-        let next_number = found.segments.last().map_or(0, |last| last.header.number + 1);
-        let last = found.segments.pop_if(|last| last.header.version == directory.source.version);
-        let last = last.map(|segment| reopen_segment(&directory, &segment)).transpose()?;
-        let mut background = BackgroundTasks::default();
-        let current = match last {
-            Some(last) => last,
-            None => {
-                let file = spares.pop().map_or_else(|| first_file(&mut background, &mut directory), Ok)?;
-                CurrentSegment::new(file, found.end, next_number)
-            }
-        };
-        let earlier = found.segments.into_iter().map(|segment| Segment {
-            base: segment.header.base,
-            name: segment.name,
-            is_given_up: false,
-        });
-        let groups = GroupCommit::new(found.end, Segments { earlier: earlier.collect(), current, spares });
-        Ok(Self { directory, groups, background, has_failed: false })
-    }
-
     /// Appends a record and returns the position after it. If the log has failed, the record is discarded.
     ///
     /// # Panics
     /// Panics if the record is longer than [`RECORD_MAX`].
     pub fn append(&mut self, record: &[u8]) -> LogPosition {
-        LogPosition(self.groups.append(record))
+        let end = self.groups.append(record);
+        if self.space.wants_measurement(end) {
+            self.measure_space();
+        }
+        LogPosition(end)
+    }
+
+    fn measure_space(&mut self) {
+        let free = self.directory.free_bytes().saturating_sub(self.waiting_record_bytes() as u64);
+        self.space.measured(self.groups.end, free);
+    }
+
+    /// Accounts for `bytes` more bytes of the current snapshot, which begins if necessary.
+    fn advance_snapshot(&mut self, bytes: usize) {
+        if !self.space.is_writing_snapshot() {
+            self.measure_space();
+            self.groups.segments.remove_large_spares(&self.directory);
+            // Only whole segments are released, so the snapshot frees the most space if a segment ends here.
+            self.groups.wants_new_segment |= self.space.needs_snapshot;
+            self.space.begin_snapshot();
+        }
+        self.space.advance_snapshot(bytes);
     }
 
     /// Returns the position after the last appended record.
@@ -184,6 +165,7 @@ impl Log {
     /// Panics if the part is longer than [`RECORD_MAX`].
     pub fn write_snapshot(&mut self, part: &[u8]) {
         if !self.has_failed {
+            self.advance_snapshot(part.len());
             self.background.write_snapshot(part);
         }
     }
@@ -195,6 +177,7 @@ impl Log {
     pub fn commit_snapshot(&mut self, upto: LogPosition) {
         assert!(upto.0 <= self.groups.end, "a snapshot cannot cover positions beyond the end of the log");
         if !self.has_failed {
+            self.advance_snapshot(0);
             self.background.commit_snapshot(upto.0);
             self.groups.wants_new_segment = true;
         }
@@ -202,6 +185,7 @@ impl Log {
 
     /// Discards the parts written since the last [`commit_snapshot`](Self::commit_snapshot).
     pub fn abort_snapshot(&mut self) {
+        self.space.abort_snapshot();
         self.background.abort_snapshot(&self.directory);
     }
 
@@ -253,6 +237,48 @@ impl Log {
         self.background.retry();
     }
 
+    /// Whether any work is waiting for [`tick`](Self::tick).
+    fn wants_tick(&self) -> bool {
+        self.wants_retry()
+            || self.holds_records()
+            || self.watermark.as_ref().is_some_and(|writer| writer.is_paused)
+    }
+
+    /// Does the work that is due every [`RETRY_MS`].
+    fn tick(&mut self) {
+        self.retry();
+        self.measure_space();
+        if self.background.is_idle() {
+            self.space.tick();
+        }
+        if let Some(writer) = &mut self.watermark {
+            writer.is_paused = false;
+        }
+    }
+
+    /// Whether records should stay in memory for now, because a snapshot needs the remaining disk space.
+    fn holds_records(&self) -> bool {
+        self.space.holds_records(self.groups.durable, self.groups.end)
+    }
+
+    /// Returns the next write of the watermark, if one is due. No such write may be in flight.
+    fn next_watermark_operation(&mut self, is_exiting: bool) -> Option<Operation<'_>> {
+        let segment = Some(&self.groups.segments.current).filter(|segment| segment.length > 0);
+        let current = Watermark {
+            durable: self.groups.durable,
+            segment: segment.map_or(0, |segment| segment.first_salt),
+            segment_bytes: segment.map_or(0, |segment| segment.file.prewritten),
+            has_snapshot: self.covered.is_some(),
+        };
+        self.watermark.as_mut()?.next_operation(current, is_exiting, &self.directory)
+    }
+
+    fn watermark_completed(&self, result: i32) {
+        if let Some(writer) = &self.watermark {
+            writer.completed(result, &self.directory);
+        }
+    }
+
     /// Returns the next operation of a queue. Returns `None` if an operation is already in flight, the disk is full,
     /// the log has failed, or there is nothing to do.
     pub fn next_operation(&mut self, queue: DiskQueue) -> Option<Operation<'_>> {
@@ -264,7 +290,7 @@ impl Log {
             DiskQueue::Background => {
                 // This runs every turn, so query the free space only if a spare is wanted.
                 let makes_spare = self.groups.wants_spare()
-                    && (self.groups.lacks_segment() || self.directory.has_room_for_spare());
+                    && (self.groups.lacks_segment() || self.directory.spare_bytes() > 0);
                 self.background.next_operation(makes_spare, &mut self.directory)
             }
         }
@@ -280,6 +306,10 @@ impl Log {
             DiskQueue::Records => self.groups.completed(result, &self.directory),
             DiskQueue::Background => self.background_completed(result),
         };
+        if let (Some(StorageEvent::LogDurable(_)), Some(upto)) = (event, self.covered) {
+            // The log may have left a segment that the snapshot covers.
+            self.groups.release(upto, &self.directory);
+        }
         if event == Some(StorageEvent::DiskFailed) {
             self.has_failed = true;
             self.background.fail();
@@ -317,92 +347,18 @@ impl Log {
             Outcome::NoSpare if self.groups.lacks_segment() => Some(self.groups.fail(&self.directory)),
             Outcome::NoSpare => None,
             Outcome::Committed(upto) => {
+                self.covered = Some(upto);
+                self.space.commit_snapshot(upto);
                 self.groups.release(upto, &self.directory);
                 Some(StorageEvent::SnapshotCommitted(LogPosition(upto)))
             }
-            Outcome::Aborted => Some(StorageEvent::SnapshotAborted),
+            Outcome::Aborted => {
+                self.space.abort_snapshot();
+                Some(StorageEvent::SnapshotAborted)
+            }
             Outcome::Failed => Some(self.groups.fail(&self.directory)),
         }
     }
-}
-
-/// A log that has been read but not yet modified.
-#[derive(Debug)]
-pub struct Opening {
-    directory: LogDirectory,
-    found: FoundLog,
-}
-
-impl Opening {
-    /// The first half of [`Log::open`]. It locks and reads the log without modifying it.
-    ///
-    /// # Errors
-    /// The errors of `Log::open`.
-    pub fn read(
-        directory: &Path,
-        shard: ShardInfo,
-        system: &str,
-        version: u32,
-        options: &WalOptions,
-        on_recovered: &mut dyn FnMut(Recovered<'_>),
-    ) -> Result<Self, ExitError> {
-        Self::of(Source::new(directory, shard, system, version), options, &mut |recovered| {
-            on_recovered(recovered);
-            Ok(())
-        })
-    }
-
-    /// Like `read`, but stops as soon as `on_recovered` returns an error.
-    pub(crate) fn of(
-        source: Source,
-        options: &WalOptions,
-        on_recovered: &mut OnRecovered<'_>,
-    ) -> Result<Self, ExitError> {
-        let directory = LogDirectory::open(source, options)?;
-        let found = directory.source.recover(on_recovered)?;
-        Ok(Self { directory, found })
-    }
-
-    /// The second half of [`Log::open`]. It prepares the log for appending.
-    ///
-    /// # Errors
-    /// The errors of `Log::open`.
-    pub fn finish(self) -> Result<(Log, Replayed), ExitError> {
-        let (replayed, path) = (self.found.replayed, self.directory.source.path.clone());
-        let log = Log::reopen(self.directory, self.found);
-        Ok((log.map_err(|error| file_names::unusable(&path, error))?, replayed))
-    }
-}
-
-fn reopen_segment(directory: &LogDirectory, segment: &FoundSegment) -> io::Result<CurrentSegment> {
-    let mut last = vec![0; (segment.length - segment.last_from) as usize];
-    File::open(directory.source.path.join(&segment.name))?.read_exact_at(&mut last, segment.last_from)?;
-    // The prewritten part of a file is the part that can be overwritten without extending the file. Writes cover whole
-    // blocks, so a partial block at the end of the file does not count.
-    let file = directory.open_file(&segment.name, segment.size / BLOCK as u64 * BLOCK as u64)?;
-    debug_assert!(segment.length >= HEADER as u64, "a reopened segment must have a header");
-    Ok(CurrentSegment::reopened(segment, file, last))
-}
-
-/// Creates a log's first file, blocking until the file is durable. If there is enough space, the file is prewritten
-/// with zeros. Otherwise it starts empty and grows with each write.
-fn first_file(background: &mut BackgroundTasks, directory: &mut LogDirectory) -> io::Result<LogFile> {
-    while directory.has_room_for_spare()
-        && let Some(operation) = background.next_operation(true, directory)
-    {
-        let result = operation.perform();
-        match background.completed(result, directory) {
-            Outcome::Spare(file) => return Ok(file),
-            Outcome::Nothing => {}
-            Outcome::NoSpare | Outcome::Committed(_) | Outcome::Aborted | Outcome::Failed => break,
-        }
-    }
-    let name = directory.new_name();
-    let file = directory.create_file(&name)?;
-    directory.note(&calls::Call::Sync(""));
-    directory.file.sync_all()?;
-    directory.note(&calls::Call::Synced(""));
-    Ok(file)
 }
 
 #[cfg(test)]

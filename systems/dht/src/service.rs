@@ -50,13 +50,13 @@ use crate::acl::log::AclLog;
 use crate::broadcast::Broadcaster;
 use crate::clients::Clients;
 use crate::cluster::node_connections::NodeConnections;
-use crate::config::Config;
 use crate::config::access_control::AccessControl;
 use crate::config::encoding_parameters::EncodingParameters;
 use crate::config::replication::Replication;
 use crate::config::settings::Host;
 use crate::config::settings::{FullConfig, Settings};
 use crate::config::tls::TlsSetup;
+use crate::config::{Config, Durability};
 use crate::execution::Engine;
 use crate::execution::checks::CHECK_WORK;
 use crate::execution::outbox::Shipments;
@@ -167,6 +167,10 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
 
     fn appends_records(&self) -> bool {
         self.core.shard.core == SEQUENCER
+    }
+
+    fn acknowledges_early(&self) -> bool {
+        self.core.config.has_data && self.core.config.durability != Durability::Sync
     }
 
     fn on_recover(&mut self, stored: Recovered<'_>) {

@@ -40,6 +40,15 @@ impl Barrier {
         state.given_up.clone().map_or(Ok(()), Err)
     }
 
+    /// Waits for the other cores if this core's step has succeeded, and otherwise aborts the barrier.
+    ///
+    /// # Errors
+    /// Returns the first error of any core.
+    pub(crate) fn pass<T>(&self, step: Result<T, ExitError>) -> Result<T, ExitError> {
+        let value = step.map_err(|error| self.give_up(error.clone()).unwrap_or(error))?;
+        self.wait().map(|()| value)
+    }
+
     /// Aborts the barrier, releases all waiting cores, and returns the reason that they receive. If the barrier is
     /// aborted several times, the first reason is kept. If all cores have already arrived, does nothing and returns
     /// `None`.

@@ -65,12 +65,16 @@ pub(crate) enum MetricsRecipient {
 
 pub(crate) enum CoreReport {
     /// The core has started, and all listeners that its service requested are open.
-    Started,
+    Started {
+        acknowledges_early: bool,
+    },
     NotAccepting,
     /// The service has finished, and all its output has been delivered.
     ShutdownComplete,
     /// The core was stopped before its service completed the shutdown.
     Unfinished(CoreId),
+    /// The core has exited without saving all acknowledged writes.
+    LostWrites(ExitError),
     /// The core's state for the new process of a hot upgrade.
     ExportedState(CoreId, Vec<u8>),
     ReloadRequested(CoreId),

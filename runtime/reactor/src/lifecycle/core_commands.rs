@@ -50,7 +50,9 @@ impl<S: Service> Core<S> {
     pub(crate) fn report_start(&mut self) {
         if !self.cx.lifecycle.is_start_reported && !self.cx.children.is_adopting() {
             self.cx.lifecycle.is_start_reported = true;
-            let _ = self.reports.send(CoreReport::Started);
+            let _ = self
+                .reports
+                .send(CoreReport::Started { acknowledges_early: self.service.acknowledges_early() });
         }
     }
 

@@ -20,7 +20,7 @@ pub const STATUS_MACHINE: u8 = 3;
 pub const STATUS_TAKEN: u8 = 4;
 /// The exit status when stored data is unreadable or belongs to another system.
 pub const STATUS_UNREADABLE: u8 = 5;
-/// The exit status when a service did not complete its shutdown in time.
+/// The exit status when a service did not complete its shutdown in time, or could not save all acknowledged writes.
 pub const STATUS_UNFINISHED: u8 = 6;
 /// The exit status for a bug. Rust uses the same status for a panic.
 pub const STATUS_BUG: u8 = 101;

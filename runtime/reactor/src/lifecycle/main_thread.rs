@@ -6,7 +6,7 @@
 //! signal arrives during that shutdown, the remaining time is limited to the normal shutdown timeout.
 
 use super::commands::{CoreCommand, CoreReport};
-use super::fatal::{self, ExitError};
+use super::fatal::{self, ExitError, STATUS_UNFINISHED};
 use super::restart::Restarter;
 use crate::config::RuntimeConfig;
 use crate::cores::channels::CoreHandles;
@@ -77,6 +77,8 @@ struct State {
     ends_at: Option<Instant>,
     /// Whether SIGTERM or SIGINT has arrived. After a hot upgrade, the shutdown begins without such a signal.
     was_signalled: bool,
+    /// Whether some core acknowledges writes before they are durable.
+    acknowledges_early: bool,
     failure: Option<ExitError>,
     restart_reason: Option<String>,
     /// Whether SIGUSR2 arrived during startup, before every core had reported `Started`. The upgrade then begins after
@@ -84,6 +86,18 @@ struct State {
     /// signal has reason to believe that the process is ready.
     is_upgrade_deferred: bool,
     upgrade: Upgrade,
+}
+
+impl State {
+    /// Ends the process after a second termination signal.
+    fn exit_at_once(&self) -> ! {
+        if self.acknowledges_early {
+            let sentence =
+                "a second signal has ended the shutdown: the latest changes may be lost".to_owned();
+            fatal::exit(ExitError { status: STATUS_UNFINISHED, sentence });
+        }
+        std::process::exit(0)
+    }
 }
 
 #[derive(Default)]
@@ -142,7 +156,7 @@ impl<C: Clone> MainThread<'_, C> {
             self.wait_for_abandoned_cores(is_exiting);
             return Ok(if is_exiting { outcome } else { Outcome::Restart });
         }
-        let unfinished = self.wait_for_cores(state.failure.as_ref(), state.was_signalled);
+        let unfinished = self.wait_for_cores(&mut state);
         match (state.failure, unfinished.first()) {
             (Some(failure), _) => Err(failure),
             (None, Some(core)) if self.config.must_complete => {
@@ -198,7 +212,7 @@ impl<C: Clone> MainThread<'_, C> {
     /// Handles SIGTERM or SIGINT. The first signal requests a graceful shutdown, and the second ends the process immediately.
     fn handle_termination_signal(&self, state: &mut State) -> ControlFlow<()> {
         if std::mem::replace(&mut state.was_signalled, true) {
-            std::process::exit(0);
+            state.exit_at_once();
         }
         match state.ends_at {
             Some(at) => state.ends_at = Some(self.end_sooner(at)),
@@ -214,7 +228,8 @@ impl<C: Clone> MainThread<'_, C> {
 
     fn handle_report(&mut self, report: CoreReport, state: &mut State) -> ControlFlow<()> {
         match report {
-            CoreReport::Started => {
+            CoreReport::Started { acknowledges_early } => {
+                state.acknowledges_early |= acknowledges_early;
                 state.started += 1;
                 if state.started == self.cores.len() {
                     self.hand_over_early_connections();
@@ -249,7 +264,7 @@ impl<C: Clone> MainThread<'_, C> {
                     child.send_state(std::mem::take(&mut upgrade.exported));
                 }
             }
-            CoreReport::Failed(failure) => {
+            CoreReport::Failed(failure) | CoreReport::LostWrites(failure) => {
                 state.failure = Some(failure);
                 return ControlFlow::Break(());
             }
@@ -396,16 +411,17 @@ impl<C: Clone> MainThread<'_, C> {
     /// Waits for all cores to exit, and returns those whose service had not finished. The operator must be able to end
     /// the process even if a core hangs, so a second termination signal makes the process exit without waiting. If a
     /// core has failed, the first signal already has that effect.
-    fn wait_for_cores(&self, failure: Option<&ExitError>, mut was_signalled: bool) -> Vec<CoreId> {
+    fn wait_for_cores(&self, state: &mut State) -> Vec<CoreId> {
         let mut unfinished = Vec::new();
         loop {
             match self.next_event(&Upgrade::default(), None) {
                 Event::AllEnded => return unfinished,
                 Event::Report(CoreReport::Unfinished(core)) => unfinished.push(core),
-                Event::Signal(libc::SIGTERM | libc::SIGINT) => match failure {
+                Event::Report(CoreReport::LostWrites(loss)) => _ = state.failure.get_or_insert(loss),
+                Event::Signal(libc::SIGTERM | libc::SIGINT) => match &state.failure {
                     Some(failure) => fatal::exit(failure.clone()),
-                    None if was_signalled => std::process::exit(0),
-                    None => was_signalled = true,
+                    None if state.was_signalled => state.exit_at_once(),
+                    None => state.was_signalled = true,
                 },
                 Event::Signal(_) | Event::Report(_) | Event::Upgrade(_) | Event::Nothing => {}
             }

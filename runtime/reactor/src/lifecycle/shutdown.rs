@@ -2,6 +2,8 @@
 //! its last turn, the core keeps writing any remaining output and log records for a limited time. It then waits until
 //! the kernel no longer uses the core's buffers.
 
+use super::commands::CoreReport;
+use super::fatal::{ExitError, STATUS_UNFINISHED};
 use super::{Exit, Phase};
 use crate::context::CoreContext;
 use crate::timers::{RuntimeTimer, clock};
@@ -49,14 +51,15 @@ impl<S: Service> Core<S> {
             send_until = send_until.min(shutdown.by);
         }
         self.cx.stall_heartbeats.stop();
-        if self.cx.lifecycle.exit != Exit::Abandoning {
+        let is_graceful = self.cx.lifecycle.exit != Exit::Abandoning;
+        if is_graceful {
+            self.cx.storage.begin_exit();
             self.run_while(|core| {
                 let is_sending = core.cx.connections.has_unsent() && clock::instant() < send_until;
                 let is_syncing = !core.cx.storage.is_done() && clock::instant() < sync_until;
                 is_sending || is_syncing
             });
         }
-        self.cx.storage.warn_of_loss(self.cx.shard.core);
         self.cx.stop_listening();
         self.cx.lifecycle.exit = Exit::Ending;
         self.cx.connections.ids().for_each(|id| self.cx.kill(id));
@@ -65,6 +68,13 @@ impl<S: Service> Core<S> {
             core.cx.storage.is_in_flight()
                 || (!core.cx.connections.is_empty() && clock::instant() < cancel_until)
         });
+        if is_graceful
+            && let Some(sentence) =
+                self.cx.storage.report_loss(self.cx.shard.core, self.service.acknowledges_early())
+        {
+            let _ =
+                self.reports.send(CoreReport::LostWrites(ExitError { status: STATUS_UNFINISHED, sentence }));
+        }
     }
 
     fn run_while(&mut self, mut should_continue: impl FnMut(&Self) -> bool) {

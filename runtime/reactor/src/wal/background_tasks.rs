@@ -2,7 +2,7 @@
 //! filled with zeros that takes over when the current segment (log file) is full. The second is to write snapshots. This work has its own
 //! queue, so writes of log records are never queued behind it.
 
-use super::aligned_blocks::AlignedBlocks;
+use super::aligned_blocks::{AlignedBlocks, BLOCK};
 use super::calls::Call;
 use super::directory::{LogDirectory, LogFile};
 use super::disk_format::FileKind;
@@ -18,6 +18,8 @@ pub(super) struct BackgroundTasks {
     snapshots: VecDeque<Snapshot>,
     /// The spare segment that is being prepared.
     spare: Option<LogFile>,
+    /// The size that `spare` will have.
+    spare_bytes: u64,
     zeros: AlignedBlocks,
     step: Step,
     is_in_flight: bool,
@@ -168,7 +170,7 @@ impl BackgroundTasks {
             Step::Idle => unreachable!("a step was chosen"),
             Step::SpareWrite => {
                 let spare = self.spare.as_ref().expect("a spare is being prepared");
-                let left = (directory.segment_bytes - spare.prewritten) as usize;
+                let left = (self.spare_bytes - spare.prewritten) as usize;
                 let bytes = &self.zeros.whole()[..left.min(self.zeros.len())];
                 directory.note(&Call::Write(&spare.name, spare.prewritten, bytes));
                 let fd = spare.descriptor.as_raw_fd();
@@ -207,6 +209,7 @@ impl BackgroundTasks {
             match directory.create_file(&name) {
                 Ok(file) => {
                     self.spare = Some(file);
+                    self.spare_bytes = directory.spare_bytes().max(BLOCK as u64);
                     self.zeros = AlignedBlocks::zeros(WRITE_MAX);
                     return Some(Step::SpareWrite);
                 }
@@ -225,6 +228,7 @@ impl BackgroundTasks {
                     return None;
                 }
             }
+            snapshot.salt = directory.salt();
             snapshot.in_flight.extend(directory.header(FileKind::Snapshot, 0, snapshot.salt, 0));
         }
         if step == Step::SnapshotWrite {
@@ -328,7 +332,7 @@ impl BackgroundTasks {
         let written = check_write(result)? as u64;
         directory.note(&Call::Wrote(&spare.name, written, false));
         spare.prewritten += written;
-        if spare.prewritten >= directory.segment_bytes {
+        if spare.prewritten >= self.spare_bytes {
             self.step = Step::SpareSync;
         }
         Ok(())

@@ -6,7 +6,7 @@
 //! block are therefore kept in memory, so that they can be rewritten to another segment.
 
 use super::aligned_blocks::BLOCK;
-use super::directory::{LogFile, random_salt};
+use super::directory::LogFile;
 use super::disk_format::{HEADER, Header, PREFIX, record_at};
 use super::recovery::FoundSegment;
 
@@ -21,6 +21,8 @@ pub(super) struct CurrentSegment {
     /// The log position of the segment's first record.
     pub(super) base: u64,
     pub(super) number: u32,
+    /// The salt in the header. Both salts of a new segment are chosen when its header is written.
+    pub(super) first_salt: u64,
     /// The salt for the next record's checksum.
     pub(super) salt: u64,
     /// The number of valid bytes, including the header. It is 0 until the header has been written.
@@ -33,13 +35,21 @@ pub(super) struct CurrentSegment {
 impl CurrentSegment {
     /// Starts an empty segment.
     pub(super) fn new(file: LogFile, base: u64, number: u32) -> Self {
-        Self { file, base, number, salt: random_salt(), length: 0, last: Vec::new() }
+        Self { file, base, number, first_salt: 0, salt: 0, length: 0, last: Vec::new() }
     }
 
     /// Continues an existing segment whose tail is `last`.
     pub(super) fn reopened(found: &FoundSegment, file: LogFile, last: Vec<u8>) -> Self {
         let Header { base, number, .. } = found.header;
-        Self { file, base, number, salt: found.salt, length: found.length, last }
+        Self {
+            file,
+            base,
+            number,
+            first_salt: found.header.salt,
+            salt: found.salt,
+            length: found.length,
+            last,
+        }
     }
 
     /// The offset of the block in which the next record begins.

@@ -5,6 +5,7 @@
 //!   no file metadata that a sync would have to wait for.
 //! - `core-N.snapshot` is the last complete snapshot.
 //! - `core-N.snapshot.new` is a snapshot that is being written.
+//! - `core-N.watermark` records [how far the log is durable](super::watermark).
 //!
 //! A `.log` file is never renamed. Its header, and not its name, determines whether it is a segment and where it
 //! belongs in the log. The directory therefore does not change when a spare becomes a segment, or when an obsolete segment is reused as a
@@ -12,7 +13,7 @@
 
 use super::aligned_blocks::{BLOCK, supports_direct_writes};
 use super::calls::{Call, Calls};
-use super::disk_format::{FileKind, HEADER, Header};
+use super::disk_format::{FileKind, HEADER, Header, watermarked};
 use super::file_names::{segment_name, segment_names, serial_of, snapshot_name, unusable};
 use super::operation::{DiskError, file_error};
 use super::recovery::Source;
@@ -26,6 +27,9 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+/// A spare takes at most this fraction of the free space, so that a small disk gets small segments.
+const SPARE_DIVISOR: u64 = 8;
+
 /// The location and identity of a core's log files.
 #[derive(Debug)]
 pub(super) struct LogDirectory {
@@ -34,8 +38,11 @@ pub(super) struct LogDirectory {
     pub(super) source: Source,
     /// The name of a snapshot that is being written.
     pub(super) new_snapshot: String,
-    /// The size to which a segment is prewritten, in bytes.
+    /// The size to which a segment is prewritten on a large disk, in bytes.
     pub(super) segment_bytes: u64,
+    /// The number of logs that grow in this directory.
+    pub(super) writers: u64,
+    pub(super) has_watermark: bool,
     calls: Option<RefCell<Calls>>,
     /// Set once the disk has refused a direct write.
     is_buffered: Cell<bool>,
@@ -68,7 +75,8 @@ pub(super) struct Segment {
 #[derive(Clone, Debug)]
 pub struct WalOptions {
     /// The size of a segment in bytes. On first startup, each core creates two files of this size and fills them with
-    /// zeros. If a batch of records does not fit in the rest of a segment, that segment grows beyond this size.
+    /// zeros. If a batch of records does not fit in the rest of a segment, that segment grows beyond this size. Segments are
+    /// smaller if they would take more than an eighth of the free disk space.
     pub segment_bytes: u64,
     /// The path of a journal of disk operations, for tests.
     pub calls: Option<PathBuf>,
@@ -98,6 +106,8 @@ impl LogDirectory {
             new_snapshot: snapshot_name(core, true),
             source,
             segment_bytes: options.segment_bytes.next_multiple_of(BLOCK as u64).max(BLOCK as u64),
+            writers: 1,
+            has_watermark: false,
             calls: calls.map(RefCell::new),
             is_buffered: Cell::new(false),
             next_serial: 0,
@@ -116,14 +126,26 @@ impl LogDirectory {
         }
     }
 
-    /// Whether the disk has more free space than two segments need. One segment's worth is for the spare, and the other
-    /// is a reserve for files that grow while the spare is being written.
-    pub(super) fn has_room_for_spare(&self) -> bool {
+    /// Returns a new salt for the checksums of records.
+    pub(super) fn salt(&self) -> u64 {
+        if self.has_watermark { watermarked(random_salt()) } else { random_salt() }
+    }
+
+    /// Returns the size for a new spare, which is 0 if the disk has no room for one.
+    pub(super) fn spare_bytes(&self) -> u64 {
+        (self.free_bytes() / SPARE_DIVISOR / BLOCK as u64 * BLOCK as u64).min(self.segment_bytes)
+    }
+
+    /// Returns this log's share of the free disk space, which is unlimited if the file system reports no size.
+    pub(super) fn free_bytes(&self) -> u64 {
         // SAFETY: an all-zero `statvfs` is valid.
         let mut found: libc::statvfs = unsafe { std::mem::zeroed() };
         // SAFETY: the descriptor is open, and `found` is valid for writes.
         let result = unsafe { libc::fstatvfs(self.file.as_raw_fd(), &raw mut found) };
-        result != 0 || found.f_bavail.saturating_mul(found.f_frsize) > 2 * self.segment_bytes
+        if result != 0 || found.f_blocks == 0 {
+            return u64::MAX;
+        }
+        found.f_bavail.saturating_mul(found.f_frsize) / self.writers
     }
 
     /// Returns an unused name for a segment file.
@@ -163,6 +185,14 @@ impl LogDirectory {
             Err(error) if error.raw_os_error() != Some(libc::EINVAL) => Err(error),
             Ok(_) | Err(_) => Ok(LogFile { name, descriptor: open(0)?, is_direct: false, prewritten }),
         }
+    }
+
+    /// Opens an obsolete segment as a spare, unless its size differs too much from that of a new spare.
+    pub(super) fn reuse_file(&self, name: &str) -> Option<LogFile> {
+        let size = fs::metadata(self.source.path.join(name)).ok()?.len() / BLOCK as u64 * BLOCK as u64;
+        let wanted = self.spare_bytes();
+        let fits = (wanted / 2..=2 * wanted).contains(&size);
+        fits.then(|| self.open_file(name, size.min(self.segment_bytes)).ok())?
     }
 
     /// Checks whether a write's result means that the disk rejects direct writes. If so, switches this file and all

@@ -33,6 +33,18 @@ const FORMAT: u16 = 2;
 /// The header stores at most this many bytes of the system's name.
 pub(super) const NAME_MAX: usize = 16;
 
+/// The upper half of every salt in a log that has a [watermark](super::watermark). It lets recovery distinguish a lost watermark from a
+/// log that never had one. Earlier releases can still read such a log, and a 32-bit checksum needs only the lower half to be random.
+const WATERMARKED: u64 = u32::from_le_bytes(*b"mark") as u64;
+
+pub(super) fn watermarked(salt: u64) -> u64 {
+    WATERMARKED << 32 | u64::from(salt as u32)
+}
+
+pub(super) fn is_watermarked(salt: u64) -> bool {
+    salt >> 32 == WATERMARKED
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FileKind {
     Segment,
@@ -67,8 +79,10 @@ pub(super) struct Header {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ReadHeader {
     Header(Header),
-    /// The header is all zeros or truncated. It was never written completely, so nothing after it was ever durable.
+    /// The header is all zeros or truncated, as in a file whose first write has not completed.
     Torn,
+    /// The header is valid, but belongs to another format or kind of file.
+    Unsupported,
     /// The header is invalid. The text describes the file, and follows the words "it is" in the error message.
     Foreign(&'static str),
 }
@@ -105,7 +119,7 @@ impl Header {
             return ReadHeader::Foreign("damaged in its header");
         }
         if read_u16(bytes, 38) != FORMAT || bytes[8..12] != kind.tag() {
-            return ReadHeader::Foreign("in a format that this program does not support");
+            return ReadHeader::Unsupported;
         }
         let name = bytes[12..28].split(|byte| *byte == 0).next().unwrap_or_default();
         let shard = ShardInfo {
@@ -294,7 +308,7 @@ mod tests {
             bytes[bit / 8] ^= 1 << (bit % 8);
             assert!(matches!(Header::read(&bytes, FileKind::Segment), ReadHeader::Foreign(_)), "bit {bit}");
         }
-        assert!(matches!(Header::read(&bytes, FileKind::Snapshot), ReadHeader::Foreign(_)));
+        assert_eq!(Header::read(&bytes, FileKind::Snapshot), ReadHeader::Unsupported);
     }
 
     #[test]

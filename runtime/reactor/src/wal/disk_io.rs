@@ -1,4 +1,5 @@
-//! Executes the log's writes and syncs on the core's io_uring. Each [`DiskQueue`] has at most one operation in flight.
+//! Executes the log's writes and syncs on the core's io_uring. Each [`DiskQueue`], and the watermark, has at most one operation
+//! in flight.
 
 use super::{DiskQueue, Operation, RETRY_MS};
 use crate::context::{CoreContext, PendingEvent};
@@ -16,11 +17,15 @@ impl<M> CoreContext<M> {
             self.pending.push_back(PendingEvent::Storage(StorageEvent::DiskFailed));
         }
         let Some(log) = &mut self.storage.log else { return };
-        for (index, queue) in DiskQueue::ALL.into_iter().enumerate() {
-            if self.storage.in_flight[index] {
-                continue;
-            }
-            let Some(operation) = log.next_operation(queue) else { continue };
+        let is_exiting = self.storage.is_exiting;
+        for index in 0..self.storage.in_flight.len() {
+            let operation = match DiskQueue::ALL.get(index) {
+                _ if self.storage.in_flight[index] => None,
+                Some(DiskQueue::Records) if log.holds_records() && !is_exiting => None,
+                Some(queue) => log.next_operation(*queue),
+                None => log.next_watermark_operation(is_exiting),
+            };
+            let Some(operation) = operation else { continue };
             self.storage.in_flight[index] = true;
             let tag = Tag::new(Op::Disk, index as u32, 0);
             match operation {
@@ -34,7 +39,7 @@ impl<M> CoreContext<M> {
             return self.report_storage(event);
         }
         let snapshot_error = log.take_snapshot_error();
-        if log.wants_retry() && !self.storage.is_retrying {
+        if !self.storage.is_retrying && log.wants_tick() {
             self.storage.is_retrying = true;
             self.runtime_timers.set(RuntimeTimer::Disk, self.now.at + RETRY_AFTER);
         }
@@ -48,7 +53,8 @@ impl<M> CoreContext<M> {
         let index = queue as usize;
         self.storage.in_flight[index] = false;
         let Some(log) = &mut self.storage.log else { return };
-        let Some(event) = log.completed(DiskQueue::ALL[index], result) else { return };
+        let Some(queue) = DiskQueue::ALL.get(index) else { return log.watermark_completed(result) };
+        let Some(event) = log.completed(*queue, result) else { return };
         if let StorageEvent::SnapshotCommitted(_) = event
             && let Some(generations) = self.storage.generations.take()
         {
@@ -65,7 +71,7 @@ impl<M> CoreContext<M> {
     pub(crate) fn retry_disk(&mut self) {
         self.storage.is_retrying = false;
         if let Some(log) = &mut self.storage.log {
-            log.retry();
+            log.tick();
         }
     }
 }

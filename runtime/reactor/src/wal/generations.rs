@@ -12,8 +12,9 @@ pub(crate) mod first_snapshot;
 
 use super::directory::{drop_page_cache, has_snapshot};
 use super::disk_format::{FileKind, HEADER, Header, ReadHeader};
-use super::file_names::unusable;
+use super::file_names::{damaged, segment_names, unusable};
 use super::recovery::{OnRecovered, Source};
+use super::watermark::Watermark;
 use super::{Log, Opening, Replayed, WalOptions};
 use crate::cores::barrier::Barrier;
 use crate::files::{create_private_folder, make_files_private, retry_lock};
@@ -44,6 +45,10 @@ pub(crate) struct Generations {
     scope: RecoveryScope,
     /// Each core waits here after reading its logs.
     all_have_read: Barrier,
+    /// Each core waits here after creating its files, so that one core's watermark proves that all cores had files.
+    all_have_opened: Barrier,
+    /// The number of cores that append records. It is complete when all cores have read their logs.
+    writers: AtomicUsize,
     /// The number of cores that have yet to write a snapshot in this generation.
     without_snapshot: AtomicUsize,
     /// Prevents another process from starting its own generation in this directory.
@@ -72,6 +77,10 @@ impl Generations {
             // generation that this process will use.
             generations.iter().try_for_each(Generation::refuse_if_in_use)?;
             remove_superseded(&mut generations, data).map_err(wrong)?;
+            for (index, generation) in generations.iter().enumerate() {
+                generation.refuse_if_detached(generations[..index].last())?;
+                generation.refuse_if_core_is_missing()?;
+            }
             if generations.last().is_none_or(|last| last.cores != cores || last.is_older_than(version)) {
                 let number = generations.last().map_or(1, |last| last.number + 1);
                 let path = data.join(directory_name(number, cores));
@@ -92,6 +101,8 @@ impl Generations {
             current,
             scope,
             all_have_read: Barrier::new(usize::from(cores)),
+            all_have_opened: Barrier::new(usize::from(cores)),
+            writers: AtomicUsize::new(0),
             without_snapshot: AtomicUsize::new(usize::from(cores)),
             _lock: lock,
         }))
@@ -116,13 +127,12 @@ impl Generations {
             }
             Ok(())
         };
-        match self.read(shard, system, version, options, &mut on_recovered) {
-            Ok(opening) => {
-                self.all_have_read.wait()?;
-                opening.finish()
-            }
-            Err(error) => Err(self.all_have_read.give_up(error.clone()).unwrap_or(error)),
-        }
+        self.writers.fetch_add(usize::from(options.segment_bytes > 0), Ordering::Relaxed);
+        let opening = self.read(shard, system, version, options, &mut on_recovered);
+        let mut opening = self.all_have_read.pass(opening)?;
+        let writers = self.writers.load(Ordering::Relaxed).max(1);
+        opening.share(writers as u64, self.earlier.iter().map(Generation::bytes).sum());
+        self.all_have_opened.pass(opening.finish())
     }
 
     fn read(
@@ -149,9 +159,10 @@ impl Generations {
     }
 
     /// Aborts recovery on all cores. It is called when a core cannot start or when the process is exiting. Returns false if all cores have
-    /// already finished reading.
+    /// already opened their logs.
     pub(crate) fn give_up(&self, why: &str) -> bool {
-        self.all_have_read.give_up(ExitError::machine(why)).is_some()
+        self.all_have_read.give_up(ExitError::machine(why));
+        self.all_have_opened.give_up(ExitError::machine(why)).is_some()
     }
 
     /// Called when a core has written its first snapshot since startup. Once every core has written a snapshot, the earlier generations are
@@ -195,14 +206,17 @@ pub fn inspect_logs(
     let mut generations = list(data).map_err(|error| unusable(data, error))?;
     generations.drain(..superseded(&generations));
     generations.iter().try_for_each(Generation::refuse_if_in_use)?;
-    for Generation { number, path, cores } in generations {
-        drop_page_cache(&path);
+    for (index, generation) in generations.iter().enumerate() {
+        generation.refuse_if_detached(generations[..index].last())?;
+        let Generation { number, ref path, cores } = *generation;
+        drop_page_cache(path);
         for core in 0..cores {
             let shard = ShardInfo { node, core: CoreId(core), cores };
             let mut on_recovered = |recovered: Recovered<'_>| on_recovered(core, recovered);
-            let replayed = Log::read(&path, shard, system, version, &mut on_recovered)?;
+            let replayed = Log::read(path, shard, system, version, &mut on_recovered)?;
             summaries.push(LogSummary { era: directory_name(number, cores), core, replayed });
         }
+        generation.refuse_if_core_is_missing()?;
     }
     Ok(summaries)
 }
@@ -232,6 +246,31 @@ impl Generation {
                 Ok(()) | Err(TryLockError::Error(_)) => Ok(()),
             }
         })
+    }
+
+    /// Fails if this generation continues one that is missing. `previous` is the newest of the older generations that exist.
+    fn refuse_if_detached(&self, previous: Option<&Self>) -> Result<(), ExitError> {
+        if self.number > previous.map_or(1, |previous| previous.number + 1) && !self.has_all_snapshots() {
+            let problem =
+                format!("one of its snapshots, or the directory era-{:04}-*, is missing", self.number - 1);
+            return Err(damaged(&self.path, problem));
+        }
+        Ok(())
+    }
+
+    /// Fails if a core has lost its segments together with the watermark that would reveal that.
+    fn refuse_if_core_is_missing(&self) -> Result<(), ExitError> {
+        let has_watermark = |core: &u16| matches!(Watermark::read(&self.path, *core, false), Ok(Some(_)));
+        let (marked, unmarked): (Vec<_>, Vec<_>) = (0..self.cores).partition(has_watermark);
+        unmarked.into_iter().try_for_each(|core| {
+            let has_no_segments = segment_names(&self.path, core).is_ok_and(|names| names.is_empty());
+            Watermark::read(&self.path, core, has_no_segments && !marked.is_empty()).map(drop)
+        })
+    }
+
+    fn bytes(&self) -> u64 {
+        let entries = fs::read_dir(&self.path).into_iter().flatten().flatten();
+        entries.filter_map(|entry| entry.metadata().ok()).map(|file| file.len()).sum()
     }
 
     /// Whether any file has an older log version. Files that cannot be read are skipped here, because recovery reports them later.

@@ -12,7 +12,7 @@
 use super::aligned_blocks::{AlignedBlocks, BLOCK};
 use super::calls::Call;
 use super::current_segment::KEPT_RECORD_MAX;
-use super::directory::{LogDirectory, LogFile, random_salt};
+use super::directory::{LogDirectory, LogFile};
 use super::disk_format::{self, FileKind, HEADER, Kind, PREFIX, write_checksums};
 use super::file_names::serial_of;
 use super::operation::{DiskError, Operation, WRITE_MAX, check_sync, check_write};
@@ -22,7 +22,7 @@ use std::os::fd::AsRawFd;
 
 #[derive(Debug)]
 pub(super) struct GroupCommit {
-    segments: Segments,
+    pub(super) segments: Segments,
     /// Appended records that are not in a group yet. Their checksums are not filled in.
     pending: Vec<u8>,
     /// Whether `pending` contains any of the service's records. When a segment is reopened, the log queues a `Reopened` record of its own,
@@ -83,11 +83,11 @@ enum Health {
 
 impl GroupCommit {
     /// Continues the log at position `end`, in a new or a reopened segment.
-    pub(super) fn new(end: u64, segments: Segments) -> Self {
+    pub(super) fn new(end: u64, segments: Segments, directory: &LogDirectory) -> Self {
         let mut pending = Vec::new();
         let mut all = end;
         if segments.current.length > 0 {
-            disk_format::append(&mut pending, Kind::Reopened, &random_salt().to_le_bytes());
+            disk_format::append(&mut pending, Kind::Reopened, &directory.salt().to_le_bytes());
             all += pending.len() as u64;
         }
         Self {
@@ -266,6 +266,8 @@ impl GroupCommit {
         self.written = 0;
         self.group.extend(current.last_block_bytes());
         if current.length == 0 {
+            current.first_salt = directory.salt();
+            current.salt = current.first_salt;
             let header = directory.header(FileKind::Segment, current.base, current.salt, current.number);
             self.header = (current.base < self.durable).then_some(header);
             self.group.extend(if self.header.is_some() { &[0; HEADER] } else { &header });

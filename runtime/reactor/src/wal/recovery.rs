@@ -1,19 +1,22 @@
 //! Recovery reads the last snapshot and then the later records, up to the first invalid one. If that record was never durable, it is a
-//! *torn tail*: an incomplete last write, which is normal after a power cut. If it is known to have been durable, the log is damaged and
-//! recovery fails.
+//! *torn tail*: an incomplete last write, which is normal after a power cut. If a later record or the [watermark](super::watermark)
+//! shows that it was durable, the log is damaged and recovery fails, after it has delivered everything before the damage.
 
 use super::aligned_blocks::BLOCK;
 use super::disk_format::{
     self, FileKind, HEADER, Header, Kind, NAME_MAX, NOTICE, PREFIX, Prefix, ReadHeader,
 };
-use super::file_names::{segment_names, serial_of, snapshot_name, unusable};
+use super::file_names::{damaged, segment_names, serial_of, snapshot_name, unreadable, unusable};
 use super::record_reader::{READ_AHEAD, RecordReader};
+use super::watermark::Watermark;
 use crate::lifecycle::fatal::ExitError;
 use machine::{Recovered, ShardInfo};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+
+const UNSUPPORTED: &str = "it is in a format that this program does not support";
 
 /// A summary of the data that recovery found.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,7 +46,12 @@ pub(crate) struct Source {
 #[derive(Debug, Default)]
 pub(super) struct FoundLog {
     /// The position up to which the snapshot covers the log.
-    upto: u64,
+    pub(super) upto: u64,
+    /// The size of the snapshot's file, or 0 if there is none.
+    pub(super) snapshot_bytes: u64,
+    /// Whether a salt has shown that the log must have a watermark.
+    is_watermarked: bool,
+    pub(super) watermark: Option<Watermark>,
     /// The position after the last record.
     pub(super) end: u64,
     /// The segments that are still needed, in order.
@@ -85,14 +93,40 @@ impl Source {
     /// Like `read`, but also returns the files that make up the log.
     pub(super) fn recover(&self, on_recovered: &mut OnRecovered<'_>) -> Result<FoundLog, ExitError> {
         let mut found = FoundLog::default();
-        found.upto = self.snapshot(on_recovered, &mut found.replayed)?;
+        found.upto = self.snapshot(on_recovered, &mut found)?;
         let headers = self.headers(&mut found)?;
         let read = self.segments(&headers, on_recovered, &mut found);
         let is_replaced = |name: &str| serial_of(name).is_some_and(|serial| found.replaced.contains(&serial));
-        match found.broken.iter().find(|(name, _)| !is_replaced(name)) {
-            Some((_, why)) => Err(why.clone()),
-            None => read.map(|()| found),
+        if let Some((_, why)) = found.broken.iter().find(|(name, _)| !is_replaced(name)) {
+            return Err(why.clone());
         }
+        read?;
+        found.watermark = Watermark::read(&self.path, self.shard.core.0, found.is_watermarked)?;
+        if let Some(watermark) = found.watermark {
+            self.refuse_if_short(&found, watermark)?;
+        }
+        Ok(found)
+    }
+
+    /// Fails if the log lacks data that it had when `watermark` was written.
+    fn refuse_if_short(&self, found: &FoundLog, watermark: Watermark) -> Result<(), ExitError> {
+        let core = self.shard.core.0;
+        if watermark.has_snapshot && found.snapshot_bytes == 0 {
+            return Err(damaged(&self.path.join(snapshot_name(core, false)), "it is missing"));
+        }
+        let is_short = found.end < watermark.durable;
+        let Some(last) = found.segments.last().filter(|last| last.header.salt == watermark.segment) else {
+            let problem =
+                format!("the newest file core-{core}-*.log is missing, empty or damaged at its start");
+            return if is_short { Err(damaged(&self.path, problem)) } else { Ok(()) };
+        };
+        let path = self.path.join(&last.name);
+        // After a crash, records may have followed the watermark. A truncation has lost none if zeros follow the last record.
+        let is_cut = found.replayed.is_torn || last.size < last.length + PREFIX as u64;
+        if last.size < watermark.segment_bytes && (is_short || is_cut) {
+            return Err(damaged(&path, format!("it has been truncated to {} bytes", last.size)));
+        }
+        if is_short { Err(damaged_at(&path, last.length)) } else { Ok(()) }
     }
 
     /// Reads the records that the snapshot does not cover.
@@ -108,13 +142,14 @@ impl Source {
         if let Some((name, first)) = needed.first()
             && first.base > found.upto
         {
-            return Err(unusable(&self.path.join(name), "the log records before it are missing"));
+            return Err(damaged(&self.path.join(name), "the log records before it are missing"));
         }
         found.end = found.upto;
         for (index, (name, header)) in needed.iter().enumerate() {
             let next = needed.get(index + 1).map(|(_, next)| next.base);
             let segment = self.segment(name, header, next, on_recovered, found)?;
             found.end = found.end.max(header.base + segment.length - HEADER as u64);
+            found.is_watermarked |= disk_format::is_watermarked(segment.salt);
             found.segments.push(segment);
         }
         // A snapshot can become durable before the records that it replaces, so it may cover positions beyond the end of the last segment.
@@ -140,13 +175,15 @@ impl Source {
             match bytes.map(|bytes| Header::read(&bytes, FileKind::Segment)) {
                 Ok(ReadHeader::Header(header)) => {
                     self.check_owner(&path, &header)?;
+                    found.is_watermarked |= disk_format::is_watermarked(header.salt);
                     headers.push((name, header));
                 }
                 Ok(ReadHeader::Torn) => found.spares.push(name),
                 Ok(ReadHeader::Foreign(what)) => {
-                    found.broken.push((name, unusable(&path, format!("it is {what}"))));
+                    found.broken.push((name, damaged(&path, format!("it is {what}"))));
                 }
-                Err(error) => found.broken.push((name, unusable(&path, error))),
+                Ok(ReadHeader::Unsupported) => found.broken.push((name, unusable(&path, UNSUPPORTED))),
+                Err(error) => found.broken.push((name, unreadable(&path, &error))),
             }
         }
         headers.sort_by_key(|(_, header)| header.number);
@@ -179,13 +216,9 @@ impl Source {
     }
 
     /// Reads the snapshot's parts and returns the position that it covers, or 0 if there is no snapshot.
-    fn snapshot(
-        &self,
-        on_recovered: &mut OnRecovered<'_>,
-        replayed: &mut Replayed,
-    ) -> Result<u64, ExitError> {
+    fn snapshot(&self, on_recovered: &mut OnRecovered<'_>, found: &mut FoundLog) -> Result<u64, ExitError> {
         let path = self.path.join(snapshot_name(self.shard.core.0, false));
-        let at = |error: io::Error| unusable(&path, error);
+        let at = |error: io::Error| unreadable(&path, &error);
         let file = match File::open(&path) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
@@ -195,10 +228,14 @@ impl Source {
         let bytes = reader.header().map_err(at)?;
         let header = match Header::read(&bytes, FileKind::Snapshot) {
             ReadHeader::Header(header) => header,
-            ReadHeader::Torn => return Err(damaged(&path, 0)),
-            ReadHeader::Foreign(what) => return Err(unusable(&path, format!("it is {what}"))),
+            ReadHeader::Unsupported => return Err(unusable(&path, UNSUPPORTED)),
+            ReadHeader::Torn => return Err(damaged_at(&path, 0)),
+            ReadHeader::Foreign(what) => return Err(damaged(&path, format!("it is {what}"))),
         };
         self.check_owner(&path, &header)?;
+        found.snapshot_bytes = reader.size;
+        found.is_watermarked = disk_format::is_watermarked(header.salt);
+        let replayed = &mut found.replayed;
         loop {
             let begin = reader.offset;
             match reader.record(header.salt, 0, u64::MAX).map_err(at)? {
@@ -208,9 +245,9 @@ impl Source {
                 }
                 Some(Kind::SnapshotEnd) => match disk_format::snapshot_end(&reader.payload) {
                     Some((upto, parts)) if parts == replayed.parts => return Ok(upto),
-                    _ => return Err(damaged(&path, begin)),
+                    _ => return Err(damaged_at(&path, begin)),
                 },
-                Some(Kind::Notice | Kind::Reopened) | None => return Err(damaged(&path, begin)),
+                Some(Kind::Notice | Kind::Reopened) | None => return Err(damaged_at(&path, begin)),
             }
         }
     }
@@ -226,7 +263,7 @@ impl Source {
         found: &mut FoundLog,
     ) -> Result<FoundSegment, ExitError> {
         let path = self.path.join(name);
-        let at = |error: io::Error| unusable(&path, error);
+        let at = |error: io::Error| unreadable(&path, &error);
         let mut reader = RecordReader::new(File::open(&path).map_err(at)?).map_err(at)?;
         reader.header().map_err(at)?;
         // A log position is a file offset plus `shift`.
@@ -247,7 +284,7 @@ impl Source {
                 }
                 Some(Kind::Reopened) => match disk_format::parse_u64(&reader.payload) {
                     Some(new) => salt = new,
-                    None => return Err(damaged(&path, reader.offset)),
+                    None => return Err(damaged_at(&path, reader.offset)),
                 },
                 Some(Kind::Notice) => found.replaced.extend(disk_format::replaced_serial(&reader.payload)),
                 Some(Kind::Data) => {}
@@ -256,7 +293,7 @@ impl Source {
         }
         let (length, size) = (reader.offset, reader.size);
         match next {
-            Some(next) if length.wrapping_add(shift) != next => return Err(damaged(&path, length)),
+            Some(next) if length.wrapping_add(shift) != next => return Err(damaged_at(&path, length)),
             Some(_) => {}
             None => {
                 found.replayed.is_torn |= is_torn_at(&path, length, size).map_err(at)?;
@@ -285,7 +322,7 @@ fn refuse_if_was_durable(
     shift: u64,
     salt: u64,
 ) -> Result<(), ExitError> {
-    let at = |error: io::Error| unusable(path, error);
+    let at = |error: io::Error| unreadable(path, &error);
     let file = File::open(path).map_err(at)?;
     let end = length.wrapping_add(shift);
     let mut window = vec![0; READ_AHEAD];
@@ -303,7 +340,7 @@ fn refuse_if_was_durable(
             let position = (from + index as u64).wrapping_add(shift);
             let bytes = &window[index..index + NOTICE];
             if durable_at(bytes, position, salt).is_some_and(|durable| durable > end) {
-                return Err(damaged(path, length));
+                return Err(damaged_at(path, length));
             }
             index += 1;
         }
@@ -329,10 +366,6 @@ fn durable_at(bytes: &[u8], position: u64, salt: u64) -> Option<u64> {
     }
 }
 
-fn damaged(path: &Path, at: u64) -> ExitError {
-    let problem = format!(
-        "it is damaged at byte {at}, in data that had been synced: restore a backup, or move its directory \
-         away to start empty",
-    );
-    unusable(path, problem)
+fn damaged_at(path: &Path, at: u64) -> ExitError {
+    damaged(path, format!("it is damaged at byte {at}, in data that had been synced"))
 }

@@ -45,6 +45,14 @@ impl Segments {
         replaced.map_or(Ok(()), |replaced| directory.remove(&replaced.name))
     }
 
+    /// Removes the spares that were made when the disk had much more room, so that a snapshot can use their space.
+    pub(super) fn remove_large_spares(&mut self, directory: &LogDirectory) {
+        let bytes_max = 2 * directory.spare_bytes();
+        for spare in self.spares.extract_if(.., |spare| spare.prewritten > bytes_max) {
+            drop(directory.remove(&spare.name));
+        }
+    }
+
     /// Releases the segments that end at or before `upto`, which a snapshot now covers. They become spares or are
     /// removed.
     pub(super) fn release(&mut self, upto: u64, directory: &LogDirectory) {
@@ -54,10 +62,10 @@ impl Segments {
                 return;
             }
             let is_wanted = self.spares.len() < SPARES_MAX && !first.is_given_up;
-            match directory.open_file(&first.name, directory.segment_bytes) {
-                Ok(file) if is_wanted => self.spares.push(file),
+            match is_wanted.then(|| directory.reuse_file(&first.name)).flatten() {
+                Some(file) => self.spares.push(file),
                 // If the removal fails, the file is treated as a spare at the next startup.
-                Ok(_) | Err(_) => drop(directory.remove(&first.name)),
+                None => drop(directory.remove(&first.name)),
             }
             self.earlier.pop_front();
         }

@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 /// The core stops reading from sockets while more than this many bytes of records are waiting for the disk.
 const RECORD_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// On a small disk, that limit is an eighth of the free space, but at least this many bytes.
+const RECORD_BYTES_MIN: usize = 256 * 1024;
 /// The core also stops reading while more than this many bytes of snapshot parts are waiting. A service that respects
 /// `snapshot_bytes_free` comes near this limit only if much of its data changes during a snapshot.
 const SNAPSHOT_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -16,11 +18,12 @@ const SNAPSHOT_BYTES_HIGH: usize = 512 * 1024;
 
 pub(crate) struct Storage {
     pub(super) log: Option<Log>,
-    /// For each [`DiskQueue`], whether one of its operations is in flight.
-    pub(super) in_flight: [bool; DiskQueue::ALL.len()],
+    /// For each [`DiskQueue`] and then for the watermark, whether one of its operations is in flight.
+    pub(super) in_flight: [bool; DiskQueue::ALL.len() + 1],
+    pub(super) is_exiting: bool,
     /// The bytes of records appended since the last `DiskFull` event.
     appended_while_full: usize,
-    /// Whether the timer that retries the writes to a full disk is running.
+    /// Whether the timer for `Log::tick` is running.
     pub(super) is_retrying: bool,
     /// Whether the service tried to store data without a log.
     has_refused: bool,
@@ -40,7 +43,8 @@ impl Storage {
     pub(crate) fn new(generations: Option<Arc<Generations>>, warn: fn(&str)) -> Self {
         Self {
             log: None,
-            in_flight: [false; DiskQueue::ALL.len()],
+            in_flight: [false; _],
+            is_exiting: false,
             appended_while_full: 0,
             is_retrying: false,
             has_refused: false,
@@ -88,6 +92,11 @@ impl Storage {
         }
     }
 
+    #[inline]
+    pub(crate) fn is_snapshot_needed(&self) -> bool {
+        self.log.as_ref().is_some_and(|log| log.space.needs_snapshot && !log.is_full() && !log.has_failed)
+    }
+
     pub(crate) fn snapshot_bytes_free(&self) -> usize {
         SNAPSHOT_BYTES_HIGH.saturating_sub(self.log.as_ref().map_or(0, Log::waiting_snapshot_bytes))
     }
@@ -97,8 +106,13 @@ impl Storage {
     /// can then keep serving reads, and memory use stays bounded for a service that keeps writing.
     pub(crate) fn is_full(&self) -> bool {
         let Some(log) = &self.log else { return false };
-        let record_bytes = if log.is_full() { self.appended_while_full } else { log.waiting_record_bytes() };
-        record_bytes > RECORD_BYTES_MAX || log.waiting_snapshot_bytes() > SNAPSHOT_BYTES_MAX
+        let has_too_many_records = if log.is_full() {
+            self.appended_while_full > RECORD_BYTES_MAX
+        } else {
+            log.waiting_record_bytes()
+                > ((log.space.free() / 8) as usize).clamp(RECORD_BYTES_MIN, RECORD_BYTES_MAX)
+        };
+        has_too_many_records || log.waiting_snapshot_bytes() > SNAPSHOT_BYTES_MAX
     }
 
     /// Whether there is no disk work left to wait for, because everything is durable, the disk is full, or the disk has failed.
@@ -139,6 +153,8 @@ impl Storage {
     pub(super) fn warn_of(&mut self, core: CoreId, event: StorageEvent) {
         let sentence = match event {
             StorageEvent::DiskFull => "the disk is full: log records are queued until there is room",
+            // The service has stopped, so it can no longer append the records that it has held back.
+            StorageEvent::LogDurable(_) if self.is_exiting => return,
             StorageEvent::LogDurable(_) if self.is_full_reported => "the disk has room again",
             StorageEvent::DiskFailed => "the disk failed: no more data is stored until a restart",
             StorageEvent::SnapshotAborted => {
@@ -165,13 +181,30 @@ impl Storage {
         self.snapshot_failure = Some(cause);
     }
 
-    /// Warns at exit if records are lost because the disk is still full.
-    pub(crate) fn warn_of_loss(&self, core: CoreId) {
-        if self.is_full_reported {
-            let (core, waiting) = (core.0, self.waiting_bytes());
-            (self.warn)(&format!(
-                "core {core}: the disk is still full: the latest changes are lost ({waiting} bytes were queued)"
-            ));
+    /// Prepares for the exit: no record waits for a snapshot any more, and the watermark is synced.
+    pub(crate) fn begin_exit(&mut self) {
+        self.is_exiting = true;
+    }
+
+    /// At exit, returns a message if some records have not become durable. Unless the service `acknowledges_early`, the message is only
+    /// logged, because no client relies on those records.
+    pub(crate) fn report_loss(&self, core: CoreId, acknowledges_early: bool) -> Option<String> {
+        let log = self.log.as_ref()?;
+        let cause = if log.has_failed {
+            "the disk has failed"
+        } else if self.is_full_reported {
+            "the disk is still full"
+        } else if log.waiting_record_bytes() > 0 {
+            "the disk is too slow"
+        } else {
+            return None;
+        };
+        let queued = log.end().0 - log.durable().0;
+        let message =
+            format!("core {}: {cause}: the latest changes are lost ({queued} bytes were queued)", core.0);
+        if !acknowledges_early {
+            (self.warn)(&message);
         }
+        acknowledges_early.then_some(message)
     }
 }

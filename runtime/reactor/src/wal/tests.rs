@@ -4,8 +4,9 @@ mod failed_writes;
 mod full_and_failing_disks;
 mod power_cuts;
 mod recovery;
+mod short_logs;
 
-use super::disk_format::PREFIX;
+use super::disk_format::{HEADER, PREFIX};
 use super::*;
 use machine::{CoreId, NodeId};
 use std::fs;
@@ -74,7 +75,7 @@ impl TestDirectory {
         let entries = fs::read_dir(&self.0).unwrap();
         let mut names: Vec<_> =
             entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
-        names.retain(|name| name != "core-1.lock" && name != "calls");
+        names.retain(|name| !["core-1.lock", "core-1.watermark", "calls"].contains(&name.as_str()));
         names.sort();
         names
     }
@@ -147,6 +148,15 @@ fn run_disk(log: &mut Log) -> Vec<StorageEvent> {
             return events;
         }
     }
+}
+
+/// Writes the watermark if that is due. Returns whether the write was synced.
+fn write_watermark(log: &mut Log, is_exiting: bool) -> Option<bool> {
+    let operation = log.next_watermark_operation(is_exiting)?;
+    let is_synced = matches!(operation, Operation::Write { is_synced: true, .. });
+    let result = operation.perform();
+    log.watermark_completed(result);
+    Some(is_synced)
 }
 
 /// Creates an empty directory and opens a new log in it.

@@ -45,7 +45,9 @@ impl<T> DurableMap<T> {
     /// Schedules or commits a snapshot, if either is due.
     pub(super) fn maybe_compact(&mut self, cx: &mut impl Context) {
         match self.compaction {
-            Compaction::Idle if self.stored_bytes > 2 * self.live_bytes + SLACK_BYTES => {
+            Compaction::Idle
+                if self.stored_bytes > 2 * self.live_bytes + SLACK_BYTES || cx.is_snapshot_needed() =>
+            {
                 self.schedule_snapshot(STEP_INTERVAL, cx);
             }
             Compaction::AwaitingLog { upto, last_write } if last_write <= self.durable => {

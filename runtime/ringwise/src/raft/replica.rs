@@ -349,7 +349,7 @@ impl<M: StateMachine, R> Replica<M, R> {
             Some(slack) => self.applied_bytes >= self.snapshot_bytes + slack,
             None => applied - self.snapshot_index >= self.config.snapshot_every,
         };
-        if self.is_snapshot_pending || !is_due {
+        if self.is_snapshot_pending || !(is_due || cx.is_snapshot_needed()) {
             return;
         }
         let state = self.state.snapshot();

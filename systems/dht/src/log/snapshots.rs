@@ -32,8 +32,10 @@ pub(crate) struct Snapshots {
     /// Whether another snapshot must start when the current one ends.
     is_scheduled: bool,
     last_number: u64,
-    /// No snapshot starts automatically before this time, however much the log grows.
+    /// No snapshot starts automatically before this time, unless the disk is running out of space.
     not_before: Instant,
+    /// Whether the latest snapshot has failed for lack of disk space.
+    lacked_space: bool,
     /// The number of bytes logged since the last committed snapshot. `bytes` is the size of that snapshot.
     pub(crate) log_bytes: u64,
     bytes: u64,
@@ -76,6 +78,7 @@ impl Snapshots {
             is_scheduled: false,
             last_number: recovered.last_snapshot,
             not_before: Instant::ZERO,
+            lacked_space: false,
             log_bytes: recovered.log_bytes,
             bytes: recovered.snapshot_bytes,
             committed: 0,
@@ -89,18 +92,22 @@ impl Snapshots {
         self.drained > 0
     }
 
-    /// Begins a snapshot if the log has grown by `after` bytes, and by at least the size of the last snapshot.
+    /// Begins a snapshot if the log has grown by `after` bytes and by at least the size of the last snapshot, or sooner on a small disk.
+    /// If `after` is 0, no snapshot starts automatically.
     #[inline]
     pub(crate) fn begin_if_due(&mut self, after: u64, cx: &mut impl DhtContext) {
-        if after > 0 && self.log_bytes >= after.max(self.bytes) {
+        if after > 0 && (self.log_bytes >= after.max(self.bytes) || cx.is_snapshot_needed()) {
             self.begin_if_idle(cx);
         }
     }
 
     /// Begins a snapshot, unless one is in progress or has failed recently.
     pub(crate) fn begin_if_idle(&mut self, cx: &mut impl DhtContext) {
-        if self.current.is_none() && !self.is_stopping() && cx.now() >= self.not_before {
-            self.begin(false, cx);
+        let is_urgent = cx.is_snapshot_needed();
+        // The runtime paces the attempts on a small disk, which could fill up during the pause.
+        let may_retry = cx.now() >= self.not_before || (is_urgent && self.lacked_space);
+        if self.current.is_none() && !self.is_stopping() && may_retry {
+            self.begin(is_urgent, cx);
         }
     }
 
@@ -253,6 +260,8 @@ impl Snapshots {
     fn end(&mut self, error: Option<StorageError>, cx: &mut impl DhtContext) {
         self.report_start(cx);
         let Some(current) = self.current.take() else { return };
+        let lacks_space = matches!(error, Some(StorageError::NoSpaceForSnapshot | StorageError::DiskFull));
+        let is_repeated = core::mem::replace(&mut self.lacked_space, lacks_space) && lacks_space;
         if let Some(error) = error {
             // Until this snapshot's point is fixed, the runtime may be writing another snapshot, which this node is receiving from its
             // leader. That snapshot must not be aborted.
@@ -261,7 +270,7 @@ impl Snapshots {
             }
             let is_failure = error != StorageError::SnapshotInterrupted;
             self.not_before = cx.now() + if is_failure { FAILURE_PAUSE } else { INTERRUPTION_PAUSE };
-            if let Some(warn) = self.warn.filter(|_| is_failure) {
+            if let Some(warn) = self.warn.filter(|_| is_failure && !is_repeated) {
                 warn(&format!("a snapshot failed: {}", Error::from(error).text()));
             }
         }

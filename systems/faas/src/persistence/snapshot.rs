@@ -13,7 +13,7 @@ use machine::{Context, Instant, LogPosition, StorageEvent};
 use std::collections::VecDeque;
 
 /// A new snapshot begins only after the log has grown by this many bytes since the previous snapshot began. The log must also have grown by
-/// at least twice the size of the stored tasks and data.
+/// at least twice the size of the stored tasks and data. On a small disk, the runtime asks for a snapshot sooner.
 const LOG_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
 /// One call of `continue_snapshot` writes at most this many tasks.
@@ -59,7 +59,7 @@ impl Store {
                 let appended = self.log.appended_bytes - self.snapshot.began_at_bytes;
                 let recovered = self.snapshot.recovered_bytes / u64::from(cx.shard().cores);
                 // A snapshot needs the position of the log's end, which is known only after the first append.
-                if appended == 0 || appended + recovered < wanted {
+                if appended == 0 || (appended + recovered < wanted && !cx.is_snapshot_needed()) {
                     return None;
                 }
                 self.begin_snapshot(cx);

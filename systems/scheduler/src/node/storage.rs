@@ -131,12 +131,14 @@ impl Node {
     pub(super) fn continue_snapshot(&mut self, cx: &mut impl Context) {
         let applied = self.raft.applied();
         let storage = &mut self.storage;
+        let bytes_max =
+            SNAPSHOT_AFTER_BYTES.max((self.store.bytes() + self.store.definitions().bytes()) as u64);
         let is_due = applied >= storage.snapshot_index + self.config.snapshot_every
             || (applied > storage.snapshot_index
-                && storage.logged_bytes
-                    >= SNAPSHOT_AFTER_BYTES
-                        .max((self.store.bytes() + self.store.definitions().bytes()) as u64));
+                && (storage.logged_bytes >= bytes_max || cx.is_snapshot_needed()));
+        // The end of the log is known only after the first append.
         if is_due
+            && storage.log_end > LogPosition::default()
             && matches!(storage.snapshot, SnapshotStage::None)
             && !storage.has_failed
             && !storage.is_full

@@ -121,8 +121,9 @@ impl Drop for FirstSnapshot {
 fn was_used(generation: &Generation) -> io::Result<bool> {
     for entry in fs::read_dir(&generation.path)? {
         let path = entry?.path();
-        if path.extension().is_some_and(|kind| kind == "log" || (kind == "snapshot" && generation.number > 0))
-        {
+        if path.extension().is_some_and(|kind| {
+            kind == "log" || kind == "watermark" || (kind == "snapshot" && generation.number > 0)
+        }) {
             return Ok(true);
         }
     }

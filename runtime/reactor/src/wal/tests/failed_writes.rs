@@ -6,6 +6,7 @@ use super::current_segment::KEPT_RECORD_MAX;
 use super::power_cuts::{found, numbered};
 use super::*;
 use machine::{Rng, Seed};
+use std::os::unix::fs::FileExt;
 
 /// The unit that a disk writes atomically.
 const SECTOR: usize = 512;

@@ -92,6 +92,8 @@ impl Work {
         let event = self.log.completed(queue, result);
         self.has_just_failed &= !matches!(event, Some(StorageEvent::LogDurable(_)));
         self.note(event);
+        self.log.tick();
+        write_watermark(&mut self.log, false);
     }
 }
 
