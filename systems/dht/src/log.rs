@@ -6,6 +6,7 @@
 //! a crash is thus a prefix of the history that ends between commands, and recovery has nothing to undo.
 
 pub mod export;
+pub(crate) mod flushes;
 pub(crate) mod history;
 pub mod import;
 pub(crate) mod legacy;

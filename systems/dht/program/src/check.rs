@@ -1,9 +1,9 @@
 //! `dht check` verifies that a data directory is readable and summarizes its contents. It changes nothing. The server
 //! must be stopped.
 
+use crate::data_directory;
 use clap::Args;
 use dht::export::Restored;
-use machine::{NodeId, Recovered};
 use reactor::ExitError;
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -19,36 +19,31 @@ pub struct Options {
     id: u16,
 }
 
-/// Replays the logs as a server would at startup. Prints one line per log and then the totals.
+/// Replays the logs as a server would at startup. Prints one line per log and per flush, and then the totals.
 ///
 /// # Errors
 /// Status 5 if the directory has no logs or its data cannot be read.
 pub fn run(args: &Options) -> Result<(), ExitError> {
-    let mut restored = Restored::default();
-    let mut take = |_: u16, stored: Recovered<'_>| restored.take(stored);
-    let logs = reactor::inspect_logs(&args.data, NodeId(args.id), "dht", dht::LOG_VERSION, &mut take)?;
-    if logs.is_empty() {
-        let sentence =
-            format!("{} holds no logs: pass the directory that was given to --data", args.data.display());
-        return Err(ExitError::unreadable(sentence));
-    }
+    let mut restored = Restored::listing_flushes(None);
+    let logs = data_directory::read(&args.data, args.id, &mut restored);
+    // Write errors are ignored, because the reader may have closed the pipe.
     let mut out = std::io::stdout();
-    for log in &logs {
+    for log in logs.iter().flatten() {
         let torn = if log.replayed.is_torn { ", followed by an unfinished write" } else { "" };
         let (parts, records) = (log.replayed.parts, log.replayed.records);
-        // Ignore write errors, because the reader may have closed the pipe.
         let _ =
             writeln!(out, "{} core {}: {parts} snapshot parts, {records} records{torn}", log.era, log.core);
     }
-    let unknown = restored.end();
+    for (number, flush) in (1..).zip(restored.flushes()) {
+        let databases: Vec<_> = flush.databases.iter().map(u8::to_string).collect();
+        let noun = if databases.len() == 1 { "database" } else { "databases" };
+        let _ =
+            writeln!(out, "flush {number} removed {} keys from {noun} {}", flush.keys, databases.join(", "));
+    }
+    logs?;
     let number = restored
         .last_snapshot()
         .map_or("no snapshot".to_owned(), |number| format!("the last snapshot is number {number}"));
     let _ = writeln!(out, "{} keys in all; {number}", restored.len());
-    if unknown > 0 {
-        return Err(ExitError::unreadable(format!(
-            "{unknown} records have a format that this version cannot read"
-        )));
-    }
     Ok(())
 }

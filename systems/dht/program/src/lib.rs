@@ -9,6 +9,7 @@ mod acl;
 pub mod check;
 pub mod client;
 mod cluster;
+mod data_directory;
 pub mod exchange;
 mod host;
 pub mod limits;
@@ -20,6 +21,7 @@ mod redis_options;
 mod replica_of;
 mod replication;
 mod restart_memory;
+mod salvage;
 mod shard_map;
 pub mod static_nodes;
 mod tls_setup;
@@ -65,6 +67,8 @@ enum Action {
     Doctor(doctor::Certificates),
     /// Check that a data directory is readable, and summarize its contents
     Check(check::Options),
+    /// Write a new data directory with everything before the damage in an old one, or before a FLUSHALL or FLUSHDB
+    Salvage(salvage::Options),
     /// Write all keys to standard output, as commands that recreate them or as an RDB file
     Export(exchange::export::Options),
     /// Load a file, such as the output of export, into a server
@@ -213,11 +217,12 @@ fn spread(text: &str) -> Result<Spread, &'static str> {
 /// Runs the program and exits.
 pub fn main() -> ! {
     options::run("dht", |cli: Cli| match cli.what {
-        Action::Serve(args) => serve(&args),
+        Action::Serve(args) => serve(&args).map_err(data_directory::advise),
         Action::Client(args) => client::run(&args),
         Action::Cluster(args) => cluster::run(&args),
-        Action::Check(args) => check::run(&args),
-        Action::Export(args) => exchange::export::run(&args),
+        Action::Check(args) => check::run(&args).map_err(data_directory::advise),
+        Action::Salvage(args) => salvage::run(&args),
+        Action::Export(args) => exchange::export::run(&args).map_err(data_directory::advise),
         Action::Import(args) => exchange::import::run(&args),
         Action::Doctor(certificates) => doctor::show_with(
             Start::on_all_cores(Limits::default().clients_max as usize),

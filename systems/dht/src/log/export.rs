@@ -3,12 +3,14 @@
 //! also be written as an RDB file.
 
 pub(crate) mod rebuild;
+mod salvage;
 mod shards;
 mod stream_requests;
 
 use crate::keyspace::databases::visit_slot;
 use crate::keyspace::store::Store;
 use crate::keyspace::stores::Stores;
+use crate::log::flushes::Flushes;
 use crate::log::recovery::Recovery;
 use crate::log::replicated::Placement;
 use crate::rdb::write::file::FileWriter;
@@ -54,6 +56,7 @@ const VALUE_MAX: usize = 512 * 1024 * 1024;
 pub struct Restored {
     store: Stores,
     recovery: Recovery,
+    flushes: Flushes,
     last_snapshot: u64,
     placement: Option<Placement>,
     /// The stores of the other shards, after [`Self::join_shards`].
@@ -66,6 +69,7 @@ impl Default for Restored {
         Self {
             store,
             recovery: Recovery::default(),
+            flushes: Flushes::default(),
             last_snapshot: 0,
             placement: None,
             other_shards: Vec::new(),
@@ -88,6 +92,7 @@ impl Restored {
     /// Finishes the recovery. Returns the number of records and snapshot parts that could not be parsed.
     pub fn end(&mut self) -> u64 {
         self.placement = self.recovery.last_placement(&mut self.store);
+        self.flushes = self.recovery.flushes.take().unwrap_or_default();
         let summary = core::mem::take(&mut self.recovery).finish(&mut self.store);
         self.last_snapshot = summary.last_snapshot;
         summary.unreadable

@@ -4,6 +4,7 @@
 use crate::keyspace::apply::apply;
 use crate::keyspace::store::Store;
 use crate::keyspace::stores::Stores;
+use crate::log::flushes::Flushes;
 use crate::log::history::History;
 use crate::log::legacy;
 use crate::log::record::{self, Record, RecordReader};
@@ -19,6 +20,8 @@ pub(crate) struct Recovery {
     replicated: Option<Stored>,
     /// Up to this many bytes of applied Raft entries stay in memory, so that they can be sent to nodes that lag behind.
     pub(crate) tail_bytes: usize,
+    /// Present only in the offline commands that list or undo flushes.
+    pub(super) flushes: Option<Flushes>,
     summary: Summary,
 }
 
@@ -46,8 +49,18 @@ impl Summary {
     }
 }
 
+fn replay(effects: &[u8], store: &mut Stores, flushes: Option<&mut Flushes>) -> Option<()> {
+    match flushes {
+        Some(flushes) => flushes.apply(effects, store),
+        None => apply(effects, store),
+    }
+}
+
 impl Recovery {
     pub(crate) fn read(&mut self, stored: Recovered<'_>, store: &mut Stores) {
+        if self.has_stopped() {
+            return;
+        }
         let (Recovered::Record(bytes) | Recovered::SnapshotPart(bytes)) = stored;
         let summary = &mut self.summary;
         summary.pieces += 1;
@@ -76,11 +89,15 @@ impl Recovery {
         }
     }
 
+    fn has_stopped(&self) -> bool {
+        self.flushes.as_ref().is_some_and(|flushes| flushes.has_stopped)
+    }
+
     fn read_effects(&mut self, record: &[u8], store: &mut Stores) {
         match self.reader.read(record) {
             Some(Record::Effects(effects)) => {
                 self.summary.has_data |= !effects.is_empty();
-                self.summary.unreadable += u64::from(apply(effects, store).is_none())
+                self.summary.unreadable += u64::from(replay(effects, store, self.flushes.as_mut()).is_none())
             }
             Some(Record::Incomplete) => {}
             Some(Record::SnapshotStart(number)) => {
@@ -98,6 +115,9 @@ impl Recovery {
     /// whose node number is 0 means that the node has left a shard in which it never held keys.
     fn read_membership(&mut self, bytes: &[u8], store: &mut Stores) {
         self.apply_all_entries(store);
+        if self.has_stopped() {
+            return;
+        }
         let earlier = self.replicated.take().and_then(|stored| stored.entries.placement);
         let Some((membership, mut placement)) = Membership::read(bytes) else {
             self.summary.unreadable += 1;
@@ -129,7 +149,7 @@ impl Recovery {
             let is_valid = match entries.read(index, term, &entry) {
                 Some(Committed::Effects(effects)) => {
                     self.summary.has_data |= !effects.is_empty();
-                    apply(effects, store).is_some()
+                    replay(effects, store, self.flushes.as_mut()).is_some()
                 }
                 other => other.is_some(),
             };

@@ -12,10 +12,10 @@ mod source;
 mod stream_reader;
 
 use super::connection::{Access, Connection, now};
+use crate::data_directory;
 use clap::Args;
 use cli::security::tls_options::DialOptions;
 use dht::export::{Restored, write_request};
-use machine::NodeId;
 use output::{Output, unwritable};
 use reactor::ExitError;
 use server::LeftOut;
@@ -140,23 +140,8 @@ fn read_directories(options: &Options) -> Result<Restored, ExitError> {
 }
 
 fn recover(path: &Path, id: u16) -> Result<Restored, ExitError> {
-    if !path.is_dir() {
-        return Err(ExitError::unreadable(format!("there is no directory {}", path.display())));
-    }
     let mut restored = Restored::default();
-    let mut take = |_, kept: machine::Recovered<'_>| restored.take(kept);
-    let looked = reactor::inspect_logs(path, NodeId(id), "dht", dht::LOG_VERSION, &mut take)?;
-    if looked.is_empty() {
-        let sentence =
-            format!("{} holds no logs: pass the directory that was given to --data", path.display());
-        return Err(ExitError::unreadable(sentence));
-    }
-    let unread = restored.end();
-    if unread > 0 {
-        return Err(ExitError::unreadable(format!(
-            "{unread} records have a format that this version does not recognize"
-        )));
-    }
+    data_directory::read(path, id, &mut restored)?;
     Ok(restored)
 }
 

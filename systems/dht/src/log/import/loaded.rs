@@ -31,7 +31,7 @@ pub enum Loaded<'a> {
 }
 
 impl<'a> Loaded<'a> {
-    pub(super) fn of(database: u64, entry: Entry<'a>, placeholder: Option<&str>) -> Self {
+    pub(in crate::log) fn of(database: u64, entry: Entry<'a>, placeholder: Option<&str>) -> Self {
         if let (ValueRef::String(value), Some(prefix)) = (ValueRef::of(&entry), placeholder)
             && let Some(Ok(description)) =
                 value.as_bytes().strip_prefix(prefix.as_bytes()).map(str::from_utf8)
@@ -117,7 +117,7 @@ impl LoadedKey<'_> {
 
 /// A library of functions.
 #[derive(Clone, Debug)]
-pub struct LoadedLibrary(pub(super) Arc<Library>);
+pub struct LoadedLibrary(pub(in crate::log) Arc<Library>);
 
 impl LoadedLibrary {
     /// The name of the library.
