@@ -93,6 +93,17 @@ def test_the_loss_of_all_files_of_a_core_or_of_an_earlier_generation_is_refused(
     assert "era-0001-*, is missing" in dht("serve", "--port", "0", "--data", data).stderr
 
 
+def test_salvaged_data_are_neither_replaced_by_a_dump_of_redis_nor_lost_in_silence(written, tmp_path):
+    data, config = tmp_path / "data", tmp_path / "redis.conf"
+    assert "found no damage" in dht("salvage", written, data).stdout
+    (data / "dump.rdb").write_bytes(b"REDIS0009\xff" + bytes(8))
+    config.write_text(f"dir {data}\n")
+    with Server("--config", config) as server, redis.Redis(*server.resp) as client:
+        assert client.dbsize() == KEYS + 1
+    (data / "era-0000-of-1/core-0.snapshot").unlink()
+    assert "core-0.snapshot: it is missing" in dht("check", data).stderr
+
+
 def test_the_watermark_follows_the_log_without_a_graceful_stop(tmp_path):
     server = serve(tmp_path).start()
     with redis.Redis(*server.resp) as client:

@@ -248,9 +248,7 @@ impl Log {
     fn tick(&mut self) {
         self.retry();
         self.measure_space();
-        if self.background.is_idle() {
-            self.space.tick();
-        }
+        self.space.tick(self.groups.durable);
         if let Some(writer) = &mut self.watermark {
             writer.is_paused = false;
         }
@@ -290,7 +288,8 @@ impl Log {
             DiskQueue::Background => {
                 // This runs every turn, so query the free space only if a spare is wanted.
                 let makes_spare = self.groups.wants_spare()
-                    && (self.groups.lacks_segment() || self.directory.spare_bytes() > 0);
+                    && (self.groups.lacks_segment()
+                        || (!self.space.is_reserved() && self.directory.spare_bytes() > 0));
                 self.background.next_operation(makes_spare, &mut self.directory)
             }
         }

@@ -63,6 +63,11 @@ impl ExitError {
         Self { status: STATUS_UNFINISHED, sentence }
     }
 
+    /// A service that acknowledges writes before they are durable did not complete its shutdown: exit status 6.
+    pub(crate) fn cut_short(cause: &str) -> Self {
+        Self { status: STATUS_UNFINISHED, sentence: format!("{cause}: the latest changes may be lost") }
+    }
+
     /// Stored data cannot be read: exit status 5.
     #[must_use]
     pub fn unreadable(sentence: impl Into<String>) -> Self {

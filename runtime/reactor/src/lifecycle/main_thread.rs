@@ -6,7 +6,7 @@
 //! signal arrives during that shutdown, the remaining time is limited to the normal shutdown timeout.
 
 use super::commands::{CoreCommand, CoreReport};
-use super::fatal::{self, ExitError, STATUS_UNFINISHED};
+use super::fatal::{self, ExitError};
 use super::restart::Restarter;
 use crate::config::RuntimeConfig;
 use crate::cores::channels::CoreHandles;
@@ -92,9 +92,7 @@ impl State {
     /// Ends the process after a second termination signal.
     fn exit_at_once(&self) -> ! {
         if self.acknowledges_early {
-            let sentence =
-                "a second signal has ended the shutdown: the latest changes may be lost".to_owned();
-            fatal::exit(ExitError { status: STATUS_UNFINISHED, sentence });
+            fatal::exit(ExitError::cut_short("a second signal has ended the shutdown"));
         }
         std::process::exit(0)
     }
@@ -162,6 +160,9 @@ impl<C: Clone> MainThread<'_, C> {
             (None, Some(core)) if self.config.must_complete => {
                 let after_upgrade = self.config.upgrade_timeout.filter(|_| state.upgrade.is_done);
                 Err(ExitError::unfinished(*core, after_upgrade.unwrap_or(self.config.shutdown_timeout)))
+            }
+            (None, Some(_)) if state.acknowledges_early => {
+                Err(ExitError::cut_short("the shutdown ran out of time"))
             }
             (None, _) => Ok(outcome),
         }

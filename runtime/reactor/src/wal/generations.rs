@@ -207,10 +207,14 @@ pub fn inspect_logs(
     generations.drain(..superseded(&generations));
     generations.iter().try_for_each(Generation::refuse_if_in_use)?;
     for (index, generation) in generations.iter().enumerate() {
-        generation.refuse_if_detached(generations[..index].last())?;
+        let attached = generation.refuse_if_detached(generations[..index].last());
         let Generation { number, ref path, cores } = *generation;
         drop_page_cache(path);
         for core in 0..cores {
+            // A log that begins with a snapshot needs no earlier generation, so its data precede the damage.
+            if !has_snapshot(path, core) {
+                attached.clone()?;
+            }
             let shard = ShardInfo { node, core: CoreId(core), cores };
             let mut on_recovered = |recovered: Recovered<'_>| on_recovered(core, recovered);
             let replayed = Log::read(path, shard, system, version, &mut on_recovered)?;

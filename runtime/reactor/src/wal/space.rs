@@ -1,14 +1,16 @@
 //! Keeps a log from filling its disk. The log asks its service for a snapshot [in time](DiskUse). If records then arrive so quickly that
-//! they would take the space that the snapshot needs, they wait for the snapshot.
+//! they would take the space that the snapshot needs, they are admitted at a low rate. Records cannot wait
+//! for the whole snapshot, because the service may need them to complete it, and a replicated node would take its disk for hung.
 
 use machine::DiskUse;
 
 /// The bounds of the number of appended bytes after which the free space is measured again.
 const MEASURE_BYTES_MIN: u64 = 4096;
 const MEASURE_BYTES_MAX: u64 = 1024 * 1024;
-/// A snapshot counts as stalled after this many ticks without progress. Records do not wait for a stalled snapshot, because its service
-/// may be waiting for those records.
-const STALL_TICKS: u8 = 2;
+/// Records that compete with a snapshot may take this fraction of the free space in each tick.
+const QUOTA_DIVISOR: u64 = 64;
+/// Records wait for at most this many ticks, which is two seconds.
+const WAIT_TICKS_MAX: u64 = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Space {
@@ -22,12 +24,15 @@ pub(super) struct Space {
 /// A snapshot in progress.
 #[derive(Debug)]
 struct Attempt {
-    /// The end of the log when the snapshot began.
-    began_at: u64,
-    /// Records beyond this position wait for the snapshot.
+    /// The records up to this position never wait. It is the end of the log at the snapshot's start, or at a later tick.
+    admitted: u64,
+    /// Records wait only when the log has grown beyond this position.
     end_max: u64,
     bytes: u64,
-    idle_ticks: u8,
+    /// The number of ticks since records were last admitted.
+    ticks: u64,
+    /// Whether the snapshot began because the disk is short of space.
+    is_needed: bool,
 }
 
 impl Space {
@@ -37,12 +42,18 @@ impl Space {
         Self { usage, measured_at: end, ..Self::default() }
     }
 
-    pub(super) fn free(&self) -> u64 {
-        self.usage.free
+    /// The bytes of records that are admitted in each tick while a snapshot needs the space.
+    pub(super) fn quota(&self) -> u64 {
+        self.usage.free / QUOTA_DIVISOR
+    }
+
+    /// Whether a snapshot in progress needs the space that a new spare would take.
+    pub(super) fn is_reserved(&self) -> bool {
+        self.attempt.as_ref().is_some_and(|attempt| attempt.is_needed)
     }
 
     pub(super) fn wants_measurement(&self, end: u64) -> bool {
-        end - self.measured_at >= (self.usage.free / 32).clamp(MEASURE_BYTES_MIN, MEASURE_BYTES_MAX)
+        end - self.measured_at >= self.quota().clamp(MEASURE_BYTES_MIN, MEASURE_BYTES_MAX)
     }
 
     /// Records that `free` bytes will be left when the log has been written up to `end`.
@@ -63,17 +74,22 @@ impl Space {
         let DiskUse { free, snapshot, .. } = self.usage;
         // If the last snapshot would not fit, this one can succeed only because the data have shrunk by an unknown amount.
         let room = free.checked_sub(snapshot).unwrap_or(free);
-        let began_at = self.measured_at;
-        self.attempt = Some(Attempt { began_at, end_max: began_at + room / 4, bytes: 0, idle_ticks: 0 });
+        let admitted = self.measured_at;
+        self.attempt = Some(Attempt {
+            admitted,
+            end_max: admitted + room / 4,
+            bytes: 0,
+            ticks: 0,
+            is_needed: self.needs_snapshot,
+        });
         self.usage.since_attempt = 0;
         self.needs_snapshot = false;
     }
 
-    /// Records that the snapshot has made progress, and has grown by `bytes`.
+    /// Records that the snapshot has grown by `bytes`.
     pub(super) fn advance_snapshot(&mut self, bytes: usize) {
         if let Some(attempt) = &mut self.attempt {
             attempt.bytes += bytes as u64;
-            attempt.idle_ticks = 0;
         }
     }
 
@@ -88,17 +104,20 @@ impl Space {
         self.usage.snapshot = self.usage.snapshot.max(self.attempt.take().map_or(0, |attempt| attempt.bytes));
     }
 
-    pub(super) fn tick(&mut self) {
-        if let Some(attempt) = &mut self.attempt {
-            attempt.idle_ticks = attempt.idle_ticks.saturating_add(1);
+    /// Admits the records between `durable` and the position of the last measurement, if they have waited long enough.
+    pub(super) fn tick(&mut self, durable: u64) {
+        let quota = self.quota();
+        let Some(attempt) = &mut self.attempt else { return };
+        attempt.ticks += 1;
+        if attempt.ticks == WAIT_TICKS_MAX || self.measured_at - durable <= attempt.ticks * quota {
+            attempt.admitted = self.measured_at;
+            attempt.ticks = 0;
         }
     }
 
-    /// Whether the records between the positions `durable` and `end` must wait for the snapshot.
+    /// Whether the records between the positions `durable` and `end` must wait for a tick.
     pub(super) fn holds_records(&self, durable: u64, end: u64) -> bool {
-        self.attempt.as_ref().is_some_and(|attempt| {
-            durable >= attempt.began_at && end > attempt.end_max && attempt.idle_ticks < STALL_TICKS
-        })
+        self.attempt.as_ref().is_some_and(|attempt| durable >= attempt.admitted && end > attempt.end_max)
     }
 }
 
@@ -107,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_wait_only_for_a_snapshot_that_needs_their_space_and_makes_progress() {
+    fn records_wait_a_limited_time_and_only_while_a_snapshot_needs_their_space() {
         let mut space = Space::new(40_000, 30_000, 100_000);
         space.measured(100_000, 80_000);
         assert!(space.needs_snapshot);
@@ -115,12 +134,16 @@ mod tests {
         assert!(!space.holds_records(100_000, 110_000));
         assert!(!space.holds_records(99_000, 120_000), "the snapshot may depend on earlier records");
         assert!(space.holds_records(100_000, 120_000));
-        (0..STALL_TICKS).for_each(|_| space.tick());
+        space.measured(120_000, 60_000);
+        for _ in 0..WAIT_TICKS_MAX {
+            assert!(space.holds_records(100_000, 120_000));
+            space.tick(100_000);
+        }
         assert!(!space.holds_records(100_000, 120_000));
         space.advance_snapshot(1000);
-        assert!(space.holds_records(100_000, 120_000));
+        assert!(space.holds_records(120_000, 130_000));
         space.commit_snapshot(100_000);
         space.measured(120_000, 80_000);
-        assert!(!space.holds_records(100_000, 120_000) && !space.needs_snapshot);
+        assert!(!space.holds_records(120_000, 130_000) && !space.needs_snapshot);
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 /// The core stops reading from sockets while more than this many bytes of records are waiting for the disk.
 const RECORD_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// On a small disk, that limit is an eighth of the free space, but at least this many bytes.
+/// On a small disk, that limit is `Space::quota`, but at least this many bytes.
 const RECORD_BYTES_MIN: usize = 256 * 1024;
 /// The core also stops reading while more than this many bytes of snapshot parts are waiting. A service that respects
 /// `snapshot_bytes_free` comes near this limit only if much of its data changes during a snapshot.
@@ -110,7 +110,7 @@ impl Storage {
             self.appended_while_full > RECORD_BYTES_MAX
         } else {
             log.waiting_record_bytes()
-                > ((log.space.free() / 8) as usize).clamp(RECORD_BYTES_MIN, RECORD_BYTES_MAX)
+                > (log.space.quota() as usize).clamp(RECORD_BYTES_MIN, RECORD_BYTES_MAX)
         };
         has_too_many_records || log.waiting_snapshot_bytes() > SNAPSHOT_BYTES_MAX
     }

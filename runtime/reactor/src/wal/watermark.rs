@@ -51,7 +51,7 @@ impl Watermark {
     }
 
     /// Returns a line of fixed length with the fields and their checksum.
-    fn encode(self) -> String {
+    pub(super) fn encode(self) -> String {
         let Self { durable, segment, segment_bytes, has_snapshot } = self;
         let fields = format!("{durable:016x} {segment:016x} {segment_bytes:016x} {}", u8::from(has_snapshot));
         format!("{fields} {:08x}\n", crc32fast::hash(fields.as_bytes()))
@@ -75,6 +75,8 @@ pub(super) struct WatermarkWriter {
     written: Option<Watermark>,
     line: String,
     is_synced: bool,
+    /// Whether the latest write was made during the exit.
+    is_final: bool,
     /// While this is set, only a change that must be synced is written.
     pub(super) is_paused: bool,
 }
@@ -97,7 +99,7 @@ impl WatermarkWriter {
             file.sync_all()?;
             directory.note(&Call::Wrote(&name, length as u64, true));
         }
-        Ok(Self { name, file, written: None, line, is_synced: false, is_paused: false })
+        Ok(Self { name, file, written: None, line, is_synced: false, is_final: false, is_paused: false })
     }
 
     /// Returns the write that stores `current`, if one is due. No write may be in flight.
@@ -110,20 +112,21 @@ impl WatermarkWriter {
         let is_unchanged = self.written == Some(current);
         let has_same_files =
             self.written.is_some_and(|old| Watermark { durable: current.durable, ..old } == current);
-        let must_sync = !has_same_files || (is_exiting && !(is_unchanged && self.is_synced));
+        let must_sync = !has_same_files || (is_exiting && !(is_unchanged && self.is_final));
         if !must_sync && (is_unchanged || self.is_paused) {
             return None;
         }
         self.written = Some(current);
         self.line = current.encode();
         self.is_synced = must_sync;
+        self.is_final = is_exiting;
         self.is_paused = true;
         let bytes = self.line.as_bytes();
         directory.note(&Call::Write(&self.name, 0, bytes));
         Some(Operation::Write { fd: self.file.as_raw_fd(), offset: 0, bytes, is_synced: must_sync })
     }
 
-    /// Handles the result of the write. A failed write is not repeated, because the older watermark is still true.
+    /// Handles the result of the write. A failed write is repeated only at exit, because the older watermark is still true.
     pub(super) fn completed(&self, result: i32, directory: &LogDirectory) {
         if let Ok(count) = u64::try_from(result) {
             directory.note(&Call::Wrote(&self.name, count, self.is_synced));

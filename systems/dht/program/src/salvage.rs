@@ -37,7 +37,7 @@ pub(crate) fn run(options: &Options) -> Result<(), ExitError> {
     let snapshot = FirstSnapshot::begin(&options.target, NodeId(options.id), "dht", dht::LOG_VERSION)?;
     let mut snapshot = snapshot.ok_or_else(|| options.wrong_target("is not empty"))?;
     restored.write_snapshot(|part| snapshot.write(part))?;
-    snapshot.commit()?;
+    snapshot.commit_for_good()?;
     let scope = if restored.has_all_slots() { "" } else { " of one shard" };
     // Ignore write errors, because the reader may have closed the pipe.
     let _ = writeln!(

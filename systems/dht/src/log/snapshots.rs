@@ -233,6 +233,7 @@ impl Snapshots {
                 self.bytes = current.bytes;
                 self.log_bytes -= log_bytes_before;
                 self.committed += 1;
+                self.not_before = Instant::ZERO;
                 self.end(None, cx);
             }
             // The snapshot cannot be committed until the log is durable up to its point, which cannot happen while the disk is full.

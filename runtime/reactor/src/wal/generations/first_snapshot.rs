@@ -10,8 +10,9 @@ use super::{Generation, directory_name, list, lock_directory};
 use crate::files::{create_private_folder, private_file};
 use crate::lifecycle::fatal::ExitError;
 use crate::wal::disk_format::{FileKind, Header};
-use crate::wal::file_names::{snapshot_name, unusable};
+use crate::wal::file_names::{segment_name, snapshot_name, unusable, watermark_name};
 use crate::wal::snapshot::Snapshot;
+use crate::wal::watermark::Watermark;
 use machine::{CoreId, NodeId, ShardInfo};
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -87,11 +88,34 @@ impl FirstSnapshot {
         self.publish().map_err(|error| unusable(&self.path, error))
     }
 
+    /// Like [`commit`](Self::commit), but also creates an empty log, so that no later `FirstSnapshot` replaces this one.
+    ///
+    /// # Errors
+    /// The errors of `commit`.
+    #[doc(hidden)]
+    pub fn commit_for_good(mut self) -> Result<(), ExitError> {
+        self.snapshot.commit(0);
+        self.publish()
+            .and_then(|()| self.add_file(&segment_name(0, 0), ""))
+            .map_err(|error| unusable(&self.path, error))
+    }
+
+    fn add_file(&self, name: &str, text: &str) -> io::Result<()> {
+        let mut file = private_file().create_new(true).write(true).open(self.path.join(name))?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        File::open(&self.path)?.sync_all()
+    }
+
     fn publish(&mut self) -> io::Result<()> {
         self.flush()?;
         self.file.sync_all()?;
         fs::rename(self.path.join(snapshot_name(0, true)), self.path.join(snapshot_name(0, false)))?;
         File::open(&self.path)?.sync_all()?;
+        self.add_file(
+            &watermark_name(0),
+            &Watermark { has_snapshot: true, ..Watermark::default() }.encode(),
+        )?;
         self.data.sync_all()
     }
 
@@ -116,14 +140,13 @@ impl Drop for FirstSnapshot {
     }
 }
 
-/// Whether a service has written a log or a snapshot in this generation. The snapshot of generation 0 does not count, because
-/// `FirstSnapshot` writes it.
+/// Whether a service has written a log or a snapshot in this generation. The snapshot and the watermark of generation 0 do not count,
+/// because `FirstSnapshot` writes them.
 fn was_used(generation: &Generation) -> io::Result<bool> {
     for entry in fs::read_dir(&generation.path)? {
         let path = entry?.path();
-        if path.extension().is_some_and(|kind| {
-            kind == "log" || kind == "watermark" || (kind == "snapshot" && generation.number > 0)
-        }) {
+        let kind = path.extension().unwrap_or_default();
+        if kind == "log" || (generation.number > 0 && (kind == "snapshot" || kind == "watermark")) {
             return Ok(true);
         }
     }
