@@ -6,6 +6,7 @@
 //! challenges, so an attacker who removed an offer in transit would make the proofs fail. If both ends have offered TLS, the dialler (the
 //! end that opened the connection) begins the TLS handshake right after its proof.
 
+use crate::advice::option_or_api;
 use crate::link::{Challenge, Hello};
 use std::collections::BTreeMap;
 
@@ -14,6 +15,8 @@ const OFFER: &[u8; 8] = b"RWLK+TLS";
 
 const PLAIN_REFUSED: &str = "the other node does not offer TLS, but this node accepts only encrypted links: upgrade \
     the other node or remove its --tls-links off, or restart this node with --tls-links optional";
+const PLAIN_REFUSED_IN_LIBRARY: &str = "the other node does not offer TLS, but this node accepts only encrypted links: \
+    upgrade the other node and enable its feature `tls`, or set this node's `TlsConfig::link_tls` to `Optional`";
 
 /// Whether a node encrypts its links. Every mode other than `Off` uses TLS with all nodes that offer it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,7 +51,7 @@ impl LinkTls {
         let is_offered = theirs.challenge.is_some_and(|challenge| challenge.starts_with(OFFER));
         match self {
             Self::Off => Ok(false),
-            Self::Required if !is_offered => Err(PLAIN_REFUSED),
+            Self::Required if !is_offered => Err(option_or_api(PLAIN_REFUSED, PLAIN_REFUSED_IN_LIBRARY)),
             Self::Optional | Self::Auto | Self::Required => Ok(is_offered),
         }
     }
