@@ -21,8 +21,9 @@ services:
     <<: *ringwise
     image: ringwise-dht
     # The first node creates the key file, and the others are restarted if they look for it too early. A container's address can
-    # change, so the nodes announce their names.
-    command: serve --key-file /key/cluster.key --advertise dht
+    # change, so the nodes announce their names. All nodes have the same --join, so a node that has lost its volume waits for the
+    # others instead of creating an empty cluster. The first start therefore needs all three.
+    command: serve --key-file /key/cluster.key --advertise dht --join dht:6379,dht-2:6379,dht-3:6379
     # A node that has been removed from the cluster exits with status 2 on every start. Docker cannot exempt one status from
     # restarts, so their number is limited.
     restart: on-failure:20
@@ -31,7 +32,7 @@ services:
   dht-2:
     <<: *ringwise
     image: ringwise-dht
-    command: serve --key-file /key/cluster.key --advertise dht-2 --join dht:6379
+    command: serve --key-file /key/cluster.key --advertise dht-2 --join dht:6379,dht-2:6379,dht-3:6379
     restart: on-failure:20
     ports: ["127.0.0.1:6380:6379", "127.0.0.1:9122:9121"]
     volumes: ["dht-2:/data", "dht-key:/key"]
@@ -39,7 +40,7 @@ services:
   dht-3:
     <<: *ringwise
     image: ringwise-dht
-    command: serve --key-file /key/cluster.key --advertise dht-3 --join dht:6379
+    command: serve --key-file /key/cluster.key --advertise dht-3 --join dht:6379,dht-2:6379,dht-3:6379
     restart: on-failure:20
     ports: ["127.0.0.1:6381:6379", "127.0.0.1:9123:9121"]
     volumes: ["dht-3:/data", "dht-key:/key"]

@@ -40,7 +40,7 @@ pub(super) struct ReplicationOptions {
     accept_key_file: Option<PathBuf>,
     /// Join the cluster of the node with this address. PORT is that node's --port; add @LINKPORT if that node has a --link-port.
     /// Without this option, a new node creates a cluster. If all nodes have the same list, which names every one of them, they form a
-    /// cluster once all of them are running and empty. Repeatable
+    /// cluster once all of them are running and at most one has keys. Repeatable
     #[arg(long, env = "RINGWISE_JOIN", value_delimiter = ',', value_name = "HOST:PORT[@LINKPORT]", value_parser = link_address)]
     join: Vec<Address>,
     /// Name of this node's shard. With --join, the node joins the shard of this name. If there is no such shard, the node creates it,
@@ -129,13 +129,16 @@ impl ReplicationOptions {
 
     /// Creates the key file if it is missing. However, a node that joins a node on another machine needs a copy of that machine's key. A
     /// missing file is therefore an error if `--join` lists a non-loopback address. Nodes on one machine share the file, so whichever node
-    /// starts first may create it.
+    /// starts first may create it. Containers can share the file too, so it is also created by the node whose `--advertise` name comes
+    /// first in `--join`.
     fn provide_key_file(&self, path: &Path) -> Result<(), String> {
         // While the key is being changed, the other nodes would not accept a key that this node has made up.
         if self.accept_key_file.is_some() {
             return Ok(());
         }
-        if !self.join.iter().all(is_on_this_machine) && path.try_exists().is_ok_and(|exists| !exists) {
+        let is_first = matches!(self.join.first(), Some(Address::Name(name, _)) if self.advertise.as_deref() == Some(&**name));
+        let may_create = is_first || self.join.iter().all(is_on_this_machine);
+        if !may_create && path.try_exists().is_ok_and(|exists| !exists) {
             return Err("the file does not exist: copy it from a node that --join names, or see \"Three machines\" in the manual".to_owned());
         }
         if key_file::create_if_missing(path).map_err(|error| format!("cannot create the file: {error}"))? {

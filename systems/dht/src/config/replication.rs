@@ -26,7 +26,8 @@ pub struct Replication {
     /// A copy of [`TlsSetup::announced`](crate::TlsSetup::announced), which this node sends to the other members.
     pub(crate) tls_address: TlsAddress,
     /// The `links` addresses of some nodes of the cluster to join. If the list is empty and this node is not in a cluster yet, it creates
-    /// one. If the list names this node too and is the same on all listed nodes, they form a cluster once all of them are running and empty.
+    /// one. If the list names this node too and is the same on all listed nodes, they form a cluster once all of them are running and at
+    /// most one has keys.
     pub join: Vec<Address>,
     /// The name of this node's shard, which must not be empty. If the cluster has no shard with this name, a joining node creates the
     /// shard. With `None`, a joining node enters the shard of the node that it contacts through `join`, and a node that creates a cluster

@@ -53,7 +53,7 @@ pub(super) struct Joining {
     seen: MemberList,
     /// Whether the node has started with data. On a node without a cluster, they are from an earlier run without replication.
     pub(super) has_data: bool,
-    /// The node has started without data, and has not seen its cluster complete since then.
+    /// The node has started without data or has created its cluster, and has not seen its cluster complete since then.
     pub(super) may_be_forming: bool,
     pub(super) ticks: u64,
     /// The tick at which this node creates a cluster, if it may create one and has found none.
@@ -130,9 +130,10 @@ impl Replica {
         }
         if !self.member_list().is_empty() {
             self.joining.may_be_forming = self.is_forming();
-        } else if self.is_joining() && self.joining.has_data {
+        } else if self.is_joining() && self.joining.has_data && !self.may_form() {
             self.refuse_own_data(cx);
         } else if ticks >= self.joining.founds_at && (!self.is_joining() || self.must_form()) {
+            self.joining.may_be_forming = true;
             let membership = self.new_cluster(None, cx);
             self.enter(membership, None, cx);
             self.inform("created a cluster with this node as its only member");
@@ -156,10 +157,10 @@ impl Replica {
                     member that has the data"
                 .to_owned();
         }
-        let obstacle = self.offer_to_form().and_then(|offer| self.obstacle_to_forming(&offer));
+        let obstacle = self.seeds_to_form().and_then(|offer| self.obstacle_to_forming(&offer));
         let seeds = self.joining.seeds.describe();
         let forming = obstacle.map(|obstacle| {
-            format!("a new cluster forms only when all nodes in --join are running and empty (their link addresses are {seeds}), but {obstacle}")
+            format!("a new cluster forms only when all nodes in --join are running and at most one has keys (their link addresses are {seeds}), but {obstacle}")
         });
         forming.or_else(|| self.explain_search()).unwrap_or_else(|| {
             let version = if self.are_seeds_members() { "" } else { ", or it runs a version without shards" };
@@ -465,7 +466,7 @@ impl Replica {
     /// Postpones the creation of a cluster when a node with a different cluster key dials this node. This node may be a former member that
     /// has lost its key together with its disk. It must not create a second cluster at an address that its old cluster still dials.
     pub(super) fn on_dial_with_other_key(&mut self) {
-        if self.member_list().is_empty() && (!self.is_joining() || self.offer_to_form().is_some()) {
+        if self.member_list().is_empty() && (!self.is_joining() || self.seeds_to_form().is_some()) {
             self.joining.founds_at = self.joining.ticks + FOUNDING_TICKS;
             let advice = "if this node was a member of that cluster, copy the key file from another member";
             self.warn_once(format!(
