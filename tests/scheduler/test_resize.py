@@ -9,6 +9,7 @@ import threading
 import urllib.request
 
 import pytest
+from support.processes import Process
 from support.programs import ROOT
 from support.timeouts import QUICK_LEASES, WAIT_SECONDS_MAX
 from support.waiting import until
@@ -111,6 +112,26 @@ def test_the_only_founder_rejoins_with_an_empty_disk(cluster):
     cluster.join(1, through=2)
     cluster.wait_for_members(1, 2, 3, at=1)
     assert [node["state"] for node in json.loads(cluster.run("nodes", "--json", at=1))["nodes"]] == ["alive"] * 3
+
+
+def test_a_founder_that_has_switched_to_join_never_founds_again(cluster):
+    cluster.found([1])
+    cluster.join(2, through=1)
+    cluster.join(3, through=1)
+    cluster.wait_for_members(1, 2, 3, at=2)
+    job = cluster.submit("true", at=1)
+    cluster.kill(1)
+    shutil.rmtree(cluster.data_of(1))
+    cluster.join(1, through=2)
+    cluster.wait_for_members(1, 2, 3, at=1)
+    cluster.kill(1, 2, 3)
+    shutil.rmtree(cluster.data_of(1))
+    with Process([*cluster.program, *cluster.words[1]], cwd=cluster.home, env=cluster.env) as founder:
+        until(lambda: "cannot join through" in founder.logged(), "the founder to wait")
+        cluster.start(2)
+        cluster.start(3)
+        cluster.wait_for_members(1, 2, 3, at=1)
+        assert json.loads(cluster.run("show", "--wait", job, at=1))["state"] == "finished"
 
 
 def test_up_grows_from_released_data_and_restarts_on_other_ports(cluster):
