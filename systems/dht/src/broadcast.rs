@@ -13,6 +13,7 @@ pub(crate) mod jobs;
 pub(crate) mod publications;
 mod stream;
 
+use crate::keyspace::definitions::is_full_copy;
 use crate::keyspace::events::Outbound;
 use crate::message::DhtContext;
 use crate::replication::Replica;
@@ -152,7 +153,10 @@ impl Broadcaster {
 
     fn on_job_done(&mut self, job: &Job, replica: &mut Replica, cx: &mut impl DhtContext) {
         match job.work {
-            Work::Install { number, .. } => {
+            Work::Install { number, ref update } => {
+                if is_full_copy(update) {
+                    replica.on_definitions_merged(job.shard);
+                }
                 replica.send_to_shard(job.shard, Channel::Definitions, &[&acknowledgement(number)], cx);
             }
             Work::Share => {

@@ -7,7 +7,7 @@ import shutil
 
 import pytest
 from support.programs import DHT
-from support.timeouts import STABLE_ELECTIONS
+from support.timeouts import STABLE_ELECTIONS, WAIT_SECONDS_MAX
 from support.waiting import until
 
 from dht.cluster.members import OperatedCluster
@@ -85,6 +85,29 @@ def test_a_shard_without_disks_is_recovered_only_on_request(nodes):
     nodes.administer("b1", "recover --accept-data-loss")
     nodes.expect_shards("a1", "b1")
     assert count_keys(nodes, "a1") == KEYS - move["keys"]
+
+
+def test_a_recovered_shard_reports_that_it_waits_for_the_others(nodes):
+    start_two_shards(nodes)
+    for name in ("a2", "a3"):
+        nodes.add_to_shard(name, "a1")
+    nodes.administer("a1", f"status --shard a --wait {WAIT_SECONDS_MAX}s")
+    write_keys(nodes, "a1")
+    nodes.stop("a3")
+    operate(nodes, "a1", "REBALANCE")
+    for name in ("a1", "a2", "b1"):
+        nodes.kill(name)
+    nodes.start("a3")
+    nodes.await_ready("a3")
+    nodes.administer("a3", "recover --accept-data-loss")
+    nodes.await_log("a3", "start or recover shard b")
+    assert b"Shard a was recovered" in nodes.run("cluster", "status", "--server", nodes.endpoint("a3"), status=1).stdout
+    with nodes.connect("a3") as wire:
+        for request in ("SET apples 5", "FLUSHALL", "SWAPDB 0 1", "EVAL redis.call('SET','apples',5) 0"):
+            assert wire.ask(*request.split()).startswith(b"-TRYAGAIN this shard was recovered"), request
+    nodes.start("b1")
+    nodes.write("a3", "apples", 7)
+    assert nodes.request("b1", "GET", "apples") == b"7"
 
 
 def test_a_cluster_grows_once_all_members_are_upgraded(older, nodes):

@@ -304,7 +304,8 @@ fn recover(nodes: &mut Nodes<'_>, is_confirmed: bool) -> Result<(), ExitError> {
     }
     print(&match nodes.shard_among_several() {
         Some(shard) => format!(
-            "The data of {survivor} now form shard {shard}. Start only that shard's other nodes with empty data directories, --join and --shard {shard}."
+            "The data of {survivor} now form shard {shard}. Start only that shard's other nodes with empty data directories, --join and --shard {shard}. \
+             The shard serves its keys once the other shards have confirmed its slots, so start or recover any that are down."
         ),
         None => format!(
             "The data of {survivor} now form a new cluster. Start the other nodes with empty data directories and a --join that names this node."

@@ -24,6 +24,9 @@ pub(super) struct Shard {
     /// The ranges of slots that the shard owns, in ascending order. Each pair has the first and the last slot of a range.
     ranges: Vec<(u16, u16)>,
     pub(super) drained: bool,
+    /// The shard was recovered, and serves no keys until the coordinator has recorded that. Older servers omit the field.
+    #[serde(default)]
+    pub(super) recovering: bool,
     pub(super) leader: Option<u16>,
     pub(super) members: Vec<Member>,
     #[serde(flatten)]

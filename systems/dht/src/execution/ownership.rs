@@ -32,6 +32,8 @@ pub(super) struct OwnershipView {
     pub(super) closed: SlotRanges,
     /// The slots that admit no requests, because they may have left the shard before its recovery.
     doubtful: SlotRanges,
+    /// The shard has doubtful slots, or [is recovering](crate::shard_map::topology::Topology::is_recovering).
+    is_in_doubt: bool,
     /// The slots that are closed or doubtful, or that this shard does not serve. It is `None` if there are no such slots.
     unavailable: Option<SlotSet>,
     version: u64,
@@ -60,7 +62,13 @@ impl Engine {
 
     #[inline]
     pub(crate) fn has_changing_slots(&self) -> bool {
-        !self.ownership.closed.is_empty() || !self.ownership.doubtful.is_empty() || self.has_arriving_slots()
+        !self.ownership.closed.is_empty() || self.is_in_doubt() || self.has_arriving_slots()
+    }
+
+    /// Whether this shard was recovered, and may still have to replace some of its data with those of other shards.
+    #[inline]
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.ownership.is_in_doubt
     }
 
     /// Whether another shard may have released slots that this shard has not begun to serve yet. The keys of such slots belong to no shard
@@ -102,6 +110,8 @@ impl Engine {
     /// Recomputes the states of the slots, and lets waiting clients try again.
     pub(super) fn update_slot_states(&mut self) {
         self.ownership.doubtful = self.doubtful_slots().unwrap_or_default();
+        self.ownership.is_in_doubt = !self.ownership.doubtful.is_empty()
+            || self.topology().is_some_and(|topology| topology.is_recovering(topology.own));
         let unavailable = self.unavailable_slots();
         self.ownership.unavailable =
             (!unavailable.is_empty()).then(|| SlotSet::from_ranges(unavailable.ranges()));
@@ -115,9 +125,12 @@ impl Engine {
     }
 
     /// If the shard was recovered and its ownership is not verified yet, returns the slots that it has in its log, but that another shard
-    /// may serve according to the map. A write to such a slot could be dropped later.
+    /// may serve. A write to such a slot could be dropped later.
     pub(super) fn doubtful_slots(&self) -> Option<SlotRanges> {
         let topology = self.topology()?;
+        if topology.is_recovering(topology.own) {
+            return Some(self.absent_slots(&self.common.ownership).complement());
+        }
         if self.common.ownership.is_verified(topology.state(topology.own)?.generation) {
             return None;
         }

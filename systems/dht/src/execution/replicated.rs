@@ -55,7 +55,7 @@ impl Engine {
             state.topology = Some(topology);
             state.has_changed = true;
         }
-        if !self.common.ownership.is_logged || self.doubtful_slots().is_some() {
+        if !self.common.ownership.is_logged || self.is_in_doubt() || self.doubtful_slots().is_some() {
             self.update_slot_states();
         }
     }

@@ -36,6 +36,14 @@ impl Kind {
     const ALL: [Self; 4] = [Self::Script, Self::Change, Self::Copy, Self::Original];
 }
 
+/// Whether an update holds all definitions of its sender.
+pub(crate) fn is_full_copy(update: &[u8]) -> bool {
+    matches!(
+        update.first().and_then(|kind| Kind::ALL.get(usize::from(*kind))),
+        Some(Kind::Copy | Kind::Original)
+    )
+}
+
 impl Keyspace<'_> {
     /// Executes a command that changes the definitions, and sends its effects to the other shards.
     pub(crate) fn change_definitions(&mut self, change: impl FnOnce(&mut Self) -> Result) -> Result {

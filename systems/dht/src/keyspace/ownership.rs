@@ -73,6 +73,11 @@ impl Ownership {
         self.last_import = self.last_import.max(generation);
     }
 
+    /// Undoes a verification. Imports from before a recovery look like one if the survivor's clock was behind.
+    pub(crate) fn doubt(&mut self, generation: u64) {
+        self.last_import = self.last_import.min(generation.saturating_sub(1));
+    }
+
     pub(crate) fn sent_in(&self, move_id: u64) -> Sent {
         if self.sent.move_id == move_id { self.sent } else { Sent { move_id, ..Sent::default() } }
     }

@@ -4,6 +4,7 @@
 //! Event handlers only record what has been learned and mark the state as stale. [`Replica::refresh_shards`] then derives the rest: which
 //! nodes to dial, which links connect two leaders, and the topology for the cores.
 
+mod awareness;
 mod coordinator;
 mod founding;
 mod maps;
@@ -22,6 +23,7 @@ use crate::protocol::archive;
 use crate::replication::joining::RESOLVE_TICKS;
 use crate::shard_map::topology::Topology;
 use crate::shard_map::{ShardId, ShardMap};
+use awareness::Awareness;
 use coordinator::Coordination;
 use founding::Search;
 use machine::{ConnId, Input};
@@ -81,6 +83,7 @@ pub(super) struct Shards {
     leads_in: Option<u64>,
     /// If this node's shard has been removed, the tick at which the node stops, and the error message that it then reports.
     removal: Option<(u64, String)>,
+    awareness: Awareness,
     mesh: Mesh,
     states: States,
     search: Search,
@@ -103,6 +106,7 @@ impl Shards {
             member_names: BTreeMap::new(),
             leads_in: None,
             removal: None,
+            awareness: Awareness::default(),
             mesh: Mesh::new(config),
             states: States::default(),
             search: Search::default(),
@@ -192,6 +196,7 @@ impl Replica {
             self.close_misdirected_shard_links(cx);
         }
         self.repeat_map_version(cx);
+        self.warn_of_unfinished_recovery();
         if let Some((_, why)) = self.shards.removal.take_if(|(at, _)| *at <= self.shards.ticks) {
             self.fail(&why, cx);
         }

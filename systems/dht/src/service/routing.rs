@@ -36,6 +36,9 @@ const WATCHES_ELSEWHERE: Error =
     Error::new("ERR with several shards, this command is not allowed between WATCH and EXEC");
 pub(super) const SLOT_IS_MOVING: Error =
     Error::new("TRYAGAIN the slot is moving between shards, and this node has not executed the command");
+const SHARD_IS_IN_DOUBT: Error = Error::new(
+    "TRYAGAIN this shard was recovered and waits for other shards to confirm its slots, so it has not executed the command",
+);
 
 #[derive(Debug)]
 enum Route {
@@ -148,13 +151,21 @@ impl DhtCore {
             {
                 return self.refuse_after_pipe(session, error, cx);
             }
+            // A recovered shard needs answers from other shards, so do not wait if one of them is down.
+            if self.engine.is_in_doubt()
+                && self
+                    .routes()
+                    .topology
+                    .states
+                    .keys()
+                    .any(|shard| self.check_shard(*shard, cx.now()).is_err())
+            {
+                return self.refuse_after_pipe(session, SHARD_IS_IN_DOUBT, cx);
+            }
             let waited = session.unserved_since.map(|since| cx.now().since(since)).unwrap_or_default();
             let waits = waited < self.forwarding_patience() && self.await_access(session, cx);
-            return if waits {
-                Route::Postponed
-            } else {
-                self.refuse_after_pipe(session, SLOT_IS_MOVING, cx)
-            };
+            let error = if self.engine.is_in_doubt() { SHARD_IS_IN_DOUBT } else { SLOT_IS_MOVING };
+            return if waits { Route::Postponed } else { self.refuse_after_pipe(session, error, cx) };
         }
         // While this shard still owns all slots, a client that is not a cluster client is routed as if there were no other shards.
         let has_transaction = session.multi.is_some() || session.routing.watch != WatchState::None;

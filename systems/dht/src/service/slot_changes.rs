@@ -7,8 +7,9 @@ use crate::clients::relay::Target;
 use crate::clients::session::Session;
 use crate::cluster::gathering::{Combination, digest};
 use crate::cluster::routes::Routes;
+use crate::commands::needs::is_for_coordinator;
 use crate::commands::request::{self, Request};
-use crate::commands::row::Command;
+use crate::commands::row::{Command, Handler, WRITE};
 use crate::execution::ownership::SlotState;
 use crate::keyspace::waiters::Waiter;
 use crate::message::DhtContext;
@@ -93,13 +94,15 @@ impl DhtCore {
         }
     }
 
-    /// Whether a request must wait on the leader because it needs a slot that is moving to or from this shard.
+    /// Whether a request must wait on the leader because it needs a slot that is moving to or from this shard, or data that are in
+    /// doubt after a recovery.
     pub(super) fn awaits_slot(&self, session: &Session, command: &Command, words: &[&[u8]]) -> bool {
         let must_wait = |command: &Command, words: &[&[u8]]| {
             slots_of(session, command, words)
                 .chain(self.implied_slot(session, command, words))
                 .any(|slot| self.engine.slot_state(slot) == SlotState::Changing)
                 || (Combination::of(command) == Some(Combination::Flush) && self.engine.has_arriving_slots())
+                || (self.engine.is_in_doubt() && may_write_without_key(command, words))
         };
         let mut result = must_wait(command, words);
         if let Some(multi) = session.multi.as_ref().filter(|_| command.name == "exec") {
@@ -154,6 +157,13 @@ impl DhtCore {
         });
         self.clients.release(session, cx);
     }
+}
+
+/// Whether a request can change users, functions, or keys that it does not name.
+fn may_write_without_key(command: &Command, words: &[&[u8]]) -> bool {
+    matches!(command.handler, Handler::Script(_))
+        || (command.has(WRITE) && command.keys_of(words).next().is_none())
+        || (is_for_coordinator(command, words) && !command.name.starts_with("sharding"))
 }
 
 /// Returns the index of a blocking command's timeout argument, and `timeout` formatted as a replacement for that argument.

@@ -16,7 +16,7 @@ impl Topology {
             "shard": map.name_of(self.own),
             "coordinator": map.name_of(map.coordinator),
             "map_bytes": archive::encode(map).len(),
-            "shards": self.shards().map(|(shard, state)| shard_json(shard, state)).collect::<Value>(),
+            "shards": self.shards().map(|(shard, state)| shard_json(shard, state, self.is_recovering(shard.id))).collect::<Value>(),
             "operation": map.operation.as_ref().map(|operation| operation_json(operation, map)),
             "last_operation": map.last_operation.as_ref().map(|operation| operation_json(operation, map)),
         })
@@ -38,7 +38,7 @@ impl Plan {
     }
 }
 
-fn shard_json(shard: &Shard, state: &ShardState) -> Value {
+fn shard_json(shard: &Shard, state: &ShardState, is_recovering: bool) -> Value {
     let member = |member: &ShardMember| {
         json!({
             "node": member.node,
@@ -52,6 +52,7 @@ fn shard_json(shard: &Shard, state: &ShardState) -> Value {
         "slots": shard.slots.len(),
         "ranges": shard.slots.ranges().map(|range| json!([range.start(), range.end()])).collect::<Value>(),
         "drained": shard.usage == Usage::Drained,
+        "recovering": is_recovering,
         "leader": state.leader,
         "tolerated_failures": state.tolerated_failures(),
         "members": state.members.iter().map(member).collect::<Value>(),

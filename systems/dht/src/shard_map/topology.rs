@@ -88,6 +88,17 @@ impl Topology {
         self.map.shards.len() > 1
     }
 
+    /// Whether `dht cluster recover` has replaced a shard's Raft group, and the coordinator has not recorded that yet. Until then, the
+    /// shard's map may be arbitrarily old, so any of its slots may belong to another shard.
+    pub(crate) fn is_recovering(&self, id: ShardId) -> bool {
+        self.has_several_shards()
+            && self
+                .map
+                .shard(id)
+                .zip(self.state(id))
+                .is_some_and(|(shard, state)| shard.generation < state.generation)
+    }
+
     pub(crate) fn state(&self, id: ShardId) -> Option<&ShardState> {
         self.states.get(&id).map(|state| &**state)
     }

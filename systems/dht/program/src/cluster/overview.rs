@@ -43,8 +43,15 @@ impl Overview {
         }
     }
 
+    fn recovering_shard(&self) -> Option<&str> {
+        self.map.shards.iter().find(|shard| shard.recovering).map(|shard| &*shard.name)
+    }
+
     /// Returns the reason why the cluster is not healthy.
     pub(super) fn problem(&self) -> Option<String> {
+        if let Some(name) = self.recovering_shard() {
+            return Some(format!("shard {name} was recovered, and waits for the other shards"));
+        }
         let unhealthy = self.lacking(Status::is_healthy);
         if !unhealthy.is_empty() {
             return Some(format!(
@@ -60,7 +67,10 @@ impl Overview {
 
     /// Returns how many more voter failures the weakest shard can survive, or `None` if some shard cannot accept writes now.
     fn tolerated_failures(&self) -> Option<usize> {
-        self.shards().map(|(_, status)| status?.tolerated_failures()).min().flatten()
+        self.shards()
+            .map(|(shard, status)| status.filter(|_| !shard.recovering)?.tolerated_failures())
+            .min()
+            .flatten()
     }
 
     pub(super) fn table(&self) -> String {
@@ -112,6 +122,11 @@ impl Overview {
     }
 
     fn summary(&self) -> String {
+        if let Some(name) = self.recovering_shard() {
+            return format!(
+                "Shard {name} was recovered, and serves no keys until its slots are confirmed. Start or recover the other shards."
+            );
+        }
         let tolerated = self.tolerated_failures();
         let weakest = list(&self.lacking(|status| status.tolerated_failures() > tolerated));
         match tolerated {

@@ -27,7 +27,9 @@ pub(super) fn reconcile(step: &mut Step<'_>) -> bool {
     let move_id = order.map(|order| order.id);
     new.import.take_if(|import| Some(import.move_id) != move_id || !import.slots.without(&moving).is_empty());
     new.release.take_if(|_| Some(new.sent.move_id) != move_id);
-    if order.is_none() && step.is_generation_in_map() {
+    if !step.is_generation_in_map() {
+        new.doubt(step.generation);
+    } else if order.is_none() {
         new.verify(step.generation);
     }
     if new.absent != step.ownership().absent && !step.request_all_stores() {

@@ -185,8 +185,8 @@ impl Source {
         };
         self.abort(obstacle, step);
         let Refusal::AlreadyServed(slots) = reason else { return };
-        // Generations are timestamps. The target has the outdated copy only if it was recovered later than this shard.
-        if step.ownership().is_verified(step.generation) && step.generation < step.generation_of(target) {
+        // A verified shard has been accepting writes for these slots, so its copy wins, whichever shard was recovered later.
+        if step.ownership().is_verified(step.generation) && step.generation_of(target) > 0 {
             step.send_as_current_leader(target, ToTarget::Revoke(slots.without(&step.ownership().absent)));
         } else {
             self.state = State::Yielding(slots);
@@ -282,7 +282,7 @@ impl Source {
             self.obstacle = Some("the disks of the source are full: free some space");
         } else if !step.has_link(order.target) {
             self.obstacle = Some("the source shard cannot reach the target shard's leader");
-        } else if comparison.is_none() && !step.is_generation_in_map() {
+        } else if !step.is_generation_in_map() {
             // The recovery may have lost a cancellation, after which this shard has already reported the end of the move.
             self.obstacle = Some("the source shard was recovered, and waits for the coordinator");
         } else if step.has_reached(self.retry_at) {

@@ -235,7 +235,8 @@ fn check_offer(source: ShardId, offer: &Offer, step: &Step<'_>) -> Result<(), Re
         (order.id, order.source, order.target) == (offer.move_id, source, step.own)
             && offer.slots.without(&order.slots).is_empty()
     });
-    if !is_ordered || step.ownership().import.is_some() {
+    // Accepting an offer verifies the ownership, which a recovered shard may do only with a current map.
+    if !is_ordered || !step.is_generation_in_map() || step.ownership().import.is_some() {
         return Err(Refusal::NotReady);
     }
     let served = offer.slots.without(&step.ownership().absent);

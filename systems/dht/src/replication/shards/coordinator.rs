@@ -13,6 +13,7 @@ use crate::shard_map::{Shard, ShardId, ShardMap, Usage};
 use core::cmp::Reverse;
 use machine::ConnId;
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A shard without keys counts as abandoned if it has had no leader for this many ticks (of 100 ms), plus [`ABANDONED_ELECTIONS`] election
@@ -38,6 +39,8 @@ pub(super) struct Coordination {
     /// On the coordinator, the last report about the running move. It is kept until it has been recorded in the map.
     progress: Option<MoveProgress>,
     confirmed_successor: Option<ShardId>,
+    /// The shards whose users and functions this leader has merged with its own.
+    merged: BTreeSet<ShardId>,
     /// Changes that are not urgent are not recorded in the map before this tick.
     next_update: u64,
 }
@@ -68,6 +71,12 @@ impl Replica {
     /// Allows the coordinator to hand over its role to the shard that the map lists as its successor.
     pub(crate) fn confirm_successor(&mut self, successor: ShardId) {
         self.shards.coordination.confirmed_successor = Some(successor);
+        self.wake_shards();
+    }
+
+    /// Records that this shard's users and functions are at least as new as those of another shard.
+    pub(crate) fn on_definitions_merged(&mut self, from: ShardId) {
+        self.shards.coordination.merged.insert(from);
         self.wake_shards();
     }
 
@@ -110,6 +119,19 @@ impl Replica {
             .is_some_and(|own| own.generation < self.shards.generation)
     }
 
+    pub(super) fn warn_of_unfinished_recovery(&mut self) {
+        let has_waited = self.shards.leads_in.is_some()
+            && self.shards.ticks >= self.shards.coordination.leads_since + peers::REDIAL_TICKS;
+        if has_waited
+            && let Some(map) = self.shards.map.as_ref().filter(|map| self.is_recovering(map))
+            && let Some(Shard { name, .. }) = map.shards.iter().find(|shard| !self.reaches(shard.id))
+        {
+            self.warn_once(format!(
+                "this shard was recovered, and serves no keys until its slots are confirmed: start or recover shard {name}"
+            ));
+        }
+    }
+
     /// Proposes a changed map as the next epoch. Returns false if the Raft group has refused it.
     pub(super) fn propose_change(&mut self, mut map: ShardMap, cx: &impl DhtContext) -> bool {
         map.epoch += 1;
@@ -145,9 +167,12 @@ impl Replica {
     ///
     /// The coordinator may have lost its last maps. Slots move only after their source and their target have stored the map that orders the
     /// move, so the coordinator waits for every shard and adopts the newest of their maps. That includes the shards that have no slots in
-    /// `map`, because they may have received slots in a lost map.
+    /// `map`, because they may have received slots in a lost map. It also waits for their users and functions, which would otherwise
+    /// replace the changes that it accepts after the recovery.
     pub(super) fn end_recovery(&self, map: &ShardMap) -> Result<ShardMap, String> {
-        if let Some(Shard { name, .. }) = map.shards.iter().find(|shard| !self.reaches(shard.id)) {
+        let has_answered =
+            |id| id == map.coordinator || (self.reaches(id) && self.shards.coordination.merged.contains(&id));
+        if let Some(Shard { name, .. }) = map.shards.iter().find(|shard| !has_answered(shard.id)) {
             return Err(format!(
                 "TRYAGAIN the coordinator was recovered, and must first reach shard {name}: start or recover that shard"
             ));

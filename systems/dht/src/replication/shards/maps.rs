@@ -32,9 +32,10 @@ impl Replica {
         self.entries.placement.as_ref().map(|placement| &placement.map)
     }
 
-    /// Records whether a member supports shards, and its `--shard`.
+    /// Records whether a member supports shards, its `--shard`, and how much of the log it has applied.
     pub(in crate::replication) fn note_shard_name(&mut self, status: &Status) {
         let Some(member) = status.member_list.member_with_disk(status.disk) else { return };
+        self.shards.awareness.on_status(member.node, status.applied);
         match status.shard_name() {
             Some(name) => self.shards.member_names.insert(member.node, name.to_owned()),
             None => self.shards.member_names.remove(&member.node),
@@ -94,6 +95,7 @@ impl Replica {
     /// Handles a map that recovery, a snapshot or a committed entry has delivered.
     pub(in crate::replication) fn on_placement_stored(&mut self, cx: &mut impl DhtContext) {
         let Some(placement) = self.entries.placement.clone() else { return };
+        self.shards.awareness.on_map_stored(placement.map.last_shard, self.group.committed());
         let was_coordinating = self.is_coordinating();
         self.adopt_placement(placement, cx);
         if was_coordinating {

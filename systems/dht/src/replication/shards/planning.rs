@@ -7,7 +7,7 @@ use crate::replication::Replica;
 use crate::shard_map::plan::{DEFAULT_RATE, Plan};
 use crate::shard_map::request::Start;
 use crate::shard_map::slot_ranges::SlotRanges;
-use crate::shard_map::{ShardId, ShardMap};
+use crate::shard_map::{ShardId, ShardMap, Usage};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A plan that is waiting for counts.
@@ -74,6 +74,17 @@ impl Replica {
         cx: &mut impl DhtContext,
     ) -> Result<Draft, String> {
         let moves = map.moves_for(&start.goal).map_err(|why| format!("ERR {why}"))?;
+        let splits = !moves.is_empty() && !map.is_partitioned();
+        let is_new = |id| map.shard(id).is_some_and(|shard| shard.usage == Usage::New);
+        if splits
+            && moves.iter().any(|order| is_new(order.target))
+            && let Some(member) = self.unaware_member()
+        {
+            return Err(format!(
+                "TRYAGAIN node {} at {} has not confirmed that it knows the new shard: start or remove that node",
+                member.node, member.endpoint
+            ));
+        }
         let mut warnings = BTreeSet::new();
         let mut caches = BTreeMap::new();
         for order in &moves {
@@ -109,7 +120,7 @@ impl Replica {
             }
         }
         let plan = Plan {
-            splits: !moves.is_empty() && !map.is_partitioned(),
+            splits,
             rate: start.rate.unwrap_or(DEFAULT_RATE),
             warnings: warnings.into_iter().collect(),
             moves,

@@ -75,6 +75,53 @@ fn a_recovered_target_does_not_replace_the_keys_of_the_source_with_its_old_copie
 }
 
 #[test]
+fn a_recovered_shard_accepts_no_write_until_its_slots_are_confirmed() {
+    for coordinator in [A[0], B[0]] {
+        for_operators(1, |operator| {
+            let mut hosts = [A[0], A[1], A[2], B[0]];
+            hosts.sort_by_key(|host| *host != coordinator);
+            operator.form_with_keys(&hosts);
+            operator.sim.kill(A[2]);
+            operator.settle();
+            operator.operate(B[0], "DRAIN a");
+            [A[0], A[1], B[0]].into_iter().for_each(|host| operator.sim.kill(host));
+            operator.restart(A[2]);
+            recover(operator, A[2]);
+            assert_eq!(overwrite(operator, A[2], "doomed"), [0; 0]);
+            operator.restart(A[2]);
+            operator.settle();
+            for request in ["EVAL redis.call('SET','0','doomed') 0", "FLUSHALL", "ACL SETUSER carol on"] {
+                assert_eq!(operator.ask_once(A[2], request), None, "{request}");
+            }
+            operator.restart(B[0]);
+            operator.settle();
+            assert_eq!(operator.count_keys(A[2]), KEYS);
+        });
+    }
+}
+
+#[test]
+fn a_recovered_coordinator_keeps_the_first_user_that_it_accepts() {
+    for_operators(4, |operator| {
+        operator.form(&[&A[..], &[B[0]]].concat());
+        operator.run_for(1000 * MS);
+        operator.sim.kill(A[2]);
+        operator.settle();
+        for user in ["alice", "bob"] {
+            assert_eq!(operator.ask(B[0], &format!("ACL SETUSER {user} on")), Reply::ok());
+        }
+        [A[0], A[1], B[0]].into_iter().for_each(|host| operator.sim.kill(host));
+        operator.restart(A[2]);
+        recover(operator, A[2]);
+        operator.restart(B[0]);
+        assert_eq!(operator.ask(A[2], "ACL SETUSER carol on"), Reply::ok());
+        operator.settle();
+        operator.run_for(1000 * MS);
+        assert_eq!(operator.ask(B[0], "ACL DELUSER alice bob carol"), Reply::Integer(3));
+    });
+}
+
+#[test]
 fn a_survivor_keeps_the_slots_of_its_shard() {
     for_operators(1, |operator| {
         operator.form_with_keys(&[A, B].concat());
@@ -123,16 +170,22 @@ fn a_recovered_coordinator_keeps_the_slots_of_a_shard_that_it_knows_as_empty_or_
         for_operators(1, |operator| {
             operator.form(&[&A[..], &B[..usize::from(is_known)]].concat());
             operator.run_for(1000 * MS);
+            let absent = operator.view(A[2]).node;
             operator.sim.kill(A[2]);
             operator.start(B[0], Some(A[0]));
             operator.settle();
             operator.write_keys(A[0]);
+            if !is_known {
+                assert_eq!(operator.ask_once(A[0], "SHARDING REBALANCE CONFIRM"), None);
+                let leader = operator.leader(&A);
+                assert_eq!(operator.ask(leader, &format!("REPLICATION REMOVE {absent}")), Reply::ok());
+            }
             let moved = operator.operate(A[0], "REBALANCE")["moves"][0]["keys"].clone();
             [A[0], A[1], B[0]].into_iter().for_each(|host| operator.sim.kill(host));
             operator.restart(A[2]);
             recover(operator, A[2]);
             operator.run_for(10_000 * MS);
-            operator.restart(B[0]);
+            operator.start(B[0], Some(A[2]));
             operator.settle();
             operator.run_for(1000 * MS);
             assert_eq!(operator.slots(A[2]), [8192, 8192]);
@@ -152,6 +205,7 @@ fn a_recovered_coordinator_stops_waiting_for_an_empty_shard_that_is_removed() {
         assert_eq!(operator.ask_once(A[2], "SHARDING CANCEL"), None);
         operator.sharding(A[2], "REMOVE b");
         assert!(operator.sharding(A[2], "CANCEL")["id"].is_null());
+        operator.write_keys(A[2]);
     });
 }
 

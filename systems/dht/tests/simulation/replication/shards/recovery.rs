@@ -2,7 +2,7 @@
 //!
 //! One member of every shard has stopped at some earlier moment, so the survivor may have missed batches, whole operations, or the creation
 //! of a shard. The recovery may lose the slots that the lost shard had. Every write to any other slot must survive, and so must every later
-//! write of a healthy shard. The recovered shard's own writes must survive if its survivor had the newest shard map.
+//! write of any shard.
 
 use super::SHARDS;
 use super::campaign::current_stage;
@@ -39,7 +39,6 @@ struct Aftermath {
     lost: u16,
     /// The lists that the healthy shards serve.
     safe_lists: BTreeSet<u64>,
-    newest_epoch: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,8 +60,8 @@ pub(super) fn recover_and_cancel(cluster: &mut Cluster<'_>) {
         Disaster { cluster, ledger, lagging, stage: None, stage_changes: 0, source: 0, target: 0 };
     disaster.reach_a_move();
     let (aftermath, isolated) = disaster.lose_a_shard();
-    let is_informed = disaster.repair(&aftermath, isolated);
-    disaster.check(&aftermath, is_informed);
+    disaster.repair(&aftermath, isolated);
+    disaster.check(&aftermath);
 }
 
 impl Disaster<'_, '_> {
@@ -78,6 +77,9 @@ impl Disaster<'_, '_> {
         if first_missed == 0 && self.cluster.rng.below(2) == 0 {
             self.wait(300 * MS);
             self.stop_one_member(0);
+            // The slots cannot be split for the first time after a member has missed a shard.
+            let plan = self.retry(|this| this.sharding("REBALANCE RATE 0 CONFIRM"));
+            self.await_end(&plan);
             self.cluster.count("recoveries: the coordinator's survivor has missed a new shard");
         }
         add_shard(self.cluster, 2);
@@ -134,16 +136,14 @@ impl Disaster<'_, '_> {
 
     fn inspect_healthy_shards(&mut self, lost: u16) -> Aftermath {
         let healthy = || (0..SHARDS).filter(|shard| *shard != lost);
-        let mut newest_epoch = 0;
         // A shard releases no further slots to the lost shard once it has noticed the loss.
         for shard in healthy() {
-            let status = self.retry(|this| {
+            self.retry(|this| {
                 let leader = this.cluster.leader_among(&hosts_of(shard)).ok_or("there is no leader")?;
                 let status = this.sharding_on(leader, "STATUS")?;
                 let is_led = |other: &Value| other["name"] == name_of(lost) && !other["leader"].is_null();
-                if shards_in(&status).iter().any(is_led) { Err(status.to_string()) } else { Ok(status) }
+                if shards_in(&status).iter().any(is_led) { Err(status.to_string()) } else { Ok(()) }
             });
-            newest_epoch = newest_epoch.max(epoch_of(&status));
         }
         let sim = &*self.cluster.sim;
         let hosts = healthy().flat_map(hosts_of).filter(|host| sim.is_alive(*host));
@@ -153,12 +153,11 @@ impl Disaster<'_, '_> {
             let slot = Slot::of(list.to_string().as_bytes()).number();
             served.iter().any(|range| range.contains(&slot))
         };
-        Aftermath { at: sim.now(), lost, safe_lists: (0..LISTS).filter(is_served).collect(), newest_epoch }
+        Aftermath { at: sim.now(), lost, safe_lists: (0..LISTS).filter(is_served).collect() }
     }
 
-    /// Recovers the lost shard, cancels the operation and interrupts other shards, in a random order. Returns whether the survivor had the
-    /// newest map when it was recovered.
-    fn repair(&mut self, aftermath: &Aftermath, isolated: Option<u16>) -> bool {
+    /// Recovers the lost shard, cancels the operation and interrupts other shards, in a random order.
+    fn repair(&mut self, aftermath: &Aftermath, isolated: Option<u16>) {
         let lost = aftermath.lost;
         let mut actions = vec![Action::Recover];
         // The seed decides about the cancellation, so that a few seeds cover both orders.
@@ -172,7 +171,7 @@ impl Disaster<'_, '_> {
         let survivor = self.lagging.extract_if(.., |host| host.0 / SHARD_SIZE == lost).next();
         let survivor = survivor.expect("every shard has a lagging member");
         let is_wiped = self.cluster.rng.below(5) == 0;
-        let mut is_informed = None;
+        let mut is_recovered = false;
         while !actions.is_empty() {
             // Shards that are to be stopped tend to stop early, so that the other actions occur during the outage.
             let early = actions.iter().position(|action| matches!(action, Action::StopShard(_)));
@@ -190,12 +189,13 @@ impl Disaster<'_, '_> {
                 {
                     actions.push(action)
                 }
-                Action::Cancel if !cancels_first && is_informed.is_none() => actions.push(action),
+                Action::Cancel if !cancels_first && !is_recovered => actions.push(action),
                 Action::Recover => {
-                    is_informed = Some(self.recover(survivor, is_wiped) >= aftermath.newest_epoch)
+                    self.recover(survivor, is_wiped);
+                    is_recovered = true;
                 }
                 Action::Cancel => {
-                    let order = if is_informed.is_some() { "after" } else { "before" };
+                    let order = if is_recovered { "after" } else { "before" };
                     self.cluster.count(format!("cancellations: {order} the recovery"));
                     self.cluster
                         .members()
@@ -218,11 +218,10 @@ impl Disaster<'_, '_> {
             let pause = self.cluster.pick(&[10, 300, 1500, 1500]);
             self.wait(pause * MS);
         }
-        is_informed.expect("the shard was recovered")
     }
 
-    /// Starts a host and recovers its shard there. Returns the epoch of the map that the host had, or 0 if that is unknown.
-    fn recover(&mut self, host: NodeId, is_wiped: bool) -> u64 {
+    /// Starts a host and recovers its shard there.
+    fn recover(&mut self, host: NodeId, is_wiped: bool) {
         self.cluster.host(host).is_member = true;
         if is_wiped {
             self.cluster.count("recoveries: from an empty disk");
@@ -232,18 +231,16 @@ impl Disaster<'_, '_> {
         let pause = self.cluster.pick(&[100, 1500, 1500]);
         self.wait(pause * MS);
         let old_group = self.cluster.view(host).cluster;
-        let epoch = self.sharding_on(host, "STATUS").map_or(0, |status| epoch_of(&status));
         // The node may restart before it has replied.
         self.retry(|this| {
             let reply = this.ask_once(host, "REPLICATION RECOVER");
             let has_new_group = this.cluster.view(host).cluster != old_group;
             if has_new_group { Ok(()) } else { Err(format!("the recovery got {reply:?}")) }
         });
-        epoch
     }
 
     /// Checks that the cluster can still move slots, and that it has every write that must have survived.
-    fn check(mut self, aftermath: &Aftermath, is_informed: bool) {
+    fn check(mut self, aftermath: &Aftermath) {
         for host in self.cluster.members() {
             self.retry(|this| {
                 let status = this.sharding_on(host, "STATUS")?;
@@ -255,10 +252,8 @@ impl Disaster<'_, '_> {
         let plan =
             self.retry(|this| this.sharding("REBALANCE INCLUDE main INCLUDE s1 INCLUDE s2 RATE 0 CONFIRM"));
         self.await_end(&plan);
-        let must_survive = |write: &Write| match write.sent_at <= aftermath.at {
-            true => aftermath.safe_lists.contains(&write.list),
-            false => write.shard != aftermath.lost || is_informed,
-        };
+        let must_survive =
+            |write: &Write| write.sent_at > aftermath.at || aftermath.safe_lists.contains(&write.list);
         let required: Vec<_> = self.ledger.acknowledged.iter().copied().filter(must_survive).collect();
         for list in 0..LISTS {
             let numbers: BTreeSet<_> = self.retry(|this| {
@@ -297,10 +292,6 @@ impl Action {
     fn ends_outage(&self) -> bool {
         matches!(self, Self::RestartShard(_) | Self::Reconnect(_))
     }
-}
-
-fn epoch_of(status: &Value) -> u64 {
-    status["epoch"].as_u64().expect("the status has an epoch")
 }
 
 impl<'a> Operator<'a> for Disaster<'_, 'a> {
