@@ -16,7 +16,8 @@ pub(crate) const OPERATIONS_MAX: usize = Operations::BITS as usize;
 /// An early choice between concurrent writes may show only in the final data, and the search then tries all later choices in vain. So after
 /// this many states it starts again, with other preferences and a quarter more states.
 const FIRST_ATTEMPT_STATES: usize = 1000;
-/// The check fails if this many attempts, with about 270,000 states in all, have found no order.
+/// The check fails if this many attempts, with about 270,000 states in all, have found no order. Such a failure reports that the search
+/// gave up, and leaves the history undecided. A pass always means that an order was found.
 const ATTEMPTS_MAX: usize = 19;
 
 #[derive(Debug)]
