@@ -241,6 +241,13 @@ pub trait Context {
     /// Resumes reading from the connection, starting with the input that was not consumed.
     fn resume(&mut self, conn: ConnId);
 
+    /// Keeps the connection open if its peer resets it, so that no input that has arrived is lost. After a reset, the service gets
+    /// `on_reset`, the remaining input, and `on_read_closed`, and its output is discarded. The simulator ignores this method.
+    #[doc(hidden)]
+    fn keep_input_after_reset(&mut self, conn: ConnId) {
+        let _ = conn;
+    }
+
     /// Shuts down the write side (FIN) after all buffered output is sent. The connection can still receive.
     fn close_write(&mut self, conn: ConnId);
 

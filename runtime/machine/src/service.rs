@@ -118,6 +118,11 @@ pub trait Service: Sized + 'static {
         cx.close(conn);
     }
 
+    /// Called when the peer has reset a connection that was passed to `Context::keep_input_after_reset`, even while the connection is
+    /// paused. The call is repeated after a transfer. The service must still close the connection.
+    #[doc(hidden)]
+    fn on_reset(&mut self, conn: ConnId, cx: &mut impl Context<Message = Self::Message>) {}
+
     /// Called when a connection has ended or a dial has failed. The id is not reused. This is not called for
     /// connections that the service itself has closed.
     fn on_close(

@@ -17,6 +17,7 @@ mod input_buffer;
 mod output_buffer;
 mod peer_user;
 mod receive;
+mod resets;
 mod rx_timestamps;
 mod send;
 mod socket;

@@ -75,6 +75,8 @@ pub(crate) enum PendingEvent {
     /// The service resumed a connection, so its buffered input must be delivered.
     Resumed(ConnId),
     Writable(ConnId),
+    /// The peer has reset a connection whose input is still delivered.
+    Reset(ConnId),
     Closed(ConnId, DisconnectReason),
     Listening(ListenerId, Listening),
     Storage(StorageEvent),
@@ -94,7 +96,7 @@ impl PendingEvent {
             Self::Opened(..) | Self::HandshakeDone(..) => Some(Event::Open),
             Self::Resumed(_) => None,
             Self::Writable(_) => Some(Event::Room),
-            Self::Closed(..) => Some(Event::End),
+            Self::Reset(_) | Self::Closed(..) => Some(Event::End),
             Self::Listening(..) => Some(Event::Listen),
             Self::Storage(_) | Self::BlobStore(_) => Some(Event::Stored),
             Self::Child(..) => Some(Event::Child),
@@ -252,6 +254,10 @@ impl<M: Message> Context for CoreContext<M> {
 
     fn resume(&mut self, conn: ConnId) {
         self.resume_delivery(conn);
+    }
+
+    fn keep_input_after_reset(&mut self, conn: ConnId) {
+        self.connections.keep_input_after_reset(conn);
     }
 
     fn close_write(&mut self, conn: ConnId) {

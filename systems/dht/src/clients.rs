@@ -161,6 +161,7 @@ impl Clients {
             is_pinned: false,
         };
         self.accepted += 1;
+        cx.keep_input_after_reset(conn);
         let mut session = Session::new(conn, info, port, &self.limits);
         session.log_out(&self.users);
         session.placed_in = placed_in;
@@ -371,6 +372,21 @@ impl Clients {
         self.cancel_wait(&mut session);
         self.release(session, cx);
         true
+    }
+
+    /// Records that the peer has reset its connection. A client's remaining requests are still executed, unless one of them blocks.
+    pub(crate) fn on_reset(&mut self, conn: ConnId, cx: &mut impl DhtContext) {
+        let Some(mut session) = self.sessions.take(conn) else { return };
+        // Another node resets a connection only to give up its requests.
+        let is_node = session.is_node || session.origin != Origin::Direct;
+        let has_only_replies = session.is_closing && session.pipe.is_none() && session.routing.relay.is_none();
+        if is_node || has_only_replies {
+            cx.abort(conn);
+            return self.sessions.remove(session);
+        }
+        session.is_reset = true;
+        self.cancel_wait(&mut session);
+        self.release(session, cx);
     }
 
     /// Removes the session of a closed connection. Returns whether the connection was a client's.

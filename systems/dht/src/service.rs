@@ -220,6 +220,10 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
         self.core.on_event(cx, |core, cx| core.on_read_closed(conn, cx));
     }
 
+    fn on_reset(&mut self, conn: ConnId, cx: &mut impl Context<Message = Message>) {
+        self.core.on_event(cx, |core, cx| core.clients.on_reset(conn, cx));
+    }
+
     fn on_close(&mut self, conn: ConnId, reason: DisconnectReason, cx: &mut impl Context<Message = Message>) {
         self.core.on_event(cx, |core, cx| core.on_close(conn, reason, cx));
     }

@@ -88,6 +88,7 @@ impl<M> CoreContext<M> {
         } else if is_broken && let Some(fd) = &conn.fd {
             match socket2::SockRef::from(fd).take_error() {
                 Ok(Some(error)) => self.fail_socket(id, &error),
+                Ok(None) if self.survive_reset(id) => {}
                 Ok(None) | Err(_) => self.disconnect(id, DisconnectReason::Reset),
             }
         }

@@ -101,6 +101,9 @@ impl<M> CoreContext<M> {
     /// first, because it may say why. After other errors, the receive might never complete.
     pub(super) fn fail_socket(&mut self, id: ConnId, error: &io::Error) {
         let is_reset = matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe);
+        if is_reset && self.survive_reset(id) {
+            return;
+        }
         let reason = disconnect_reason(error);
         match self.connections.usable(id) {
             Some(conn) if is_reset && conn.was_starved && conn.wants_input() => {

@@ -3,6 +3,7 @@
 use super::budget::Charge;
 use super::input_buffer::UnconsumedInput;
 use super::output_buffer::OutputBuffer;
+use super::resets::ResetState;
 use super::socket::tcp_info;
 use super::tls_layer::{Handshake, TlsLayer};
 use crate::listeners::policy::AddressPermit;
@@ -112,6 +113,7 @@ pub(super) struct Connection {
     pub(super) was_starved: bool,
     /// An error of the socket, which is reported once the waiting input has been delivered.
     pub(super) failure: Option<DisconnectReason>,
+    pub(super) reset: ResetState,
     pub(super) delivery: Delivery,
     pub(super) read_half: ReadHalf,
     pub(super) write_half: WriteHalf,
@@ -160,6 +162,7 @@ impl Connection {
             receive: Receive::Nothing,
             was_starved: false,
             failure: None,
+            reset: ResetState::Fatal,
             delivery: Delivery::Running,
             read_half: ReadHalf::Open,
             write_half: WriteHalf::Open,

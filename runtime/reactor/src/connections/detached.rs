@@ -3,6 +3,7 @@
 use super::connection::{Connection, Delivery, Kind, Owner, ReadHalf, State};
 use super::input_buffer::UnconsumedInput;
 use super::output_buffer::OutputBuffer;
+use super::resets::ResetState;
 use super::tls_layer::TlsLayer;
 use crate::listeners::policy::AddressPermit;
 use crate::tls::Stream;
@@ -33,6 +34,7 @@ pub(super) struct Detached {
     tls: Option<(Box<dyn Stream + Send>, OutputBuffer)>,
     permit: Option<Box<AddressPermit>>,
     read_half: ReadHalf,
+    pub(super) reset: ResetState,
     is_over_high: bool,
     is_accepted: bool,
     /// The bytes that the service has charged to the buffer budget, if the connection counts towards it.
@@ -55,6 +57,7 @@ impl Detached {
             tls,
             permit: conn._permit,
             read_half: conn.read_half,
+            reset: conn.reset,
             is_over_high: conn.is_over_high,
             is_accepted: conn.is_accepted,
             service_bytes: conn.charge.map(|charge| charge.service_bytes),
@@ -68,6 +71,7 @@ impl Detached {
         Connection {
             delivery: Delivery::Resuming,
             read_half: self.read_half,
+            reset: self.reset,
             input: self.input,
             output: self.output,
             tls: self.tls.map(|(stream, plaintext)| TlsLayer::established(stream, plaintext)),

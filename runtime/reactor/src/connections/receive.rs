@@ -2,6 +2,7 @@
 
 use super::connection::{Delivery, Kind, Owner, ReadHalf, Receive, State};
 use super::input_buffer::InputBuffer;
+use super::resets::ResetState;
 use super::socket::disconnect_reason;
 use super::tag;
 use crate::context::{CoreContext, deliver};
@@ -45,7 +46,7 @@ impl<M> CoreContext<M> {
                     && conn.has_rx_timestamps
                 {
                     self.ring.receive_timestamped(fd, timestamps.header(), tag(op, id));
-                } else if self.budget.pressure == BufferPressure::Low {
+                } else if self.budget.pressure == BufferPressure::Low && conn.reset != ResetState::Received {
                     self.ring.receive(fd, tag(op, id));
                 } else {
                     self.ring.receive_once(fd, tag(op, id));
@@ -194,6 +195,7 @@ impl<S: Service> Core<S> {
         match (-result, failure) {
             (_, Some(reason)) => self.cx.disconnect(id, reason),
             (0, None) => self.read_closed(id),
+            (libc::ECONNRESET | libc::EPIPE, None) if self.cx.survive_reset(id) => self.read_closed(id),
             (libc::ECANCELED | libc::EINTR | libc::EAGAIN, None) => {}
             (error, None) => self.cx.disconnect(id, disconnect_reason(&io::Error::from_raw_os_error(error))),
         }
@@ -225,8 +227,10 @@ impl<S: Service> Core<S> {
             return;
         }
         // Many TLS clients close without sending the `close_notify` alert, so a FIN is an error only if it arrives in
-        // the middle of a TLS record.
-        if conn.tls.as_ref().is_some_and(|tls| tls.stream.buffered_bytes() > 0) {
+        // the middle of a TLS record. A service that tolerates resets may still need the input before that record.
+        if conn.reset == ResetState::Fatal
+            && conn.tls.as_ref().is_some_and(|tls| tls.stream.buffered_bytes() > 0)
+        {
             return self.cx.disconnect(id, DisconnectReason::Reset);
         }
         conn.read_half = ReadHalf::Reported;

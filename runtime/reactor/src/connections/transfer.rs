@@ -6,6 +6,7 @@
 
 use super::connection::{Connection, Delivery, Kind, Owner, ReadHalf, Receive, SendRoom, State, WriteHalf};
 use super::detached::{Arrival, Detached, Transfer};
+use super::resets::ResetState;
 use super::tag;
 use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::Op;
@@ -79,7 +80,9 @@ impl<M> CoreContext<M> {
 
     fn attach(&mut self, detached: Detached) -> ConnId {
         let service_bytes = detached.service_bytes;
+        let is_reset = detached.reset == ResetState::Received;
         let id = self.insert(detached.into_connection());
+        self.pending.extend(is_reset.then_some(PendingEvent::Reset(id)));
         if let Some(bytes) = service_bytes {
             self.charge_for_service(id, 0, bytes);
         }

@@ -30,6 +30,11 @@ impl<S: Service> Core<S> {
                     service.on_writable(id, cx);
                 }
             }
+            PendingEvent::Reset(id) => {
+                if cx.connections.owner(id) == Some(Owner::Service) {
+                    service.on_reset(id, cx);
+                }
+            }
             PendingEvent::Closed(id, reason) => match cx.take_disconnected(id) {
                 Some(Owner::Service) => service.on_close(id, reason, cx),
                 Some(Owner::Cluster) => cx.link_ended(id, reason),

@@ -57,7 +57,12 @@ impl Clients {
         let Some(pipe) = &mut session.pipe else { return };
         // Shutting down the link's write side makes the leader cancel a blocked command. Requests that wait behind such a command are never
         // executed, so they need not be forwarded first.
-        let is_last_request_sent = has_ended && pipe.is_busy() && (!session.has_unread || pipe.may_block());
+        let is_last_request_sent = pipe.is_busy()
+            && if session.has_unread {
+                (has_ended || session.is_reset) && pipe.may_block()
+            } else {
+                has_ended
+            };
         let Some(link) = &mut pipe.link else { return };
         if is_last_request_sent && matches!(link.phase, Phase::Open | Phase::Ending) {
             link.phase = Phase::HalfClosed;

@@ -105,7 +105,7 @@ impl Clients {
 
     /// Passes the client's back-pressure, and the end of its input, on to the shards. Returns false if the client must be disconnected.
     pub(super) fn regulate_relay(&self, session: &mut Session, cx: &mut impl Context) -> bool {
-        let has_ended = session.is_read_closed || session.is_closing || self.is_shutting_down;
+        let has_ended = session.has_left() || session.is_closing || self.is_shutting_down;
         // Many clients read nothing until they have sent a whole pipeline, so replies are accepted up to the client's limits.
         let is_full = self.reply_room(session, cx) == 0;
         let is_backlogged = session.replies.buffered_bytes() >= self.limits.buffered_max;

@@ -53,6 +53,8 @@ pub(crate) struct Session {
     unread_at_shutdown: usize,
     /// The client will send nothing more.
     pub(crate) is_read_closed: bool,
+    /// The client has reset the connection. More of its input may still be delivered.
+    pub(super) is_reset: bool,
     /// Nothing more is read, and the connection is closed after its last reply.
     pub(crate) is_closing: bool,
     /// One of the client's transactions or blocking commands is running. No request is read, because it could overtake the running one.
@@ -203,6 +205,7 @@ impl Session {
             unread: 0,
             unread_at_shutdown: 0,
             is_read_closed: false,
+            is_reset: false,
             is_closing: false,
             is_in_transaction: false,
             is_at_barrier: false,
@@ -442,6 +445,11 @@ impl Session {
             || self.wait.as_ref().is_some_and(|wait| {
                 wait.awaited == Awaited::Keys && (wait.waiter.is_none() || wait.token.is_taken())
             })
+    }
+
+    /// Whether the client has closed the connection or its write side, so that none of its commands may stay blocked.
+    pub(crate) fn has_left(&self) -> bool {
+        self.is_read_closed || self.is_reset
     }
 
     /// Whether the client's command has blocked.

@@ -41,7 +41,7 @@ impl Clients {
     pub(super) fn begin_wait_for(&mut self, session: &mut Session, awaited: Awaited, token: WaitToken) {
         session.is_in_transaction = true;
         session.wait = Some(Wait { awaited, token, waiter: None, deadline: None, is_cancelled: false });
-        if session.is_read_closed || self.is_shutting_down {
+        if session.has_left() || self.is_shutting_down {
             self.cancel_wait(session);
         }
     }

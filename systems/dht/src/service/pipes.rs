@@ -230,8 +230,7 @@ impl DhtCore {
     /// leader accepts the pipe in time.
     pub(super) fn repeat_requests(&mut self, session: &mut Session, cx: &mut impl DhtContext) {
         let Some(pipe) = &session.pipe else { return };
-        if !self.may_wait_for_pipe(pipe.unlinked_at, cx.now()) || (session.is_read_closed && pipe.may_block())
-        {
+        if !self.may_wait_for_pipe(pipe.unlinked_at, cx.now()) || (session.has_left() && pipe.may_block()) {
             session.is_closing = true;
             return self.clients.remove_pipe(session, cx);
         }

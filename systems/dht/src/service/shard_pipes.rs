@@ -59,7 +59,12 @@ impl DhtCore {
             });
         }
         relay.written.extend((!request.is_read).then_some(shard));
-        if !relay.pipes.contains_key(&shard) {
+        // A pipe is also half-closed for a command that turns out not to block. The requests after that command need a new pipe.
+        let is_spent = |pipe: &ShardPipe| pipe.link.phase == Phase::HalfClosed && pipe.requests.is_empty();
+        if relay.pipes.get(&shard).is_some_and(is_spent) {
+            self.clients.close_shard_pipe(session, shard, false, cx);
+        }
+        if !session.relay().pipes.contains_key(&shard) {
             self.open_shard_pipe(session, shard, &request, cx);
         }
         let routes = self.routes();
