@@ -379,7 +379,8 @@ impl Clients {
         let Some(mut session) = self.sessions.take(conn) else { return };
         // Another node resets a connection only to give up its requests.
         let is_node = session.is_node || session.origin != Origin::Direct;
-        let has_only_replies = session.is_closing && session.pipe.is_none() && session.routing.relay.is_none();
+        let has_only_replies =
+            session.is_closing && session.pipe.is_none() && session.routing.relay.is_none();
         if is_node || has_only_replies {
             cx.abort(conn);
             return self.sessions.remove(session);
@@ -428,6 +429,17 @@ impl Clients {
     pub(crate) fn take_changed_load(&mut self) -> Option<ClientLoad> {
         let (clients, waiting) = (self.sessions.len(), self.sessions.waiting_bytes());
         self.counts.take_unpublished(clients, waiting, &self.limits).filter(|_| !self.is_shutting_down)
+    }
+
+    /// Returns the bytes of the commands that this core's clients have queued after MULTI.
+    #[inline]
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.sessions.queued_bytes
+    }
+
+    /// Records that a session's [`queued_bytes`](Session::queued_bytes) have changed from `before`.
+    pub(crate) fn recount_queue(&mut self, session: &Session, before: usize) {
+        self.sessions.queued_bytes = self.sessions.queued_bytes + session.queued_bytes() - before;
     }
 
     /// Sets the timer for closing idle clients, if there is a limit.

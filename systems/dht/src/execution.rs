@@ -32,6 +32,7 @@ pub(crate) mod outbox;
 pub(crate) mod ownership;
 mod pipelined_writes;
 mod publishing;
+mod queued_memory;
 pub(crate) mod raft_state;
 mod rearrangement;
 mod replicated;
@@ -397,6 +398,7 @@ impl Engine {
             | Shipment::Blocked(..)
             | Shipment::WaitEnded(_)
             | Shipment::ClientLoad(_)
+            | Shipment::QueuedBytes(_)
             | Shipment::Rearrangement(_)
             | Shipment::LoadRequest
             | Shipment::Load(_)

@@ -538,8 +538,8 @@ impl Session {
         size_of::<Self>() + size_of::<ClientInfo>() + names + replies + self.queued_bytes()
     }
 
-    fn queued_bytes(&self) -> usize {
-        self.multi.as_ref().map_or(0, |multi| multi.queued.requests.len())
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.multi.as_ref().map_or(0, |multi| multi.queued.requests.len() + multi.deferred.len())
     }
 
     /// Returns the session's line of CLIENT LIST, including the line ending.

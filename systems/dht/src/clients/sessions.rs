@@ -16,6 +16,8 @@ pub(super) struct Sessions {
     entries: Vec<Option<Box<Session>>>,
     len: usize,
     waiting_bytes: usize,
+    /// The sum of [`Session::queued_bytes`], including a session that has been taken out.
+    pub(super) queued_bytes: usize,
     pub(super) subscribers: Subscribers,
     /// The watches of removed sessions, which have yet to be ended.
     pub(super) abandoned_watches: Vec<(ConnId, WatchedKeys)>,
@@ -89,6 +91,7 @@ impl Sessions {
 
     /// Discards a session that was taken out.
     pub(super) fn remove(&mut self, mut session: Box<Session>) {
+        self.queued_bytes -= session.queued_bytes();
         session.wait.iter().for_each(|wait| wait.token.abandon());
         self.end_wait(&mut session, false);
         self.end_subscriptions(&mut session);

@@ -5,6 +5,7 @@
 
 use super::Engine;
 use super::memory_shares::MemoryShares;
+use super::queued_memory::QueuedMemory;
 use crate::execution::outbox::Shipment;
 use crate::keyspace::Keyspace;
 use crate::keyspace::eviction::{Candidates, Ranks, sample_ranks};
@@ -31,10 +32,14 @@ const BATCH_BYTES_MAX: u64 = 16 * 1024;
 /// One step of the maintenance chooses a holder at most this often, and evicts at most this many keys.
 const STEP_BATCHES_MAX: usize = 16;
 const STEP_EVICTIONS_MAX: usize = 1024;
+/// Queued commands for which no key can be evicted may use `1 / QUEUED_SHARE` of `maxmemory-clients`. A full node thus still runs
+/// transactions that read or delete, and a full follower still forwards transactions.
+const QUEUED_SHARE: usize = 4;
 
 #[derive(Debug)]
 pub(super) struct MemoryLimit {
     shares: MemoryShares,
+    queued: QueuedMemory,
     candidates: Candidates,
     random: Rng,
     published_at: WallTime,
@@ -50,6 +55,7 @@ impl MemoryLimit {
     pub(super) fn new(shard: ShardInfo, seed: Seed) -> Self {
         Self {
             shares: MemoryShares::new(shard),
+            queued: QueuedMemory::new(shard),
             candidates: Candidates::default(),
             random: seed.stream("evictions"),
             published_at: WallTime::default(),
@@ -79,7 +85,9 @@ impl Engine {
     /// Replaces all earlier reports by the memory use of each holder of a new arrangement. An inactive core gets no updates, so it keeps no
     /// numbers either, and leaves the limit to the holders.
     pub(super) fn reset_memory_uses(&mut self, holders: &[MemoryUse]) {
-        self.memory = MemoryLimit::new(self.shard, Seed::new(self.memory.random.next_u64()));
+        let queued = core::mem::take(&mut self.memory.queued);
+        self.memory =
+            MemoryLimit { queued, ..MemoryLimit::new(self.shard, Seed::new(self.memory.random.next_u64())) };
         if self.cluster.arrangement().active().any(|core| core == self.shard.core) {
             self.shard
                 .all_cores()
@@ -159,7 +167,8 @@ impl Engine {
     /// The bytes by which the node would exceed its limit if it allocated `more` additional bytes.
     #[inline]
     fn excess(&self, more: u64) -> u64 {
-        (self.own_bytes() + self.memory.shares.others_bytes + more).saturating_sub(self.limits.memory_max)
+        (self.own_bytes() + self.memory.shares.others_bytes + self.memory.queued.total + more)
+            .saturating_sub(self.limits.memory_max)
     }
 
     fn is_near_limit(&self) -> bool {
@@ -170,12 +179,48 @@ impl Engine {
     pub(crate) fn check_memory(&self, bytes: u64) -> Result {
         let needed = bytes + WRITE_OVERHEAD;
         let is_hopeless = || {
-            needed > self.limits.memory_max || self.own_evictable() + self.memory.shares.others_evictable == 0
+            needed + self.memory.queued.total > self.limits.memory_max
+                || self.own_evictable() + self.memory.shares.others_evictable == 0
         };
         if self.limits.memory_max > 0 && self.excess(needed) > 0 && is_hopeless() {
             Err(Error::OUT_OF_MEMORY)
         } else {
             Ok(())
+        }
+    }
+
+    /// Fails if there is no memory to queue a command of `bytes` bytes after MULTI. `adds_data` is true if the command has `DENYOOM`.
+    pub(crate) fn check_queue_memory(&self, bytes: u64, adds_data: bool) -> Result {
+        if self.limits.memory_max == 0 || self.excess(bytes + WRITE_OVERHEAD) == 0 {
+            return Ok(());
+        }
+        let allowance = self.limits.clients_memory.of(self.limits.memory_max) / QUEUED_SHARE;
+        match self.check_memory(bytes) {
+            Ok(()) if !self.journal.are_removals_suspended => Ok(()),
+            Err(error) if adds_data => Err(error),
+            _ if self.memory.queued.total + bytes <= allowance as u64 => Ok(()),
+            _ => Err(Error::OUT_OF_MEMORY),
+        }
+    }
+
+    /// Records the bytes that this core's clients have queued after MULTI. Returns whether the other cores are notified.
+    #[inline]
+    pub(crate) fn set_queued_bytes(&mut self, bytes: usize) -> bool {
+        let bytes = bytes as u64;
+        let has_changed = !self.memory.queued.is_current(self.shard.core, bytes);
+        if has_changed {
+            self.shard.other_cores().for_each(|core| self.outbox.ship(core, Shipment::QueuedBytes(bytes)));
+            self.on_queued_bytes(self.shard.core, bytes);
+        }
+        has_changed
+    }
+
+    /// Each holder evicts its share of a queue's growth at once, because the maintenance timer could not keep up with a fast client.
+    pub(crate) fn on_queued_bytes(&mut self, core: CoreId, bytes: u64) {
+        let growth = self.memory.queued.set(core, bytes);
+        if growth > 0 && self.may_maintain() && self.must_evict() {
+            let holders = u64::from(self.cluster.arrangement().data_cores);
+            self.on_eviction_request(growth.min(self.excess(0) / holders));
         }
     }
 

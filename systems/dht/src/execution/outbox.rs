@@ -50,6 +50,8 @@ pub(crate) enum Shipment {
     /// A wait has ended, so the receiver can remove the waiter from the queues of its own keys.
     WaitEnded(Arc<Waiter>),
     ClientLoad(ClientLoad),
+    /// The bytes that the sender's clients have queued after MULTI.
+    QueuedBytes(u64),
     /// New common values for a core without stores.
     Common(Box<Common>, Source),
     /// A core without stores passes a large value to core 0, which frees it in steps.
@@ -215,6 +217,7 @@ impl Shipment {
                 Self::WaitEnded(waiter) => waiter.request.len(),
                 Self::Release(_)
                 | Self::ClientLoad(_)
+                | Self::QueuedBytes(_)
                 | Self::EndStrictOrder
                 | Self::Common(..)
                 | Self::Discard(_)

@@ -21,6 +21,7 @@ impl DhtCore {
             }
             Shipment::WaitEnded(waiter) => return self.remove_waiter(&waiter),
             Shipment::ClientLoad(load) => return self.clients.counts.update(from, load),
+            Shipment::QueuedBytes(bytes) => return self.engine.on_queued_bytes(from, bytes),
             Shipment::Topology(topology) => return self.on_topology(topology, cx),
             Shipment::Displaced(conn, waiter) => return self.on_displaced(conn, &waiter, cx),
             Shipment::Acl(event) => return self.on_acl_event(*event, cx),
@@ -48,6 +49,10 @@ impl DhtCore {
 
     #[inline]
     pub(super) fn publish_client_load(&mut self, cx: &mut impl DhtContext) {
+        // Growth has been reported when the commands were queued, so this call evicts no keys.
+        if self.engine.set_queued_bytes(self.clients.queued_bytes()) {
+            self.engine.outbox.flush(cx);
+        }
         if let Some(load) = self.clients.take_changed_load() {
             self.shard
                 .other_cores()

@@ -12,6 +12,7 @@ use crate::commands::server_command::ServerCommand;
 use crate::commands::table::{COMMANDS, id_of};
 use crate::execution::transaction::{Transaction, WatchedKeys};
 use crate::message::DhtContext;
+use crate::protocol::buffer::Buffer;
 use crate::protocol::errors::{Error, Result};
 use crate::protocol::reply::{ReplyFormat, ReplyTo};
 use machine::{ConnId, Ticket};
@@ -30,6 +31,9 @@ const NEVER_QUEUED: [usize; 6] =
 const QUEUE_BYTES_MAX: usize = 1 << 30;
 /// The capacity with which the queue starts, so that it seldom has to grow.
 const QUEUE_BYTES_FIRST: usize = 512;
+/// Under a memory limit, a queue of this size reserves the address space for all that it may hold. Growing would copy the queue, which
+/// briefly doubles its memory.
+const QUEUE_BYTES_LARGE: usize = 8 << 20;
 /// The maximum number of keys that one client may watch.
 const WATCHED_MAX: usize = 1 << 20;
 
@@ -42,6 +46,7 @@ impl DhtCore {
         slots: &[Slot],
     ) -> Result<bool> {
         let command = request.command;
+        let before = session.queued_bytes();
         let Some(multi) = session.multi.as_mut().filter(|_| !NEVER_QUEUED.contains(&command.id.into()))
         else {
             return Ok(false);
@@ -52,10 +57,16 @@ impl DhtCore {
         if multi.queued.requests.len() + request.bytes() > QUEUE_BYTES_MAX {
             return Err(format!("ERR a transaction may queue at most {QUEUE_BYTES_MAX} bytes").into());
         }
-        if command.has(DENYOOM) {
-            self.engine.check_memory(request.bytes() as u64)?;
-        }
+        self.engine.check_queue_memory(request.bytes() as u64, command.has(DENYOOM))?;
         if !multi.has_failed {
+            let queue = &mut multi.queued.requests.bytes;
+            if queue.len() >= QUEUE_BYTES_LARGE {
+                let bytes_max = (self.clients.limits.memory_max as usize).min(QUEUE_BYTES_MAX);
+                if queue.capacity() < bytes_max {
+                    // After a failure, the queue grows in the usual way.
+                    let _ = queue.try_reserve_exact(bytes_max);
+                }
+            }
             multi.tracks_all_reads |= TRACKING_COMMANDS.contains(&command.id.into());
             let tracks_reads = request.tracking.tracks_reads || multi.tracks_all_reads;
             let tracking = RequestTracking { home: self.shard.core.0, tracks_reads, ..request.tracking };
@@ -74,8 +85,23 @@ impl DhtCore {
         {
             multi.database = database;
         }
+        self.recount_queue(session, before);
         self.clients.reply(session, |reply| reply.resp().simple("QUEUED"));
         Ok(true)
+    }
+
+    /// Must be called after every change of a session's queue, which had `before` bytes.
+    fn recount_queue(&mut self, session: &Session, before: usize) {
+        self.clients.recount_queue(session, before);
+        self.engine.set_queued_bytes(self.clients.queued_bytes());
+    }
+
+    /// Takes a session's queue. The other cores learn of this before they get the transaction, so they do not count its bytes twice.
+    fn take_multi(&mut self, session: &mut Session) -> Option<Box<Multi>> {
+        let before = session.queued_bytes();
+        let multi = session.multi.take();
+        self.recount_queue(session, before);
+        multi
     }
 
     /// Refuses a request that failed a check before it could be executed or queued. Inside MULTI, that makes the whole transaction fail.
@@ -84,11 +110,14 @@ impl DhtCore {
             self.end_multi(session);
             return self.refuse(session, error.aborts_exec());
         }
-        if let Some(multi) = &mut session.multi {
+        if let Some(mut multi) = self.take_multi(session) {
             multi.has_failed = true;
+            multi.queued.requests = Buffer::default();
+            multi.deferred = Buffer::default();
             if session.routing.entry_node.is_some() {
                 multi.forwarded_abort.get_or_insert_with(|| error.aborts_exec());
             }
+            session.multi = Some(multi);
         }
         self.refuse(session, error);
     }
@@ -114,7 +143,7 @@ impl DhtCore {
 
     /// Drops the queue and ends the watches.
     pub(super) fn end_multi(&mut self, session: &mut Session) {
-        session.multi = None;
+        self.take_multi(session);
         self.unwatch(session);
     }
 
@@ -126,7 +155,7 @@ impl DhtCore {
             return Err(error.aborts_exec());
         }
         let Multi { queued, deferred, needs_transaction, epoch, has_failed, forwarded_abort, .. } =
-            *session.multi.take().ok_or("ERR EXEC without MULTI")?;
+            *self.take_multi(session).ok_or("ERR EXEC without MULTI")?;
         if has_failed {
             self.unwatch(session);
             return Err(forwarded_abort
