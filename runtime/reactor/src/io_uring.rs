@@ -114,6 +114,12 @@ impl Ring {
         self.push(opcode::AcceptMulti::new(types::Fd(fd)).flags(libc::SOCK_CLOEXEC).build(), tag);
     }
 
+    /// Like `accept`, but the request ends after one connection.
+    pub(crate) fn accept_once(&mut self, fd: RawFd, tag: Tag) {
+        let accept = opcode::Accept::new(types::Fd(fd), std::ptr::null_mut(), std::ptr::null_mut());
+        self.push(accept.flags(libc::SOCK_CLOEXEC).build(), tag);
+    }
+
     pub(crate) fn receive(&mut self, fd: RawFd, tag: Tag) {
         let mut entry = opcode::RecvMulti::new(types::Fd(fd), BUFFER_GROUP).build();
         // SAFETY: an entry is the kernel's 64-byte `repr(C)` struct, which has an aligned `u32` at this offset.

@@ -4,6 +4,7 @@
 
 mod accept;
 pub(crate) mod addresses;
+pub(crate) mod descriptor_reserve;
 mod in_use;
 pub(crate) mod policy;
 mod socket;
@@ -11,17 +12,19 @@ mod unix_socket;
 
 pub use addresses::ListenAddresses;
 use addresses::SharedBy;
-use machine::ListenerId;
+use descriptor_reserve::DescriptorReserve;
+use machine::{Instant, ListenerId};
 pub use policy::{AddressLimit, PortPolicy, TlsMode};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::os::fd::OwnedFd;
+use std::os::fd::{OwnedFd, RawFd};
 use std::sync::Arc;
 
 pub(crate) struct Listeners {
     pub(crate) addresses: ListenAddresses,
     all: Vec<Listener>,
+    pub(crate) reserve: DescriptorReserve,
     /// Listeners that stopped accepting because descriptors or memory ran out.
     stalled: Vec<u32>,
     /// The sockets of listeners whose accept request is being cancelled.
@@ -62,15 +65,21 @@ impl Listener {
 }
 
 impl Listeners {
-    pub(crate) fn new(addresses: ListenAddresses) -> Self {
+    pub(crate) fn new(addresses: ListenAddresses, cores: u16, warn: fn(&str)) -> Self {
         Self {
             addresses,
             all: Vec::new(),
+            reserve: DescriptorReserve::new(cores, warn),
             stalled: Vec::new(),
             closing: BTreeMap::new(),
             accepting: 0,
             next_compared: 0,
             accepting_cores: 0..1,
         }
+    }
+
+    /// Returns whether an outgoing connection may keep its descriptor. A program without listeners keeps no reserve.
+    pub(crate) fn admit_dial(&mut self, fd: RawFd, now: Instant) -> bool {
+        self.all.is_empty() || self.reserve.admit_dial(fd, now)
     }
 }

@@ -296,7 +296,7 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
         budget: Budget::new(start.buffered_bytes, shard.cores, &limits),
         handshakes: Handshakes::new(start.listen.tls(), shard.cores, start.warn),
         channels: CoreChannels::new(shard.core, start.cores, deliveries, marks),
-        listeners: Listeners::new(start.listen),
+        listeners: Listeners::new(start.listen, shard.cores, start.warn),
         children: Children::new(start.supervisor),
         blob_store: start.blob_store,
         pending_work: 0,

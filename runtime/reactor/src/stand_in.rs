@@ -4,6 +4,7 @@
 //! listening sockets that the cores use later. If a connection is still in a socket's backlog when the recovery ends, a
 //! core accepts it.
 
+use crate::listeners::descriptor_reserve::descriptor_limit;
 use socket2::Socket;
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read as _, Write as _};
@@ -20,8 +21,8 @@ const QUICK_START: Duration = Duration::from_millis(100);
 /// startup by at most this much.
 const POLL_MS: u8 = 2;
 
-/// The stand-in keeps at most this many connections, so that enough file descriptors remain for the recovery. At this
-/// limit, accepting a new connection closes the oldest one.
+/// The stand-in keeps at most this many connections, and uses at most a quarter of the file descriptors, so that enough
+/// remain for the recovery. At this limit, accepting a new connection closes the oldest one.
 const CLIENTS_MAX: usize = 512;
 
 /// The maximum size of an incomplete request in bytes. A connection that exceeds it is closed.
@@ -87,6 +88,7 @@ pub(crate) fn serve<T: StandIn>(
     is_interrupted: &dyn Fn() -> bool,
 ) -> Vec<EarlyConnection> {
     let started_at = Instant::now();
+    let clients_max = CLIENTS_MAX.min(descriptor_limit() as usize / 4);
     let mut clients: VecDeque<Client<T::Session>> = VecDeque::new();
     while !*recovery.is_over() && !is_interrupted() {
         let bytes = recovery.bytes.load(Ordering::Relaxed);
@@ -108,7 +110,7 @@ pub(crate) fn serve<T: StandIn>(
                 && let Ok((socket, _)) = listener.accept()
                 && socket.set_nonblocking(true).is_ok()
             {
-                if clients.len() == CLIENTS_MAX {
+                if clients.len() == clients_max {
                     clients.pop_front();
                 }
                 clients.push_back(Client { at: *at, socket, input: Vec::new(), session: Default::default() });

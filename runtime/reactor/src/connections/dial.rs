@@ -175,6 +175,10 @@ impl<M> CoreContext<M> {
             Err(error) => return self.attempt_failed(id, &error),
         };
         let fd = socket.as_raw_fd();
+        if !self.listeners.admit_dial(fd, self.now.at) {
+            drop(socket);
+            return self.attempt_failed(id, &io::Error::from_raw_os_error(libc::EMFILE));
+        }
         let timestamps = self.connections.rx_timestamps.as_ref();
         let has_rx_timestamps = timestamps.is_some_and(|timestamps| timestamps.enable(fd).is_ok());
         let attempt =

@@ -28,7 +28,8 @@ const COMPARED_MAX: usize = 4;
 impl Listeners {
     fn accept(&mut self, ring: &mut Ring, listener: u32, fd: RawFd) {
         self.accepting += 1;
-        ring.accept(fd, Tag::new(Op::Accept, listener, 0));
+        let tag = Tag::new(Op::Accept, listener, 0);
+        if self.reserve.is_near() { ring.accept_once(fd, tag) } else { ring.accept(fd, tag) }
     }
 }
 
@@ -121,7 +122,7 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// Handles a completion of a multishot accept. `more` is true if the request remains active.
+    /// Handles a completion of an accept request. `more` is true if the request remains active.
     pub(crate) fn accepted(&mut self, index: u32, result: i32, more: bool) {
         let Some(listener) = self.listeners.all.get(index as usize) else { return };
         let (at, listening) = (listener.at, listener.fd.as_ref().map(AsRawFd::as_raw_fd));
@@ -129,6 +130,7 @@ impl<M> CoreContext<M> {
             // SAFETY: the kernel has just created this descriptor, and it has no other owner.
             let fd = unsafe { OwnedFd::from_raw_fd(result) };
             match (at, self.choose_other_core(index)) {
+                _ if !self.listeners.reserve.admit_client(result, self.now.at) => drop(fd),
                 _ if listening.is_none() => self.add_without_socket(index, fd),
                 (Some(at), Some(core)) => {
                     self.channels.handles().command(core, CoreCommand::Accepted(at, fd));
@@ -147,9 +149,12 @@ impl<M> CoreContext<M> {
             if is_out_of_resources {
                 self.listeners.stalled.push(index);
                 self.runtime_timers.set(RuntimeTimer::Accept, self.now.at + RETRY_AFTER);
-            } else if -result != libc::ECANCELED {
+            } else {
                 self.listeners.accept(&mut self.ring, index, listening);
             }
+        } else if self.listeners.reserve.is_near() {
+            // The last completion of the multishot request starts a single accept.
+            self.ring.cancel(Tag::new(Op::Accept, index, 0));
         }
     }
 
@@ -165,7 +170,9 @@ impl<M> CoreContext<M> {
             return;
         }
         for (connection, _) in (0..BACKLOG).map_while(|_| socket.accept().ok()) {
-            self.add_accepted(index, connection.into());
+            if self.listeners.reserve.admit_client(connection.as_raw_fd(), self.now.at) {
+                self.add_accepted(index, connection.into());
+            }
         }
     }
 

@@ -32,6 +32,11 @@ impl<M> CoreContext<M> {
                 "connections closed because of --max-connections-per-address",
                 self.counters.refused_by_address,
             ),
+            (
+                "reactor_descriptor_limit_refused_total",
+                "connections closed because too few file descriptors were free",
+                self.listeners.reserve.refused_clients,
+            ),
             ("reactor_received_bytes_total", "bytes received", bytes_in),
             ("reactor_sent_bytes_total", "bytes sent", bytes_out),
             ("reactor_no_buffers_total", "receives that found no free buffer", no_buffers),
