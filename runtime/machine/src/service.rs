@@ -50,6 +50,11 @@ pub trait Service: Sized + 'static {
     /// setting has no effect if idle cores are configured to spin before they sleep.
     const COALESCE_WAKEUPS: bool = false;
 
+    /// Whether the cores replay records at the same pace. Set this only if every core recovers the same records in the same order. The
+    /// cores then never hold data from distant moments of the log, which together could need more memory than the service ever had.
+    #[doc(hidden)]
+    const PACED_RECOVERY: bool = false;
+
     /// Creates this core's instance. Requests made here, such as for a listener, take effect immediately. However,
     /// records cannot be appended before [`on_ready`](Self::on_ready).
     fn start(config: &Self::Config, cx: &mut impl Context<Message = Self::Message>) -> Self;

@@ -9,6 +9,7 @@ use crate::context::CoreContext;
 use crate::cores::channels::{CoreChannels, CoreHandles, Inbox};
 use crate::cores::contention::Contention;
 use crate::cores::executor::{CoreThreads, Executor};
+use crate::cores::recovery_pace::RecoveryPace;
 use crate::cores::sleep;
 use crate::doctor::{self, CoreSetup};
 use crate::hot_upgrade::UpgradeHandover;
@@ -30,7 +31,7 @@ use crate::supervisor::children::Children;
 use crate::timers::{RuntimeTimers, clock};
 use crate::turn::Core;
 use crate::wal::WalOptions;
-use crate::wal::generations::Generations;
+use crate::wal::generations::{Generations, RecoveryScope};
 use crate::wal::storage::Storage;
 use flume::{Receiver, Sender};
 use machine::{CoreId, Recovered, Seed, Service, ShardInfo, Timers};
@@ -67,6 +68,7 @@ struct CoreStart<S: Service> {
     blob_store: BlobStore,
     generations: Option<Arc<Generations>>,
     recovery: Arc<Recovery>,
+    recovery_pace: Option<RecoveryPace>,
     listen: ListenAddresses,
     cluster: Option<ClusterConfig>,
     supervisor: Option<SupervisorClient>,
@@ -183,6 +185,8 @@ where
     config.metrics.attach(&cores);
     let stall_warnings = StallWarnings::new(config.warn);
     let recovery = Arc::new(Recovery::default());
+    let is_paced = S::PACED_RECOVERY && config.recovery == RecoveryScope::All;
+    let mut recovery_paces = RecoveryPace::for_cores(if is_paced { cpus.len() } else { 0 });
     let mut work = Vec::new();
     let mut configs = Vec::new();
     let buffered_bytes = SharedTotal::default();
@@ -210,6 +214,7 @@ where
             blob_store: BlobStore::new(config.data.clone(), core, cores.clone()),
             generations: generations.clone(),
             recovery: recovery.clone(),
+            recovery_pace: recovery_paces.next(),
             listen: config.listen.clone(),
             cluster: config.cluster.clone(),
             supervisor: config.supervisor.as_mut().map(|supervisor| supervisor.client(core)),
@@ -319,12 +324,16 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
             // The log rounds this size up to one disk block.
             false => WalOptions { segment_bytes: 0, ..start.wal_options },
         };
+        let mut pace = start.recovery_pace;
         let mut on_recovered = |recovered: Recovered<'_>| {
             if shard.core.0 == 0 {
                 let (Recovered::SnapshotPart(bytes) | Recovered::Record(bytes)) = recovered;
                 start.recovery.bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
             }
             service.on_recover(recovered);
+            if let Some(pace) = &mut pace {
+                pace.advance(recovered);
+            }
         };
         let (log, found) = generations.open_log(shard, name, version, &options, &mut on_recovered)?;
         if found.is_torn {

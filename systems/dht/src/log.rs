@@ -10,6 +10,7 @@ pub(crate) mod flushes;
 pub(crate) mod history;
 pub mod import;
 pub(crate) mod legacy;
+mod piece_filter;
 pub(crate) mod record;
 pub(crate) mod recovery;
 pub(crate) mod replicated;

@@ -157,6 +157,7 @@ impl<C: Clone + Into<FullConfig> + 'static> Service for DhtService<C> {
     /// The order of the log and the order of a pipeline's writes both depend on causal delivery.
     const CAUSAL_DELIVERY: bool = true;
     const COALESCE_WAKEUPS: bool = true;
+    const PACED_RECOVERY: bool = true;
 
     fn start(config: &C, cx: &mut impl Context<Message = Message>) -> Self {
         let config: FullConfig = config.clone().into();

@@ -35,6 +35,8 @@ pub(crate) fn apply(effects: &[u8], stores: &mut Stores) -> Option<()> {
     // Free the removed data, but do not rebuild the index of field expiries until recovery has ended. The index would otherwise be rebuilt
     // once for every batch of slots that has left the shard.
     stores.iter_mut().for_each(|store| while store.free_some_data() {});
+    // No maintenance timer runs yet. Without compaction, the pages of evicted and replaced values would stay resident.
+    stores.iter_mut().for_each(|store| while store.compact_some() {});
     Some(())
 }
 

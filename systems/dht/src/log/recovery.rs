@@ -4,9 +4,11 @@
 use crate::keyspace::apply::apply;
 use crate::keyspace::store::Store;
 use crate::keyspace::stores::Stores;
+use crate::log::SEQUENCER;
 use crate::log::flushes::Flushes;
 use crate::log::history::History;
 use crate::log::legacy;
+use crate::log::piece_filter::PieceFilter;
 use crate::log::record::{self, Record, RecordReader};
 use crate::log::replicated::{Committed, EntryReader, Membership, Placement, Stored};
 use machine::{Recovered, WallTime};
@@ -74,6 +76,10 @@ impl Recovery {
             return self.legacy.get_or_insert_default().read(stored, |slot| slots.contains(slot), databases);
         }
         self.finish_legacy(&mut store[0]);
+        // The sequencer needs all effects, because its replica may complete a record for all cores after the recovery.
+        if store[0].id.0 != SEQUENCER.0 {
+            self.reader.filter.get_or_insert_with(|| PieceFilter::new(store[0].slots.clone()));
+        }
         match bytes {
             [record::MEMBERSHIP | record::PLACED_MEMBERSHIP, ..] => self.read_membership(bytes, store),
             [record::GROUP, record @ ..] => {
