@@ -23,12 +23,13 @@ impl DiskUse {
     /// Whether a snapshot should begin now.
     #[must_use]
     pub fn needs_snapshot(&self) -> bool {
-        // If every record has added data, the next snapshot is as large as the last one and the log together. The log counts twice,
-        // because it keeps growing meanwhile.
-        let is_short = self.snapshot + 2 * self.log > self.free;
-        // Even on a disk that is always short of space, snapshots write at most 64 bytes for each byte of records.
-        let pause = (self.free / 4).clamp(self.snapshot / 64, self.snapshot / 8);
-        is_short && self.since_attempt >= pause.max(LOG_BYTES_MIN)
+        // If every record has added data, the next snapshot is as large as the last one and the log together. The rest is a margin
+        // for the records that arrive meanwhile.
+        let is_short = self.snapshot + self.snapshot / 4 + 2 * self.log > self.free;
+        // If the last snapshot would not fit again, an attempt succeeds only if the data have shrunk, and otherwise fills the disk for
+        // a moment. Such attempts must be few.
+        let pause = if self.snapshot > self.free { self.free / 2 } else { self.snapshot / 8 };
+        is_short && self.since_attempt >= pause.max(self.snapshot / 64).max(LOG_BYTES_MIN)
     }
 }
 
