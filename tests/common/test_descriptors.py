@@ -51,6 +51,15 @@ def test_dht_keeps_saving_while_it_refuses_clients(tmp_path):
         assert int(ask(server.resp, "GET", "count")) == count
 
 
+def test_clients_of_a_server_without_a_log_wait_for_descriptors():
+    with Server(*TWO_CORES, under=LIMITED) as server, too_many_clients(server.resp) as clients:
+        until(lambda: len(os.listdir(f"/proc/{server.process.pid}/fd")) >= LIMIT, "the descriptors to run out")
+        clients[-1].sendall(b"PING\r\n")
+        for client in clients[:-1]:
+            client.close()
+        assert clients[-1].recv(7) == b"+PONG\r\n"
+
+
 @pytest.mark.parametrize(("program", "listener", "options"), [("faas", "http", TWO_CORES), ("scheduler", "node-1", [])])
 def test_other_servers_keep_descriptors_free(tmp_path, program, listener, options):
     command = [*LIMITED, PROGRAMS / program, "serve", "--port", 0, "--data", tmp_path / "data", *options]

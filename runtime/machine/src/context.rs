@@ -292,6 +292,12 @@ pub trait Context {
     /// address. New connections are then balanced between those cores.
     fn listen(&mut self, at: impl Into<Address>) -> ListenerId;
 
+    /// Like [`listen`](Self::listen), for other nodes or workers. They are still accepted when clients are refused for lack of descriptors.
+    #[doc(hidden)]
+    fn listen_for_nodes(&mut self, at: impl Into<Address>) -> ListenerId {
+        self.listen(at)
+    }
+
     /// Like [`listen`](Self::listen), but only core 0 opens a socket, so that a new connection wakes no core that is meant to sleep. Core 0
     /// passes each connection to one of the cores from [`set_accepting_cores`](Self::set_accepting_cores). Every core must call this
     /// method for the address.

@@ -292,6 +292,10 @@ impl<M: Message> Context for CoreContext<M> {
         self.start_listening(at.into())
     }
 
+    fn listen_for_nodes(&mut self, at: impl Into<Address>) -> ListenerId {
+        self.start_listening_for_nodes(at.into())
+    }
+
     fn listen_through_first_core(&mut self, at: SocketAddr) -> ListenerId {
         self.start_listening_through_first_core(at)
     }

@@ -13,18 +13,20 @@ mod unix_socket;
 pub use addresses::ListenAddresses;
 use addresses::SharedBy;
 use descriptor_reserve::DescriptorReserve;
-use machine::{Instant, ListenerId};
+use machine::ListenerId;
 pub use policy::{AddressLimit, PortPolicy, TlsMode};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::os::fd::{OwnedFd, RawFd};
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 pub(crate) struct Listeners {
     pub(crate) addresses: ListenAddresses,
     all: Vec<Listener>,
     pub(crate) reserve: DescriptorReserve,
+    /// The listeners whose connections may use part of the reserve.
+    for_nodes: Vec<ListenerId>,
     /// Listeners that stopped accepting because descriptors or memory ran out.
     stalled: Vec<u32>,
     /// The sockets of listeners whose accept request is being cancelled.
@@ -65,21 +67,17 @@ impl Listener {
 }
 
 impl Listeners {
-    pub(crate) fn new(addresses: ListenAddresses, cores: u16, warn: fn(&str)) -> Self {
+    pub(crate) fn new(addresses: ListenAddresses, reserve: DescriptorReserve) -> Self {
         Self {
             addresses,
             all: Vec::new(),
-            reserve: DescriptorReserve::new(cores, warn),
+            reserve,
+            for_nodes: Vec::new(),
             stalled: Vec::new(),
             closing: BTreeMap::new(),
             accepting: 0,
             next_compared: 0,
             accepting_cores: 0..1,
         }
-    }
-
-    /// Returns whether an outgoing connection may keep its descriptor. A program without listeners keeps no reserve.
-    pub(crate) fn admit_dial(&mut self, fd: RawFd, now: Instant) -> bool {
-        self.all.is_empty() || self.reserve.admit_dial(fd, now)
     }
 }

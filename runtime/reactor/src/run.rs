@@ -21,6 +21,7 @@ use crate::lifecycle::main_thread::{MainThread, Outcome};
 use crate::lifecycle::restart::Restarter;
 use crate::lifecycle::signals;
 use crate::limits::Limits;
+use crate::listeners::descriptor_reserve::DescriptorReserve;
 use crate::listeners::{ListenAddresses, Listeners};
 use crate::metrics::{Collections, Counters};
 use crate::stall_detector::{StallDetector, StallWarnings};
@@ -288,6 +289,7 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
     let (shard, limits) = (start.shard, start.limits);
     let marks = (limits.lane_high, limits.lane_low);
     let Inbox { deliveries, commands } = start.inbox;
+    let reserve = DescriptorReserve::new(start.generations.is_some(), shard.cores, start.warn);
     let mut cx = CoreContext {
         shard,
         seed: start.seed,
@@ -301,7 +303,7 @@ async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuff
         budget: Budget::new(start.buffered_bytes, shard.cores, &limits),
         handshakes: Handshakes::new(start.listen.tls(), shard.cores, start.warn),
         channels: CoreChannels::new(shard.core, start.cores, deliveries, marks),
-        listeners: Listeners::new(start.listen, shard.cores, start.warn),
+        listeners: Listeners::new(start.listen, reserve),
         children: Children::new(start.supervisor),
         blob_store: start.blob_store,
         pending_work: 0,

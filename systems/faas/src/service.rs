@@ -82,7 +82,7 @@ impl<C: Clone + Into<Settings> + 'static> Service for Faas<C> {
             Workers::External(at) => at.clone(),
             Workers::Local(local) => Address::Unix(format!("{}-{}", local.socket_path, self.core.0).into()),
         };
-        self.worker_listener = self.settings.role.has_dispatcher().then(|| cx.listen(at));
+        self.worker_listener = self.settings.role.has_dispatcher().then(|| cx.listen_for_nodes(at));
         self.after_event(cx);
     }
 

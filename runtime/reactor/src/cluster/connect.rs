@@ -23,7 +23,7 @@ const UNKNOWN_MAX: usize = 256;
 impl<M: Message> CoreContext<M> {
     pub(crate) fn start_links(&mut self) {
         let Some(at) = self.links.config.as_ref().map(|config| config.at) else { return };
-        self.links.listener = Some(self.start_listening(at.into()));
+        self.links.listener = Some(self.start_listening_for_nodes(at.into()));
         for index in 0..self.links.dialled.len() {
             self.dial_link(index);
         }

@@ -175,7 +175,7 @@ impl<M> CoreContext<M> {
             Err(error) => return self.attempt_failed(id, &error),
         };
         let fd = socket.as_raw_fd();
-        if !self.listeners.admit_dial(fd, self.now.at) {
+        if !self.listeners.reserve.admit_dial(fd, self.now.at) {
             drop(socket);
             return self.attempt_failed(id, &io::Error::from_raw_os_error(libc::EMFILE));
         }

@@ -9,7 +9,7 @@ use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::{Op, Ring, Tag};
 use crate::lifecycle::commands::CoreCommand;
 use crate::timers::RuntimeTimer;
-use machine::{Address, CoreId, DisconnectReason, ListenerId, Listening, Opened};
+use machine::{Address, CoreId, DisconnectReason, Instant, ListenerId, Listening, Opened};
 use socket2::{SockRef, Socket};
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
@@ -31,11 +31,22 @@ impl Listeners {
         let tag = Tag::new(Op::Accept, listener, 0);
         if self.reserve.is_near() { ring.accept_once(fd, tag) } else { ring.accept(fd, tag) }
     }
+
+    fn admit(&mut self, listener: u32, fd: RawFd, now: Instant) -> bool {
+        let is_node = self.for_nodes.contains(&self.all[listener as usize].id);
+        self.reserve.admit_accepted(fd, is_node, now)
+    }
 }
 
 impl<M> CoreContext<M> {
     pub(crate) fn start_listening(&mut self, at: Address) -> ListenerId {
         self.add_listeners(|cx, id| cx.open_listeners(id, at, Acceptor::EachCore))
+    }
+
+    pub(crate) fn start_listening_for_nodes(&mut self, at: Address) -> ListenerId {
+        let id = self.start_listening(at);
+        self.listeners.for_nodes.push(id);
+        id
     }
 
     pub(crate) fn start_listening_through_first_core(&mut self, at: SocketAddr) -> ListenerId {
@@ -130,7 +141,7 @@ impl<M> CoreContext<M> {
             // SAFETY: the kernel has just created this descriptor, and it has no other owner.
             let fd = unsafe { OwnedFd::from_raw_fd(result) };
             match (at, self.choose_other_core(index)) {
-                _ if !self.listeners.reserve.admit_client(result, self.now.at) => drop(fd),
+                _ if !self.listeners.admit(index, result, self.now.at) => drop(fd),
                 _ if listening.is_none() => self.add_without_socket(index, fd),
                 (Some(at), Some(core)) => {
                     self.channels.handles().command(core, CoreCommand::Accepted(at, fd));
@@ -170,7 +181,7 @@ impl<M> CoreContext<M> {
             return;
         }
         for (connection, _) in (0..BACKLOG).map_while(|_| socket.accept().ok()) {
-            if self.listeners.reserve.admit_client(connection.as_raw_fd(), self.now.at) {
+            if self.listeners.admit(index, connection.as_raw_fd(), self.now.at) {
                 self.add_accepted(index, connection.into());
             }
         }

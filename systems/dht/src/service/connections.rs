@@ -40,8 +40,9 @@ impl DhtCore {
             self.listeners.clients.push((listener, port, at));
         }
         self.listeners.metrics = self.config.metrics.map(|at| cx.listen(at));
-        self.listeners.links =
-            replication.filter(|_| self.shard.core == SEQUENCER).map(|config| cx.listen(config.links));
+        self.listeners.links = replication
+            .filter(|_| self.shard.core == SEQUENCER)
+            .map(|config| cx.listen_for_nodes(config.links));
     }
 
     pub(super) fn on_accepted(
