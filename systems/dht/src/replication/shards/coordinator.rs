@@ -41,6 +41,8 @@ pub(super) struct Coordination {
     confirmed_successor: Option<ShardId>,
     /// The shards whose users and functions this leader has merged with its own.
     merged: BTreeSet<ShardId>,
+    /// The names of the shards that the operator has asked to remove during a recovery.
+    removals: BTreeSet<String>,
     /// Changes that are not urgent are not recorded in the map before this tick.
     next_update: u64,
 }
@@ -185,6 +187,19 @@ impl Replica {
         let mut map = Cow::Owned(ShardMap { epoch: map.epoch + RECOVERY_EPOCHS, ..map.clone() });
         self.record_members(&mut map);
         Ok(map.into_owned())
+    }
+
+    /// Like [`end_recovery`](Self::end_recovery), for a map from which the operator has removed the shard `name`. No map can be stored while
+    /// another shard is missing, so the request is remembered, and several lost shards are removed together with the last of them.
+    pub(super) fn end_recovery_without(&mut self, name: &str, mut map: ShardMap) -> Result<ShardMap, String> {
+        self.shards.coordination.removals.insert(name.to_owned());
+        for name in &self.shards.coordination.removals {
+            if map.named(name).is_some_and(|shard| !self.reaches(shard.id)) {
+                // The shard stays if a newer map has shown that it has slots.
+                _ = map.remove(name);
+            }
+        }
+        self.end_recovery(&map)
     }
 
     pub(super) fn abandoned_ticks(&self) -> u64 {

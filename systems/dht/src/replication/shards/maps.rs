@@ -168,8 +168,26 @@ impl Replica {
                 ),
                 cx,
             ),
+            Some(shard) if self.has_served_lost_slots(own, shard, &map) => self.fail(
+                &format!(
+                    "shard {name} was recovered from data that lack a newer shard, and may have accepted writes for that shard's slots: \
+                     save the keys with `dht export --allow-partial`, and see \"Recovering a shard\" in the manual; {TO_JOIN_AGAIN}"
+                ),
+                cx,
+            ),
             Some(_) => self.shards.map = Some(map),
         }
+    }
+
+    /// Whether this shard has completed a recovery, and `map` is from before that recovery and takes slots away. Adopting the map would
+    /// delete the writes made to those slots since. `old` and `new` describe this shard in the current map and in `map`.
+    fn has_served_lost_slots(&self, old: &Shard, new: &Shard, map: &ShardMap) -> bool {
+        let group = self.member_list();
+        let is_source = map.current_move().is_some_and(|order| order.source == new.id);
+        group.predecessor.is_some()
+            && old.group == group.cluster
+            && new.group != group.cluster
+            && (is_source || !old.slots.without(&new.slots).is_empty())
     }
 
     fn accepts_maps_from(&self, link: &ShardLink) -> bool {

@@ -163,7 +163,7 @@ impl Replica {
             ShardRequest::Remove(name) => {
                 map.remove(name).map_err(|why| format!("ERR {why}"))?;
                 if self.is_recovering(old) {
-                    map = self.end_recovery(&map)?;
+                    map = self.end_recovery_without(name, map)?;
                 }
                 json!({ "epoch": map.epoch + 1 })
             }

@@ -185,7 +185,20 @@ fn a_recovered_coordinator_keeps_the_slots_of_a_shard_that_it_knows_as_empty_or_
             operator.restart(A[2]);
             recover(operator, A[2]);
             operator.run_for(10_000 * MS);
+            let written = overwrite(operator, A[2], "new");
+            assert_eq!(written.is_empty(), is_known);
             operator.start(B[0], Some(A[2]));
+            if !is_known {
+                // The survivor stops, and its disk keeps the writes.
+                operator.expect_failure(A[2], "lack a newer shard");
+                operator.sim.kill(B[0]);
+                operator.restart(A[2]);
+                assert_values(operator, A[2], &written, "new");
+                operator.wipe(A[2]);
+                operator.restart(B[0]);
+                operator.start(A[2], Some(B[0]));
+                recover(operator, A[2]);
+            }
             operator.settle();
             operator.run_for(1000 * MS);
             assert_eq!(operator.slots(A[2]), [8192, 8192]);
@@ -206,6 +219,20 @@ fn a_recovered_coordinator_stops_waiting_for_an_empty_shard_that_is_removed() {
         operator.sharding(A[2], "REMOVE b");
         assert!(operator.sharding(A[2], "CANCEL")["id"].is_null());
         operator.write_keys(A[2]);
+    });
+}
+
+#[test]
+fn a_recovered_coordinator_removes_several_lost_shards_without_slots() {
+    for_operators(1, |operator| {
+        operator.form(&[&A[..], &[B[0], C[0]]].concat());
+        operator.run_for(1000 * MS);
+        [A[0], A[1], B[0], C[0]].into_iter().for_each(|host| operator.sim.kill(host));
+        recover(operator, A[2]);
+        assert_eq!(operator.ask_once(A[2], "SHARDING REMOVE b"), None);
+        operator.sharding(A[2], "REMOVE c");
+        operator.write_keys(A[2]);
+        assert_eq!(operator.slots(A[2]), [16384]);
     });
 }
 
