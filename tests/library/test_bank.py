@@ -190,20 +190,19 @@ def back_up(directory, node, file):
     return process.wait(WAIT_SECONDS_MAX), process.logged()
 
 
-@pytest.mark.parametrize("missed", [3, pytest.param(2600, marks=pytest.mark.extended)])
-def test_backup_of_the_last_node_has_every_confirmed_transfer(tmp_path, missed):
+def test_backup_of_the_last_node_has_every_confirmed_transfer(tmp_path, full):
     bank = Bank(tmp_path, 3)
     _, leader = bank.leader()
     survivor, third = (node for node in range(3) if node != leader)
     # If the survivor misses more than 16 MiB of changes, it receives a snapshot.
     bank.kill(survivor)
-    for number in range(missed):
-        bank.attempt(leader, "alice", "PUT", f"/transfers/{number:07000}", {"to": "bob", "amount": 0})
+    missed = 2600 if full else 3
+    with concurrent.futures.ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda number: bank.pay(f"{number:07000}", 0), range(missed)))
     bank.kill_and_restart(survivor)
     # Without the third node, a transfer is confirmed only when the survivor has stored it.
     bank.kill(third)
     bank.pay("last", 7)
-    expected = bank.send("bob", "GET", "/account").json()
     bank.kill(leader)
 
     directory, backup = tmp_path / str(survivor), tmp_path / "backup"
@@ -216,5 +215,4 @@ def test_backup_of_the_last_node_has_every_confirmed_transfer(tmp_path, missed):
     assert {path: path.stat().st_mtime_ns for path in directory.rglob("*")} == before
 
     restored = Bank(tmp_path / "restored", 3, backup=backup)
-    assert restored.send("bob", "GET", "/account").json() == expected
-    assert expected["balance"] == OPENING_BALANCE + 7
+    assert restored.send("bob", "GET", "/account").json() == {"balance": OPENING_BALANCE + 7, "entries": missed + 1}

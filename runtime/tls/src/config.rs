@@ -34,7 +34,8 @@ pub struct TlsConfig {
     pub dial: Option<DialConfig>,
     /// The certificates of links between nodes.
     pub links: Option<LinkConfig>,
-    /// Whether links between nodes may also be unencrypted. This setting has no effect unless `links` is set.
+    /// Whether links between nodes may also be unencrypted. This setting has no effect unless `links` is set, which
+    /// `Runtime` does for a cluster that has a key.
     pub link_tls: LinkTls,
 }
 
