@@ -505,6 +505,10 @@ impl<M: Message> Context for SimContext<M> {
         self.log.append(record)
     }
 
+    fn is_snapshot_needed(&self) -> bool {
+        self.log.needs_snapshot
+    }
+
     fn write_snapshot(&mut self, part: &[u8]) {
         self.log.save(part);
     }

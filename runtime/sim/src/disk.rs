@@ -1,9 +1,9 @@
-//! One core's log and snapshot, on a simulated disk that can be slow, tear writes, fill up and fail.
+//! One core's log and snapshot, on a simulated disk that can be slow, tear writes, fill up, lose files and fail.
 //!
 //! A *commit* writes all pending data to the disk, and that data is durable only after the commit has finished. A power cut during a commit
 //! keeps or loses each sector independently. The first record that overlaps a lost sector is discarded, along with all later records.
 
-use machine::{LogPosition, Recovered, Rng, StorageEvent};
+use machine::{DiskUse, LogPosition, Recovered, Rng, StorageEvent};
 use std::collections::VecDeque;
 
 /// The number of bytes that the disk writes atomically.
@@ -12,6 +12,27 @@ pub(crate) const SECTOR: u64 = 512;
 const RECORD_HEADER: u64 = 8;
 /// The limit on buffered snapshot bytes. It is small so that services reach it in tests.
 const SAVING_HIGH: usize = 2048;
+
+/// The ways in which [`Simulation::damage_disk`](crate::Simulation::damage_disk) can destroy durable data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum DiskDamage {
+    /// One of the other kinds, chosen at random.
+    Any,
+    /// A log loses a random number of its newest records, and at least one.
+    TruncatedLog,
+    /// A log loses all records that follow its snapshot.
+    MissingLog,
+    /// A log loses its snapshot.
+    MissingSnapshot,
+}
+
+/// The durable state of a log when its process ended.
+#[derive(Clone, Copy, Debug, Default)]
+struct Watermark {
+    durable: LogPosition,
+    has_snapshot: bool,
+}
 
 /// A log and its snapshot, including the data that is not yet durable.
 #[derive(Clone, Debug, Default)]
@@ -46,6 +67,11 @@ pub(crate) struct Log {
     /// The position last reported as durable. It is ahead of `durable` if the last commit falsely reported success (see
     /// `lying`).
     claimed: LogPosition,
+    watermark: Watermark,
+    /// The end of the log when this process last began a snapshot.
+    attempted_at: LogPosition,
+    /// The result of `Context::is_snapshot_needed`.
+    pub(crate) needs_snapshot: bool,
 }
 
 impl Log {
@@ -58,6 +84,7 @@ impl Log {
 
     pub(crate) fn save(&mut self, part: &[u8]) {
         if !self.snapshot_aborted {
+            self.note_attempt();
             self.fresh += part.len();
             self.parts.push(part.into());
         }
@@ -66,7 +93,16 @@ impl Log {
     pub(crate) fn saved(&mut self, upto: LogPosition) {
         assert!(upto <= self.next, "a snapshot cannot extend past the end of the log at {:?}", self.next);
         if !self.snapshot_aborted {
+            self.note_attempt();
             self.saving.push_back((upto, core::mem::take(&mut self.parts)));
+        }
+    }
+
+    /// Records the beginning of a snapshot, unless one is being written.
+    fn note_attempt(&mut self) {
+        if self.parts.is_empty() {
+            self.attempted_at = self.next;
+            self.needs_snapshot = false;
         }
     }
 
@@ -95,12 +131,28 @@ impl Log {
         !self.busy && !self.failed && (self.next > self.claimed || !self.saving.is_empty() || self.fresh > 0)
     }
 
-    /// Estimates the disk space used by this log and its snapshots, including pending writes. The oldest record and an unfinished snapshot
-    /// are not counted.
+    /// Returns the disk space used by this log and its snapshots, including pending writes and an unfinished snapshot.
     pub(crate) fn bytes(&self) -> u64 {
-        let first = self.records.front().map_or(self.next, |(position, _)| *position);
-        let parts = |parts: &Vec<Box<[u8]>>| parts.iter().map(|part| part.len() as u64).sum::<u64>();
-        self.next.0 - first.0 + parts(&self.snapshot) + self.saving.iter().map(|(_, p)| parts(p)).sum::<u64>()
+        let saving: u64 = self.saving.iter().map(|(_, parts)| bytes_of(parts)).sum();
+        self.record_bytes() + bytes_of(&self.snapshot) + bytes_of(&self.parts) + saving
+    }
+
+    fn record_bytes(&self) -> u64 {
+        self.next.0 - self.start_of(0).0
+    }
+
+    /// Returns the position at which the record with this index begins, or the end of the log if there is no such record.
+    fn start_of(&self, index: usize) -> LogPosition {
+        let Some((end, record)) = self.records.get(index) else { return self.next };
+        LogPosition(end.0 - RECORD_HEADER - record.len() as u64)
+    }
+
+    /// Updates `needs_snapshot`. `free` is this log's share of the free space, in bytes.
+    pub(crate) fn measured(&mut self, free: u64) {
+        let log = self.record_bytes();
+        let since_attempt = log.min(self.next.0 - self.attempted_at.0);
+        let usage = DiskUse { free, snapshot: bytes_of(&self.snapshot), log, since_attempt };
+        self.needs_snapshot = self.parts.is_empty() && self.saving.is_empty() && usage.needs_snapshot();
     }
 
     pub(crate) fn begin(&mut self, lying: bool) {
@@ -174,9 +226,37 @@ impl Log {
             submitted: end,
             next: end,
             claimed: end,
+            watermark: Watermark { durable: end, has_snapshot: self.has_snapshot },
             ..Self::default()
         };
         (kept, torn)
+    }
+
+    pub(crate) fn has_file_for(&self, damage: DiskDamage) -> bool {
+        if damage == DiskDamage::MissingSnapshot { self.has_snapshot } else { !self.records.is_empty() }
+    }
+
+    /// Destroys data of a log that has been [`cut`](Self::cut), and that has a file for this damage.
+    pub(crate) fn damage(&mut self, damage: DiskDamage, disk: &mut Rng) {
+        match damage {
+            DiskDamage::Any => unreachable!("the caller chooses the kind"),
+            DiskDamage::TruncatedLog => self.truncate(disk.below(self.records.len() as u64) as usize),
+            DiskDamage::MissingLog => self.truncate(0),
+            DiskDamage::MissingSnapshot => {
+                self.snapshot.clear();
+                self.has_snapshot = false;
+            }
+        }
+    }
+
+    fn truncate(&mut self, count: usize) {
+        [self.durable, self.submitted, self.next, self.claimed] = [self.start_of(count); 4];
+        self.records.truncate(count);
+    }
+
+    /// Returns whether the log lacks data that it had when its process ended.
+    pub(crate) fn is_short(&self) -> bool {
+        self.durable < self.watermark.durable || (self.watermark.has_snapshot && !self.has_snapshot)
     }
 
     /// Replays the snapshot and then the records. A service receives them in `on_recover`, between `start` and `on_ready`.
@@ -188,6 +268,10 @@ impl Log {
             deliver(Recovered::Record(record));
         }
     }
+}
+
+fn bytes_of(parts: &[Box<[u8]>]) -> u64 {
+    parts.iter().map(|part| part.len() as u64).sum()
 }
 
 /// Zeroes the bytes of a record that lie in `lost` sectors and were not yet durable. The record ends at `position`.

@@ -35,6 +35,7 @@ pub mod transcript;
 
 pub use children::{ChildScript, Fate, Process, Stage};
 pub use counts::Counts;
+pub use disk::DiskDamage;
 #[doc(hidden)]
 pub use released::*;
 pub use runs::{Runs, seeds};

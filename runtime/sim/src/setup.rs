@@ -101,7 +101,7 @@ pub struct Limits {
     pub lane_low: usize,
     /// The maximum number of bytes queued for another node. Exceeding it closes the link to that node.
     pub link_max: usize,
-    /// The capacity of a node's disk in bytes.
+    /// The capacity of a node's disk in bytes. See [`Simulation::set_disk_size`](crate::Simulation::set_disk_size).
     pub disk_max: u64,
     /// After the service has closed a connection, its remaining output is still sent. That output is dropped if the peer accepts no bytes
     /// for this long.

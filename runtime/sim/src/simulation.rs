@@ -7,6 +7,7 @@ mod child_processes;
 pub(crate) mod client;
 mod completions;
 mod dial;
+mod disk_damage;
 mod events;
 mod links;
 mod names;
@@ -73,6 +74,9 @@ pub struct Simulation<S: Service> {
     counts: Counts,
     rngs: RandomStreams,
     faults_stopped: bool,
+    /// Two guarantees that a test can break. They are not in `BrokenGuarantees`, because a released struct cannot gain fields.
+    checks_watermarks: bool,
+    requests_snapshots: bool,
     /// The node and the message of each call of `Context::fail`. This is `None` until the test calls `allow_failures`. While it is `None`,
     /// a call of `Context::fail` fails the test.
     failures: Option<Vec<(NodeId, String)>>,
@@ -211,6 +215,8 @@ impl<S: Service> Simulation<S> {
             counts: Counts::new(),
             rngs: RandomStreams::new(seed),
             faults_stopped: false,
+            checks_watermarks: true,
+            requests_snapshots: true,
             failures: None,
             is_strict: true,
             setup,

@@ -151,13 +151,16 @@ impl<S: Service> Simulation<S> {
         }
     }
 
-    /// Starts a node that is down, using the data on its disk.
+    /// Starts a node that is down, using the data on its disk. A node with a [damaged disk](Self::damage_disk) fails and stays down.
     ///
     /// # Panics
-    /// If the node is running.
+    /// If the node is running, or if it fails and the test has not called [`allow_failures`](Self::allow_failures).
     pub fn restart(&mut self, node: NodeId) {
         assert!(!self.node(node).alive, "a running node cannot be restarted");
         self.note(None, "restart", u64::from(node.0), 0);
+        if self.refuse_if_damaged(node) {
+            return;
+        }
         self.start(node);
         for other in (0..self.setup.nodes).map(NodeId).filter(|other| *other != node) {
             self.link_retry(node, other);

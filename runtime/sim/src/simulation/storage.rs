@@ -26,6 +26,7 @@ pub struct DiskImage {
 
 impl<S: Service> Simulation<S> {
     pub(super) fn commit_begins(&mut self, node: NodeId, core: CoreId) {
+        self.measure_space(node, core);
         if !self.core_mut(node, core).context.log.wants_commit() {
             return;
         }
@@ -58,9 +59,23 @@ impl<S: Service> Simulation<S> {
             self.node_mut(node).full_until = until;
         }
         let found = self.node(node);
-        let held: u64 = found.cores.iter().map(|core| core.context.log.bytes()).sum();
         let is_injected = found.full_until > self.time && !self.faults_stopped;
-        found.disk_full || is_injected || held > self.setup.limits.disk_max
+        found.disk_full || is_injected || self.used_bytes(node) > self.setup.limits.disk_max
+    }
+
+    fn used_bytes(&self, node: NodeId) -> u64 {
+        let found = self.node(node);
+        let logs = found.cores.iter().map(|core| core.context.log.bytes());
+        logs.chain(found.blobs.values().map(|blob| blob.len() as u64)).sum()
+    }
+
+    /// Decides whether a core's log needs a snapshot. The cores that write logs have equal shares of the free space.
+    fn measure_space(&mut self, node: NodeId, core: CoreId) {
+        if self.requests_snapshots {
+            let writers = self.node(node).cores.iter().filter(|core| core.shard.appends_records()).count();
+            let free = self.setup.limits.disk_max.saturating_sub(self.used_bytes(node));
+            self.core_mut(node, core).context.log.measured(free / writers.max(1) as u64);
+        }
     }
 
     pub(super) fn commit_ends(&mut self, node: NodeId, core: CoreId) {
@@ -83,6 +98,19 @@ impl<S: Service> Simulation<S> {
         if !core::mem::replace(&mut log.failed, true) {
             self.report_storage_event(node, core, StorageEvent::DiskFailed);
         }
+    }
+
+    /// Sets the capacity of every node's disk, in bytes. Records, blobs and snapshots take up space, including unfinished snapshots. The
+    /// logs of an earlier [number of cores](Self::set_cores) do not. `Context::is_snapshot_needed` returns `true` when space gets short.
+    pub fn set_disk_size(&mut self, bytes: u64) {
+        self.note(None, "disk size", 0, bytes);
+        self.setup.limits.disk_max = bytes;
+    }
+
+    /// Breaks a guarantee of the runtime, to show that a test depends on it: `Context::is_snapshot_needed` no longer becomes `true`.
+    #[doc(hidden)]
+    pub fn never_request_snapshots(&mut self) {
+        self.requests_snapshots = false;
     }
 
     /// Makes the node's disk full.

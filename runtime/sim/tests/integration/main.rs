@@ -3,6 +3,7 @@
 mod children;
 mod closing;
 mod dials;
+mod disks;
 mod names;
 mod nodes;
 mod work;
