@@ -95,7 +95,7 @@ impl Store {
         }
         snapshot.began_at_bytes = self.log.appended_bytes;
         snapshot.recovered_bytes = 0;
-        let all = self.tasks.iter().map(|(task, _)| task.id).collect();
+        let all = self.tasks.ids_in_eviction_order().collect();
         snapshot.stage = SnapshotStage::Writing(self.log.end, all);
     }
 

@@ -109,6 +109,14 @@ impl EndedTasks {
 }
 
 impl Tasks {
+    /// Returns the IDs of all tasks, beginning with the oldest evictable result. A snapshot must have this order, because results are
+    /// evicted in the order in which they were recovered.
+    pub(crate) fn ids_in_eviction_order(&self) -> impl Iterator<Item = Uuid> {
+        let ended = self.ended.evictable.values().chain(self.ended.pinned.values());
+        let open = self.tasks.iter().filter(|(_, task)| !matches!(task.stage, Stage::Ended(_)));
+        ended.map(|ended| ended.id).chain(open.map(|(_, task)| task.id))
+    }
+
     /// Records that a client has fetched the task's result, which makes the result a preferred candidate for eviction. Does nothing if the
     /// task belongs to a group, because another client may fetch the group's results later.
     pub(crate) fn set_fetched(&mut self, id: Uuid) {

@@ -6,6 +6,7 @@ mod between_cores;
 mod clocks;
 mod data;
 mod data_files;
+mod disks;
 mod fairness;
 mod features;
 mod http;
