@@ -14,6 +14,7 @@ mod history;
 mod job_queues;
 mod scenarios;
 mod shards;
+mod storage;
 
 use crate::model::Data;
 use clients::{Clients, Mix};

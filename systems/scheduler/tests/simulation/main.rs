@@ -2,6 +2,7 @@
 
 mod cluster;
 mod crash_table;
+mod disks;
 mod faulty_node;
 mod files;
 mod long_jobs;

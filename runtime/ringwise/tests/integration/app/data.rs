@@ -4,6 +4,7 @@ mod clocks;
 mod cluster;
 mod large;
 mod lifetime;
+mod storage;
 
 use ringwise::app::{
     App, AppService, ClientRequest, Core, HttpError, Keys, ReplicatedService, Request, Response, Result,
