@@ -90,7 +90,7 @@ def test_the_loss_of_all_files_of_a_core_or_of_an_earlier_generation_is_refused(
         path.unlink()
     assert "core-0.watermark: it is missing" in dht("check", data).stderr
     shutil.rmtree(first)
-    assert "era-0001-*, is missing" in dht("serve", "--port", "0", "--data", data).stderr
+    assert "directory before it, is missing" in dht("serve", "--port", "0", "--data", data).stderr
 
 
 def test_salvaged_data_are_neither_replaced_by_a_dump_of_redis_nor_lost_in_silence(written, tmp_path):
@@ -102,6 +102,8 @@ def test_salvaged_data_are_neither_replaced_by_a_dump_of_redis_nor_lost_in_silen
         assert client.dbsize() == KEYS + 1
     (data / "era-0000-of-1/core-0.snapshot").unlink()
     assert "core-0.snapshot: it is missing" in dht("check", data).stderr
+    shutil.rmtree(data / "era-0000-of-1")
+    assert "directory before it, is missing" in dht("check", data).stderr
 
 
 def test_the_watermark_follows_the_log_without_a_graceful_stop(tmp_path):

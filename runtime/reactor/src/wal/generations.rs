@@ -82,7 +82,7 @@ impl Generations {
                 generation.refuse_if_core_is_missing()?;
             }
             if generations.last().is_none_or(|last| last.cores != cores || last.is_older_than(version)) {
-                let number = generations.last().map_or(1, |last| last.number + 1);
+                let number = generations.last().map_or(1, Generation::next_number);
                 let path = data.join(directory_name(number, cores));
                 create_private_folder(&path).map_err(wrong)?;
                 File::open(data).and_then(|directory| directory.sync_all()).map_err(wrong)?;
@@ -239,6 +239,11 @@ fn directory_name(number: u32, cores: u16) -> String {
 }
 
 impl Generation {
+    /// The number 1 is reserved for a generation without a predecessor, so that the loss of generation 0 is noticed too.
+    fn next_number(&self) -> u32 {
+        self.number.max(1) + 1
+    }
+
     /// Fails if a process has a log of this generation open. That process's unfinished writes would look like damage to
     /// a reader, and a second writer would cause real damage.
     fn refuse_if_in_use(&self) -> Result<(), ExitError> {
@@ -254,9 +259,8 @@ impl Generation {
 
     /// Fails if this generation continues one that is missing. `previous` is the newest of the older generations that exist.
     fn refuse_if_detached(&self, previous: Option<&Self>) -> Result<(), ExitError> {
-        if self.number > previous.map_or(1, |previous| previous.number + 1) && !self.has_all_snapshots() {
-            let problem =
-                format!("one of its snapshots, or the directory era-{:04}-*, is missing", self.number - 1);
+        if self.number > previous.map_or(1, Self::next_number) && !self.has_all_snapshots() {
+            let problem = "one of its snapshots, or the era-* directory before it, is missing";
             return Err(damaged(&self.path, problem));
         }
         Ok(())

@@ -16,6 +16,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+const SECTOR: u64 = 512;
 const UNSUPPORTED: &str = "it is in a format that this program does not support";
 
 /// A summary of the data that recovery found.
@@ -65,6 +66,13 @@ pub(super) struct FoundLog {
     pub(super) replayed: Replayed,
 }
 
+impl FoundLog {
+    /// Whether a truncation of the `last` segment may have lost records. It has lost none if zeros follow the last record.
+    fn is_cut(&self, last: &FoundSegment) -> bool {
+        self.replayed.is_torn || last.size < last.length + PREFIX as u64
+    }
+}
+
 /// A segment file that recovery has read, and the extent of its valid data.
 #[derive(Debug)]
 pub(super) struct FoundSegment {
@@ -104,6 +112,12 @@ impl Source {
         found.watermark = Watermark::read(&self.path, self.shard.core.0, found.is_watermarked)?;
         if let Some(watermark) = found.watermark {
             self.refuse_if_short(&found, watermark)?;
+        } else if let Some(last) = found.segments.last().filter(|_| !found.is_watermarked)
+            && !last.size.is_multiple_of(SECTOR)
+            && found.is_cut(last)
+        {
+            // The log of an earlier release has no watermark, but no crash leaves a part of a sector at the end of a file.
+            return Err(truncated(&self.path.join(&last.name), last.size));
         }
         Ok(found)
     }
@@ -116,15 +130,15 @@ impl Source {
         }
         let is_short = found.end < watermark.durable;
         let Some(last) = found.segments.last().filter(|last| last.header.salt == watermark.segment) else {
-            let problem =
-                format!("the newest file core-{core}-*.log is missing, empty or damaged at its start");
+            let problem = format!(
+                "the file core-{core}-*.log with the latest records is missing, empty or damaged at its start"
+            );
             return if is_short { Err(damaged(&self.path, problem)) } else { Ok(()) };
         };
         let path = self.path.join(&last.name);
-        // After a crash, records may have followed the watermark. A truncation has lost none if zeros follow the last record.
-        let is_cut = found.replayed.is_torn || last.size < last.length + PREFIX as u64;
-        if last.size < watermark.segment_bytes && (is_short || is_cut) {
-            return Err(damaged(&path, format!("it has been truncated to {} bytes", last.size)));
+        // After a crash, records may have followed the watermark.
+        if last.size < watermark.segment_bytes && (is_short || found.is_cut(last)) {
+            return Err(truncated(&path, last.size));
         }
         if is_short { Err(damaged_at(&path, last.length)) } else { Ok(()) }
     }
@@ -364,6 +378,10 @@ fn durable_at(bytes: &[u8], position: u64, salt: u64) -> Option<u64> {
         Kind::Notice => disk_format::parse_u64(payload),
         Kind::Reopened => Some(position),
     }
+}
+
+fn truncated(path: &Path, size: u64) -> ExitError {
+    damaged(path, format!("it has been truncated to {size} bytes"))
 }
 
 fn damaged_at(path: &Path, at: u64) -> ExitError {

@@ -33,6 +33,12 @@ pub fn run(args: &Options) -> Result<(), ExitError> {
         let (parts, records) = (log.replayed.parts, log.replayed.records);
         let _ =
             writeln!(out, "{} core {}: {parts} snapshot parts, {records} records{torn}", log.era, log.core);
+        if !args.data.join(&log.era).join(format!("core-{}.watermark", log.core)).exists() {
+            eprintln!(
+                "{} core {} has no watermark, so the loss of its latest file would go unnoticed",
+                log.era, log.core
+            );
+        }
     }
     for (number, flush) in (1..).zip(restored.flushes()) {
         let databases: Vec<_> = flush.databases.iter().map(u8::to_string).collect();

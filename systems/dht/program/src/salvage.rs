@@ -7,7 +7,6 @@ use dht::export::Restored;
 use machine::NodeId;
 use reactor::{ExitError, FirstSnapshot};
 use std::io::Write as _;
-use std::num::NonZeroUsize;
 use std::path::{self, PathBuf};
 
 /// The options of `dht salvage`.
@@ -21,7 +20,7 @@ pub(crate) struct Options {
     target: PathBuf,
     /// Stop before the FLUSHALL or FLUSHDB that has this number in the output of `dht check`
     #[arg(long, value_name = "NUMBER")]
-    before_flush: Option<NonZeroUsize>,
+    before_flush: Option<usize>,
     /// ID of the node that wrote the directory
     #[arg(long, default_value_t = 0)]
     id: u16,
@@ -69,7 +68,7 @@ impl Options {
 
     /// Returns the data, and a line that tells where the replay has ended.
     fn read(&self) -> Result<(Restored, String), ExitError> {
-        let mut restored = Restored::listing_flushes(self.before_flush.map(NonZeroUsize::get));
+        let mut restored = Restored::listing_flushes(self.before_flush);
         let damage = match data_directory::read(&self.data, self.id, &mut restored) {
             Ok(_) => None,
             Err(error) => Some(reactor::damage_of(&error).map(str::to_owned).ok_or(error)?),
@@ -86,7 +85,7 @@ impl Options {
                     "{damage}; no keys precede this damage, so restore a backup"
                 )));
             }
-            (None, Some(damage)) => format!("stopped at damage, and left out everything after it: {damage}"),
+            (None, Some(damage)) => format!("stopped at damage, so later data may be missing: {damage}"),
             (None, None) => "found no damage".to_owned(),
         };
         Ok((restored, ending))

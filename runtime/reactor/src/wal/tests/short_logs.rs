@@ -122,6 +122,17 @@ fn a_lost_watermark_is_reported_until_the_operator_accepts_the_log() {
 }
 
 #[test]
+fn a_log_of_an_earlier_release_is_refused_if_it_ends_within_a_sector() {
+    let (directory, mut log) = new_log();
+    log.directory.has_watermark = false;
+    store(&mut log, 0..100);
+    fs::remove_file(directory.0.join("core-1.watermark")).unwrap();
+    assert_eq!(read(&directory).1.unwrap().records, 100);
+    fs::File::options().write(true).open(directory.only_segment()).unwrap().set_len(1000).unwrap();
+    assert!(read(&directory).1.unwrap_err().sentence.contains("truncated to 1000 bytes"));
+}
+
+#[test]
 fn the_watermark_is_synced_only_for_a_new_file_and_at_exit() {
     let (_directory, mut log) = new_log();
     store(&mut log, 0..1);
