@@ -63,7 +63,7 @@ impl Engine {
                 store.end_check();
             }
         }
-        if !self.journal.are_removals_suspended && !self.stores.is_empty() {
+        if !self.journal.are_removals_suspended && self.may_maintain() {
             self.remove_expired_at(reached);
         }
     }
