@@ -20,6 +20,10 @@ impl Engine {
     /// Must be called before each event.
     #[inline]
     pub(crate) fn follow_clock(&mut self, clocks: Now) {
+        // A turn reads the clock once, so this core may have adopted a later reading meanwhile.
+        if clocks.at < self.clock_read_at {
+            return;
+        }
         self.clock_read_at = clocks.at;
         if clocks.wall >= self.now {
             self.now = clocks.wall;
@@ -34,12 +38,18 @@ impl Engine {
         Now { at: self.clock_read_at, wall: self.now }
     }
 
-    /// Advances to the time of another core, if that core has read the clock more recently. An older reading may precede a correction of the
+    /// Adopts the time of another core, if that core has read the clock more recently. An older reading may precede a correction of the
     /// clock, and would expire the keys that were written since then.
     #[inline]
     pub(super) fn adopt_time(&mut self, other: Now) {
-        if other.at > self.clock_read_at {
-            self.now = self.now.max(other.wall);
+        if other.at <= self.clock_read_at {
+            return;
+        }
+        self.clock_read_at = other.at;
+        if other.wall >= self.now {
+            self.now = other.wall;
+        } else {
+            self.set_back(other.wall);
         }
     }
 
@@ -52,8 +62,19 @@ impl Engine {
 
     #[cold]
     fn on_clock_behind(&mut self, wall: WallTime) {
+        if let Some(reached) = self.set_back(wall)
+            && !self.journal.are_removals_suspended
+            && self.may_maintain()
+        {
+            self.remove_expired_at(reached);
+        }
+    }
+
+    /// Sets the time back to `wall`, unless the difference is small. Returns the time that had been reached.
+    #[cold]
+    fn set_back(&mut self, wall: WallTime) -> Option<WallTime> {
         if self.now <= wall + LEAD_MAX {
-            return;
+            return None;
         }
         let reached = core::mem::replace(&mut self.now, wall);
         self.surveys.abandon();
@@ -63,9 +84,7 @@ impl Engine {
                 store.end_check();
             }
         }
-        if !self.journal.are_removals_suspended && self.may_maintain() {
-            self.remove_expired_at(reached);
-        }
+        Some(reached)
     }
 
     fn remove_expired_at(&mut self, time: WallTime) {
@@ -76,5 +95,24 @@ impl Engine {
             Keyspace::new(&mut self.stores, &mut self.journal, time).expire_some();
         }
         self.end_removals();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+    use machine::{CoreId, Instant, NodeId, Seed, ShardInfo};
+
+    #[test]
+    fn a_correction_that_another_core_has_seen_holds_for_the_rest_of_the_turn() {
+        let shard = ShardInfo { node: NodeId(0), core: CoreId(0), cores: 2 };
+        let mut engine = Engine::new(&Config::default(), shard, Seed::new(0));
+        let wrong = Now { at: Instant::from_nanos(1), wall: WallTime::from_millis(3_600_000) };
+        let corrected = Now { at: Instant::from_nanos(2), wall: WallTime::from_millis(1000) };
+        engine.follow_clock(wrong);
+        engine.adopt_time(corrected);
+        engine.follow_clock(wrong);
+        assert_eq!(engine.now, corrected.wall);
     }
 }
