@@ -32,6 +32,7 @@ mod snapshot;
 mod space;
 pub(crate) mod storage;
 mod watermark;
+mod watermark_writer;
 
 pub use directory::WalOptions;
 pub use disk_format::RECORD_MAX;
@@ -47,7 +48,8 @@ use machine::{LogPosition, Recovered, ShardInfo, StorageEvent};
 use recovery::Source;
 use space::Space;
 use std::path::Path;
-use watermark::{Watermark, WatermarkWriter};
+use watermark::Watermark;
+use watermark_writer::WatermarkWriter;
 
 /// While the disk is full, call [`Log::retry`] at this interval, in milliseconds.
 pub const RETRY_MS: u64 = 250;

@@ -3,7 +3,6 @@
 use super::budget::Charge;
 use super::input_buffer::UnconsumedInput;
 use super::output_buffer::OutputBuffer;
-use super::resets::ResetState;
 use super::socket::tcp_info;
 use super::tls_layer::{Handshake, TlsLayer};
 use crate::listeners::policy::AddressPermit;
@@ -12,6 +11,15 @@ use machine::id::Key;
 use machine::{Closing, ConnId, DisconnectReason, Instant, Progress};
 use socket2::SockAddr;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ResetState {
+    /// A reset would end the connection.
+    Fatal,
+    Tolerated,
+    /// The peer has reset the connection. Every send fails, which discards the output.
+    Received,
+}
 
 /// A connect request to one address. It lives until the kernel completes it.
 pub(super) struct Attempt {

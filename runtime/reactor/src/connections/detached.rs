@@ -1,9 +1,8 @@
 //! A connection that belongs to no core, because it is being [transferred](super::transfer).
 
-use super::connection::{Connection, Delivery, Kind, Owner, ReadHalf, State};
+use super::connection::{Connection, Delivery, Kind, Owner, ReadHalf, ResetState, State};
 use super::input_buffer::UnconsumedInput;
 use super::output_buffer::OutputBuffer;
-use super::resets::ResetState;
 use super::tls_layer::TlsLayer;
 use crate::listeners::policy::AddressPermit;
 use crate::tls::Stream;

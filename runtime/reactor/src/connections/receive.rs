@@ -1,8 +1,7 @@
 //! Receiving: submitting receive requests to the kernel and delivering the input to the service.
 
-use super::connection::{Delivery, Kind, Owner, ReadHalf, Receive, State};
+use super::connection::{Delivery, Kind, Owner, ReadHalf, Receive, ResetState, State};
 use super::input_buffer::InputBuffer;
-use super::resets::ResetState;
 use super::socket::disconnect_reason;
 use super::tag;
 use crate::context::{CoreContext, deliver};

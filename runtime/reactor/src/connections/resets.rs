@@ -3,20 +3,11 @@
 //! A client that closes without reading answers the first reply with a reset. Its later requests may then still be in our buffers or in
 //! the socket, from which Linux lets us read them. The connection therefore stays open, and the reset counts as the end of its input.
 
-use super::connection::Receive;
+use super::connection::{Receive, ResetState};
 use super::{Connections, tag};
 use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::Op;
 use machine::ConnId;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ResetState {
-    /// A reset would end the connection.
-    Fatal,
-    Tolerated,
-    /// The peer has reset the connection. Every send fails, which discards the output.
-    Received,
-}
 
 impl Connections {
     pub(crate) fn keep_input_after_reset(&mut self, id: ConnId) {

@@ -4,9 +4,10 @@
 //! requests, buffers any input that still arrives, and sends the connection only after the last completion. The connection travels in
 //! order with the source's messages.
 
-use super::connection::{Connection, Delivery, Kind, Owner, ReadHalf, Receive, SendRoom, State, WriteHalf};
+use super::connection::{
+    Connection, Delivery, Kind, Owner, ReadHalf, Receive, ResetState, SendRoom, State, WriteHalf,
+};
 use super::detached::{Arrival, Detached, Transfer};
-use super::resets::ResetState;
 use super::tag;
 use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::Op;

@@ -10,7 +10,7 @@ use super::operation::{DiskError, file_error};
 use super::recovery::{FoundLog, FoundSegment, OnRecovered, Source};
 use super::segments::Segments;
 use super::space::Space;
-use super::watermark::WatermarkWriter;
+use super::watermark_writer::WatermarkWriter;
 use super::{Log, Replayed, WalOptions, calls, file_names};
 use crate::lifecycle::fatal::ExitError;
 use machine::{Recovered, ShardInfo};

@@ -126,10 +126,11 @@ fn fill_and_free(disk: &Path) {
 
     // Send large writes until one is refused. The write that first finds the disk full gets no reply until there is room again. So whenever
     // a reply times out, set that connection aside and continue on a new one.
-    let large = format!("set large {}\n", "x".repeat(60_000));
     let mut waiting = Vec::new();
     let mut client = server.send("");
-    let is_refused = (0..1000).any(|_| {
+    let is_refused = (0..1000).any(|number| {
+        // The keys differ, because compaction would free the space of overwritten values.
+        let large = format!("set large{number} {}\n", "x".repeat(60_000));
         client.get_mut().write_all(large.as_bytes()).unwrap();
         client.get_ref().set_read_timeout(Some(Duration::from_millis(500))).unwrap();
         let mut reply = String::new();
