@@ -94,7 +94,14 @@ def test_the_port_is_a_sentinel_in_every_state_of_its_node():
 
         # A recovery restarts the node in place. The node then needs some time to load the keys above.
         starts = cluster.log(leader).read_text().count("READY")
-        until(lambda: ask(cluster.addresses[leader], "REPLICATION", "RECOVER") == b"OK", "the recovery")
+        # The node may restart before it has replied.
+        until(
+            lambda: (
+                "requested a recovery" in cluster.log(leader).read_text()
+                or ask(cluster.addresses[leader], "REPLICATION", "RECOVER") == b"OK"
+            ),
+            "the recovery",
+        )
         until(lambda: is_sentinel(at) and cluster.log(leader).read_text().count("READY") > starts, "the restart")
         assert until(lambda: ask(at, *FIND_MASTER), "a leader") == [at[0].encode(), b"%d" % PORT]
 
