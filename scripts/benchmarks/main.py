@@ -196,6 +196,8 @@ def prepare(setups: list[Setup], arguments: argparse.Namespace) -> tuple[dict[st
     # These variables would change the default configuration of our programs.
     for name in [name for name in os.environ if name.startswith("RINGWISE_")]:
         del os.environ[name]
+    # A silent fallback to epoll would falsify the results.
+    os.environ["RINGWISE_IO"] = "uring"
     # The servers' write-ahead logs go into temporary directories and must be on a disk, but /tmp is often in memory.
     tempfile.tempdir = os.environ.get("TMPDIR") or str(tools.WORK)
     os.makedirs(tempfile.tempdir, exist_ok=True)

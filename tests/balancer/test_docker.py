@@ -226,8 +226,9 @@ def test_a_filter_that_forbids_rings_is_told_and_the_shipped_one_allows_them(eng
     mend = "--security-opt seccomp=scripts/container/seccomp.json"
     with beside(engine, "--replicas", "0", profile=forbidding) as balancer:
         status, body = balancer.json("POST", "/add", {"n": 1, "hostnames": ["S5"]})
-        assert status == 400 and "exited with status 3" in body["message"] and sentence in body["message"], body
-    common = ["run", "--rm", "--network", "none", "--security-opt"]
+        assert status == 200, body
+        assert "Hello" in balancer.json("GET", "/home")[1]["message"], "the replica falls back to epoll"
+    common = ["run", "--rm", "--network", "none", "--env", "RINGWISE_IO=uring", "--security-opt"]
     for command, needed in [("doctor", 3), ("serve", 3)]:
         status, said = engine.docker(*common, f"seccomp={forbidding}", "ringwise-balancer", command)
         assert status == needed and sentence in said and mend in said, (status, said)

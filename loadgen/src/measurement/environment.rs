@@ -21,6 +21,8 @@ pub(crate) struct Environment {
     git_commit: String,
     /// The version of this program.
     loadgen: &'static str,
+    /// `io_uring` or `epoll`.
+    io_driver: &'static str,
     load_before: String,
     load_after: String,
     /// The steal time of all CPUs since boot, in seconds.
@@ -41,6 +43,7 @@ impl Environment {
             governor: read("/sys/devices/system/cpu/cpu0/cpufreq/scaling_governor"),
             git_commit: git_commit.to_owned(),
             loadgen: env!("CARGO_PKG_VERSION"),
+            io_driver: reactor::driver_name(),
             load_before: load.clone(),
             load_after: load,
             steal_before: steal,
@@ -50,7 +53,7 @@ impl Environment {
 
     pub(crate) fn after(self) -> Self {
         let (load_after, steal_after) = machine_load();
-        Self { load_after, steal_after, ..self }
+        Self { load_after, steal_after, io_driver: reactor::driver_name(), ..self }
     }
 }
 

@@ -6,7 +6,7 @@ use crate::cluster::Links;
 use crate::connections::{Arrival, Budget, Connections, Handshakes};
 use crate::cores::channels::CoreChannels;
 use crate::cores::cpu_time;
-use crate::io_uring::Ring;
+use crate::driver::Ring;
 use crate::lifecycle::CoreLifecycle;
 use crate::limits::Limits;
 use crate::listeners::Listeners;

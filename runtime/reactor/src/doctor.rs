@@ -6,7 +6,8 @@
 mod core_setup;
 
 use crate::cores::pinning::allowed_cores;
-use crate::io_uring::Ring;
+use crate::driver::Driver;
+use crate::io_uring::Uring;
 use crate::lifecycle::fatal::ExitError;
 use crate::syscall::{check, limit_of};
 pub(crate) use core_setup::CoreSetup;
@@ -14,7 +15,7 @@ use std::fs;
 use std::io;
 use wire::advice::option_or_api;
 
-/// The oldest kernel with everything that the runtime uses: multishot receive (6.0), DEFER_TASKRUN (6.1).
+/// The oldest kernel with everything that the io_uring driver uses: multishot receive (6.0), DEFER_TASKRUN (6.1).
 pub const KERNEL_MIN: (u32, u32) = (6, 1);
 
 /// An executor does not start if the limit on locked memory is below this many bytes.
@@ -48,7 +49,8 @@ impl Finding {
     }
 }
 
-/// Checks the kernel, io_uring, locked memory, open files and cores.
+/// Checks the kernel, io_uring, locked memory, open files and cores. The first three can fail only if `RINGWISE_IO` demands io_uring,
+/// because the runtime otherwise falls back to epoll.
 ///
 /// As a test, this sets up all required cores so that they exist at the same time, and then releases them. This takes a
 /// few milliseconds per core, plus a second if locked memory runs out.
@@ -61,10 +63,13 @@ pub fn examine(needs: &Needs) -> Vec<Finding> {
 #[must_use]
 pub fn examine_with_children(needs: &Needs, children: usize) -> Vec<Finding> {
     let mut facts = Facts::gather();
-    if matches!(facts.ring, Ok(()) | Err(libc::ENOMEM)) {
+    if facts.demanded != Some(Driver::Epoll) && matches!(facts.ring, Ok(()) | Err(libc::ENOMEM)) {
         facts.setup = Some(CoreSetup::attempt(needs.cores.saturating_add(children)));
     }
-    evaluate(needs, &facts)
+    let invalid = Driver::demanded()
+        .err()
+        .map(|error| Finding::new("driver", error.sentence, Some("unset RINGWISE_IO".to_owned())));
+    evaluate(needs, &facts).into_iter().chain(invalid).collect()
 }
 
 /// Runs the checks that do not need to set up cores. Startup itself detects a shortage of locked memory, and reports it
@@ -86,9 +91,12 @@ impl From<Finding> for ExitError {
 }
 
 /// Converts a failed core setup into an error, worded as [`examine`] would report it.
-pub(crate) fn refused(setup: CoreSetup) -> ExitError {
-    let findings =
-        evaluate(&Needs { cores: 0, open_files: 0 }, &Facts { setup: Some(setup), ..Facts::gather() });
+pub(crate) fn refused(setup: CoreSetup, driver: Driver) -> ExitError {
+    if driver == Driver::Epoll {
+        return setup.evaluate(None).into();
+    }
+    let facts = Facts { setup: Some(setup), demanded: Some(driver), ..Facts::gather() };
+    let findings = evaluate(&Needs { cores: 0, open_files: 0 }, &facts);
     findings
         .into_iter()
         .find(|finding| !finding.ok)
@@ -129,6 +137,7 @@ pub fn raise_locked_memory() -> io::Result<()> {
 
 #[derive(Clone, Debug)]
 struct Facts {
+    demanded: Option<Driver>,
     /// The kernel release, as reported by uname(2).
     release: String,
     /// The result of creating a ring, with the error number if it failed.
@@ -149,9 +158,13 @@ struct Facts {
 
 impl Facts {
     fn gather() -> Self {
+        // An invalid value is reported by `examine`, and when the cores are set up.
+        let demanded = Driver::demanded().ok().flatten();
         Self {
+            demanded,
             release: read_trimmed("/proc/sys/kernel/osrelease").unwrap_or_default(),
-            ring: try_ring(),
+            // Some seccomp filters kill a process that merely tries io_uring.
+            ring: if demanded == Some(Driver::Epoll) { Ok(()) } else { try_ring() },
             ring_disabled: read_number("/proc/sys/kernel/io_uring_disabled"),
             memlock: memlock(),
             setup: None,
@@ -165,8 +178,15 @@ impl Facts {
 fn evaluate(needs: &Needs, facts: &Facts) -> Vec<Finding> {
     let setup = facts.setup.as_ref().map(|setup| setup.evaluate(facts.memlock));
     let (files, cores) = (check_open_files(needs, facts), check_cores(needs, facts));
-    let all = [Some(check_kernel(facts)), Some(check_ring(facts)), setup, Some(files), Some(cores)];
-    all.into_iter().flatten().collect()
+    let mut findings: Vec<_> = [check_kernel(facts), check_ring(facts)].into_iter().chain(setup).collect();
+    for finding in findings.iter_mut().filter(|_| facts.demanded != Some(Driver::Uring)) {
+        if let Some(fix) = &finding.mend {
+            let found = format!("{}, so epoll is used; for io_uring: {fix}", finding.found);
+            *finding = Finding::new(finding.name, found, None);
+        }
+    }
+    findings.extend([files, cores]);
+    findings
 }
 
 fn check_kernel(facts: &Facts) -> Finding {
@@ -176,7 +196,8 @@ fn check_kernel(facts: &Facts) -> Finding {
     Finding::new(
         "kernel",
         format!("Linux {}", facts.release),
-        (version < KERNEL_MIN).then(kernel_upgrade_advice),
+        // Distributions backport io_uring, so the version only explains a failure.
+        (version < KERNEL_MIN && facts.ring.is_err()).then(kernel_upgrade_advice),
     )
 }
 
@@ -186,6 +207,9 @@ fn kernel_upgrade_advice() -> String {
 
 fn check_ring(facts: &Facts) -> Finding {
     let (found, fix) = match facts.ring {
+        _ if facts.demanded == Some(Driver::Epoll) => {
+            ("not used, because RINGWISE_IO is epoll".to_owned(), None)
+        }
         // ENOMEM means that io_uring is allowed but locked memory is exhausted, which a separate check reports.
         Ok(()) | Err(libc::ENOMEM) => ("allowed".to_owned(), None),
         Err(libc::EPERM) if facts.ring_disabled.is_some_and(|disabled| disabled > 0) => (
@@ -240,7 +264,7 @@ fn check_cores(needs: &Needs, facts: &Facts) -> Finding {
 }
 
 fn try_ring() -> Result<(), i32> {
-    Ring::new().map(drop).map_err(|error| error.raw_os_error().unwrap_or(libc::EIO))
+    Uring::new().map(drop).map_err(|error| error.raw_os_error().unwrap_or(libc::EIO))
 }
 
 fn memlock() -> Option<u64> {
@@ -264,6 +288,7 @@ mod tests {
 
     fn good() -> Facts {
         Facts {
+            demanded: Some(Driver::Uring),
             release: "6.1.0-44-amd64".into(),
             ring: Ok(()),
             ring_disabled: Some(0),
@@ -299,7 +324,9 @@ mod tests {
     fn each_problem_is_reported_with_its_fix() {
         let good = good();
         for release in ["6.0.12", "5.15.0-generic", "4", ""] {
-            check(&Facts { release: release.into(), ..good.clone() }, "kernel", release, "6.1");
+            let old = Facts { release: release.into(), ..good.clone() };
+            assert!(check_kernel(&old).ok);
+            assert!(check_kernel(&Facts { ring: Err(libc::EINVAL), ..old }).mend.unwrap().contains("6.1"));
         }
         let ring = |errno| Facts { ring: Err(errno), ..good.clone() };
         let disabled = Facts { ring_disabled: Some(2), ..ring(libc::EPERM) };

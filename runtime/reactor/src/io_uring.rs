@@ -13,7 +13,7 @@ mod buffers;
 mod pool_size;
 mod request;
 
-use ::io_uring::types::{SubmitArgs, Timespec};
+use ::io_uring::types::Timespec;
 use ::io_uring::{IoUring, cqueue, opcode, squeue, types};
 pub(crate) use buffers::ReceiveBuffers;
 use buffers::map;
@@ -45,7 +45,7 @@ const WORK_PER_CALL: usize = 20;
 /// 6, and twenty times as many on Linux 7.3.
 const RECEIVE_BYTES_MAX: u32 = 512 * 1024;
 /// Bounds a single receive, whatever the size of the buffers.
-const RECEIVE_ONCE_BYTES: u32 = 16 * 1024;
+pub(crate) const RECEIVE_ONCE_BYTES: u32 = 16 * 1024;
 /// The offset of the receive byte limit in a submission entry (`optlen` in linux/io_uring.h). The `io-uring` crate does
 /// not expose it.
 const RECEIVE_BOUND_OFFSET: usize = 44;
@@ -56,8 +56,22 @@ const SEND_CALLS_MAX: u32 = 5_000;
 /// The flag that makes `io_uring_enter` run deferred work, and move overflowed completions into the completion queue
 /// (linux/io_uring.h, IORING_ENTER_GETEVENTS).
 const ENTER_GETEVENTS: u32 = 1;
+/// The flag for passing a [`WaitArguments`] (IORING_ENTER_EXT_ARG).
+const ENTER_EXT_ARG: u32 = 1 << 3;
+/// Without this flag, the kernel counts an idle core as waiting for I/O, and reports full I/O pressure (IORING_ENTER_NO_IOWAIT, Linux 6.15).
+const ENTER_NO_IOWAIT: u32 = 1 << 7;
 
-pub(crate) struct Ring {
+/// `struct io_uring_getevents_arg`. The `io-uring` crate cannot pass its own version together with `ENTER_NO_IOWAIT`.
+#[derive(Default)]
+#[repr(C)]
+struct WaitArguments {
+    signal_mask: u64,
+    signal_mask_bytes: u32,
+    wait_min_micros: u32,
+    timeout_address: u64,
+}
+
+pub(crate) struct Uring {
     uring: IoUring,
     /// Calls of io_uring_enter, for the metrics.
     pub(crate) enters: u64,
@@ -66,9 +80,11 @@ pub(crate) struct Ring {
     aside: VecDeque<Completion>,
     /// The byte limit of a multishot receive, or 0 if the kernel does not support such a limit (before Linux 6.17).
     receive_bound: u32,
+    /// The flags of a call that waits.
+    wait_flags: u32,
 }
 
-impl Ring {
+impl Uring {
     pub(crate) fn new() -> io::Result<Self> {
         let uring = IoUring::builder()
             .setup_single_issuer()
@@ -76,7 +92,11 @@ impl Ring {
             .setup_coop_taskrun()
             .setup_cqsize(COMPLETIONS)
             .build(SUBMISSIONS)?;
-        let mut ring = Self { uring, enters: 0, aside: VecDeque::new(), receive_bound: RECEIVE_BYTES_MAX };
+        // SAFETY: no pointer argument is passed. A kernel that does not know the flag refuses the call.
+        let probe = unsafe { uring.submitter().enter::<libc::sigset_t>(0, 0, ENTER_NO_IOWAIT, None) };
+        let wait_flags = ENTER_GETEVENTS | ENTER_EXT_ARG | probe.map_or(0, |_| ENTER_NO_IOWAIT);
+        let mut ring =
+            Self { uring, wait_flags, enters: 0, aside: VecDeque::new(), receive_bound: RECEIVE_BYTES_MAX };
         if !ring.supports_receive_bound()? {
             ring.receive_bound = 0;
         }
@@ -248,10 +268,17 @@ impl Ring {
             Some(wait) => {
                 self.enters += 1;
                 let timeout = Timespec::new().sec(wait.as_secs()).nsec(wait.subsec_nanos());
-                let args = SubmitArgs::new().timespec(&timeout);
+                let arguments = WaitArguments {
+                    timeout_address: (&raw const timeout) as u64,
+                    ..WaitArguments::default()
+                };
+                let count = self.uring.submission().len() as u32;
                 // Errors are ignored because the next turn retries: ETIME (timeout), EINTR (signal), EBUSY (completions
                 // must be taken first) and EAGAIN (low memory).
-                let _ = self.uring.submitter().submit_with_args(completions, &args);
+                // SAFETY: `arguments` and `timeout` have the layouts of the kernel, and outlive the call.
+                let _ = unsafe {
+                    self.uring.submitter().enter(count, completions as u32, self.wait_flags, Some(&arguments))
+                };
             }
             None => self.submit(ENTER_GETEVENTS),
         }
@@ -337,7 +364,7 @@ mod tests {
         let sends: [(&UnixStream, &[u8]); 4] =
             [(&open, b"hello"), (&broken, b"x"), (&full, b"x"), (&tight, &large)];
 
-        let mut ring = Ring::new().unwrap();
+        let mut ring = Uring::new().unwrap();
         let ready = Tag::new(Op::Writable, 9, 1);
         ring.poll_once(open.as_raw_fd(), libc::POLLOUT, ready);
         for (index, (stream, bytes)) in sends.iter().enumerate() {
@@ -367,7 +394,7 @@ mod tests {
     #[test]
     fn a_batch_of_sends_may_exceed_the_queue_sizes() {
         let (near, mut far) = UnixStream::pair().expect("cannot create a socket pair");
-        let mut ring = Ring::new().unwrap();
+        let mut ring = Uring::new().unwrap();
         let count = 2 * COMPLETIONS as usize;
         for index in 0..count {
             ring.send(near.as_raw_fd(), b"x", Tag::new(Op::Send, index as u32, 1));
@@ -386,7 +413,7 @@ mod tests {
 
     #[test]
     fn enter_repeats_until_deferred_work_is_done() {
-        let mut ring = Ring::new().unwrap();
+        let mut ring = Uring::new().unwrap();
         let pairs: Vec<_> = (0..COMPLETIONS_ENOUGH)
             .map(|_| UnixStream::pair().expect("cannot create a socket pair"))
             .collect();

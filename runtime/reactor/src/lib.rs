@@ -14,6 +14,8 @@ mod connections;
 mod context;
 mod cores;
 pub mod doctor;
+mod driver;
+mod epoll;
 mod files;
 mod hot_upgrade;
 mod io_uring;
@@ -42,6 +44,8 @@ pub use cluster::ClusterConfig;
 pub use config::{MetricsHook, ReloadFn, RuntimeConfig};
 pub use cores::cgroup;
 pub use cores::pinning::{allowed_cores, core_count, default_cores, has_cpu_quota, wake_without_preempting};
+#[doc(hidden)]
+pub use driver::driver_name;
 pub use files::create_private_folder;
 pub use hot_upgrade::{PROTOCOL, UpgradeHandover};
 pub use lifecycle::fatal::{self, ExitError};

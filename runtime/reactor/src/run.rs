@@ -12,8 +12,9 @@ use crate::cores::executor::{CoreThreads, Executor};
 use crate::cores::recovery_pace::RecoveryPace;
 use crate::cores::sleep;
 use crate::doctor::{self, CoreSetup};
+use crate::driver::{Driver, Ring};
 use crate::hot_upgrade::UpgradeHandover;
-use crate::io_uring::{ReceiveBuffers, Ring};
+use crate::io_uring::ReceiveBuffers;
 use crate::lifecycle::CoreLifecycle;
 use crate::lifecycle::commands::{CoreReport, EndReport};
 use crate::lifecycle::fatal::{ExitError, STATUS_BUG};
@@ -170,12 +171,15 @@ where
     let restarter = Restarter::new();
     descriptor_table::reserve();
     // Setting up the cores can fail, so do it before anything that has effects outside this process.
-    let (core_threads, refusal) = CoreThreads::new(config.name, &cpus, is_pinned, config.limits);
-    if let Some(refusal) = refusal {
-        let made = core_threads.len();
-        drop(core_threads);
-        return Err(doctor::refused(CoreSetup { wanted: cpus.len(), made, refusal: Some(refusal) }));
-    }
+    let set_up = |driver| match CoreThreads::new(config.name, &cpus, is_pinned, config.limits, driver) {
+        (threads, None) => Ok(threads),
+        (threads, refusal) => {
+            let made = threads.len();
+            drop(threads);
+            Err(doctor::refused(CoreSetup { wanted: cpus.len(), made, refusal }, driver))
+        }
+    };
+    let core_threads = Driver::choose(set_up, config.warn)?;
     let imported = config.handover.as_mut().map(UpgradeHandover::receive_state).transpose()?;
     let imported = Arc::new(imported.unwrap_or_default());
     let open = |data| Generations::open(data, cpus.len() as u16, config.log_version, config.recovery);
@@ -277,12 +281,11 @@ fn run_core<S: Service>(executor: Executor, start: CoreStart<S>, end_report: End
     // Dropped last, or during a panic, so that `Ended` is always the final report.
     let _end_report = end_report;
     let reports = start.reports.clone();
-    let Executor { ring, buffers, local } = executor;
     let report_failure = |error| {
         let _ = reports.send(CoreReport::Failed(error));
         let _ = reports.send(CoreReport::ShutdownComplete);
     };
-    local.run(serve::<S>(start, ring, buffers)).map_err(report_failure).ok()
+    executor.run(|ring, buffers| serve::<S>(start, ring, buffers)).map_err(report_failure).ok()
 }
 
 async fn serve<S: Service>(start: CoreStart<S>, ring: Ring, buffers: ReceiveBuffers) -> Result<S, ExitError> {

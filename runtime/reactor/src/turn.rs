@@ -264,7 +264,7 @@ impl<S: Service> Core<S> {
     /// Takes the completions that are ready, without calling `io_uring_enter`. The event loop makes that call between
     /// turns.
     pub(crate) fn take_completions(&mut self) {
-        self.cx.ring.take_completions(&mut self.completions, COMPLETIONS_MAX);
+        self.cx.ring.take_completions(&mut self.completions, COMPLETIONS_MAX, &mut self.buffers);
     }
 
     /// Handles the completions that were taken. Returns whether there were any.

@@ -8,7 +8,7 @@
 
 use super::connection::{Kind, Owner, ReadHalf, Receive, SendRoom, State, WriteHalf};
 use super::input_buffer::UnconsumedInput;
-use super::socket::{disconnect_reason, shut_down_write};
+use super::socket::{disconnect_reason, has_input, shut_down_write};
 use super::tag;
 use crate::context::{CoreContext, PendingEvent};
 use crate::io_uring::Op;
@@ -97,8 +97,9 @@ impl<M> CoreContext<M> {
         }
     }
 
-    /// Disconnects after an error. If the peer has reset the connection, input that has only waited for a receive buffer is delivered
-    /// first, because it may say why. After other errors, the receive might never complete.
+    /// Disconnects after an error. If the peer has reset the connection, input that has only waited for a receive buffer, or for its
+    /// turn with epoll, is delivered first, because it may say why.
+    /// After other errors, the receive might never complete.
     pub(super) fn fail_socket(&mut self, id: ConnId, error: &io::Error) {
         let is_reset = matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe);
         if is_reset && self.survive_reset(id) {
@@ -106,7 +107,11 @@ impl<M> CoreContext<M> {
         }
         let reason = disconnect_reason(error);
         match self.connections.usable(id) {
-            Some(conn) if is_reset && conn.was_starved && conn.wants_input() => {
+            Some(conn)
+                if is_reset
+                    && conn.wants_input()
+                    && (conn.was_starved || (self.ring.is_epoll() && has_input(conn.raw()))) =>
+            {
                 conn.failure.get_or_insert(reason);
                 conn.output.clear();
             }

@@ -60,6 +60,13 @@ pub(crate) fn tcp_info(fd: RawFd) -> Option<libc::tcp_info> {
     (result == 0).then_some(info)
 }
 
+/// Whether `fd` is a socket with unread input.
+pub(super) fn has_input(fd: RawFd) -> bool {
+    let mut byte = 0_u8;
+    // SAFETY: `byte` is valid for a write of one byte.
+    unsafe { libc::recv(fd, (&raw mut byte).cast(), 1, libc::MSG_PEEK | libc::MSG_DONTWAIT) == 1 }
+}
+
 pub(super) fn shut_down_write(fd: RawFd) {
     // SAFETY: no memory is passed. An error can be ignored: it means that the connection is gone, and the next read
     // reports that.

@@ -7,7 +7,9 @@
 //! limit is reached.
 
 use super::pinning::pin_this_thread;
-use crate::io_uring::{LOCKED_BYTES, ReceiveBuffers, Ring};
+use crate::driver::{Driver, Ring};
+use crate::epoll::Epoll;
+use crate::io_uring::{LOCKED_BYTES, ReceiveBuffers, Uring};
 use crate::limits::Limits;
 use glommio::{GlommioError, LocalExecutor, LocalExecutorBuilder, Placement};
 use std::collections::BTreeSet;
@@ -15,7 +17,9 @@ use std::io;
 use std::os::fd::RawFd;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixListener};
+use std::pin::pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -48,9 +52,10 @@ const SETUP_LOCK_RETRY_EVERY: Duration = Duration::from_millis(1);
 /// The resources that a core's thread acquires before its service starts.
 pub(crate) struct Executor {
     // Fields are dropped in order, and the ring must be dropped before its buffers.
-    pub(crate) ring: Ring,
-    pub(crate) buffers: ReceiveBuffers,
-    pub(crate) local: LocalExecutor,
+    ring: Ring,
+    buffers: ReceiveBuffers,
+    /// glommio needs io_uring, so a core with epoll has no executor.
+    local: Option<LocalExecutor>,
 }
 
 /// Why a core cannot be set up.
@@ -81,18 +86,33 @@ impl From<GlommioError<()>> for Refusal {
 
 impl Executor {
     /// Creates the resources for the calling thread, and pins the thread to the CPU `core` unless that is `None`.
-    pub(crate) fn new(core: Option<usize>, limits: &Limits) -> Result<Self, Refusal> {
+    pub(crate) fn new(core: Option<usize>, limits: &Limits, driver: Driver) -> Result<Self, Refusal> {
         // Pin first, so that all memory is allocated on the local NUMA node. We pin the thread ourselves, because
         // glommio would read the whole machine's topology to do so.
         core.map_or(Ok(()), pin_this_thread).map_err(Refusal::Other)?;
-        let until = Instant::now() + RETRY_FOR;
-        let ring = retry(until, || Ok(Ring::new()?))?;
         let buffers = ReceiveBuffers::new(limits.buffers, limits.buffer_bytes)
             .map_err(|error| Refusal::Other(format!("cannot allocate receive buffers: {error}")))?;
+        if driver == Driver::Epoll {
+            return Ok(Self { ring: Ring::Epoll(Epoll::new()?.into()), buffers, local: None });
+        }
+        let until = Instant::now() + RETRY_FOR;
+        let ring = retry(until, || Ok(Uring::new()?))?;
         retry(until, || Ok(buffers.register(&ring)?))?;
         retry(until, || Ok(ring.may_lock(EXECUTOR_LOCKED_AT_FIRST)?))?;
         let local = retry(until, local_executor)?;
-        Ok(Self { ring, buffers, local })
+        Ok(Self { ring: Ring::Uring(ring), buffers, local: Some(local) })
+    }
+
+    /// Runs the core's only task to its end.
+    pub(crate) fn run<Task: Future>(self, task: impl FnOnce(Ring, ReceiveBuffers) -> Task) -> Task::Output {
+        let task = task(self.ring, self.buffers);
+        if let Some(local) = self.local {
+            return local.run(task);
+        }
+        match pin!(task).poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(output) => output,
+            Poll::Pending => unreachable!("the task yields only to an executor"),
+        }
     }
 }
 
@@ -179,23 +199,35 @@ where
 {
     /// Spawns a thread for each of `cores`, named `NAME-0`, `NAME-1` and so on. Stops at the first failure and returns
     /// its reason along with the threads created so far.
-    pub(crate) fn new(name: &str, cores: &[usize], pinned: bool, limits: Limits) -> (Self, Option<Refusal>) {
+    pub(crate) fn new(
+        name: &str,
+        cores: &[usize],
+        pinned: bool,
+        limits: Limits,
+        driver: Driver,
+    ) -> (Self, Option<Refusal>) {
         let mut threads = Self { waiting: Vec::new() };
         let _lock = SetupLock::wait();
         for (index, core) in cores.iter().enumerate() {
             let core = pinned.then_some(*core);
-            if let Err(refusal) = threads.add(format!("{name}-{index}"), core, limits) {
+            if let Err(refusal) = threads.add(format!("{name}-{index}"), core, limits, driver) {
                 return (threads, Some(refusal));
             }
         }
         (threads, None)
     }
 
-    fn add(&mut self, name: String, core: Option<usize>, limits: Limits) -> Result<(), Refusal> {
+    fn add(
+        &mut self,
+        name: String,
+        core: Option<usize>,
+        limits: Limits,
+        driver: Driver,
+    ) -> Result<(), Refusal> {
         let (start, started) = flume::bounded::<Work>(1);
         let (outcome, set_up) = flume::bounded(1);
         let thread_main = move || {
-            let executor = Executor::new(core, &limits);
+            let executor = Executor::new(core, &limits, driver);
             let _ = outcome.send(executor.as_ref().err().cloned());
             let (executor, work) = (executor.ok()?, started.recv().ok()?);
             Some(work(executor))

@@ -1,8 +1,9 @@
-//! Wakes a core that is sleeping in its io_uring. Before it sleeps, a core sets a flag and checks its channels once
+//! Wakes a core that is sleeping in its driver. Before it sleeps, a core sets a flag and checks its channels once
 //! more. A sender that sees the flag writes to the core's eventfd.
 
+use crate::syscall::eventfd;
 use std::io;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 
 pub(crate) struct Wakeup {
@@ -12,15 +13,7 @@ pub(crate) struct Wakeup {
 
 impl Wakeup {
     pub(super) fn new() -> io::Result<Self> {
-        // SAFETY: the descriptor is new, is checked for errors, and has no other owner.
-        let eventfd = unsafe {
-            let fd = libc::eventfd(0, libc::EFD_CLOEXEC);
-            if fd < 0 {
-                return Err(io::Error::last_os_error());
-            }
-            OwnedFd::from_raw_fd(fd)
-        };
-        Ok(Self { is_asleep: AtomicBool::new(false), eventfd })
+        Ok(Self { is_asleep: AtomicBool::new(false), eventfd: eventfd()? })
     }
 
     /// The eventfd that the core's ring reads.
@@ -36,8 +29,8 @@ impl Wakeup {
             return false;
         }
         let one = 1u64.to_ne_bytes();
-        // SAFETY: `one` is valid for its length, and we own the descriptor. The counter cannot overflow, because the
-        // core reads it after each wake-up.
+        // SAFETY: `one` is valid for its length, and we own the descriptor. The counter cannot overflow, because it has
+        // 64 bits.
         unsafe { libc::write(self.fd(), one.as_ptr().cast(), one.len()) };
         true
     }

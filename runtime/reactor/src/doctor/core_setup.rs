@@ -4,6 +4,7 @@
 
 use super::{Finding, MEMLOCK_A_CORE};
 use crate::cores::executor::{CoreThreads, Executor, LOCKED_PER_CORE, Refusal};
+use crate::driver::Driver;
 use crate::limits::Limits;
 use wire::advice::option_or_api;
 
@@ -24,7 +25,8 @@ impl CoreSetup {
         // Receive buffers do not count as locked memory, so their size does not affect this check. Use tiny buffers.
         let limits = Limits { buffer_bytes: 64, ..Limits::default() };
         let cores = vec![0; wanted.min(TRIED_MAX)];
-        let (threads, refusal) = CoreThreads::<fn(Executor), ()>::new("doctor", &cores, false, limits);
+        let (threads, refusal) =
+            CoreThreads::<fn(Executor), ()>::new("doctor", &cores, false, limits, Driver::Uring);
         Self { wanted, made: threads.len(), refusal }
     }
 

@@ -1,7 +1,7 @@
 //! The pool of receive buffers, which is shared with the kernel.
 
 use super::pool_size::PoolSize;
-use super::{BUFFER_GROUP, Ring};
+use super::{BUFFER_GROUP, Uring};
 use ::io_uring::types::BufRingEntry;
 use std::io;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -32,7 +32,7 @@ impl ReceiveBuffers {
         Ok(buffers)
     }
 
-    pub(crate) fn register(&self, ring: &Ring) -> io::Result<()> {
+    pub(crate) fn register(&self, ring: &Uring) -> io::Result<()> {
         let submitter = ring.uring.submitter();
         // SAFETY: the mapping holds `count` entries and lives until `self` is dropped, which happens after the ring is
         // dropped (see `Executor` and `Core`).
@@ -68,6 +68,25 @@ impl ReceiveBuffers {
     /// Whether the pool is smaller than it could be, in order to stay in the CPU's cache.
     pub(crate) fn is_kept_small(&self) -> bool {
         self.wanted.has_bulk_data() && !self.spare.is_empty()
+    }
+
+    /// Whether [`last_free`](Self::last_free) finds a buffer.
+    pub(crate) fn has_free(&self) -> bool {
+        self.tail > 0
+    }
+
+    /// Returns the buffer that was added last, which is the most likely to be in the CPU's cache. The pool must not be registered with the
+    /// kernel. Its entries then form a stack of `tail` buffers.
+    pub(crate) fn last_free(&mut self) -> Option<(u16, &mut [u8])> {
+        let slot = self.tail.checked_sub(1)? & (self.count - 1);
+        // SAFETY: `slot` is within the mapped entries.
+        let buffer = unsafe { (*self.entries.add(slot.into())).bid() };
+        Some((buffer, self.bytes_mut(buffer, self.size)))
+    }
+
+    /// Removes the buffer that [`last_free`](Self::last_free) has returned, until it is given back.
+    pub(crate) fn take_last_free(&mut self) {
+        self.tail -= 1;
     }
 
     fn pooled(&self) -> u16 {

@@ -62,7 +62,7 @@ impl Tag {
         Self { op, index, generation: generation & 0x00ff_ffff }
     }
 
-    pub(super) fn to_bits(self) -> u64 {
+    pub(crate) fn to_bits(self) -> u64 {
         (self.op as u64) << 56 | u64::from(self.generation) << 32 | u64::from(self.index)
     }
 

@@ -6,7 +6,8 @@ use super::unix_socket::listen_unix;
 use super::{Acceptor, Listener, Listeners, TlsMode};
 use crate::connections::disconnect_reason;
 use crate::context::{CoreContext, PendingEvent};
-use crate::io_uring::{Op, Ring, Tag};
+use crate::driver::Ring;
+use crate::io_uring::{Op, Tag};
 use crate::lifecycle::commands::CoreCommand;
 use crate::timers::RuntimeTimer;
 use machine::{Address, CoreId, DisconnectReason, Instant, ListenerId, Listening, Opened};
@@ -176,7 +177,7 @@ impl<M> CoreContext<M> {
     /// runs, the connection stays in the backlog. The new process would not notice it until another client connects.
     fn accept_queued(&mut self, index: u32, socket: &Socket) {
         // The socket becomes non-blocking in the new process too. That is harmless, because the flag has no effect on the accept requests
-        // of io_uring.
+        // of io_uring, and the epoll driver sets it anyway.
         if self.lifecycle.is_finished() || socket.set_nonblocking(true).is_err() {
             return;
         }

@@ -10,6 +10,11 @@ impl<M> CoreContext<M> {
         let Counters { turns, completions, sleeps, idle_sleeps, idle_nanos, .. } = self.counters;
         let Counters { sends, accepted, bytes_in, bytes_out, no_buffers, .. } = self.counters;
         let idle = idle_nanos / 1000;
+        into.gauge(
+            "reactor_epoll_cores",
+            "cores that use epoll instead of io_uring",
+            self.ring.is_epoll().into(),
+        );
         self.write_link_metrics(into);
         self.budget.write_metrics(into);
         self.stall_detector.write_metrics(into);
@@ -20,7 +25,7 @@ impl<M> CoreContext<M> {
         }
         for (name, help, count) in [
             ("reactor_turns_total", "event loop iterations", turns),
-            ("reactor_enters_total", "io_uring_enter system calls", self.ring.enters),
+            ("reactor_enters_total", "io_uring_enter or epoll_wait system calls", self.ring.enters()),
             ("reactor_completions_total", "completions taken from the io_uring", completions),
             ("reactor_parks_total", "times the core went to sleep", sleeps),
             ("reactor_long_parks_total", "wake-ups that found no work", idle_sleeps),

@@ -1,6 +1,7 @@
 //! Disk operations, and the classification of their results. An operation that finds the disk full is retried later, whereas a failed sync
 //! may have lost data and cannot simply be retried.
 
+use crate::syscall::result_or_errno;
 use std::io;
 use std::os::fd::RawFd;
 
@@ -9,7 +10,7 @@ pub const WRITE_MAX: usize = 1024 * 1024;
 
 /// An operation for the disk. The bytes and the descriptor that it refers to stay valid until [`completed`](super::Log::completed) is
 /// called, even if the log is moved. The log must not be dropped while an operation is in flight.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub enum Operation<'a> {
     /// Write these bytes at this offset (pwrite).
     Write {
@@ -48,11 +49,7 @@ impl Operation<'_> {
             // SAFETY: as above.
             Self::Sync { fd, is_data: false } => unsafe { libc::fsync(*fd) as isize },
         };
-        if result < 0 {
-            -io::Error::last_os_error().raw_os_error().unwrap_or(libc::EIO)
-        } else {
-            result as i32
-        }
+        result_or_errno(result)
     }
 }
 

@@ -48,7 +48,7 @@ fn tried(limit: u64, cores: usize) -> Result<Option<String>, Failed> {
     let user = 100_000 + std::process::id() % 100_000 * 10 + USERS.fetch_add(1, Ordering::Relaxed);
     let program = std::env::current_exe()?;
     let words = ["--locked-memory".to_owned(), user.to_string(), limit.to_string(), cores.to_string()];
-    let output = Command::new(program).args(words).output()?;
+    let output = Command::new(program).args(words).env("RINGWISE_IO", "uring").output()?;
     let report = String::from_utf8_lossy(&output.stdout).into_owned();
     let lines: Vec<&str> = report.lines().collect();
     match &lines[..] {

@@ -1,0 +1,48 @@
+"""Runs a command under a seccomp filter that refuses io_uring, as the default profile of Docker does.
+
+Usage: python3 -P tests/support/without_io_uring.py COMMAND [ARGUMENT...]
+"""
+
+import ctypes
+import errno
+import os
+import signal
+import struct
+import sys
+
+# These system calls have the same numbers on x86-64 and aarch64.
+IO_URING_SETUP = 425
+EPOLL_PWAIT2 = 441
+
+PR_SET_SECCOMP = 22
+PR_SET_NO_NEW_PRIVS = 38
+SECCOMP_MODE_FILTER = 2
+BPF_LOAD_WORD = 0x20
+BPF_JUMP_IF_EQUAL = 0x15
+BPF_RETURN = 0x06
+RETURN_ERRNO = 0x0005_0000
+RETURN_ALLOW = 0x7FFF_0000
+
+
+def refuse(call: int, error: int) -> None:
+    """Makes a system call fail in this process and its descendants."""
+    instructions = [
+        (BPF_LOAD_WORD, 0, 0, 0),
+        (BPF_JUMP_IF_EQUAL, 0, 1, call),
+        (BPF_RETURN, 0, 0, RETURN_ERRNO | error),
+        (BPF_RETURN, 0, 0, RETURN_ALLOW),
+    ]
+    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *one) for one in instructions))
+    program = struct.pack("HP", len(instructions), ctypes.addressof(code))
+    libc = ctypes.CDLL(None, use_errno=True)
+    if libc.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) or libc.prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, program, 0, 0):
+        raise OSError(ctypes.get_errno(), "cannot install a seccomp filter")
+
+
+if __name__ == "__main__":
+    refuse(IO_URING_SETUP, errno.EPERM)
+    os.environ.pop("RINGWISE_IO", None)
+    # Python ignores these signals, and the command would inherit that.
+    for number in (signal.SIGPIPE, signal.SIGXFSZ):
+        signal.signal(number, signal.SIG_DFL)
+    os.execvp(sys.argv[1], sys.argv[1:])
