@@ -203,7 +203,7 @@ def test_invalid_users_are_refused(home):
         ("requirepass a\nuser default on nopass ~* +@all", "turn off requirepass"),
         ("user ann on #12 ~* +@all", "exactly 64 characters"),
         ("user ann on >a ~* +@all -flushal", "'-flushal'"),
-        ("user ann on >a ~* +@all db=1", "Syntax error"),
+        ("user ann on >a ~* +@all db=1", "some databases"),
         ("user ann\naclfile users.acl", "cannot be combined"),
         ("aclfile missing.acl", "missing.acl"),
     ]:

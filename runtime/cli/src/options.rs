@@ -12,6 +12,8 @@ pub mod sections;
 pub mod values;
 
 pub use config_file::suggestion;
+#[doc(hidden)]
+pub use redis_conf::is_redis_server;
 
 use crate::process::logs;
 use crate::security::tls_options;
@@ -19,6 +21,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser};
 use config_file::{with_defaults, with_file};
 use reactor::{ExitError, ListenAddresses, RuntimeConfig, fatal};
+use redis_conf::CommandLine;
 use std::any::TypeId;
 use std::ffi::OsString;
 use std::fs::File;
@@ -209,7 +212,8 @@ pub fn parse_words<T: CommandFactory + FromArgMatches>(args: &[OsString]) -> Res
 pub(crate) fn values_in_file<T: CommandFactory>(file: &Path) -> Result<ArgMatches, ExitError> {
     let command = command::<T>();
     let read = |sub: &Command| {
-        let (filled, _) = with_file(command.clone(), sub.get_name(), file)?;
+        let (filled, _) =
+            with_file(command.clone(), sub.get_name(), Some(file), &mut CommandLine::default())?;
         let mut matches = filled.ignore_errors(true).get_matches_from([command.get_name(), sub.get_name()]);
         Ok(matches.remove_subcommand().unwrap_or_default().1)
     };
@@ -266,13 +270,22 @@ fn with_line<T: CommandFactory>(error: ExitError) -> ExitError {
 
 fn read<T: CommandFactory + FromArgMatches>(args: &[OsString]) -> Result<Result<T, clap::Error>, ExitError> {
     let (mut command, mut ignored_warning) = (command::<T>(), None);
-    if let Some((name, file)) = subcommand::<T>(args) {
-        if let Some(file) = file {
-            (command, ignored_warning) = with_file(command, &name, &file)?;
+    let mut line = CommandLine::new(&command, args).map_err(ExitError::misuse)?;
+    if let Some((name, file)) = subcommand::<T>(&line.words) {
+        if file.is_some() || !line.is_plain() {
+            (command, ignored_warning) = with_file(command, &name, file.as_deref(), &mut line)?;
         }
         command = with_alias_variables(command, &name);
     }
-    let read = command.clone().try_get_matches_from(args);
+    let read = command.clone().try_get_matches_from(&line.words);
+    if line.reads_stdin
+        && let Ok(Some((_, matches))) = read.as_ref().map(ArgMatches::subcommand)
+        && matches.contains_id("key_file")
+    {
+        return Err(ExitError::misuse(
+            "a replicated node reads its configuration again when it restarts itself: use a file instead of standard input".to_owned(),
+        ));
+    }
     if let (Some(sentence), Ok(matches)) = (ignored_warning, &read) {
         configure_logs(matches);
         logs::say(logs::Level::Warn, &sentence);

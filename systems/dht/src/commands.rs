@@ -27,6 +27,7 @@ mod lcs;
 mod lists;
 mod long_replies;
 mod migrate;
+pub(crate) mod names;
 pub(crate) mod needs;
 pub(crate) mod permissions;
 mod pops;

@@ -9,6 +9,7 @@ pub(crate) mod memory_amount;
 pub mod nodes;
 pub(crate) mod output_limits;
 pub(crate) mod parameters;
+pub(crate) mod renamed_commands;
 pub(crate) mod replica_of;
 pub(crate) mod replication;
 pub(crate) mod settings;

@@ -52,6 +52,7 @@ pub(crate) mod transaction;
 mod users;
 
 use crate::cluster::Cluster;
+use crate::commands::names::CommandNames;
 use crate::commands::request::Request;
 use crate::commands::row::PREFETCHES;
 use crate::commands::row::{DENYOOM, WRITE};
@@ -98,6 +99,7 @@ use snapshot::SnapshotCopy;
 use state::Slot;
 use state::table::EntryLocation;
 use state::table::Object;
+use std::sync::Arc;
 use survey::Surveys;
 use tracked_requests::execute_tracked;
 use transaction::{Admission, Transaction};
@@ -109,6 +111,7 @@ pub(crate) struct Engine {
     limits: Limits,
     encoding: EncodingParameters,
     settings: Settings,
+    pub(crate) names: Arc<CommandNames>,
     pub(crate) setting_sources: SettingSources,
     pub(crate) cluster: Cluster,
     /// This is empty if the arrangement gives this core no stores, and while a transaction has borrowed them. In the second case, the whole
@@ -176,6 +179,7 @@ impl Engine {
             limits: config.limits,
             encoding: EncodingParameters::default(),
             settings: Settings::default(),
+            names: Arc::default(),
             setting_sources: SettingSources::default(),
             stores: cluster.initial_stores(seed),
             lent_stats: StoreStats::default(),

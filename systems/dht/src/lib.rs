@@ -49,6 +49,8 @@ pub use config::eviction_policy::{EvictionPolicy, PolicyChoice};
 pub use config::keyspace_events::KeyspaceEvents;
 pub use config::memory_amount::MemoryShare;
 pub use config::output_limits::{OutputLimit, OutputLimits};
+#[doc(hidden)]
+pub use config::renamed_commands::RenamedCommands;
 pub use config::replica_of::{Primary, ReplicaOf};
 pub use config::replication::Replication;
 #[doc(hidden)]

@@ -1,7 +1,7 @@
 //! Reads the configuration file given by `--config`. Its values become the defaults of a subcommand's options.
 
 use super::config_text::{self, Lines};
-use super::redis_conf;
+use super::redis_conf::{self, CommandLine, Defaults};
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgAction, Command, Id};
 use reactor::ExitError;
@@ -18,19 +18,24 @@ pub(super) const SECTIONS: &str = "app";
 const PROGRAM_WITH_SECTIONS: &str = "balancer";
 
 /// Installs a file's values as the defaults of the subcommand `name`. Also returns a warning if settings were ignored.
+///
+/// Redis's settings in `command_line` are converted together with the file. The resulting options are appended to its words, so that
+/// they override the environment.
 pub(super) fn with_file(
     mut command: Command,
     name: &str,
-    file: &Path,
+    file: Option<&Path>,
+    command_line: &mut CommandLine,
 ) -> Result<(Command, Option<String>), ExitError> {
-    let invalid = |why: String| ExitError::misuse(format!("{}: {why}", file.display()));
-    let invalid_at = |line: Option<usize>, why: String| ExitError::misuse(located(file, line, &why));
-    let text = read_text(file).map_err(invalid)?;
+    let place = |line, why: String| file.map_or_else(|| why.clone(), |file| located(file, line, &why));
+    let invalid_at = |line: Option<usize>, why: String| ExitError::misuse(place(line, why));
+    let invalid = |why: String| invalid_at(None, why);
+    let text = file.map(read_text).transpose().map_err(invalid)?.unwrap_or_default();
     let (lines, mut table) = (Lines::new(&text), text.parse::<toml::Table>());
     if let Ok(table) = &mut table
         && command.get_name() == PROGRAM_WITH_SECTIONS
     {
-        if table.contains_key(SECTIONS) && !file.is_file() {
+        if table.contains_key(SECTIONS) && !file.is_some_and(Path::is_file) {
             return Err(invalid("sections need a regular file, because each deploy reads it again".into()));
         }
         table.retain(|key, value| key != SECTIONS || !value.is_table());
@@ -42,18 +47,26 @@ pub(super) fn with_file(
         }
     }
     let is_redis = redis_conf::is_for(&command);
-    let (mut settings, mut arrays) = match &table {
+    let (mut gathered, defaults) = match &table {
         Ok(table) => {
-            (settings(table).map_err(|(key, why)| invalid_at(lines.of([&*key]), why))?, arrays(table))
+            let settings = settings(table).map_err(|(key, why)| invalid_at(lines.of([&*key]), why))?;
+            // An option of Redis does not change the meaning of a TOML file.
+            let is_toml = !table.is_empty() && command_line.defaults == Defaults::RedisConf;
+            (redis_conf::File::with(settings), if is_toml { Defaults::Dht } else { command_line.defaults })
         }
-        Err(_) if is_redis && redis_conf::is_redis_syntax(&text) => {
-            (redis_conf::read(&text).map_err(invalid)?, BTreeMap::new())
+        Err(_) if command_line.has_redis_conf || (is_redis && redis_conf::is_redis_syntax(&text)) => {
+            let mut gathered = redis_conf::File::default();
+            gathered.read(&text).map_err(invalid)?;
+            (gathered, command_line.defaults.max(Defaults::RedisConf))
         }
         Err(error) => {
             let line = error.span().map(|span| config_text::line_at(&text, span.start));
             return Err(invalid_at(line, format!("TOML parse error: {}", error.message())));
         }
     };
+    gathered.read_command_line(command_line).map_err(ExitError::misuse)?;
+    let mut settings = gathered.finish(defaults);
+    let mut arrays = table.as_ref().map(arrays).unwrap_or_default();
     let known = |command: &Command, key: &str| {
         let sub = command.find_subcommand(name).expect("the subcommand was just parsed");
         let found = sub.get_arguments().find(|arg| has_name(arg, key) && key != "config");
@@ -61,20 +74,24 @@ pub(super) fn with_file(
     };
     let mut ignored_warning = None;
     if is_redis {
-        let about_first_word = |why: String| invalid_at(lines.of(why.split([' ', ':']).take(1)), why);
+        let about_first_word = |why: String| match why.split([' ', ':']).next() {
+            Some(setting) if command_line.sets(setting) => ExitError::misuse(format!("--{why}")),
+            setting => invalid_at(lines.of(setting), why),
+        };
         let ignored;
         (settings, ignored) =
             redis_conf::options(settings, |key| known(&command, key).is_some()).map_err(about_first_word)?;
-        let sentence = format!(
-            "{}: ignored these settings, which have no effect here: {}",
-            file.display(),
-            ignored.join(", ")
-        );
+        let sentence = format!("ignored these settings, which have no effect here: {}", ignored.join(", "));
+        let sentence = if command_line.is_plain() { place(None, sentence) } else { sentence };
         ignored_warning = (!ignored.is_empty()).then_some(sentence);
     }
     let mut named = BTreeSet::new();
     for (key, value) in settings {
         let arg = known(&command, &key).ok_or_else(|| invalid(unknown(&command, name, &key, &lines)))?;
+        if names(&arg).any(|name| command_line.sets(name)) {
+            command_line.words.push(format!("--{key}={value}").into());
+            continue;
+        }
         let invalid_here = |why: String| invalid_at(lines.of(names(&arg)), why);
         if !named.insert(arg.get_id().clone()) {
             return Err(invalid_here(format!("{key} is set twice, under two of its names")));

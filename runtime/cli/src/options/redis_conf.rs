@@ -1,15 +1,18 @@
-//! Converts Redis's settings, from a redis.conf or a TOML file, into options of `dht`.
+//! Converts Redis's settings, from a redis.conf, a TOML file or the command line, into options of `dht`.
 //!
 //! A setting that affects access or persistence is never ignored: it either takes effect or causes an error. Other settings without a
 //! matching option are ignored and logged, because every release of Redis and Valkey adds new ones. A name is unknown if it is neither
 //! an option of `dht` nor in this module's list of Redis settings. An unknown name is an error in a TOML file. In a redis.conf it is
 //! ignored, unless it looks like a misspelling of a setting in `CRITICAL`.
 
+mod command_line;
 mod file;
 mod tls;
 
 use clap::{Arg, Command};
-pub(super) use file::{is_redis_syntax, read};
+pub use command_line::is_redis_server;
+pub(super) use command_line::{CommandLine, Defaults};
+pub(super) use file::{File, is_redis_syntax};
 use std::net::IpAddr;
 
 /// The only program that accepts Redis's settings.
@@ -18,6 +21,8 @@ const PROGRAM: &str = "dht";
 /// Each pair has the name of a Redis setting and the name of the corresponding option of `dht`.
 const ALIASES: &[(&str, &str)] = &[
     ("bind", "listen"),
+    ("commandlog-execution-slower-than", "slowlog-log-slower-than"),
+    ("commandlog-slow-execution-max-len", "slowlog-max-len"),
     ("dir", "data"),
     ("loglevel", "log-level"),
     ("lua-time-limit", "busy-reply-threshold"),
@@ -36,42 +41,55 @@ const ALIASES: &[(&str, &str)] = &[
     ("tls-key-file", "tls-key"),
 ];
 
-/// Settings of Redis that a TOML file may contain although they have no effect. In the names of these settings, Redis versions before 7
-/// use `slave` instead of `replica`, and `ziplist` instead of `listpack`.
+/// The other settings of Redis that take effect or are refused.
+const HANDLED: &str = "
+    acl-pubsub-default aclfile acllog-max-len appendfsync appendonly busy-reply-threshold client-output-buffer-limit
+    cluster-announce-hostname cluster-announce-ip cluster-announce-tls-port cluster-enabled databases include
+    latency-monitor-threshold log-format masterauth masteruser maxmemory-clients notify-keyspace-events port
+    protected-mode rename-command replicaof requirepass save sentinel slowlog-log-slower-than slowlog-max-len
+    tcp-keepalive timeout tls-auth-clients tls-port tls-protocols tls-replication tracking-table-max-keys unixsocket
+    unixsocketperm user";
+
+/// The classes of keyspace notifications that Redis 8.8 has and `dht` never publishes.
+const ABSENT_EVENTS: [char; 7] = ['a', 'c', 'o', 'I', 'S', 'T', 'V'];
+
+/// Settings of Redis that a TOML file and `dht serve` accept although they have no effect. In the names of these settings, Redis versions
+/// before 7 use `slave` instead of `replica`, and `ziplist` instead of `listpack`.
 const WITHOUT_OPTION: &str = "
-    active-defrag-cycle-max active-defrag-cycle-min active-defrag-ignore-bytes
-    active-defrag-max-scan-fields active-defrag-threshold-lower active-defrag-threshold-upper active-expire-effort
-    activedefrag activerehashing always-show-logo aof-disable-auto-gc aof-load-corrupt-tail-max-size
-    aof-load-truncated aof-rewrite-cpulist aof-rewrite-incremental-fsync aof-timestamp-enabled
-    aof-use-rdb-preamble appenddirname appendfilename auto-aof-rewrite-min-size auto-aof-rewrite-percentage
-    bgsave-cpulist bind-source-addr bio-cpulist client-query-buffer-limit
-    cluster-allow-pubsubshard-when-down cluster-allow-reads-when-down cluster-allow-replica-migration
-    cluster-announce-bus-port cluster-announce-human-nodename cluster-announce-port
-    cluster-config-file cluster-link-sendbuf-limit cluster-migration-barrier
-    cluster-node-timeout cluster-port cluster-preferred-endpoint-type cluster-replica-no-failover
-    cluster-replica-validity-factor cluster-require-full-coverage crash-log-enabled crash-memcheck-enabled
-    daemonize dbfilename disable-thp dynamic-hz enable-debug-command enable-module-command
-    enable-protected-configs gopher-enabled hash-max-listpack-entries hash-max-listpack-value
-    hide-user-data-from-log hll-sparse-max-bytes hz ignore-warnings io-threads io-threads-do-reads
-    jemalloc-bg-thread latency-tracking latency-tracking-info-percentiles
-    lazyfree-lazy-eviction lazyfree-lazy-expire lazyfree-lazy-server-del lazyfree-lazy-user-del
-    lazyfree-lazy-user-flush lfu-decay-time lfu-log-factor list-compress-depth list-max-listpack-entries
-    list-max-listpack-size list-max-listpack-value loadmodule locale-collate logfile
-    max-new-connections-per-cycle max-new-tls-connections-per-cycle maxmemory-eviction-tenacity
-    maxmemory-samples min-replicas-max-lag min-replicas-to-write no-appendfsync-on-rewrite
-    oom-score-adj oom-score-adj-values pidfile proc-title-template propagation-error-behavior rdb-del-sync-files
-    rdb-key-save-delay rdb-save-incremental-fsync rdbchecksum rdbcompression repl-backlog-size repl-backlog-ttl
-    repl-disable-tcp-nodelay repl-diskless-load repl-diskless-sync repl-diskless-sync-delay
-    repl-diskless-sync-max-replicas repl-diskless-sync-period repl-ping-replica-period repl-rdb-channel
-    repl-timeout replica-announce-ip replica-announce-port replica-announced replica-full-sync-buffer-limit
-    replica-ignore-disk-write-errors replica-ignore-maxmemory replica-lazy-flush replica-priority
-    replica-read-only replica-serve-stale-data sanitize-dump-payload server-cpulist set-max-intset-entries
-    set-max-listpack-entries set-max-listpack-value set-proc-title shutdown-on-sigint shutdown-on-sigterm
-    shutdown-timeout socket-mark-id stop-writes-on-bgsave-error
-    stream-node-max-bytes stream-node-max-entries supervised syslog-enabled syslog-facility syslog-ident
-    tcp-backlog tls-ciphers tls-ciphersuites tls-client-key-file-pass tls-cluster tls-dh-params-file
-    tls-key-file-pass tls-prefer-server-ciphers tls-session-cache-size
-    tls-session-cache-timeout tls-session-caching
+    active-defrag-cycle-max active-defrag-cycle-min active-defrag-cycle-us active-defrag-ignore-bytes active-defrag-max-scan-fields
+    active-defrag-threshold-lower active-defrag-threshold-upper active-expire-effort activedefrag activerehashing always-show-logo
+    aof-disable-auto-gc aof-load-corrupt-tail-max-size aof-load-truncated aof-rewrite-cpulist aof-rewrite-incremental-fsync
+    aof-timestamp-enabled aof-use-rdb-preamble appenddirname appendfilename array-slice-size array-sparse-kmax array-sparse-kmin
+    auto-aof-rewrite-min-size auto-aof-rewrite-percentage availability-zone bgsave-cpulist bind-source-addr bio-cpulist
+    client-query-buffer-limit cluster-allow-pubsubshard-when-down cluster-allow-reads-when-down cluster-allow-replica-migration
+    cluster-announce-bus-port cluster-announce-client-ipv4 cluster-announce-client-ipv6 cluster-announce-client-port
+    cluster-announce-client-tls-port cluster-announce-human-nodename cluster-announce-port cluster-blacklist-ttl
+    cluster-compatibility-sample-ratio cluster-config-file cluster-config-save-behavior cluster-databases cluster-link-sendbuf-limit
+    cluster-manual-failover-timeout cluster-migration-barrier cluster-node-timeout cluster-port cluster-preferred-endpoint-type
+    cluster-replica-no-failover cluster-replica-validity-factor cluster-require-full-coverage
+    cluster-slot-migration-handoff-max-lag-bytes cluster-slot-migration-log-max-len cluster-slot-migration-write-pause-timeout
+    cluster-slot-stats-enabled commandlog-large-reply-max-len commandlog-large-request-max-len commandlog-reply-larger-than
+    commandlog-request-larger-than crash-log-enabled crash-memcheck-enabled daemonize dbfilename disable-thp
+    dual-channel-replication-enabled dynamic-hz enable-debug-command enable-module-command enable-protected-configs
+    extended-redis-compatibility gopher-enabled hash-max-listpack-entries hash-max-listpack-value hash-seed hide-user-data-from-log
+    hll-sparse-max-bytes hz ignore-warnings import-mode io-threads io-threads-do-reads jemalloc-bg-thread key-memory-histograms
+    latency-tracking latency-tracking-info-percentiles lazyfree-lazy-eviction lazyfree-lazy-expire lazyfree-lazy-server-del
+    lazyfree-lazy-user-del lazyfree-lazy-user-flush lfu-decay-time lfu-log-factor list-compress-depth list-max-listpack-entries
+    list-max-listpack-size list-max-listpack-value loadmodule locale-collate log-timestamp-format logfile lookahead
+    max-new-connections-per-cycle max-new-tls-connections-per-cycle maxmemory-eviction-tenacity maxmemory-samples min-replicas-max-lag
+    min-replicas-to-write mptcp no-appendfsync-on-rewrite oom-score-adj oom-score-adj-values pidfile prefetch-batch-max-size
+    proc-title-template propagation-error-behavior rdb-del-sync-files rdb-key-save-delay rdb-save-incremental-fsync rdb-version-check
+    rdbchecksum rdbcompression rdma-bind rdma-completion-vector rdma-port rdma-rx-size repl-backlog-size repl-backlog-ttl
+    repl-disable-tcp-nodelay repl-diskless-load repl-diskless-sync repl-diskless-sync-delay repl-diskless-sync-max-replicas
+    repl-diskless-sync-period repl-mptcp repl-ping-replica-period repl-rdb-channel repl-timeout replica-announce-ip
+    replica-announce-port replica-announced replica-full-sync-buffer-limit replica-ignore-disk-write-errors replica-ignore-maxmemory
+    replica-lazy-flush replica-priority replica-read-only replica-serve-stale-data sanitize-dump-payload server-cpulist
+    set-max-intset-entries set-max-listpack-entries set-max-listpack-value set-proc-title shutdown-on-sigint shutdown-on-sigterm
+    shutdown-timeout slot-migration-max-failover-repl-bytes slowlog-entry-max-argc slowlog-entry-max-string-len socket-mark-id
+    stop-writes-on-bgsave-error stream-idmp-duration stream-idmp-maxsize stream-node-max-bytes stream-node-max-entries supervised
+    syslog-enabled syslog-facility syslog-ident tcp-backlog tls-auth-clients-user tls-auto-reload-interval tls-ciphers
+    tls-ciphersuites tls-client-key-file-pass tls-cluster tls-dh-params-file tls-key-file-pass tls-prefer-server-ciphers
+    tls-session-cache-size tls-session-cache-timeout tls-session-caching unixsocketgroup vset-force-single-threaded-execution
     zset-max-listpack-entries zset-max-listpack-value";
 
 /// In a redis.conf, a name that looks like a misspelling of one of these settings is an error, because ignoring the line would leave the
@@ -82,20 +100,26 @@ const CRITICAL: &[&str] = &[
     "appendonly",
     "auth-file",
     "key-file",
+    "rename-command",
     "requirepass",
     "tls-port",
     "unixsocket",
     "unixsocketperm",
 ];
 
-/// The hidden option that holds the settings for finding Redis's data files. [`read`] always sets this option, so its presence also
+/// The hidden option that holds the settings for finding Redis's data files. A redis.conf always sets this option, so its presence also
 /// shows that the configuration came from a redis.conf.
 const REDIS_FILES: &str = "redis-files";
 
 /// Settings for which Redis allows larger values than `dht` does, each with the maximum of `dht`. A larger value is reduced to that
 /// maximum.
-const MAXIMA: &[(&str, u64)] =
-    &[("acllog-max-len", 4096), ("proto-max-bulk-len", 512 << 20), ("slowlog-max-len", 65_536)];
+const MAXIMA: &[(&str, u64)] = &[
+    ("acllog-max-len", 4096),
+    ("commandlog-slow-execution-max-len", 65_536),
+    ("databases", 16),
+    ("proto-max-bulk-len", 512 << 20),
+    ("slowlog-max-len", 65_536),
+];
 
 /// The settings that determine which of Redis's data files are loaded when the server starts for the first time.
 const FILE_SETTINGS: [&str; 6] =
@@ -148,6 +172,19 @@ pub(super) fn options(
                 ignored.extend(has_more.then(|| "bind after its first address".to_owned()));
             }
             "loglevel" => option("log-level", &word),
+            "acl-pubsub-default" => option(&name, &word),
+            "maxmemory-policy" if word.ends_with("-lrm") => {
+                let similar = word.replace("-lrm", "-lru");
+                option(&name, &similar);
+                ignored.push(format!("{name} {word} (replaced by {similar})"));
+            }
+            "notify-keyspace-events" if value.contains(ABSENT_EVENTS) => {
+                option(&name, &value.replace(ABSENT_EVENTS, ""));
+                ignored.push(format!(
+                    "the classes {} of {name}",
+                    value.matches(ABSENT_EVENTS).collect::<String>()
+                ));
+            }
             "protected-mode" => option("insecure-open", if is_yes(&name, &word)? { "false" } else { "true" }),
             "aclfile"
             | "requirepass"
@@ -155,6 +192,8 @@ pub(super) fn options(
             | "slaveof"
             | "masterauth"
             | "masteruser"
+            | "primaryauth"
+            | "primaryuser"
             | "cluster-announce-ip"
             | "cluster-announce-hostname"
                 if value.is_empty() => {}
@@ -162,6 +201,7 @@ pub(super) fn options(
             "shutdown-on-sigterm" | "shutdown-on-sigint" if forces_save(&word) => {}
             // Valkey also has a `log-format` setting. These two of its values do not exist in dht, so they are ignored.
             "log-format" if matches!(&*word, "legacy" | "logfmt") => ignored.push(name),
+            "log-format" => option(&name, &word),
             _ if is_option(&name) => match exceeded_maximum(&name, &value) {
                 Some(maximum) => {
                     option(&name, &maximum.to_string());
@@ -266,7 +306,7 @@ fn refusal(name: &str, value: &str) -> Option<&'static str> {
             "the number of replicas cannot be set; with --key-file, a majority of the nodes stores each write"
         }
         "rdma-port" if value != "0" => "RDMA is not supported",
-        "rename-command" => "commands cannot be renamed or disabled, so every client could use this one",
+        "rename-command" => "only a redis.conf or the command line can have this setting",
         "sentinel" => {
             "dht needs no separate Sentinel; with --key-file, every node answers Sentinel's clients"
         }
@@ -282,6 +322,14 @@ fn is_misspelling(name: &str, known: &str) -> bool {
     let prefix = name.bytes().zip(known.bytes()).take_while(|(a, b)| a == b).count();
     let suffix = name.bytes().rev().zip(known.bytes().rev()).take_while(|(a, b)| a == b).count();
     name.len().abs_diff(known.len()) <= 2 && prefix + suffix + 2 >= name.len().max(known.len())
+}
+
+/// Whether Redis, Valkey or one of their modules has this setting.
+fn is_setting(name: &str) -> bool {
+    ALIASES.iter().any(|(alias, _)| *alias == name)
+        || HANDLED.split_whitespace().any(|known| known == name)
+        || is_without_option(name)
+        || name.contains('.')
 }
 
 fn is_without_option(name: &str) -> bool {

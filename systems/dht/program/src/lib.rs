@@ -18,6 +18,7 @@ mod loading;
 pub mod nodes_file;
 mod picked_ports;
 mod redis_options;
+mod redis_server;
 mod replica_of;
 mod replication;
 mod restart_memory;
@@ -216,6 +217,7 @@ fn spread(text: &str) -> Result<Spread, &'static str> {
 
 /// Runs the program and exits.
 pub fn main() -> ! {
+    redis_server::answer_version();
     options::run("dht", |cli: Cli| match cli.what {
         Action::Serve(args) => serve(&args).map_err(data_directory::advise),
         Action::Client(args) => client::run(&args),
@@ -232,13 +234,17 @@ pub fn main() -> ! {
 }
 
 fn serve(args: &Serve) -> Result<(), ExitError> {
-    let common = &args.common;
-    logs::want(common.log_level, common.log_format);
+    logs::want(args.common.log_level, args.common.log_format);
     let users = args.limits.users()?;
     let mut settings = args.acl.settings(args.redis.settings());
     settings.replica_of = args.replica_of.settings()?;
     settings.weighs_accesses = args.policy.0.weighs_accesses;
     let acl = args.acl.access_control(&args.limits, &users, &settings)?;
+    let mut common = args.common.clone();
+    if args.ports.as_redis_server && args.ports.has_tcp() && acl.is_open() {
+        redis_server::protect(&mut common);
+    }
+    let common = &common;
     let (mut ports, guard) = (Ports::new(common), Guard::Token(!acl.is_open()));
     if args.ports.has_tcp() {
         ports.check("--listen", common.listen, guard)?;
@@ -314,6 +320,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
         [&[listeners.resp], &config.core_ports[..], listeners.cluster_clients.as_slice()].concat();
     let mut config = FullConfig::new(config, settings);
     config.acl = Some(acl);
+    config.renamed_commands = args.redis.renamed_commands()?;
     config.spread = args.spread;
     config.host = host::describe();
     config.page_tokens = args.acl.page_tokens(&args.limits)?;

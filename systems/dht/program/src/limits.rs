@@ -139,12 +139,8 @@ impl LimitOptions {
             return cli::security::auth::read_file(file, Users::read);
         }
         let mut users = Users::default();
-        if let Some(password) = &self.requirepass {
-            let added = if password.is_empty() {
-                Err("it is empty".to_owned())
-            } else {
-                users.add_password("default", password)
-            };
+        if let Some(password) = self.requirepass.as_ref().filter(|password| !password.is_empty()) {
+            let added = users.add_password("default", password);
             added.map_err(|why| ExitError::misuse(format!("requirepass: {why}")))?;
         }
         Ok(users)

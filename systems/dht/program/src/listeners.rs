@@ -53,6 +53,9 @@ pub(super) struct PortOptions {
     /// Port for the status page, /metrics, /healthz and /readyz [default: 9121; with --key-file, --port plus 2742; with --port 0, a free port]
     #[arg(long, env = "RINGWISE_METRICS_PORT", value_name = "PORT")]
     metrics_port: Option<u16>,
+    /// The program was called as redis-server, so it opens the ports for framed text and metrics only on request
+    #[arg(long, hide = true)]
+    pub(super) as_redis_server: bool,
     #[command(flatten)]
     pub(super) tls: AcceptOptions,
 }
@@ -120,10 +123,11 @@ impl PortOptions {
             });
         };
         let default = |port: u16| if main == 0 { 0 } else { port };
+        let optional = |port| (!self.as_redis_server).then_some(default(port));
         let resp = bind("resp", main)?;
         let tls = ports.bind_tls(resp, guard)?;
         let listed_frame_port = this.map(|this| this.node().frame.port());
-        let frame = bind("frame", self.frame_port.or(listed_frame_port).unwrap_or(default(FRAME_PORT)))?;
+        let frame = bind_if("frame", self.frame_port.or(listed_frame_port).or(optional(FRAME_PORT)))?;
         // Redis cluster nodes often use ports from 7000 on, so the RESP port may collide with the default core ports. The
         // cores then use free ports.
         let is_core_port = |at: SocketAddr| {
@@ -137,13 +141,13 @@ impl PortOptions {
             }
             error
         })?;
-        let metrics = bind("metrics", self.metrics_port.unwrap_or(default(METRICS_PORT)))?;
+        let metrics = bind_if("metrics", self.metrics_port.or(optional(METRICS_PORT)))?;
         Ok(Listeners {
             resp,
             tls,
             cores,
-            frame: Some(frame),
-            metrics: Some(metrics),
+            frame,
+            metrics,
             links: None,
             cluster_clients: None,
             sentinel: None,

@@ -6,7 +6,7 @@
 //! reconnects.
 
 use cli::process::logs::{self, Level};
-use dht::{AccessControl, FullConfig};
+use dht::{AccessControl, FullConfig, RenamedCommands};
 use reactor::StandIn;
 use std::time::Duration;
 use wire::Outcome;
@@ -19,7 +19,7 @@ const LOG_EVERY: Duration = Duration::from_secs(3);
 const REQUEST_MAX: usize = 512 * 1024;
 
 /// The Redis version that is reported during loading. It is the same version that the server reports once it is ready.
-const REDIS_VERSION: &str = "8.4.0";
+pub(super) const REDIS_VERSION: &str = "8.4.0";
 
 /// The error reply during loading. It has Redis's exact wording, because some libraries compare the whole text.
 const LOADING: &str = "LOADING Redis is loading the dataset in memory";
@@ -31,6 +31,7 @@ const IGNORED: [&[u8]; 4] = [b"SETINFO", b"MAINT_NOTIFICATIONS", b"NO-EVICT", b"
 
 pub(super) struct Loading {
     users: AccessControl,
+    renamed: RenamedCommands,
     databases: i64,
     /// Whether the node reports itself as a replica. This is true for every replicated node, because a node is never the leader while
     /// it loads its data.
@@ -55,6 +56,7 @@ impl Loading {
             is_replica: full.replication.is_some(),
             users: full.acl.clone().unwrap_or_else(|| AccessControl::new(&config.users)),
             databases: if config.nodes.is_empty() { config.limits.databases.into() } else { 1 },
+            renamed: full.renamed_commands.clone(),
             loaded_bytes: 0,
             log_at: Duration::ZERO,
         }
@@ -206,7 +208,8 @@ impl StandIn for Loading {
                     return false;
                 }
             };
-            let Some(name) = request.get(0).map(<[u8]>::to_ascii_uppercase) else { continue };
+            let Some(name) = request.get(0) else { continue };
+            let name = self.renamed.translate(name).unwrap_or_default().to_ascii_uppercase();
             // Close the connection if the input looks like HTTP. Any web page can make a browser send an HTTP request to this port, and
             // the body of that request must never be executed as commands.
             if name == b"POST" || name == b"HOST:" {

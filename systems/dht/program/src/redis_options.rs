@@ -2,7 +2,8 @@
 
 use clap::{Args, value_parser};
 use cli::options::values::bytes;
-use dht::{KeyspaceEvents, Limits, Settings};
+use dht::{KeyspaceEvents, Limits, RenamedCommands, Settings};
+use reactor::ExitError;
 use std::time::Duration;
 
 #[derive(Args)]
@@ -54,9 +55,26 @@ pub(super) struct RedisOptions {
     /// The settings of a redis.conf that determine where Redis keeps its data files, as lines of `NAME VALUE`
     #[arg(long, hide = true, value_name = "LINES")]
     pub(super) redis_files: Option<String>,
+    /// The `rename-command` lines of a redis.conf, each as an array of two names
+    #[arg(long, hide = true, value_name = "JSON")]
+    renamed_commands: Option<String>,
 }
 
 impl RedisOptions {
+    /// # Errors
+    /// Status 2 if a command cannot be renamed.
+    pub(super) fn renamed_commands(&self) -> Result<RenamedCommands, ExitError> {
+        let lines: Vec<[String; 2]> = serde_json::from_str(self.renamed_commands.as_deref().unwrap_or("[]"))
+            .map_err(|_| ExitError::misuse("--renamed-commands is invalid".to_owned()))?;
+        let mut renamed = RenamedCommands::default();
+        for [from, to] in lines {
+            renamed
+                .rename(&from, &to)
+                .map_err(|why| ExitError::misuse(format!("rename-command {from}: {why}")))?;
+        }
+        Ok(renamed)
+    }
+
     /// Returns `limits` with the values of these options.
     pub(super) fn limits(&self, limits: Limits) -> Limits {
         Limits {

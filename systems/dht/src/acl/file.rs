@@ -45,6 +45,9 @@ pub(crate) fn parse_user(name: &[u8], rules: &[&[u8]], context: RuleContext) -> 
         InvalidRule::Rejected { rule, reason } if rule.starts_with(['+', '-', '~', '%', '&']) => {
             format!("user {name}: rule '{rule}': {reason}")
         }
+        InvalidRule::Rejected { rule, .. } if rule.starts_with("db=") || rule == "resetdbs" => {
+            format!("user {name}: a user cannot be restricted to some databases; use key patterns instead")
+        }
         // Any other rule may be a password, so the error does not quote it.
         InvalidRule::Rejected { reason, .. } => format!("user {name}: {reason}"),
     })?;

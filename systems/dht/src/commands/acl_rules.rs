@@ -8,22 +8,32 @@ use crate::commands::table::{self, COMMANDS};
 use crate::config::access_control::AccessControl;
 use crate::config::settings::Settings;
 
-/// The commands of Redis 7.4 and the categories of Redis 8 that this server lacks. Rules may still refer to them, so that ACL files that
+/// The commands and categories of Redis 8.8 and Valkey 9.1 that this server lacks. Rules may still refer to them, so that ACL files that
 /// were written for Redis can be loaded.
-const ABSENT: &str = "cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|count-failure-reports cluster|delslots \
-    cluster|delslotsrange cluster|failover cluster|flushslots cluster|forget cluster|meet cluster|myshardid cluster|replicate \
-    cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot module|load module|loadex \
-    module|unload restore-asking @bloom @cms @cuckoo @json @search @tdigest @timeseries @topk";
+const ABSENT: &str = "\
+    @array @bloom @cms @cuckoo @json @search @tdigest @timeseries @topk arcount ardel ardelrange arget argetrange argrep arinfo \
+    arinsert arlastitems arlen armget armset arnext arop arring arscan arseek arset client|capa client|import-source clusterscan \
+    cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|cancelslotmigrations cluster|count-failure-reports \
+    cluster|delslots cluster|delslotsrange cluster|failover cluster|flushslot cluster|flushslots cluster|forget \
+    cluster|getslotmigrations cluster|meet cluster|migrateslots cluster|migration cluster|myshardid cluster|replicate \
+    cluster|reset cluster|saveconfig cluster|set-config-epoch cluster|setslot cluster|slot-stats cluster|syncslots commandlog \
+    commandlog|get commandlog|help commandlog|len commandlog|reset hotkeys hotkeys|get hotkeys|help hotkeys|reset hotkeys|start \
+    hotkeys|stop module|load module|loadex module|unload restore-asking script|show trimslots vadd vcard vdim vemb vgetattr vinfo \
+    vismember vlinks vrandmember vrange vrem vsetattr vsim xcfgset xidmprecord";
+
+/// The commands of the modules that come with Redis 8 and Valkey begin with one of these words and a dot.
+const MODULE_PREFIXES: &str = "_ft bf cf cms ft json search tdigest timeseries topk ts";
 
 pub(crate) fn rule_context(grants_all_channels: bool) -> RuleContext {
     RuleContext { grants_all_channels, check_name }
 }
 
-fn is_known(name: &[u8]) -> bool {
+pub(super) fn is_known(name: &[u8]) -> bool {
     let is_in = |list: &str, name: &[u8]| list.split(' ').any(|known| known.as_bytes() == name);
     name.strip_prefix(b"@").is_some_and(|category| is_in(CATEGORIES, category))
         || COMMANDS.iter().any(|command| !command.has(INTERNAL) && command.name.as_bytes() == name)
         || is_in(ABSENT, name)
+        || name.iter().position(|byte| *byte == b'.').is_some_and(|dot| is_in(MODULE_PREFIXES, &name[..dot]))
 }
 
 fn check_name(CommandRule { is_grant, name }: &CommandRule) -> RuleResult {

@@ -2,12 +2,13 @@
 
 use crate::commands::args::Args;
 use crate::commands::bitmaps;
+use crate::commands::names::CommandNames;
 use crate::commands::row::{
     ADMIN, BLOCKING, Command, FAST, FLAG_NAMES, Find, KeyOptions, KeySpec, NO_MANDATORY_KEYS, PUBSUB,
     READONLY, WRITE,
 };
 use crate::commands::set_options::COMPARISONS;
-use crate::commands::table::{self, subcommands, top_level};
+use crate::commands::table::{subcommands, top_level};
 use crate::protocol::errors::{Result, shown};
 use crate::protocol::glob_pattern;
 use crate::protocol::reply::write_field;
@@ -22,19 +23,19 @@ pub(super) const CATEGORIES: &str = "keyspace read write set sortedset list hash
     fast slow blocking dangerous connection transaction scripting";
 
 /// Writes the reply to COMMAND or to one of its subcommands.
-pub(crate) fn describe(args: &Args<'_>, into: &mut Writer<'_>) -> Result {
+pub(crate) fn describe(args: &Args<'_>, names: &CommandNames, into: &mut Writer<'_>) -> Result {
     let named: Vec<Option<&Command>> = match args.len() {
-        1 => top_level().map(Some).collect(),
-        _ => args.from(1).take(NAMES_MAX).map(by_full_name).collect(),
+        1 => top_level().filter(|command| names.is_enabled(command)).map(Some).collect(),
+        _ => args.from(1).take(NAMES_MAX).map(|name| by_full_name(name, names)).collect(),
     };
     if args.is(0, "COUNT") {
         into.integer(named.len() as i64);
     } else if args.is(0, "LIST") {
-        list(args, into);
+        list(args, names, into);
     } else if args.is(0, "DOCS") {
         docs(named.into_iter().flatten().collect(), into);
     } else if args.is(0, "GETKEYS") || args.is(0, "GETKEYSANDFLAGS") {
-        get_keys(&args.words[1..], !args.is(0, "GETKEYS"), into)?;
+        get_keys(&args.words[1..], !args.is(0, "GETKEYS"), names, into)?;
     } else {
         into.array(named.len());
         for command in named {
@@ -51,8 +52,10 @@ fn all() -> impl Iterator<Item = &'static Command> {
     top_level().flat_map(|command| [command].into_iter().chain(subcommands(command)))
 }
 
-fn by_full_name(name: &[u8]) -> Option<&'static Command> {
-    all().find(|command| name.eq_ignore_ascii_case(command.name.as_bytes()))
+fn by_full_name(name: &[u8], names: &CommandNames) -> Option<&'static Command> {
+    let (parent, rest) = name.split_at(name.iter().position(|byte| *byte == b'|').unwrap_or(name.len()));
+    let original = [names.find(parent)?.name.as_bytes(), rest].concat();
+    all().find(|command| original.eq_ignore_ascii_case(command.name.as_bytes()))
 }
 
 fn write_set<'a>(words: impl Iterator<Item = &'a str> + Clone, prefix: &str, into: &mut Writer<'_>) {
@@ -164,8 +167,9 @@ pub(crate) fn list_category(wanted: Option<&[u8]>) -> Result<Vec<&'static str>> 
     Ok(all().filter(|command| categories(command).any(is_wanted)).map(|command| command.name).collect())
 }
 
-fn list(args: &Args<'_>, into: &mut Writer<'_>) {
+fn list(args: &Args<'_>, names: &CommandNames, into: &mut Writer<'_>) {
     let is_wanted = |command: &&Command| match args.get(3) {
+        _ if !names.is_enabled(command) => false,
         None => true,
         Some(pattern) if args.is(2, "PATTERN") => {
             glob_pattern::matches(&pattern.to_ascii_lowercase(), command.name.as_bytes())
@@ -191,10 +195,11 @@ fn docs(commands: Vec<&Command>, into: &mut Writer<'_>) {
     }
 }
 
-fn get_keys(words: &[&[u8]], with_flags: bool, into: &mut Writer<'_>) -> Result {
-    let mut command = table::find(words[0]).ok_or("ERR Invalid command specified")?;
+fn get_keys(words: &[&[u8]], with_flags: bool, names: &CommandNames, into: &mut Writer<'_>) -> Result {
+    let mut command = names.find(words[0]).ok_or("ERR Invalid command specified")?;
     if let (1.., Some(subcommand)) = (command.subcommands, words.get(1)) {
-        command = by_full_name(&[words[0], subcommand].join(&b'|')).ok_or("ERR Invalid command specified")?;
+        command = by_full_name(&[words[0], subcommand].join(&b'|'), names)
+            .ok_or("ERR Invalid command specified")?;
     }
     if command.keys.is_empty() || command.has(PUBSUB) {
         return Err("ERR The command has no key arguments".into());

@@ -138,7 +138,8 @@ pub(crate) fn is_for_coordinator(command: &Command, words: &[&[u8]]) -> bool {
 
 /// Whether a request is AUTH, or HELLO with the option AUTH.
 pub(crate) fn is_login(command: &Command, words: &[&[u8]]) -> bool {
-    matches!(command.name, "auth" | "hello") && words.iter().any(|word| word.eq_ignore_ascii_case(b"AUTH"))
+    command.name == "auth"
+        || (command.name == "hello" && words.iter().any(|word| word.eq_ignore_ascii_case(b"AUTH")))
 }
 
 /// Whether a channel or a pattern refers to Sentinel's events. The pattern `*` counts only if the client has sent a SENTINEL command.

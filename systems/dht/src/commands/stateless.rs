@@ -2,6 +2,7 @@
 
 use crate::commands::describe::describe;
 use crate::commands::help;
+use crate::commands::names::CommandNames;
 use crate::commands::server_command::{FixedReply, ServerCommand};
 use crate::config::REDIS_VERSION;
 use crate::protocol::errors::{Error, Result};
@@ -12,7 +13,12 @@ use wire::resp::Writer;
 pub(crate) const NOT_FROM_SCRIPT: Error = Error::new("ERR This Redis command is not allowed from script");
 
 /// Writes the reply to a stateless command. Any other command fails with [`NOT_FROM_SCRIPT`].
-pub(crate) fn write_stateless(command: &ServerCommand<'_>, now: WallTime, reply: &mut Reply<'_>) -> Result {
+pub(crate) fn write_stateless(
+    command: &ServerCommand<'_>,
+    names: &CommandNames,
+    now: WallTime,
+    reply: &mut Reply<'_>,
+) -> Result {
     let writer = &mut reply.resp();
     match command {
         ServerCommand::Ok => writer.ok(),
@@ -24,7 +30,7 @@ pub(crate) fn write_stateless(command: &ServerCommand<'_>, now: WallTime, reply:
         ServerCommand::Lolwut => writer
             .verbatim(*b"txt", format!("{RING}\nRingwise dht, for Redis ver. {REDIS_VERSION}\n").as_bytes()),
         ServerCommand::Time => write_time(now, writer),
-        ServerCommand::Describe(args) => describe(args, writer)?,
+        ServerCommand::Describe(args) => describe(args, names, writer)?,
         _ => return Err(NOT_FROM_SCRIPT),
     }
     Ok(())

@@ -137,39 +137,57 @@ const fn place_of(fingerprint: u64) -> usize {
     (fingerprint.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - PLACE_BITS)) as usize
 }
 
-/// A pair of arrays. The first is an open-addressing table that maps fingerprints to command IDs. The second holds the fingerprint of each
-/// command, indexed by ID.
-static LOOK_UP: ([u16; 1 << PLACE_BITS], [u64; COUNT]) = {
-    let (mut places, mut fingerprints) = ([EMPTY; 1 << PLACE_BITS], [0; COUNT]);
+/// The fingerprint of each command, indexed by ID.
+static FINGERPRINTS: [u64; COUNT] = {
+    let mut fingerprints = [0; COUNT];
+    let mut id = 0;
+    while id < COUNT {
+        fingerprints[id] = fingerprint(COMMANDS[id].name.as_bytes());
+        id += 1;
+    }
+    fingerprints
+};
+
+/// An open-addressing table that maps fingerprints to command IDs.
+pub(super) type Places = [u16; 1 << PLACE_BITS];
+
+pub(super) static PLACES: Places = places_without(&[false; COUNT]);
+
+pub(super) const fn places_without(is_omitted: &[bool; COUNT]) -> Places {
+    let mut places = [EMPTY; 1 << PLACE_BITS];
     let rows = &COMMANDS;
     let mut id = 0;
     while id < COUNT {
-        fingerprints[id] = fingerprint(rows[id].name.as_bytes());
-        let mut place = place_of(fingerprints[id]);
+        let mut place = place_of(FINGERPRINTS[id]);
         while places[place] != EMPTY {
             place = (place + 1) % places.len();
         }
-        if rows[id].id == rows[id].parent && !rows[id].has(INTERNAL) {
+        if rows[id].id == rows[id].parent && !rows[id].has(INTERNAL) && !is_omitted[id] {
             places[place] = id as u16;
         }
         id += 1;
     }
-    (places, fingerprints)
-};
+    places
+}
 
-/// Returns the command with this name, ignoring case.
+/// Returns the command with this original name, ignoring case. A name from a client or a script must be looked up in
+/// `CommandNames` instead.
 #[inline]
 pub(crate) fn find(name: &[u8]) -> Option<&'static Command> {
+    find_in(&PLACES, name)
+}
+
+#[inline]
+pub(super) fn find_in(places: &Places, name: &[u8]) -> Option<&'static Command> {
     if name.len() > NAME_MAX {
         return None;
     }
-    let (places, fingerprints) = &LOOK_UP;
     let wanted = fingerprint(name);
     let mut place = place_of(wanted);
     loop {
         let id = usize::from(places[place]);
         let command = COMMANDS.get(id)?;
-        if fingerprints[id] == wanted
+        if FINGERPRINTS[id] == wanted
             && command.name.len() == name.len()
             && (name.len() <= 8 || command.name.as_bytes().eq_ignore_ascii_case(name))
         {

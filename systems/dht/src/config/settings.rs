@@ -6,6 +6,7 @@ use crate::config::Config;
 use crate::config::access_control::AccessControl;
 use crate::config::eviction_policy::{EvictionPolicy, PolicyChoice};
 use crate::config::keyspace_events::KeyspaceEvents;
+use crate::config::renamed_commands::RenamedCommands;
 use crate::config::replica_of::ReplicaOf;
 use crate::config::replication::Replication;
 use crate::config::tls::TlsSetup;
@@ -33,6 +34,8 @@ pub struct FullConfig {
     pub spread: Spread,
     #[doc(hidden)]
     pub host: Host,
+    #[doc(hidden)]
+    pub renamed_commands: RenamedCommands,
     /// For simulations. If this is set, the service panics after any event that leaves its state inconsistent.
     #[doc(hidden)]
     pub checks_invariants: bool,
@@ -51,6 +54,7 @@ impl FullConfig {
             page_tokens: web::Tokens::default(),
             spread: Spread::default(),
             host: Host::default(),
+            renamed_commands: RenamedCommands::default(),
             checks_invariants: false,
         }
     }

@@ -156,7 +156,14 @@ impl Engine {
             _ if batch.term != self.journal.term => {
                 batch.outcome = Outcome::Refused(StorageError::NotLeader.into())
             }
-            _ => batch.apply(stores, &mut self.journal, &self.limits, &mut self.stats, self.now),
+            _ => batch.apply(
+                stores,
+                &mut self.journal,
+                &self.limits,
+                &self.names.renamed,
+                &mut self.stats,
+                self.now,
+            ),
         }
         self.end_execution_without_reply();
         self.send_effects();

@@ -115,6 +115,7 @@ impl Engine {
             keyspace: Keyspace::new(stores, &mut self.journal, self.now),
             environment: Environment {
                 limits: &self.limits,
+                names: &self.names,
                 stats: &mut self.stats,
                 admission: &transaction.admission,
                 scope: (!transaction.has_all_stores()).then_some(&holds),

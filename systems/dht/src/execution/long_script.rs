@@ -70,6 +70,7 @@ impl Engine {
         let Some(mut job) = self.long_script.queued.take() else { return };
         let (limits, now, warn, has_other_nodes) =
             (self.limits, self.now, self.scripts.warn, self.cluster.has_other_nodes());
+        let names = self.names.clone();
         let run = move || {
             let Job {
                 collected: Collected { transaction, stores, .. },
@@ -83,6 +84,7 @@ impl Engine {
                 keyspace: Keyspace::new(stores, journal, now),
                 environment: Environment {
                     limits: &limits,
+                    names: &names,
                     stats,
                     admission: &transaction.admission,
                     scope: None,

@@ -142,7 +142,18 @@ impl Engine {
     /// Sends a request to the clients that have run MONITOR. `source` is the address of the client that made the request.
     pub(crate) fn monitor(&mut self, request: &Request<'_>, source: &str) {
         if request.command.is_shown_to_monitors() {
-            self.journal.events.monitor(self.now, request.database, source, request.words);
+            // Credentials are recognized by the original name of their command.
+            let original = self
+                .names
+                .renamed
+                .original(request.words[0])
+                .map(|name| [&[name], &request.words[1..]].concat());
+            self.journal.events.monitor(
+                self.now,
+                request.database,
+                source,
+                original.as_deref().unwrap_or(request.words),
+            );
         }
     }
 }

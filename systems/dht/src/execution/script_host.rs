@@ -7,6 +7,7 @@
 use super::call;
 use crate::acl::user::User;
 use crate::commands::args::Args;
+use crate::commands::names::CommandNames;
 use crate::commands::request::Request;
 use crate::commands::row::*;
 use crate::commands::scripts::parse_sha;
@@ -44,6 +45,7 @@ const WRONG_ARITY: Error = Error::new("ERR Wrong number of args calling Redis co
 /// The circumstances in which scripts run.
 pub(super) struct Environment<'a> {
     pub(super) limits: &'a Limits,
+    pub(super) names: &'a CommandNames,
     pub(super) stats: &'a mut Stats,
     pub(super) admission: &'a Admission,
     /// The client's user, or `None` if that user has full access.
@@ -323,7 +325,7 @@ impl ScriptHost<'_, '_, '_> {
     }
 
     fn execute(&mut self, command: &'static Command, words: &[&[u8]], format: ReplyFormat) -> Result {
-        let Environment { limits, call_reply, .. } = &mut *self.environment;
+        let Environment { limits, names, call_reply, .. } = &mut *self.environment;
         let request = Request { command, words, blob: None, database: self.database, ..*self.request };
         Reply::write(call_reply, format, |reply| match command.handler {
             Handler::Server(parse) => match parse(request.args(limits, None))? {
@@ -336,7 +338,7 @@ impl ScriptHost<'_, '_, '_> {
                     reply.resp().verbatim(*b"txt", info::for_script(&sections)?.as_bytes());
                     Ok(())
                 }
-                other => write_stateless(&other, self.keyspace.now, reply),
+                other => write_stateless(&other, names, self.keyspace.now, reply),
             },
             _ => call(&request, limits, None, self.keyspace, reply),
         })
@@ -348,8 +350,8 @@ impl ScriptHost<'_, '_, '_> {
     }
 }
 
-fn resolve(words: &[&[u8]]) -> Result<&'static Command> {
-    let command = table::find(words[0]).ok_or(UNKNOWN_COMMAND)?;
+fn resolve(names: &CommandNames, words: &[&[u8]]) -> Result<&'static Command> {
+    let command = names.find(words[0]).ok_or(UNKNOWN_COMMAND)?;
     let is_unknown = |error: &Error| error.text().starts_with("ERR unknown");
     table::resolve(command, words)
         .map_err(|error| if is_unknown(&error) { UNKNOWN_COMMAND } else { WRONG_ARITY })
@@ -359,8 +361,8 @@ impl Host for ScriptHost<'_, '_, '_> {
     fn call(&mut self, words: &[&[u8]], version: Version) -> core::result::Result<&[u8], Interrupt> {
         let format = if version == Version::Three { ReplyFormat::Resp3 } else { ReplyFormat::Resp2 };
         self.environment.call_reply.truncate(Mark::default());
-        match resolve(words).map(|command| (command, self.check(command, words))) {
-            Err(error) => self.refuse(table::find(words[0]), error, format),
+        match resolve(self.environment.names, words).map(|command| (command, self.check(command, words))) {
+            Err(error) => self.refuse(self.environment.names.find(words[0]), error, format),
             Ok((command, Err(error))) => self.refuse(Some(command), error, format),
             Ok((command, Ok(()))) => {
                 self.prepare(command, words)?;
@@ -386,7 +388,7 @@ impl Host for ScriptHost<'_, '_, '_> {
     }
 
     fn is_permitted(&mut self, words: &[&[u8]]) -> core::result::Result<bool, &'static str> {
-        match resolve(words) {
+        match resolve(self.environment.names, words) {
             Ok(command) => {
                 Ok(self.environment.user.is_none_or(|user| permissions::check(user, command, words).is_ok()))
             }

@@ -46,6 +46,7 @@ impl Engine {
         let is_own = |key: &[u8]| self.cluster.is_own(Slot::of(key));
         let mut environment = Environment {
             limits: &self.limits,
+            names: &self.names,
             stats: &mut self.stats,
             admission: &admission,
             scope: (self.cluster.arrangement().data_cores > 1).then_some(&is_own),

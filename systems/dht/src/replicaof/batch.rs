@@ -9,6 +9,7 @@ use crate::commands::args::Args;
 use crate::commands::row::{CHANGES_USERS, Handler};
 use crate::commands::table;
 use crate::config::eviction_policy::EvictionPolicy;
+use crate::config::renamed_commands::RenamedCommands;
 use crate::config::{DATABASES, Limits};
 use crate::keyspace::databases::BEFORE_ANY_EXPIRY;
 use crate::keyspace::journal::Journal;
@@ -88,6 +89,7 @@ impl Batch {
         stores: &mut Stores,
         journal: &mut Journal,
         limits: &Limits,
+        renamed: &RenamedCommands,
         stats: &mut Stats,
         now: WallTime,
     ) {
@@ -99,6 +101,7 @@ impl Batch {
             upstream: keyspace.upstream().clone(),
             keyspace,
             limits: Limits { request_max: usize::MAX / 2, reply_max: usize::MAX / 2, ..*limits },
+            renamed,
             stats,
             replies: Buffer::default(),
             batch: self,
@@ -115,6 +118,8 @@ struct Applier<'a> {
     keyspace: Keyspace<'a>,
     upstream: Upstream,
     limits: Limits,
+    /// The primary sends a command under the name that its client used.
+    renamed: &'a RenamedCommands,
     stats: &'a mut Stats,
     replies: Buffer,
     batch: &'a mut Batch,
@@ -185,7 +190,10 @@ impl Applier<'_> {
             && let wire::Outcome::Done { value, used } = reader.next(&bytes[position..])
         {
             position += used;
-            let words: SmallVec<[&[u8]; 16]> = value.arguments(0).collect();
+            let mut words: SmallVec<[&[u8]; 16]> = value.arguments(0).collect();
+            if let Some(name) = words.first_mut() {
+                *name = self.renamed.original(name).unwrap_or(name);
+            }
             let changes = changes_at_multi.unwrap_or(self.keyspace.change_count());
             match words[..] {
                 [] => {}

@@ -73,7 +73,7 @@ impl DhtCore {
         let not_found = |kind, index| format!("ERR {kind} '{}' not found", shown(args.at(index)));
         let user = self.engine.common.users.get(args.at(1)).ok_or_else(|| not_found("User", 1))?;
         let words = &args.words[2..];
-        let resolved = table::find(words[0]).map(|command| table::resolve(command, words));
+        let resolved = self.engine.names.find(words[0]).map(|command| table::resolve(command, words));
         let known =
             resolved.filter(|row| !row.as_ref().is_err_and(|error| error.text().starts_with("ERR unknown")));
         let decision = permissions::check(user, known.ok_or_else(|| not_found("Command", 2))??, words);

@@ -114,6 +114,10 @@ impl DhtCore {
             }
         }
         let command = &COMMANDS[command];
+        if self.engine.names.new_name(command.name).is_some() {
+            self.engine.stats.counters.unknown_commands += 1;
+            return Err("rename-command has disabled this command".into());
+        }
         self.engine.stats.command_read(command);
         session.last_command = Some(command);
         self.check_permission(session, command, words, cx)

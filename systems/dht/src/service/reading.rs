@@ -8,7 +8,6 @@ use super::DhtCore;
 use super::dispatch::Parsed;
 use crate::clients::session::Session;
 use crate::commands::row::{Command, ON_FIELD};
-use crate::commands::table;
 use crate::keyspace::field_prefetch::prefetch_fields;
 use crate::message::DhtContext;
 use machine::blob::BLOB_MIN;
@@ -79,7 +78,7 @@ impl DhtCore {
         cx: &mut impl DhtContext,
     ) {
         let words: SmallVec<[&[u8]; REQUEST_WORDS]> = request.arguments(0).collect();
-        let command = words.first().and_then(|name| table::find(name));
+        let command = words.first().and_then(|name| self.engine.names.find(name));
         if self.access.needs_routing
             && !words.is_empty()
             && self.divert(session, command, &words, input, used, cx)
@@ -112,7 +111,7 @@ impl DhtCore {
             && let Some((count, used)) = split_short(rest, &limits, &mut words[word_count..])
         {
             let request = &words[word_count..][..count];
-            let command = table::find(request[0]);
+            let command = self.engine.names.find(request[0]);
             let (slot, located) = self.locate(command, request, session.database);
             let key = (slot, located.map(|(_, location)| location));
             if let Some(located) = located {
@@ -201,7 +200,7 @@ impl DhtCore {
             // This assumes database 0. For a client that has selected another database, the prefetch is useless but harmless.
             if let Some((count, used)) = split_short(bytes, &resp::Limits::default(), &mut words)
                 && used == bytes.len()
-                && let (_, Some(key)) = self.locate(table::find(words[0]), &words[..count], 0)
+                && let (_, Some(key)) = self.locate(self.engine.names.find(words[0]), &words[..count], 0)
             {
                 keys.push(key);
                 warming.advance(&keys);

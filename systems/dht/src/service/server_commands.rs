@@ -115,8 +115,9 @@ impl DhtCore {
             | ServerCommand::Help(_)
             | ServerCommand::Lolwut
             | ServerCommand::Time => {
-                let _ =
-                    self.clients.try_reply(session, |reply| write_stateless(&command, cx.wall_time(), reply));
+                let _ = self.clients.try_reply(session, |reply| {
+                    write_stateless(&command, &self.engine.names, cx.wall_time(), reply)
+                });
                 return Ok(());
             }
             ServerCommand::KillScript { is_function } => self.engine.kill_script(is_function)?,

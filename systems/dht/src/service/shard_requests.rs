@@ -120,7 +120,7 @@ impl DhtCore {
         if let Some(error) = refusal {
             return self.clients.complete_reply(session, reply_to, |_| Err(error.aborts_exec()));
         }
-        write_request(&mut bytes, &[b"EXEC"]);
+        write_request(&mut bytes, &[self.engine.names.new_name("exec").unwrap_or("EXEC").as_bytes()]);
         let forwarded = Forwarded::new(reply_to, session.database, target, bytes.into(), cx.now());
         self.forward_to_shard(session, Forwarded { purpose, replies, ..forwarded }, cx);
     }

@@ -18,6 +18,7 @@ use crate::acl::log::AclLog;
 use crate::broadcast::Broadcaster;
 use crate::clients::Clients;
 use crate::cluster::node_connections::NodeConnections;
+use crate::commands::names::CommandNames;
 use crate::config::Config;
 use crate::config::access_control::AccessControl;
 use crate::config::encoding_parameters::EncodingParameters;
@@ -82,6 +83,8 @@ impl DhtCore {
     pub(super) fn configure(&mut self, config: FullConfig, seed: Seed) {
         self.spreading = Spreading::new(config.spread, self.shard, seed);
         self.engine.stores.replay_time = config.host.started_at;
+        self.engine.stats.slow_request.renamed = config.renamed_commands.clone();
+        self.engine.names = Arc::new(CommandNames::new(config.renamed_commands));
         self.host = Arc::new(config.host);
         self.checks_invariants = config.checks_invariants;
         self.replication = config.replication;

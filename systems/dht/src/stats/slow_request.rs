@@ -2,6 +2,7 @@
 //! probably the slowest: a command on all keys, or else the longest request. The first bytes of that request are copied while the event
 //! runs, and parsed only if they are needed.
 
+use crate::config::renamed_commands::RenamedCommands;
 use machine::{ConnId, CoreId};
 
 /// The maximum number of arguments shown, and of bytes per argument, as in Redis.
@@ -56,11 +57,19 @@ pub(crate) struct SlowRequest {
     pub(super) source: Option<Source>,
     encoding: Encoding,
     bytes: Vec<u8>,
+    /// Requests are shown with their original names, because a new name is a secret, and would keep passwords from being hidden.
+    pub(crate) renamed: RenamedCommands,
 }
 
 impl SlowRequest {
     pub(super) fn new() -> Self {
-        Self { weight: 0, source: None, encoding: Encoding::Resp, bytes: Vec::with_capacity(COPY_MAX) }
+        Self {
+            weight: 0,
+            source: None,
+            encoding: Encoding::Resp,
+            bytes: Vec::with_capacity(COPY_MAX),
+            renamed: RenamedCommands::default(),
+        }
     }
 
     /// Starts an event that reads a connection's input.
@@ -100,6 +109,11 @@ impl SlowRequest {
     /// Returns the words as SLOWLOG shows them. Passwords and the tokens of `DHT.PIPE` are hidden.
     pub(super) fn words(&self) -> Vec<Vec<u8>> {
         let mut words = words(self.encoding, &self.bytes);
+        if self.encoding == Encoding::Resp
+            && let Some(original) = words.first().and_then(|name| self.renamed.original(name))
+        {
+            words[0] = original.to_vec();
+        }
         let begins_with = |start: &[&str]| {
             words.len() >= start.len()
                 && start.iter().zip(&words).all(|(known, word)| word.eq_ignore_ascii_case(known.as_bytes()))

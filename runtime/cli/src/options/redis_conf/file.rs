@@ -1,6 +1,8 @@
 //! The syntax of a redis.conf: lines of quoted words, repeated settings and `include`.
 
-use super::{REDIS_FILES, Setting, plain_name};
+use super::command_line::{CommandLine, Defaults};
+use super::{ALIASES, REDIS_FILES, Setting, plain_name};
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use wire::Outcome;
 use wire::resp::{Limits, Reader};
@@ -13,7 +15,17 @@ const REPEATED: &[&str] = &["client-output-buffer-limit", "save"];
 
 /// Settings that must have exactly one argument. Otherwise a comment at the end of the line would become part of a password or a
 /// path.
-const SINGLE_ARGUMENT: &[&str] = &["aclfile", "dir", "include", "masterauth", "requirepass", "unixsocket"];
+const SINGLE_ARGUMENT: &[&str] = &[
+    "aclfile",
+    "appenddirname",
+    "appendfilename",
+    "dbfilename",
+    "dir",
+    "include",
+    "masterauth",
+    "requirepass",
+    "unixsocket",
+];
 
 /// Returns whether a text consists of `name value` lines, judging by the first line that is neither empty nor a comment.
 pub(in crate::options) fn is_redis_syntax(text: &str) -> bool {
@@ -21,40 +33,54 @@ pub(in crate::options) fn is_redis_syntax(text: &str) -> bool {
     first.is_some_and(|(name, value)| is_name(name) && !value.trim_start().starts_with('='))
 }
 
-/// Reads a redis.conf and the files that it includes. Where Redis and `dht` differ in a default or in the meaning of a
-/// value, the setting is translated so that `dht` behaves like Redis.
-///
-/// # Errors
-/// Returns a message with the number of the invalid line and the cause.
-pub(in crate::options) fn read(text: &str) -> Result<Vec<Setting>, String> {
-    let mut file = File::default();
-    file.read(text)?;
-    file.finish()
-}
-
+/// The settings of a redis.conf, of the files that it includes, and of the command line.
 #[derive(Default)]
-struct File {
+pub(in crate::options) struct File {
     settings: Vec<Setting>,
     /// The arguments of each `user` line.
     users: Vec<Vec<String>>,
+    /// The arguments of each `rename-command` line.
+    renames: Vec<Vec<String>>,
     include_depth: usize,
 }
 
 impl File {
-    fn read(&mut self, text: &str) -> Result<(), String> {
-        lines(text)
-            .try_for_each(|(number, line)| self.add(line).map_err(|why| format!("line {number}: {why}")))
+    /// Begins with the settings of a TOML file.
+    pub(in crate::options) fn with(settings: Vec<Setting>) -> Self {
+        Self { settings, ..Self::default() }
     }
 
-    fn add(&mut self, line: &str) -> Result<(), String> {
-        let (name, arguments) = split(line)?;
+    /// # Errors
+    /// Returns a message with the number of the invalid line and the cause.
+    pub(in crate::options) fn read(&mut self, text: &str) -> Result<(), String> {
+        lines(text).try_for_each(|(number, line)| {
+            let added = split(line).and_then(|(name, arguments)| self.add(name, arguments));
+            added.map_err(|why| format!("line {number}: {why}"))
+        })
+    }
+
+    /// Adds the standard input, if the command line asks for it, and then the settings of the command line.
+    pub(in crate::options) fn read_command_line(&mut self, line: &CommandLine) -> Result<(), String> {
+        if line.reads_stdin {
+            let mut bytes = Vec::new();
+            let read = std::io::stdin().read_to_end(&mut bytes).map_err(|error| error.to_string());
+            read.and_then(|_| self.read_bytes(&bytes)).map_err(|why| format!("standard input: {why}"))?;
+        }
+        line.settings.iter().cloned().try_for_each(|(name, arguments)| self.add(name, arguments))
+    }
+
+    fn read_bytes(&mut self, bytes: &[u8]) -> Result<(), String> {
+        self.read(String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}'))
+    }
+
+    fn add(&mut self, name: String, arguments: Vec<String>) -> Result<(), String> {
         let value = arguments.join(" ");
         match &*name {
             _ if arguments.is_empty() => return Err(format!("{name} has no value")),
             _ if arguments.len() > 1 && SINGLE_ARGUMENT.contains(&&*name) => {
                 return Err(format!("{name} takes one value; put it in quotes if it contains spaces"));
             }
-            "masterauth" | "requirepass" | "user" | "dir" | "unixsocket"
+            "masterauth" | "requirepass" | "rename-command" | "user" | "dir" | "unixsocket"
                 if value.contains(char::REPLACEMENT_CHARACTER) =>
             {
                 return Err(format!("the value of {name} is not UTF-8"));
@@ -64,6 +90,12 @@ impl File {
                 return Err(format!("the user {:?} is declared twice", arguments[0]));
             }
             "user" => self.users.push(arguments),
+            "rename-command" if arguments.len() != 2 => {
+                return Err(
+                    "rename-command takes a command and its new name, or \"\" to disable it".to_owned()
+                );
+            }
+            "rename-command" => self.renames.push(arguments),
             "dir" => self.set(&name, self.path(&value).display().to_string()),
             _ => match self.get(&name) {
                 Some(before) if REPEATED.contains(&&*name) && !before.is_empty() && !value.is_empty() => {
@@ -83,17 +115,40 @@ impl File {
         let failed = |path: &Path, why: String| format!("include {}: {why}", path.display());
         for path in matching_files(pattern).map_err(|why| failed(pattern, why))? {
             let bytes = std::fs::read(&path).map_err(|error| failed(&path, error.to_string()))?;
-            let text = String::from_utf8_lossy(&bytes);
-            self.read(text.trim_start_matches('\u{feff}')).map_err(|why| failed(&path, why))?;
+            self.read_bytes(&bytes).map_err(|why| failed(&path, why))?;
         }
         self.include_depth -= 1;
         Ok(())
     }
 
-    fn finish(mut self) -> Result<Vec<Setting>, String> {
-        if self.get("cluster-enabled").is_none() {
-            self.set("cluster-enabled", "no".to_owned());
+    /// Returns the settings, completed by `defaults`.
+    pub(in crate::options) fn finish(mut self, defaults: Defaults) -> Vec<Setting> {
+        if defaults >= Defaults::RedisConf {
+            self.follow_redis();
         }
+        if defaults >= Defaults::RedisServer {
+            self.set_default("appendonly", "no");
+            self.set_default("save", "3600 1");
+            self.set_default("cluster-announce", "node");
+            self.set_default("as-redis-server", "true");
+        }
+        if defaults == Defaults::RedisImage {
+            self.set_default("bind", "* -::*");
+            if self.get("insecure-open").is_none() {
+                self.set_default("protected-mode", "no");
+            }
+        }
+        for (option, lines) in [("acl-users", &self.users), ("renamed-commands", &self.renames)] {
+            if !lines.is_empty() {
+                self.settings.push((option.to_owned(), serde_json::json!(lines).to_string()));
+            }
+        }
+        self.settings
+    }
+
+    /// Where Redis and `dht` differ in a default or in the meaning of a value, translates the setting so that `dht` behaves like Redis.
+    fn follow_redis(&mut self) {
+        self.set_default("cluster-enabled", "no");
         if self.get("port").is_some_and(|port| port.parse() == Ok(0_u16)) {
             self.set("port", "none".to_owned());
         }
@@ -102,17 +157,11 @@ impl File {
                 self.set(name, self.path(path).display().to_string());
             }
         }
-        if self.get("proto-max-bulk-len").or(self.get("max-value")).is_none() {
-            // Use Redis's default limit, because data from Redis may contain values of up to this size.
-            self.set("proto-max-bulk-len", "512mb".to_owned());
-        }
+        // Use Redis's default limit, because data from Redis may contain values of up to this size.
+        self.set_default("proto-max-bulk-len", "512mb");
         let stored = super::FILE_SETTINGS
             .map(|name| self.get(name).map_or(String::new(), |value| format!("{name} {value}")));
         self.set(REDIS_FILES, stored.join("\n"));
-        if !self.users.is_empty() {
-            self.set("acl-users", serde_json::json!(self.users).to_string());
-        }
-        Ok(self.settings)
     }
 
     /// Resolves a relative path against `dir`, because Redis changes its working directory when it reads that setting.
@@ -124,12 +173,29 @@ impl File {
         super::value_of(&self.settings, name)
     }
 
+    fn find(&mut self, name: &str) -> Option<&mut Setting> {
+        self.settings.iter_mut().find(|(known, _)| common_name(known) == common_name(name))
+    }
+
     fn set(&mut self, name: &str, value: String) {
-        match self.settings.iter_mut().find(|(known, _)| known == name) {
-            Some((_, before)) => *before = value,
+        match self.find(name) {
+            Some(before) => *before = (name.to_owned(), value),
             None => self.settings.push((name.to_owned(), value)),
         }
     }
+
+    fn set_default(&mut self, name: &str, value: &str) {
+        if self.find(name).is_none() {
+            self.set(name, value.to_owned());
+        }
+    }
+}
+
+/// Returns the same name for all synonyms of a setting. `dir` and the TLS settings differ in meaning from their options.
+fn common_name(name: &str) -> &str {
+    let alias =
+        ALIASES.iter().find(|(alias, _)| *alias == name && name != "dir" && !name.starts_with("tls-"));
+    alias.map_or(name, |(_, option)| option)
 }
 
 /// Returns the lines that are neither empty nor comments, with their numbers. LF, CRLF and CR all end a line.
@@ -144,7 +210,7 @@ fn is_name(word: &str) -> bool {
 }
 
 /// Splits a line into a name and its arguments, by Redis's rules of quoting.
-fn split(line: &str) -> Result<(String, Vec<String>), String> {
+pub(super) fn split(line: &str) -> Result<(String, Vec<String>), String> {
     let line = format!("{line}\r\n");
     let Outcome::Done { value: words, .. } = Reader::new(Limits::default()).next(line.as_bytes()) else {
         return Err("the quotes are unbalanced".to_owned());

@@ -15,7 +15,9 @@ const OPTIONS: &[&str] = &[
 
 /// Converts a redis.conf, and formats the result as `OPTIONS | IGNORED SETTINGS`.
 fn convert(text: &str) -> Result<String, String> {
-    let (options, ignored) = options(read(text)?, |name| OPTIONS.contains(&name))?;
+    let mut file = File::default();
+    file.read(text)?;
+    let (options, ignored) = options(file.finish(Defaults::RedisConf), |name| OPTIONS.contains(&name))?;
     let options = options.iter().filter(|(name, _)| name != "cluster-enabled" && name != REDIS_FILES);
     let options = options.filter(|(name, value)| (&**name, &**value) != ("proto-max-bulk-len", "512mb"));
     let options: Vec<String> = options.map(|(name, value)| format!("{name}={value}")).collect();
@@ -83,7 +85,7 @@ fn users_and_the_acl_file_become_options() {
 
 #[test]
 fn unsupported_access_and_persistence_settings_are_refused() {
-    check_error("rename-command FLUSHALL \"\"", "cannot be renamed");
+    check_error("tls-port 6380\ntls-auth-clients-user CN", "cannot log a client in");
     check_error("tls-port 6380", "TLS");
     check_error("min-slaves-to-write 1", "--key-file");
     check_error("unixsocketgroup redis", "setgid");
@@ -94,6 +96,7 @@ fn unsupported_access_and_persistence_settings_are_refused() {
 fn malformed_lines_are_refused() {
     check_error("appendonly perhaps", "yes or no");
     check_error("save 60", "pairs");
+    check_error("rename-command FLUSHALL", "its new name");
     check_error("port 7\ndir \"/a", "line 2");
     check_error("port 7\nrequirepass", "line 2: requirepass has no value");
     check_error("requirepass a # the password", "one value");

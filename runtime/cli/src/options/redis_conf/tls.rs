@@ -55,6 +55,9 @@ pub(super) fn apply(settings: &mut Vec<Setting>, is_redis_conf: bool) -> Result<
             "{name}: encrypted keys are not supported; decrypt the key with `openssl pkey -in KEY -out NEW`, and remove this setting"
         ));
     }
+    if value_of(settings, "tls-auth-clients-user").is_some_and(|field| !field.eq_ignore_ascii_case("off")) {
+        return Err("tls-auth-clients-user: a certificate cannot log a client in; give the users passwords, and remove this setting".to_owned());
+    }
     if has("tls-ca-cert-file") && has("tls-ca-cert-dir") {
         return Err(
             "tls-ca-cert-dir cannot be combined with tls-ca-cert-file: put all authorities in one of them"
