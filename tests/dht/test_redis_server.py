@@ -63,7 +63,7 @@ class Running(contextlib.AbstractContextManager):
     [
         (["my.conf", "--maxmemory 3mb", "--save", "60", "1", "--TIMEOUT", "70", "--timeout", "80"], ""),
         (["my.conf", "--requirepass", "", "--save", "--timeout", "90"], "timeout 60\nmaxmemory 2mb\n"),
-        (["--requirepass", "--a b", "--slowlog-log-slower-than", "-1", "--save", ""], ""),
+        (["--requirepass", "--a b", "--slowlog-log-slower-than", "-1", "--save", "", "--maxmemory", ""], ""),
         (["--maxmemory", "5mb", "--include", "my.conf", "--requirepass '--a b'"], ""),
         (["--user", "ann", "on", ">a b", "+@all", "-keys", "--user bob", "--replicaof", "no", "one"], ""),
         (["--lua-time-limit", "7", "--busy-reply-threshold", "8", "--acl-pubsub-default", "ALLCHANNELS"], ""),

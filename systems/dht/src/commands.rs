@@ -33,6 +33,7 @@ pub(crate) mod permissions;
 mod pops;
 mod pubsub;
 mod random_elements;
+mod renaming;
 pub(crate) mod replicaof;
 pub(crate) mod request;
 mod restore;

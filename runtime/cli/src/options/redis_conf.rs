@@ -8,6 +8,7 @@
 mod command_line;
 mod file;
 mod tls;
+mod words;
 
 use clap::{Arg, Command};
 pub use command_line::is_redis_server;
@@ -192,6 +193,7 @@ pub(super) fn options(
             | "slaveof"
             | "masterauth"
             | "masteruser"
+            | "maxmemory"
             | "primaryauth"
             | "primaryuser"
             | "cluster-announce-ip"

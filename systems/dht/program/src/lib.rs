@@ -161,7 +161,7 @@ impl Serve {
     fn warn_of_data_loss(&self) {
         if self.redis.redis_files.is_some() && self.common.data.is_none() && self.limits.durability.is_none()
         {
-            let warning = "nothing is stored on disk, because the redis.conf has no dir, save or appendonly: add \
+            let warning = "nothing is stored on disk, because the settings have no dir, save or appendonly: add \
                            `dir` to keep the data, or `save \"\"` for a cache";
             logs::say(Level::Warn, warning);
         }

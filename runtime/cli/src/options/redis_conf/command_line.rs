@@ -3,7 +3,8 @@
 //! Options that only `dht` has are left to clap. So is every command line of `dht serve` that clap accepts, which therefore keeps its
 //! meaning.
 
-use super::{file, is_setting, plain_name};
+use super::words::split;
+use super::{is_setting, plain_name};
 use clap::Command;
 use clap::error::ErrorKind;
 use std::ffi::{OsStr, OsString};
@@ -125,7 +126,7 @@ impl CommandLine {
             let text = &word.to_string_lossy()[2..];
             let mut arguments = match text[name.len()..].strip_prefix('=') {
                 Some(value) => vec![value.to_owned()],
-                None => file::split(text).map_err(|why| format!("--{name}: {why}"))?.1,
+                None => split(text).map_err(|why| format!("--{name}: {why}"))?.1,
             };
             // The first argument may begin with dashes, except after `--save`, which alone means `--save ""`.
             let is_save = name == "save";

@@ -1,11 +1,10 @@
 //! The syntax of a redis.conf: lines of quoted words, repeated settings and `include`.
 
 use super::command_line::{CommandLine, Defaults};
-use super::{ALIASES, REDIS_FILES, Setting, plain_name};
+use super::words::{is_name, split};
+use super::{ALIASES, REDIS_FILES, Setting};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use wire::Outcome;
-use wire::resp::{Limits, Reader};
 
 /// How deeply includes may be nested. Files that include each other in a cycle also reach this limit, and cause an error.
 const INCLUDE_DEPTH_MAX: usize = 8;
@@ -202,22 +201,6 @@ fn common_name(name: &str) -> &str {
 fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let lines = (1..).zip(text.lines().flat_map(|line| line.split('\r')).map(str::trim));
     lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
-}
-
-/// Whether `word` is a valid setting name. Dots are allowed, because the settings of Redis modules contain them.
-fn is_name(word: &str) -> bool {
-    word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
-}
-
-/// Splits a line into a name and its arguments, by Redis's rules of quoting.
-pub(super) fn split(line: &str) -> Result<(String, Vec<String>), String> {
-    let line = format!("{line}\r\n");
-    let Outcome::Done { value: words, .. } = Reader::new(Limits::default()).next(line.as_bytes()) else {
-        return Err("the quotes are unbalanced".to_owned());
-    };
-    let mut words = words.arguments(0).map(|word| String::from_utf8_lossy(word).into_owned());
-    let name = words.next().filter(|name| is_name(name)).ok_or("expected a name, a space and a value")?;
-    Ok((plain_name(&name), words.collect()))
 }
 
 /// Returns the files that match the argument of an `include`, in alphabetical order. The file name may contain one `*`.
