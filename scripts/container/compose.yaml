@@ -8,9 +8,9 @@
 #   docker compose run --rm loadgen  load for the hash table, for ten seconds
 
 x-ringwise: &ringwise
-  # Docker 25 and later block io_uring by default, and the rings of all containers share one locked memory limit.
-  security_opt: ["seccomp=./seccomp.json"]
-  cap_add: [IPC_LOCK]
+  # Docker 25 and later block io_uring, so the programs use epoll. These two lines allow io_uring:
+  # security_opt: ["seccomp=./seccomp.json"]
+  # cap_add: [IPC_LOCK]
   environment: &open
     # There is no authentication, so the ports are published only on this machine.
     RINGWISE_INSECURE_OPEN: "true"

@@ -86,9 +86,8 @@ spec:
             requests: { cpu: "1", memory: 2Gi }
             limits: { cpu: "2", memory: 2Gi }
           securityContext:
-            # The default profile of most container runtimes blocks io_uring, and io_uring locks memory.
-            seccompProfile: { type: Localhost, localhostProfile: ringwise.json }
-            capabilities: { add: [IPC_LOCK] }
+            # With this profile, dht uses epoll. For io_uring, install seccomp.json as a Localhost profile, and add IPC_LOCK.
+            seccompProfile: { type: RuntimeDefault }
           volumeMounts:
             - { name: data, mountPath: /data }
             - { name: secrets, mountPath: /secrets, readOnly: true }

@@ -6,13 +6,15 @@ import resource
 import subprocess
 import sys
 import urllib.request
+from pathlib import Path
 
 import pytest
 import redis
 from support import without_io_uring
 from support.ports import address
+from support.process_tree import descendants
 from support.processes import Process, ready
-from support.programs import DHT, ROOT
+from support.programs import DHT, ROOT, WAVES
 from support.timeouts import WAIT_SECONDS_MAX
 from support.without_io_uring import EPOLL_PWAIT2, IO_URING_SETUP, refuse
 
@@ -55,6 +57,18 @@ def test_a_demand_for_io_uring_prevents_the_fallback():
     assert "lacks io_uring: forbidden" in run("env", "RINGWISE_IO=uring", DHT, "doctor").stdout
     assert run("env", "RINGWISE_IO=uring", DHT, "serve", "--port", "0").returncode == 3
     assert run("env", "RINGWISE_IO=kqueue", DHT, "serve", "--port", "0").returncode == 2
+
+
+def test_child_nodes_inherit_a_demand_for_epoll(monkeypatch):
+    monkeypatch.setenv("RINGWISE_IO", "epoll")
+    command = [WAVES, "up", "--port", "0", "--units", "3"]
+    with Process(command, stdout=subprocess.PIPE, text=True) as server, server.stdout:
+        ready(server, "waves")
+        children = descendants(server.pid)
+        assert len(children) > 3
+        for child in children:
+            files = [str(path.resolve()) for path in Path(f"/proc/{child}/fd").iterdir()]
+            assert not [file for file in files if "io_uring" in file]
 
 
 def test_every_program_passes_its_quick_tests(tmp_path):

@@ -11,6 +11,9 @@ use std::os::fd::RawFd;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+/// The environment variable with which the operator demands a driver.
+pub(crate) const VARIABLE: &str = "RINGWISE_IO";
+
 static HAS_CHOSEN_EPOLL: AtomicBool = AtomicBool::new(false);
 
 /// Returns the name of the driver with which this process has last started a service.
@@ -42,14 +45,14 @@ impl Driver {
         }
     }
 
-    /// Returns the driver that the variable `RINGWISE_IO` demands, or `None` if the runtime may choose.
+    /// Returns the driver that [`VARIABLE`] demands, or `None` if the runtime may choose.
     pub(crate) fn demanded() -> Result<Option<Self>, ExitError> {
-        match &*std::env::var_os("RINGWISE_IO").unwrap_or_default().to_string_lossy() {
+        match &*std::env::var_os(VARIABLE).unwrap_or_default().to_string_lossy() {
             "" | "auto" => Ok(None),
             "uring" | "io_uring" => Ok(Some(Self::Uring)),
             "epoll" => Ok(Some(Self::Epoll)),
             other => {
-                Err(ExitError::misuse(format!("RINGWISE_IO must be auto, uring or epoll, not {other:?}")))
+                Err(ExitError::misuse(format!("{VARIABLE} must be auto, uring or epoll, not {other:?}")))
             }
         }
     }

@@ -345,6 +345,15 @@ fn completion(entry: &cqueue::Entry) -> Option<Completion> {
 }
 
 #[cfg(test)]
+impl Uring {
+    /// Returns `None` where io_uring is unavailable, so that its tests are skipped. CI demands io_uring, and therefore skips none.
+    pub(crate) fn for_test() -> Option<Self> {
+        let is_demanded = std::env::var("RINGWISE_IO").is_ok_and(|driver| driver.ends_with("uring"));
+        Self::new().inspect_err(|error| assert!(!is_demanded, "io_uring is unavailable: {error}")).ok()
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use std::io::{Read, Write};
@@ -364,7 +373,7 @@ mod tests {
         let sends: [(&UnixStream, &[u8]); 4] =
             [(&open, b"hello"), (&broken, b"x"), (&full, b"x"), (&tight, &large)];
 
-        let mut ring = Uring::new().unwrap();
+        let Some(mut ring) = Uring::for_test() else { return };
         let ready = Tag::new(Op::Writable, 9, 1);
         ring.poll_once(open.as_raw_fd(), libc::POLLOUT, ready);
         for (index, (stream, bytes)) in sends.iter().enumerate() {
@@ -394,7 +403,7 @@ mod tests {
     #[test]
     fn a_batch_of_sends_may_exceed_the_queue_sizes() {
         let (near, mut far) = UnixStream::pair().expect("cannot create a socket pair");
-        let mut ring = Uring::new().unwrap();
+        let Some(mut ring) = Uring::for_test() else { return };
         let count = 2 * COMPLETIONS as usize;
         for index in 0..count {
             ring.send(near.as_raw_fd(), b"x", Tag::new(Op::Send, index as u32, 1));
@@ -413,7 +422,7 @@ mod tests {
 
     #[test]
     fn enter_repeats_until_deferred_work_is_done() {
-        let mut ring = Uring::new().unwrap();
+        let Some(mut ring) = Uring::for_test() else { return };
         let pairs: Vec<_> = (0..COMPLETIONS_ENOUGH)
             .map(|_| UnixStream::pair().expect("cannot create a socket pair"))
             .collect();

@@ -17,7 +17,7 @@
 //! ```
 //!
 //! With `ringwise = { git = "…" }` as the only dependency, `cargo run` starts the server (connect with `nc 127.0.0.1
-//! 6500`), and `cargo test` runs the simulation. The runtime needs Linux 6.1 or newer.
+//! 6500`), and `cargo test` runs the simulation. The runtime needs Linux.
 //!
 //! # Next steps
 //!

@@ -40,8 +40,8 @@ impl Tested {
 }
 
 fn on_both_drivers(test: impl Fn(&mut Tested)) {
-    let rings = [Ring::Uring(Uring::new().unwrap()), Ring::Epoll(Epoll::new().unwrap().into())];
-    for ring in rings {
+    let epoll = Ring::Epoll(Epoll::new().unwrap().into());
+    for ring in Uring::for_test().map(Ring::Uring).into_iter().chain([epoll]) {
         println!("with epoll: {}", ring.is_epoll());
         let buffers = ReceiveBuffers::new(BUFFERS, BUFFER_BYTES).unwrap();
         if let Ring::Uring(uring) = &ring {

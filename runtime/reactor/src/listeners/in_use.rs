@@ -133,6 +133,9 @@ mod tests {
 
     #[test]
     fn listener_that_only_an_io_uring_holds_is_not_live() {
+        if crate::io_uring::Uring::for_test().is_none() {
+            return;
+        }
         for address in ["127.0.0.1:0", "[::1]:0"] {
             let listener = TcpListener::bind(address).unwrap();
             let at = listener.local_addr().unwrap();

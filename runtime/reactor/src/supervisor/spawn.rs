@@ -9,6 +9,7 @@ use super::isolation::{
 };
 use super::memory::MemoryLimit;
 use super::process_tree;
+use crate::driver;
 use crate::syscall::{check, limit_of};
 use machine::child_options::{self, DIRECTORY, DISCARD, NEEDS_RESTART, OUTPUT, PREPARED, USER};
 use machine::{ChildId, Command, Limit, PipeKind};
@@ -28,6 +29,8 @@ const SIGNAL_MAX: libc::c_int = 64;
 #[derive(Debug)]
 pub(super) struct ChildDefaults {
     env: Vec<(&'static str, OsString)>,
+    /// The path of this program. A child that runs it, such as a node or a worker, inherits the choice of the I/O driver.
+    own_program: Option<PathBuf>,
     files: libc::rlimit,
     /// The PATH for children that run under their own user IDs.
     open_path: OsString,
@@ -42,7 +45,8 @@ impl ChildDefaults {
         let env = names.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))).collect();
         let path = std::env::var_os("PATH").unwrap_or_default();
         let open_path = if isolation.has_users() { world_accessible_path(&path) } else { path };
-        Ok(Self { env, files: limit_of(libc::RLIMIT_NOFILE)?, open_path, isolation, isolated: 0 })
+        let own_program = std::env::current_exe().ok();
+        Ok(Self { env, own_program, files: limit_of(libc::RLIMIT_NOFILE)?, open_path, isolation, isolated: 0 })
     }
 }
 
@@ -159,6 +163,9 @@ fn prepare(
     let mut prepared = std::process::Command::new(&*command.program);
     prepared.args(command.args.iter().map(|arg| argument(arg, command, &place))).env_clear();
     prepared.envs(defaults.env.iter().map(|(name, value)| (name, value)));
+    if defaults.own_program.as_deref() == Some(Path::new(&*command.program)) {
+        prepared.envs(std::env::var_os(driver::VARIABLE).map(|choice| (driver::VARIABLE, choice)));
+    }
     let user = child_options::get(command, USER);
     let has_tree = place.isolation.is_some();
     if let Some(dir) = place.dir.as_ref().filter(|_| user.is_none() || has_tree) {
