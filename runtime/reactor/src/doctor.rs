@@ -353,7 +353,10 @@ mod tests {
     #[test]
     fn examines_the_real_machine() {
         let names: Vec<_> = examine(&NEEDS).into_iter().map(|finding| finding.name).collect();
-        assert_eq!(names, ["kernel", "io_uring", "locked memory", "open files", "cores"]);
+        let has_rings = Uring::for_test().is_some() && !matches!(Driver::demanded(), Ok(Some(Driver::Epoll)));
+        let mut expected = vec!["kernel", "io_uring", "locked memory", "open files", "cores"];
+        expected.retain(|name| has_rings || *name != "locked memory");
+        assert_eq!(names, expected);
         let facts = Facts::gather();
         assert!(!facts.release.is_empty() && !facts.cores.is_empty() && facts.open_files > 0);
         let fatal = require(&Needs { cores: usize::MAX >> 20, open_files: 1 }).unwrap_err();

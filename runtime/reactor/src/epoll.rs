@@ -22,8 +22,9 @@ use std::io;
 use std::os::fd::RawFd;
 use std::time::Duration;
 
-/// A turn tries each ready call once. If fewer calls than this are ready, it repeats those that have more input.
-const ATTEMPTS_MIN: usize = 8;
+/// A turn tries each ready call once. If these calls would receive less than this, it repeats those that have more input. Much more
+/// would leave the CPU's cache before the service handles it.
+const TURN_BYTES_MIN: usize = 128 * 1024;
 /// A listener accepts up to this many connections before the next ready descriptor has its turn.
 const ACCEPTS_MAX: usize = 16;
 /// The interval between attempts to connect to a Unix socket whose backlog is full. No event reports that it has room again.
@@ -220,7 +221,9 @@ impl Epoll {
         buffers: &mut ReceiveBuffers,
     ) {
         let had_buffers = buffers.has_free();
-        for _ in 0..self.ready.len().min(most.saturating_sub(self.completed.len())).max(ATTEMPTS_MIN) {
+        let attempts_min =
+            buffers.last_free().map_or(1, |(_, buffer)| TURN_BYTES_MIN.div_ceil(buffer.len()).min(most));
+        for _ in 0..self.ready.len().min(most.saturating_sub(self.completed.len())).max(attempts_min) {
             if had_buffers && !buffers.has_free() {
                 // The buffers of this turn normally return before the next one, so the other receives wait instead of failing.
                 buffers.publish(self.ready.len());

@@ -59,7 +59,9 @@ impl Call {
                 // SAFETY: no memory is passed.
                 let accepted = unsafe { libc::accept4(fd, null_mut(), null_mut(), libc::SOCK_CLOEXEC) };
                 match result_or_errno(accepted as isize) {
-                    result @ 0.. => Attempt::Progressed { result, buffer: None, is_drained: false },
+                    result @ 0.. => {
+                        Attempt::Progressed { result, buffer: None, is_drained: has_empty_backlog(fd) }
+                    }
                     error => ended_unless_blocked(error),
                 }
             }
@@ -90,6 +92,13 @@ impl Call {
             }
         }
     }
+}
+
+/// This is cheaper than an `accept` that fails, for which the kernel creates and destroys a socket.
+fn has_empty_backlog(fd: RawFd) -> bool {
+    let mut listener = libc::pollfd { fd, events: libc::POLLIN, revents: 0 };
+    // SAFETY: the kernel accesses only `listener`.
+    unsafe { libc::poll(&raw mut listener, 1, 0) == 0 }
 }
 
 fn ended_unless_blocked(result: i32) -> Attempt {

@@ -46,7 +46,14 @@ impl ChildDefaults {
         let path = std::env::var_os("PATH").unwrap_or_default();
         let open_path = if isolation.has_users() { world_accessible_path(&path) } else { path };
         let own_program = std::env::current_exe().ok();
-        Ok(Self { env, own_program, files: limit_of(libc::RLIMIT_NOFILE)?, open_path, isolation, isolated: 0 })
+        Ok(Self {
+            env,
+            own_program,
+            files: limit_of(libc::RLIMIT_NOFILE)?,
+            open_path,
+            isolation,
+            isolated: 0,
+        })
     }
 }
 
