@@ -16,6 +16,7 @@ from support.process_tree import descendants
 from support.processes import Process, ready
 from support.programs import DHT, ROOT, WAVES
 from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
 from support.without_io_uring import EPOLL_PWAIT2, IO_URING_SETUP, refuse
 
 UNDER_FILTER = [sys.executable, "-P", without_io_uring.__file__]
@@ -59,16 +60,16 @@ def test_a_demand_for_io_uring_prevents_the_fallback():
     assert run("env", "RINGWISE_IO=kqueue", DHT, "serve", "--port", "0").returncode == 2
 
 
+def uses_epoll(pid):
+    return any("eventpoll" in os.path.realpath(path) for path in Path(f"/proc/{pid}/fd").iterdir())
+
+
 def test_child_nodes_inherit_a_demand_for_epoll(monkeypatch):
     monkeypatch.setenv("RINGWISE_IO", "epoll")
-    command = [WAVES, "up", "--port", "0", "--units", "3"]
+    command = [WAVES, "up", "--port", "0", "--units", "3", "--processes"]
     with Process(command, stdout=subprocess.PIPE, text=True) as server, server.stdout:
         ready(server, "waves")
-        children = descendants(server.pid)
-        assert len(children) > 3
-        for child in children:
-            files = [str(path.resolve()) for path in Path(f"/proc/{child}/fd").iterdir()]
-            assert not [file for file in files if "io_uring" in file]
+        until(lambda: sum(map(uses_epoll, descendants(server.pid))) == 3, "three nodes to use epoll")
 
 
 def test_every_program_passes_its_quick_tests(tmp_path):
