@@ -341,7 +341,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     // Load Redis's data files only after binding the ports. If a Redis server with the same redis.conf is still running, binding
     // fails, so files that are still in use are not loaded.
     let redis_files = RedisFiles::new(args.redis.redis_files.as_deref(), common.data.as_deref());
-    let converted = redis_files.load(plan.node, &plan.config.base, args.replication.joins())?;
+    let converted = redis_files.load(plan.node, &plan.config)?;
     plan.config.replication.iter_mut().for_each(|config| config.has_converted_data = converted.is_some());
     let temporary = converted.and_then(|converted| converted.temporary);
     plan.data = common.data.clone().or_else(|| Some(temporary.as_ref()?.path().to_owned()));

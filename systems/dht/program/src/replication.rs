@@ -82,7 +82,7 @@ impl ReplicationOptions {
         self.key_file.is_some()
     }
 
-    pub(super) fn joins(&self) -> bool {
+    fn joins(&self) -> bool {
         !self.join.is_empty()
     }
 

@@ -8,10 +8,13 @@
 //! snapshot or an export needs no replay, and is streamed.
 
 mod command;
+mod conversion;
+mod fingerprints;
 pub(crate) mod first_start;
 mod input;
 mod manifest;
 mod reader;
+mod redis_files;
 mod replay;
 mod report;
 mod source;

@@ -1,30 +1,26 @@
-//! When the server first starts with a redis.conf, it loads the files that Redis would load.
+//! When the server first starts in a directory with the files of Redis, it loads them or refuses to start.
 //!
 //! Those files are converted into the first snapshot of the data directory before the server starts, so clients never see partial
 //! data. Redis's files are not modified. Once the server has run with this data directory, Redis's files are never loaded again.
 
-use super::input::{self, InputFile};
-use super::report::Report;
-use super::source::Source;
+use super::conversion::convert;
+use super::fingerprints::{Comparison, Fingerprints};
+use super::redis_files::{FileSettings, RedisFile};
 use cli::process::logs::{self, Level};
-use dht::Config;
-use dht::import::SnapshotWriter;
-use machine::NodeId;
+use dht::{FullConfig, Replication};
+use machine::{Address, NodeId};
 use reactor::{ExitError, FirstSnapshot};
-use std::path::{Path, PathBuf};
-use std::sync::mpsc::{self, SyncSender};
-use std::thread;
+use std::net::{SocketAddr, ToSocketAddrs as _, UdpSocket};
+use std::path::Path;
 use tempfile::TempDir;
-
-/// The most parts of the snapshot that wait to be written.
-const QUEUED_PARTS_MAX: usize = 64;
 
 /// The files in which Redis keeps its data.
 pub(crate) struct RedisFiles<'a> {
-    /// The settings of the redis.conf, as lines of `NAME VALUE`. It is `None` if the server has no redis.conf.
-    settings: Option<&'a str>,
+    settings: FileSettings<'a>,
     /// The data directory of dht.
     data: Option<&'a Path>,
+    /// An option can override the `dir` of a redis.conf, so these are the files of the data directory, and then those of `dir`.
+    found: Vec<RedisFile>,
 }
 
 /// The result of loading Redis's files.
@@ -35,196 +31,147 @@ pub(crate) struct Converted {
 
 impl<'a> RedisFiles<'a> {
     pub(crate) fn new(settings: Option<&'a str>, data: Option<&'a Path>) -> Self {
-        Self { settings, data }
+        let settings = FileSettings(settings);
+        let directories = data.into_iter().chain(settings.directory());
+        let found = directories.flat_map(|directory| RedisFile::find(directory, settings)).collect();
+        Self { settings, data, found }
     }
 
-    /// Loads Redis's files if the server is starting for the first time, and otherwise warns that they are not loaded.
+    /// Loads Redis's files if the server is starting for the first time, and otherwise warns that they are not loaded. A server without a
+    /// data directory loads the files at every start-up, as Redis does. Returns `None` if nothing was loaded.
     ///
-    /// A server without a data directory loads the files at every start-up, as Redis does. If `joins` is true, nothing is loaded,
-    /// because the node gets its data from the cluster that it joins. Returns `None` if nothing was loaded.
-    pub(crate) fn load(
-        &self,
-        node: NodeId,
-        config: &Config,
-        joins: bool,
-    ) -> Result<Option<Converted>, ExitError> {
-        let Some(path) =
-            self.current().filter(|_| self.settings.is_some() && config.nodes.is_empty() && !joins)
-        else {
-            self.warn(match self.settings {
-                _ if joins => "a node with --join gets its data from the cluster",
-                None => "the server has no redis.conf",
-                Some(_) if config.nodes.is_empty() => "Redis would not load it with this value of appendonly",
-                Some(_) => "the keys are divided among several nodes",
-            });
+    /// # Errors
+    /// Status 5 if the files cannot be loaded completely, or if Redis has written to the data directory since the first start.
+    pub(crate) fn load(&self, node: NodeId, config: &FullConfig) -> Result<Option<Converted>, ExitError> {
+        if self.found.is_empty() {
+            // A server in Redis's place records that it has found nothing, so that it notices files that appear later.
+            if let (Some(data), Some(_)) = (self.data, self.settings.0) {
+                self.check_unchanged(data, config)?;
+            }
             return Ok(None);
-        };
-        let no_directory = |error| {
-            ExitError::unreadable(format!("cannot create a temporary directory (set TMPDIR): {error}"))
-        };
-        let temporary =
-            self.data.is_none().then(|| TempDir::with_prefix("dht-")).transpose().map_err(no_directory)?;
-        let data =
-            self.data.or(temporary.as_ref().map(TempDir::path)).expect("there is one of the two directories");
+        }
+        if config.replication.as_ref().is_some_and(|replication| !may_create_cluster(replication)) {
+            self.warn("a node with --join gets its data from the cluster");
+            return Ok(None);
+        }
+        match self.data {
+            Some(data) => Ok(self.load_into(data, node, config)?.then_some(Converted { temporary: None })),
+            None if self.settings.directory().is_some_and(|directory| self.has_newer_data(directory)) => {
+                self.warn("dht has stored newer data beside it, which it reads only with persistence on");
+                Ok(None)
+            }
+            None => {
+                let temporary = TempDir::with_prefix("dht-").map_err(|error| {
+                    ExitError::unreadable(format!(
+                        "cannot create a temporary directory for loading {} (set TMPDIR): {error}",
+                        self.found[0].path().display()
+                    ))
+                })?;
+                self.load_into(temporary.path(), node, config)?;
+                Ok(Some(Converted { temporary: Some(temporary) }))
+            }
+        }
+    }
+
+    /// Returns false if the server has already run with the directory `data`.
+    fn load_into(&self, data: &Path, node: NodeId, config: &FullConfig) -> Result<bool, ExitError> {
         let begin = || FirstSnapshot::begin(data, node, "dht", dht::LOG_VERSION);
         let Some(snapshot) = begin()? else {
+            self.check_unchanged(data, config)?;
             self.warn("dht has already run with this data directory");
-            return Ok(None);
+            return Ok(false);
         };
-        let shown = path.display();
+        let file = RedisFile::choose(&self.found, self.settings)?;
+        let shown = file.path().display();
+        if !config.base.nodes.is_empty() {
+            return Err(ExitError::unreadable(format!(
+                "{shown} cannot be loaded, because the keys are divided among several nodes: move the files of Redis \
+                 away, and load them with `dht import`"
+            )));
+        }
         logs::say(Level::Info, &format!("loading the Redis data in {shown}"));
-        let count = self.convert(&path, snapshot, begin, config).map_err(|error| {
+        // The fingerprints are taken first, so that the next start notices a Redis that was still writing.
+        let fingerprints = self.fingerprints(data);
+        let count = convert(file, self.settings, snapshot, begin, &config.base).map_err(|error| {
             ExitError::unreadable(format!(
                 "{}. Nothing was loaded. Correct this and start again, or move the files of Redis away to start without \
                  keys. If the files are intact, `dht import` can then load the keys that dht supports",
                 error.sentence
             ))
         })?;
+        fingerprints
+            .record(data)
+            .map_err(|error| ExitError::unreadable(format!("cannot write to {}: {error}", data.display())))?;
         logs::say(Level::Info, &format!("loaded {count} keys from {shown}, which is left unchanged"));
-        Ok(Some(Converted { temporary }))
+        Ok(true)
     }
 
-    /// Writes the snapshot, and returns the number of its keys. `begin` begins the snapshot again.
-    fn convert(
-        &self,
-        path: &Path,
-        mut snapshot: FirstSnapshot,
-        begin: impl Fn() -> Result<Option<FirstSnapshot>, ExitError>,
-        config: &Config,
-    ) -> Result<u64, ExitError> {
-        // Nearly every dump has only keys and is intact, so it is first converted in one pass. The general way then reports any problem.
-        if !self.is("appendonly", "yes") {
-            let source = Source::OnlyKeys(self.open(path)?);
-            if let Ok(count) = Self::write(source, path, snapshot, Report::silent(), config) {
-                return Ok(count);
+    /// Fails if Redis has written to `data` since the first start. Each server may then have writes that the other lacks, so the operator
+    /// must choose.
+    fn check_unchanged(&self, data: &Path, config: &FullConfig) -> Result<(), ExitError> {
+        let fingerprints = self.fingerprints(data);
+        match fingerprints.compare(data) {
+            Comparison::Unchanged => {}
+            // A full disk must not prevent a restart. The next start tries again.
+            Comparison::NoRecord => drop(fingerprints.record(data)),
+            // The files of one node cannot replace the data of a cluster, and the cluster needs the node.
+            Comparison::Changed(path) if config.replication.is_some() || !config.base.nodes.is_empty() => {
+                logs::say(Level::Warn, &format!("{} was written after dht's first start", path.display()));
             }
-            snapshot = begin()?
-                .ok_or_else(|| ExitError::unreadable("another process has used the data directory"))?;
-        }
-        let mut report = Report::logged();
-        let truncation_hint =
-            self.is("aof-load-truncated", "no").then_some("`aof-load-truncated yes` loads the complete part");
-        let source = Source::verify(self.open(path)?, truncation_hint, &mut report)?;
-        Self::write(source, path, snapshot, report, config)
-    }
-
-    /// Encodes the keys on this thread, and writes them on another.
-    fn write(
-        source: Source,
-        path: &Path,
-        mut snapshot: FirstSnapshot,
-        report: Report,
-        config: &Config,
-    ) -> Result<u64, ExitError> {
-        let (parts, received) = mpsc::sync_channel::<Vec<u8>>(QUEUED_PARTS_MAX);
-        let (count, written) = thread::scope(|scope| {
-            let writing = scope.spawn(|| received.into_iter().try_for_each(|part| snapshot.write(&part)));
-            (Self::encode(source, path, parts, report, config), writing.join())
-        });
-        written.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-        count.and_then(|count| snapshot.commit().map(|()| count))
-    }
-
-    fn encode(
-        source: Source,
-        path: &Path,
-        parts: SyncSender<Vec<u8>>,
-        mut report: Report,
-        config: &Config,
-    ) -> Result<u64, ExitError> {
-        let mut writer = SnapshotWriter::default();
-        source.libraries().iter().for_each(|library| writer.add_library(library));
-        // The writing thread stops only because of an error, which replaces this one.
-        let send = |part: &[u8]| {
-            parts.send(part.to_vec()).map_err(|_| ExitError::unreadable("the snapshot was not written"))
-        };
-        let mut written = Ok(());
-        source.each_key(|loaded| {
-            match report.count_if_missing(loaded) {
-                Some(key) if key.database >= config.limits.databases.into() => {
-                    report.leave_out(key.name(), &format!("keys of database {}", key.database));
-                }
-                Some(key) if key.name().len() > config.limits.key_max => {
-                    report.leave_out(key.name(), "keys whose name is too long")
-                }
-                Some(key) => {
-                    report.imported += 1;
-                    writer.add(&key, |part| written = send(part));
-                }
-                None => {}
+            Comparison::Changed(path) => {
+                return Err(ExitError::unreadable(format!(
+                    "{} was written after dht's first start, so Redis and dht have different data: to load Redis's \
+                     data, move {} away; to keep dht's data, move the files of Redis away",
+                    path.display(),
+                    data.join("era-*").display()
+                )));
             }
-            written.clone()
-        })?;
-        let problems = report.problems();
-        if !problems.is_empty() {
-            let sentence = format!(
-                "dht cannot hold all data of {}: it read {} keys{problems}",
-                path.display(),
-                report.imported
-            );
-            return Err(ExitError::unreadable(sentence));
         }
-        writer.flush(|part| written = send(part));
-        written.map(|()| report.imported)
+        Ok(())
     }
 
-    fn open(&self, path: &Path) -> Result<Vec<InputFile>, ExitError> {
-        if path.extension().is_some_and(|extension| extension == "manifest") {
-            return input::read_manifest(path)?.iter().map(|part| input::open_file(part)).collect();
-        }
-        match input::open_file(path)? {
-            // An empty snapshot is an error. An empty append-only file is valid, because it stays empty until the first write.
-            file if file.length == 0 && !self.is("appendonly", "yes") => {
-                Err(ExitError::unreadable(format!("{} is empty", file.name)))
-            }
-            file => Ok(vec![file]),
-        }
+    /// Whether dht has loaded these files of Redis before, and has stored its own data beside them.
+    fn has_newer_data(&self, directory: &Path) -> bool {
+        let mut entries = directory.read_dir().into_iter().flatten().flatten();
+        matches!(self.fingerprints(directory).compare(directory), Comparison::Unchanged)
+            && entries.any(|entry| entry.file_name().as_encoded_bytes().starts_with(b"era-"))
     }
 
-    /// Returns the file that Redis would load, if it exists.
-    fn current(&self) -> Option<PathBuf> {
-        let [snapshot, logs @ ..] = self.names();
-        if self.is("appendonly", "yes") { self.find(&logs).next() } else { self.find(&[snapshot]).next() }
-    }
-
-    /// Returns the paths of the snapshot and of the manifest, followed by the two possible paths of Redis 6's single append-only file. That
-    /// file has a second path because Redis 7 moves it into the directory of the manifest.
-    fn names(&self) -> [PathBuf; 4] {
-        let directory = Path::new(self.get("appenddirname").unwrap_or("appendonlydir"));
-        let log = self.get("appendfilename").unwrap_or("appendonly.aof");
-        let snapshot = self.get("dbfilename").unwrap_or("dump.rdb");
-        [snapshot.into(), directory.join(format!("{log}.manifest")), log.into(), directory.join(log)]
-    }
-
-    /// Returns the paths of the files in `names` that exist. A command-line option can override the `dir` of the redis.conf, so
-    /// both that `dir` and dht's data directory are searched.
-    fn find<'s>(&'s self, names: &'s [PathBuf]) -> impl Iterator<Item = PathBuf> + 's {
-        let configured = self.settings.map(|_| Path::new(self.get("dir").unwrap_or(".")));
-        let paths = self
-            .data
-            .into_iter()
-            .chain(configured)
-            .flat_map(move |directory| names.iter().map(|name| directory.join(name)));
-        // A file that cannot be examined counts as present, so that reading it reports the reason.
-        paths.filter(|path| path.try_exists().unwrap_or(true))
+    /// Only the files of one directory count, because Redis may go on running in another.
+    fn fingerprints(&self, directory: &Path) -> Fingerprints {
+        Fingerprints::of(&RedisFile::find(directory, self.settings))
     }
 
     fn warn(&self, reason: &str) {
-        if let Some(path) = self.current().or_else(|| self.find(&self.names()).next()) {
-            let path = path.display();
-            let warning = format!(
-                "the Redis data in {path} is NOT loaded, because {reason}: move it away, and if you still need its keys, load \
-                 them with `dht import`"
-            );
-            logs::say(Level::Warn, &warning);
+        let warning = format!(
+            "the Redis data in {} is NOT loaded, because {reason}: move it away, and if you still need its keys, load them \
+             with `dht import`",
+            self.found[0].path().display()
+        );
+        logs::say(Level::Warn, &warning);
+    }
+}
+
+/// Whether the node has no `--join`, or one that may name the node itself. Such a node must load the files, or its new cluster would be
+/// empty. In doubt the answer is true, which is safe because a node with data refuses to join an existing cluster.
+fn may_create_cluster(config: &Replication) -> bool {
+    let own = config.links;
+    // Only an address of this machine can be bound.
+    let is_own = |at: SocketAddr| {
+        at.ip() == own.ip() || (own.ip().is_unspecified() && UdpSocket::bind((at.ip(), 0)).is_ok())
+    };
+    let may_be_own = |seed: &Address| match seed {
+        Address::Ip(at) => {
+            at.port() == own.port() && (config.host.as_deref() == Some(&*at.ip().to_string()) || is_own(*at))
         }
-    }
-
-    fn get(&self, name: &str) -> Option<&'a str> {
-        self.settings?.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))
-    }
-
-    fn is(&self, name: &str, value: &str) -> bool {
-        self.get(name).is_some_and(|found| found.eq_ignore_ascii_case(value))
-    }
+        Address::Name(name, port) => {
+            *port == own.port()
+                && (config.host.as_ref() == Some(name)
+                    || (&**name, *port)
+                        .to_socket_addrs()
+                        .map_or(config.join.len() > 1, |mut all| all.any(is_own)))
+        }
+        Address::Unix(_) => false,
+    };
+    config.join.is_empty() || config.join.iter().any(may_be_own)
 }

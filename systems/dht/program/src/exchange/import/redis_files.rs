@@ -1,0 +1,113 @@
+//! Finds the data files of Redis, and chooses between the snapshot and the append-only file.
+
+use super::input;
+use cli::process::logs::{self, Level};
+use reactor::ExitError;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+/// The settings of Redis that concern its files, as lines of `NAME VALUE`. `None` means that the server has only dht's own options.
+#[derive(Clone, Copy)]
+pub(super) struct FileSettings<'a>(pub(super) Option<&'a str>);
+
+impl<'a> FileSettings<'a> {
+    fn get(self, name: &str) -> Option<&'a str> {
+        self.0?.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))
+    }
+
+    pub(super) fn is(self, name: &str, value: &str) -> bool {
+        self.get(name).is_some_and(|found| found.eq_ignore_ascii_case(value))
+    }
+
+    /// Returns the directory in which Redis would keep its files.
+    pub(super) fn directory(self) -> Option<&'a Path> {
+        self.0.map(|_| Path::new(self.get("dir").unwrap_or(".")))
+    }
+}
+
+/// A complete copy of Redis's data.
+pub(super) enum RedisFile {
+    Snapshot(PathBuf),
+    /// The manifest of a multi-part append-only file.
+    Manifest(PathBuf),
+    /// The append-only file of Redis 6 or earlier.
+    SingleLog(PathBuf),
+}
+
+impl RedisFile {
+    /// Returns the append-only file and the snapshot of a directory, as far as they exist.
+    pub(super) fn find(directory: &Path, settings: FileSettings<'_>) -> Vec<Self> {
+        let logs = directory.join(settings.get("appenddirname").unwrap_or("appendonlydir"));
+        let name = settings.get("appendfilename").unwrap_or("appendonly.aof");
+        let manifest = || Self::Manifest(logs.join(format!("{name}.manifest")));
+        // Redis 7 moves a single file into the directory of the manifest.
+        let candidates =
+            [manifest(), Self::SingleLog(directory.join(name)), Self::SingleLog(logs.join(name))];
+        let log = candidates.into_iter().find(Self::exists).or_else(|| {
+            // Parts that have lost their manifest still hold data. Loading them fails and names the manifest.
+            let mut entries = logs.read_dir().ok()?.flatten();
+            entries
+                .any(|entry| entry.file_name().to_string_lossy().starts_with(&format!("{name}.")))
+                .then(manifest)
+        });
+        let snapshot = Self::Snapshot(directory.join(settings.get("dbfilename").unwrap_or("dump.rdb")));
+        log.into_iter().chain(snapshot.exists().then_some(snapshot)).collect()
+    }
+
+    /// Returns the file that Redis would load. `found` must not be empty.
+    ///
+    /// # Errors
+    /// Status 5 if an append-only file may or may not be outdated. Redis leaves that file behind when `appendonly` is turned off.
+    pub(super) fn choose<'f>(found: &'f [Self], settings: FileSettings<'_>) -> Result<&'f Self, ExitError> {
+        let snapshot = found.iter().find(|file| file.is_snapshot());
+        let log = found.iter().find(|file| !file.is_snapshot());
+        let appends =
+            settings.0.map(|_| settings.is("appendonly", "yes") || settings.is("appendonly", "true"));
+        match (snapshot, log, appends) {
+            // Redis would have created an append-only file if it had ever run with this setting, so the snapshot is current.
+            (Some(snapshot), None, Some(true)) => {
+                logs::say(Level::Warn, "Redis has left no append-only file, so its snapshot is loaded");
+                Ok(snapshot)
+            }
+            (_, Some(file), Some(true))
+            | (Some(file), _, Some(false))
+            | (Some(file), None, None)
+            | (None, Some(file), None) => Ok(file),
+            (Some(snapshot), Some(log), None) => Err(ExitError::unreadable(format!(
+                "Redis has left both {} and {}: pass `--appendonly yes` or `--appendonly no`, as Redis had it, or move \
+                 the outdated one away",
+                snapshot.path().display(),
+                log.path().display()
+            ))),
+            (None, Some(log), Some(false)) => Err(ExitError::unreadable(format!(
+                "Redis has left {} and no snapshot: set `appendonly yes` to load it, or move the append-only files \
+                 away to start without keys",
+                log.path().display()
+            ))),
+            (None, None, _) => unreachable!("the caller has found a file"),
+        }
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        let (Self::Snapshot(path) | Self::Manifest(path) | Self::SingleLog(path)) = self;
+        path
+    }
+
+    pub(super) fn is_snapshot(&self) -> bool {
+        matches!(self, Self::Snapshot(_))
+    }
+
+    /// Returns the files that hold the data, in the order in which they must be read.
+    pub(super) fn parts(&self) -> Result<Vec<PathBuf>, ExitError> {
+        match self {
+            Self::Manifest(path) => input::read_manifest(path),
+            Self::Snapshot(path) | Self::SingleLog(path) => Ok(vec![path.clone()]),
+        }
+    }
+
+    /// A broken link, or a file that cannot be examined, counts as present, so that reading it reports the reason.
+    fn exists(&self) -> bool {
+        let error = self.path().symlink_metadata().err().map(|error| error.kind());
+        !matches!(error, Some(ErrorKind::NotFound | ErrorKind::NotADirectory))
+    }
+}

@@ -1,0 +1,170 @@
+"""Beside the files of Redis, dht serves all their data or refuses to start. test_redis_conf.py covers other file names."""
+
+import json
+import os
+import shutil
+import subprocess
+
+import pytest
+from support.ports import free_ports
+from support.processes import Process
+from support.programs import DHT
+from support.redis_server import Redis
+from support.timeouts import WAIT_SECONDS_MAX
+from support.waiting import until
+
+from dht.cluster.replicas import ask
+from dht.server import Server
+
+LOG = b"*3\r\n$3\r\nSET\r\n$3\r\nkey\r\n$6\r\nlogged\r\n"
+HEADER, KEY, END = b"REDIS0009", b"\x00\x03key\x05saved", b"\xff" + bytes(8)
+MODULE_KEY = b"\x07\x04json\x81" + bytes(8) + b"\x00"
+SNAPSHOT = {"dump.rdb": HEADER + KEY + END}
+MANIFEST = {"appendonlydir/appendonly.aof.manifest": b"file appendonly.aof.1.incr.aof seq 1 type i\n"}
+PART = {"appendonlydir/appendonly.aof.1.incr.aof": LOG}
+
+
+def write(folder, files):
+    for name, content in files.items():
+        (folder / name).parent.mkdir(exist_ok=True)
+        (folder / name).write_bytes(content)
+
+
+def serve(folder, conf=None, *options, port=0):
+    """Returns a server for `folder`. Without `conf`, it has no settings of Redis."""
+    if conf:
+        (folder / "redis.conf").write_text(f"dir .\n{conf}\n")
+    storage = ("--config", "redis.conf") if conf else ("--data", ".")
+    return Server("--log-segment", "64kb", *storage, *options, cwd=folder, port=port)
+
+
+def spawn(server):
+    return Process([*server.program, *server.options], cwd=server.cwd)
+
+
+def refusal(server):
+    process = spawn(server)
+    until(lambda: process.poll() is not None or "READY" in process.logged(), "the end of the start-up")
+    assert process.poll() == 5, process.logged()
+    return process.logged()
+
+
+def reply(server, request="GET key"):
+    with server:
+        return ask(server.resp, *request.split())
+
+
+@pytest.mark.parametrize(
+    "files, conf, expected",
+    [
+        (SNAPSHOT, None, b"saved"),
+        (SNAPSHOT, "appendonly yes", b"saved"),
+        (MANIFEST | PART, None, b"logged"),
+        ({"appendonly.aof": LOG + LOG[:-3]}, None, b"logged"),
+        (SNAPSHOT | {"appendonly.aof": HEADER + KEY + END + LOG}, "appendonly yes", b"logged"),
+    ],
+)
+def test_the_files_are_loaded_once_and_left_unchanged(tmp_path, files, conf, expected):
+    write(tmp_path, files)
+    with serve(tmp_path, conf) as server:
+        assert ask(server.resp, "GET", "key") == expected
+        assert ask(server.resp, "FLUSHALL") == b"OK"
+    assert reply(server) is None
+    assert {name: (tmp_path / name).read_bytes() for name in files} == files
+
+
+@pytest.mark.parametrize(
+    "files, conf, message",
+    [
+        (SNAPSHOT | MANIFEST | PART, None, "has left both"),
+        (MANIFEST | PART, "appendonly no", "and no snapshot"),
+        (MANIFEST | PART, 'save ""', "and no snapshot"),
+        (SNAPSHOT | PART, "appendonly yes", "manifest: No such file"),
+        (MANIFEST, None, "incr.aof: No such file"),
+        ({"appendonly.aof": LOG + b"damage" + LOG}, None, "cannot be read at byte"),
+        ({"dump.rdb": b""}, "appendonly yes", "is empty"),
+        ({"dump.rdb": HEADER + KEY}, None, "is truncated"),
+        ({"dump.rdb/file": b""}, None, "Is a directory"),
+        ({"dump.rdb": HEADER + KEY + MODULE_KEY + END}, None, "values of the module"),
+        ({"dump.rdb": HEADER + KEY + b"\xfe\x10" + KEY + END}, None, "1 keys of database 16"),
+    ],
+)
+def test_every_start_fails_beside_files_that_cannot_be_loaded(tmp_path, files, conf, message):
+    write(tmp_path, files)
+    for _ in range(2):
+        assert message in refusal(serve(tmp_path, conf))
+
+
+def test_a_load_that_is_killed_is_repeated(tmp_path):
+    # Reading a pipe blocks, so the kill arrives while the snapshot is unfinished.
+    os.mkfifo(tmp_path / "dump.rdb")
+    with spawn(serve(tmp_path)) as process:
+        until(lambda: "loading the Redis data" in process.logged(), "the load")
+        process.kill()
+    (tmp_path / "dump.rdb").unlink()
+    write(tmp_path, SNAPSHOT)
+    assert reply(serve(tmp_path)) == b"saved"
+
+
+@pytest.mark.parametrize("appendonly", ["yes", "no"])
+def test_the_operator_chooses_after_redis_has_run_again(tmp_path, appendonly):
+    def run_redis(value):
+        with Redis(dir=data, appendonly=appendonly, save="3600 1" if appendonly == "no" else "") as redis:
+            assert ask(redis.resp, "SET", "key", value) == b"OK"
+
+    data, copy, conf = tmp_path / "data", tmp_path / "copy", f"appendonly {appendonly}"
+    data.mkdir()
+    run_redis("old")
+    assert reply(serve(data, conf), "GETSET key dht") == b"old"
+    shutil.copytree(data, copy, copy_function=shutil.copy)
+    assert reply(serve(copy, conf)) == b"dht"
+    run_redis("new")
+    assert "written after dht's first start" in refusal(serve(data, conf))
+    for era in data.glob("era-*"):
+        shutil.rmtree(era)
+    for _ in range(2):
+        assert reply(serve(data, conf)) == b"new"
+
+
+def test_a_later_snapshot_stops_the_start_unless_it_is_a_backup_of_dht(tmp_path):
+    with serve(tmp_path, "save 60 1") as server, open(tmp_path / "dump.rdb", "wb") as backup:
+        command = [DHT, "export", "--rdb", server.keys["resp"]]
+        subprocess.run(command, stdout=backup, check=True, timeout=WAIT_SECONDS_MAX)
+        ask(server.resp, "SET", "key", "dht")
+    assert reply(server) == b"dht"
+    write(tmp_path, SNAPSHOT)
+    assert "written after dht's first start" in refusal(server)
+    (tmp_path / "dump.rdb").unlink()
+    assert reply(server) == b"dht"
+
+
+def test_turning_persistence_off_restores_no_deleted_key(tmp_path):
+    write(tmp_path, SNAPSHOT)
+    assert reply(serve(tmp_path, None, "--durability", "memory"), "GETDEL key") == b"saved"
+    assert reply(serve(tmp_path, None, "--durability", "memory")) is None
+    assert reply(serve(tmp_path, 'save ""')) is None
+
+
+def test_a_node_on_a_ring_refuses_the_files(tmp_path):
+    ports = free_ports(4)
+    nodes = {node: {"ip": "127.0.0.1", "port": ports[node], "resp": ports[2 + node]} for node in range(2)}
+    write(tmp_path, SNAPSHOT | {"nodes.json": json.dumps(nodes).encode()})
+    options = ["--nodes=nodes.json", "--placement=ring", "--core-port=0", "--metrics-port=0", "--id=0"]
+    assert "divided among several nodes" in refusal(serve(tmp_path, None, *options, port=None))
+
+
+def test_a_new_cluster_has_the_keys_and_a_later_node_ignores_its_files(tmp_path):
+    ports = free_ports(6)
+    seeds = ",".join(f"127.0.0.1:{ports[node]}@{ports[3 + node]}" for node in range(2))
+
+    def node(number, files):
+        folder = tmp_path / str(number)
+        folder.mkdir()
+        write(folder, files)
+        options = ["--key-file", tmp_path / "key", "--join", seeds, "--link-port", ports[3 + number]]
+        options += ["--frame-port=0", "--metrics-port=0", "--cluster-client-port=0"]
+        return serve(folder, None, *options, port=ports[number])
+
+    with node(0, {}), node(1, SNAPSHOT), node(2, {"appendonly.aof": LOG}) as last:
+        until(lambda: ask(last.resp, "GET", "key") == b"saved", "the key of the snapshot")
+        assert "is NOT loaded" in last.log()
