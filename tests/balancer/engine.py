@@ -21,6 +21,17 @@ from support.timeouts import WAIT_SECONDS_MAX
 from support.waiting import until
 
 NEEDED = [("dockerd", "docker.io"), ("docker", "docker.io"), ("iptables", "iptables"), ("ip", "iproute2")]
+# A seccomp profile that refuses io_uring, as Docker 25 and later do by default.
+NO_RING = {
+    "defaultAction": "SCMP_ACT_ALLOW",
+    "syscalls": [
+        {
+            "names": ["io_uring_setup", "io_uring_enter", "io_uring_register"],
+            "action": "SCMP_ACT_ERRNO",
+            "errnoRet": 1,
+        }
+    ],
+}
 
 
 class OverSocket(http.client.HTTPConnection):

@@ -12,7 +12,7 @@ import time
 
 import pytest
 
-from balancer.engine import Engine
+from balancer.engine import NO_RING, Engine
 from balancer.load import Load
 from balancer.releases import SHOP, new_site
 from balancer.server import Balancer
@@ -25,17 +25,6 @@ pytestmark = pytest.mark.usefixtures("own_network")
 
 PROFILE = ROOT / "scripts/container/seccomp.json"
 LABEL = "ringwise.balancer=ringwise"
-# As engines from 25 on have it, in what concerns us.
-NO_RING = {
-    "defaultAction": "SCMP_ACT_ALLOW",
-    "syscalls": [
-        {
-            "names": ["io_uring_setup", "io_uring_enter", "io_uring_register"],
-            "action": "SCMP_ACT_ERRNO",
-            "errnoRet": 1,
-        }
-    ],
-}
 
 
 @pytest.fixture(scope="module")
