@@ -95,6 +95,11 @@ def test_every_start_fails_beside_files_that_cannot_be_loaded(tmp_path, files, c
         assert message in refusal(serve(tmp_path, conf))
 
 
+def test_a_toml_file_names_and_chooses_the_files(tmp_path):
+    write(tmp_path, SNAPSHOT | {"old.aof": LOG, "dht.toml": b'appendonly = true\nappendfilename = "old.aof"'})
+    assert reply(serve(tmp_path, None, "--config", "dht.toml")) == b"logged"
+
+
 def test_a_load_that_is_killed_is_repeated(tmp_path):
     # Reading a pipe blocks, so the kill arrives while the snapshot is unfinished.
     os.mkfifo(tmp_path / "dump.rdb")

@@ -112,6 +112,9 @@ const CRITICAL: &[&str] = &[
 /// shows that the configuration came from a redis.conf.
 const REDIS_FILES: &str = "redis-files";
 
+/// The hidden option that holds the same settings if they come from a TOML file.
+const TOML_FILES: &str = "toml-redis-files";
+
 /// Settings for which Redis allows larger values than `dht` does, each with the maximum of `dht`. A larger value is reduced to that
 /// maximum.
 const MAXIMA: &[(&str, u64)] = &[
@@ -160,6 +163,12 @@ pub(super) fn options(
     let persistence = Persistence::read(&settings, is_redis_conf)?;
     let mut ignored = tls::apply(&mut settings, is_redis_conf)?;
     let mut options = Vec::new();
+    if !is_redis_conf
+        && is_option(TOML_FILES)
+        && FILE_SETTINGS.iter().any(|name| value_of(&settings, name).is_some())
+    {
+        options.push((TOML_FILES.to_owned(), file_settings(&settings)));
+    }
     for (name, value) in settings {
         let word = value.to_ascii_lowercase();
         let mut option = |name: &str, value: &str| options.push((name.to_owned(), value.to_owned()));
@@ -212,7 +221,7 @@ pub(super) fn options(
                 None => option(&name, &value),
             },
             REDIS_FILES => {}
-            _ if is_redis_conf && FILE_SETTINGS.contains(&&*name) => {}
+            _ if FILE_SETTINGS.contains(&&*name) => {}
             _ if is_without_option(&name) => ignored.push(name),
             _ if is_redis_conf => match CRITICAL.iter().find(|known| is_misspelling(&name, known)) {
                 Some(known) => return Err(format!("there is no setting {name}; did you mean {known}?")),
@@ -284,6 +293,13 @@ impl Persistence {
         };
         options.push(("durability".to_owned(), durability.to_owned()));
     }
+}
+
+/// Returns the [`FILE_SETTINGS`] as lines of `NAME VALUE`.
+fn file_settings(settings: &[Setting]) -> String {
+    FILE_SETTINGS
+        .map(|name| value_of(settings, name).map_or(String::new(), |value| format!("{name} {value}")))
+        .join("\n")
 }
 
 fn exceeded_maximum(name: &str, value: &str) -> Option<u64> {

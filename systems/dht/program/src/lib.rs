@@ -340,7 +340,11 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
     plan.cores = cores;
     // Load Redis's data files only after binding the ports. If a Redis server with the same redis.conf is still running, binding
     // fails, so files that are still in use are not loaded.
-    let redis_files = RedisFiles::new(args.redis.redis_files.as_deref(), common.data.as_deref());
+    let redis_files = RedisFiles::new(
+        args.redis.redis_files.as_deref(),
+        args.redis.toml_redis_files.as_deref(),
+        common.data.as_deref(),
+    );
     let converted = redis_files.load(plan.node, &plan.config)?;
     plan.config.replication.iter_mut().for_each(|config| config.has_converted_data = converted.is_some());
     let temporary = converted.and_then(|converted| converted.temporary);

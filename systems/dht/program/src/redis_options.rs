@@ -55,6 +55,9 @@ pub(super) struct RedisOptions {
     /// The settings of a redis.conf that determine where Redis keeps its data files, as lines of `NAME VALUE`
     #[arg(long, hide = true, value_name = "LINES")]
     pub(super) redis_files: Option<String>,
+    /// The same settings from a TOML file
+    #[arg(long, hide = true, value_name = "LINES")]
+    pub(super) toml_redis_files: Option<String>,
     /// The `rename-command` lines of a redis.conf, each as an array of two names
     #[arg(long, hide = true, value_name = "JSON")]
     renamed_commands: Option<String>,

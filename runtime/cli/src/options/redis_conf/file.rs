@@ -158,9 +158,7 @@ impl File {
         }
         // Use Redis's default limit, because data from Redis may contain values of up to this size.
         self.set_default("proto-max-bulk-len", "512mb");
-        let stored = super::FILE_SETTINGS
-            .map(|name| self.get(name).map_or(String::new(), |value| format!("{name} {value}")));
-        self.set(REDIS_FILES, stored.join("\n"));
+        self.set(REDIS_FILES, super::file_settings(&self.settings));
     }
 
     /// Resolves a relative path against `dir`, because Redis changes its working directory when it reads that setting.

@@ -33,8 +33,8 @@ pub(super) fn convert(
             begin()?.ok_or_else(|| ExitError::unreadable("another process has used the data directory"))?;
     }
     let mut report = Report::logged();
-    let truncation_hint =
-        settings.is("aof-load-truncated", "no").then_some("`aof-load-truncated yes` loads the complete part");
+    let truncation_hint = (settings.flag("aof-load-truncated") == Some(false))
+        .then_some("`aof-load-truncated yes` loads the complete part");
     let source = Source::verify(open(file)?, truncation_hint, &mut report)?;
     write(source, path, snapshot, report, config)
 }

@@ -30,8 +30,8 @@ pub(crate) struct Converted {
 }
 
 impl<'a> RedisFiles<'a> {
-    pub(crate) fn new(settings: Option<&'a str>, data: Option<&'a Path>) -> Self {
-        let settings = FileSettings(settings);
+    pub(crate) fn new(redis: Option<&'a str>, toml: Option<&'a str>, data: Option<&'a Path>) -> Self {
+        let settings = FileSettings { redis, toml };
         let directories = data.into_iter().chain(settings.directory());
         let found = directories.flat_map(|directory| RedisFile::find(directory, settings)).collect();
         Self { settings, data, found }
@@ -45,7 +45,7 @@ impl<'a> RedisFiles<'a> {
     pub(crate) fn load(&self, node: NodeId, config: &FullConfig) -> Result<Option<Converted>, ExitError> {
         if self.found.is_empty() {
             // A server in Redis's place records that it has found nothing, so that it notices files that appear later.
-            if let (Some(data), Some(_)) = (self.data, self.settings.0) {
+            if let (Some(data), Some(_)) = (self.data, self.settings.redis) {
                 self.check_unchanged(data, config)?;
             }
             return Ok(None);
@@ -78,7 +78,7 @@ impl<'a> RedisFiles<'a> {
         let begin = || FirstSnapshot::begin(data, node, "dht", dht::LOG_VERSION);
         let Some(snapshot) = begin()? else {
             self.check_unchanged(data, config)?;
-            self.warn("dht has already run with this data directory");
+            self.warn("dht uses its own data after its first start");
             return Ok(false);
         };
         let file = RedisFile::choose(&self.found, self.settings)?;
@@ -144,8 +144,8 @@ impl<'a> RedisFiles<'a> {
 
     fn warn(&self, reason: &str) {
         let warning = format!(
-            "the Redis data in {} is NOT loaded, because {reason}: move it away, and if you still need its keys, load them \
-             with `dht import`",
+            "the Redis data in {} is NOT loaded, because {reason}: you can move it away (`dht import` would \
+             overwrite current keys with its values)",
             self.found[0].path().display()
         );
         logs::say(Level::Warn, &warning);

@@ -1,27 +1,41 @@
 //! Finds the data files of Redis, and chooses between the snapshot and the append-only file.
 
 use super::input;
+use crate::redis_options::yes_or_no;
 use cli::process::logs::{self, Level};
 use reactor::ExitError;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-/// The settings of Redis that concern its files, as lines of `NAME VALUE`. `None` means that the server has only dht's own options.
+/// The settings of Redis that concern its files, as lines of `NAME VALUE`.
 #[derive(Clone, Copy)]
-pub(super) struct FileSettings<'a>(pub(super) Option<&'a str>);
+pub(super) struct FileSettings<'a> {
+    /// From a redis.conf or the command line of redis-server. With these, Redis's defaults apply to `dir` and `appendonly`.
+    pub(super) redis: Option<&'a str>,
+    pub(super) toml: Option<&'a str>,
+}
 
 impl<'a> FileSettings<'a> {
     fn get(self, name: &str) -> Option<&'a str> {
-        self.0?.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))
+        self.redis
+            .into_iter()
+            .chain(self.toml)
+            .flat_map(str::lines)
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))
     }
 
-    pub(super) fn is(self, name: &str, value: &str) -> bool {
-        self.get(name).is_some_and(|found| found.eq_ignore_ascii_case(value))
+    pub(super) fn flag(self, name: &str) -> Option<bool> {
+        yes_or_no(self.get(name)?).ok()
+    }
+
+    /// Returns whether Redis had `appendonly yes`, if that is known.
+    fn appends(self) -> Option<bool> {
+        self.flag("appendonly").or(self.redis.map(|_| false))
     }
 
     /// Returns the directory in which Redis would keep its files.
     pub(super) fn directory(self) -> Option<&'a Path> {
-        self.0.map(|_| Path::new(self.get("dir").unwrap_or(".")))
+        self.redis.map(|_| Path::new(self.get("dir").unwrap_or(".")))
     }
 }
 
@@ -61,8 +75,7 @@ impl RedisFile {
     pub(super) fn choose<'f>(found: &'f [Self], settings: FileSettings<'_>) -> Result<&'f Self, ExitError> {
         let snapshot = found.iter().find(|file| file.is_snapshot());
         let log = found.iter().find(|file| !file.is_snapshot());
-        let appends =
-            settings.0.map(|_| settings.is("appendonly", "yes") || settings.is("appendonly", "true"));
+        let appends = settings.appends();
         match (snapshot, log, appends) {
             // Redis would have created an append-only file if it had ever run with this setting, so the snapshot is current.
             (Some(snapshot), None, Some(true)) => {
