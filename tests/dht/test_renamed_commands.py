@@ -61,6 +61,13 @@ def test_a_replica_understands_the_names_of_its_primary():
         until(lambda: ask(server.resp, "GET", "a") == b"1", "the write")
 
 
+def test_the_first_start_understands_the_names_in_an_append_only_file(tmp_path):
+    with Redis(dir=tmp_path, appendonly="yes", **SETTINGS) as redis:
+        ask(redis.resp, "put", "a", 1)
+    with Server(*OPTIONS, "--appendonly", "yes", "--log-segment", "64kb", cwd=tmp_path) as server:
+        assert ask(server.resp, "GET", "a") == b"1"
+
+
 def test_renamed_commands_reach_leaders_and_other_shards():
     with ShardedCluster(DHT, *QUICK_ELECTIONS, *OPTIONS) as cluster:
         for node, shard in enumerate("aab", 1):

@@ -74,7 +74,9 @@ pub fn run(options: &Options) -> Result<(), ExitError> {
     let mut report = Report::default();
     let truncation_hint = (!options.allow_truncated).then_some("--allow-truncated imports the complete part");
     let source = input::open(&options.file)
-        .and_then(|files| Source::verify(files, truncation_hint, &mut report))
+        .and_then(|files| {
+            Source::verify(files, truncation_hint, &dht::RenamedCommands::default(), &mut report)
+        })
         .map_err(|error| ExitError::unreadable(format!("{}; nothing was imported", error.sentence)))?;
     if options.check {
         eprintln!("the input is readable");

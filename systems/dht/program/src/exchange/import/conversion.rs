@@ -4,8 +4,8 @@ use super::input::{self, InputFile};
 use super::redis_files::{FileSettings, RedisFile};
 use super::report::Report;
 use super::source::Source;
-use dht::Config;
 use dht::import::SnapshotWriter;
+use dht::{Config, FullConfig};
 use reactor::{ExitError, FirstSnapshot};
 use std::path::Path;
 use std::sync::mpsc::{self, SyncSender};
@@ -20,13 +20,13 @@ pub(super) fn convert(
     settings: FileSettings<'_>,
     mut snapshot: FirstSnapshot,
     begin: impl Fn() -> Result<Option<FirstSnapshot>, ExitError>,
-    config: &Config,
+    config: &FullConfig,
 ) -> Result<u64, ExitError> {
     let path = file.path();
     // Nearly every dump has only keys and is intact, so it is first converted in one pass. The general way then reports any problem.
     if file.is_snapshot() {
         let source = Source::OnlyKeys(open(file)?);
-        if let Ok(count) = write(source, path, snapshot, Report::silent(), config) {
+        if let Ok(count) = write(source, path, snapshot, Report::silent(), &config.base) {
             return Ok(count);
         }
         snapshot =
@@ -35,8 +35,8 @@ pub(super) fn convert(
     let mut report = Report::logged();
     let truncation_hint = (settings.flag("aof-load-truncated") == Some(false))
         .then_some("`aof-load-truncated yes` loads the complete part");
-    let source = Source::verify(open(file)?, truncation_hint, &mut report)?;
-    write(source, path, snapshot, report, config)
+    let source = Source::verify(open(file)?, truncation_hint, &config.renamed_commands, &mut report)?;
+    write(source, path, snapshot, report, &config.base)
 }
 
 /// Encodes the keys on this thread, and writes them on another.

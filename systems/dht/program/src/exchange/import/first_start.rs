@@ -92,7 +92,7 @@ impl<'a> RedisFiles<'a> {
         logs::say(Level::Info, &format!("loading the Redis data in {shown}"));
         // The fingerprints are taken first, so that the next start notices a Redis that was still writing.
         let fingerprints = self.fingerprints(data);
-        let count = convert(file, self.settings, snapshot, begin, &config.base).map_err(|error| {
+        let count = convert(file, self.settings, snapshot, begin, config).map_err(|error| {
             ExitError::unreadable(format!(
                 "{}. Nothing was loaded. Correct this and start again, or move the files of Redis away to start without \
                  keys. If the files are intact, `dht import` can then load the keys that dht supports",

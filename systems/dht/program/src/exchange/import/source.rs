@@ -5,6 +5,7 @@ use super::reader::{self, Record, Role, Stop};
 use super::replay::{Replay, load_library, unsupported};
 use super::report::Report;
 use crate::exchange::connection::now;
+use dht::RenamedCommands;
 use dht::import::{Loaded, LoadedLibrary, Loader};
 use reactor::ExitError;
 
@@ -24,6 +25,7 @@ impl Source {
     pub(super) fn verify(
         mut files: Vec<InputFile>,
         truncation_hint: Option<&str>,
+        renamed: &RenamedCommands,
         report: &mut Report,
     ) -> Result<Self, ExitError> {
         let mut contents = Contents::default();
@@ -46,8 +48,10 @@ impl Source {
         if contents.has_logged_commands {
             let mut replay = Replay::new(now());
             for file in &files {
-                reader::read(file, |record| replay.apply(record, &file.name, report))
-                    .map_err(|stop| stop.error)?;
+                reader::read(file, |record| {
+                    replay.apply(with_original_name(record, renamed), &file.name, report)
+                })
+                .map_err(|stop| stop.error)?;
             }
             return Ok(Self::Replayed(Box::new(replay.finish())));
         }
@@ -77,6 +81,14 @@ impl Source {
             Self::Replayed(loader) => loader.take_all(visit),
         }
     }
+}
+
+/// Redis logs a renamed command under the name that its client used.
+fn with_original_name<'a>(mut record: Record<'a>, renamed: &'a RenamedCommands) -> Record<'a> {
+    if let Record::Command { words, .. } = &mut record {
+        words[0] = renamed.original(words[0]).unwrap_or(words[0]);
+    }
+    record
 }
 
 /// A summary of the input.
