@@ -210,7 +210,9 @@ impl BackgroundTasks {
                 Ok(file) => {
                     self.spare = Some(file);
                     self.spare_bytes = directory.spare_bytes().max(BLOCK as u64);
-                    self.zeros = AlignedBlocks::zeros(WRITE_MAX);
+                    // All cores prepare their first spares at the same time, so a small spare gets a small buffer.
+                    let write_bytes = (self.spare_bytes as usize / 16).clamp(16 * BLOCK, WRITE_MAX);
+                    self.zeros = AlignedBlocks::zeros(write_bytes.next_multiple_of(BLOCK));
                     return Some(Step::SpareWrite);
                 }
                 Err(error) => self.handle_spare_error(file_error(&error)),

@@ -76,7 +76,7 @@ pub(super) struct Segment {
 pub struct WalOptions {
     /// The size of a segment in bytes. On first startup, each core creates two files of this size and fills them with
     /// zeros. If a batch of records does not fit in the rest of a segment, that segment grows beyond this size. Segments are
-    /// smaller if they would take more than an eighth of the free disk space.
+    /// smaller if they would take more than an eighth of the free disk space, or if more than four cores append records.
     pub segment_bytes: u64,
     /// The path of a journal of disk operations, for tests.
     pub calls: Option<PathBuf>,

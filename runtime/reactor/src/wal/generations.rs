@@ -13,7 +13,7 @@ pub(crate) mod first_snapshot;
 use super::directory::{drop_page_cache, has_snapshot};
 use super::disk_format::{FileKind, HEADER, Header, ReadHeader};
 use super::file_names::{damaged, segment_names, unusable};
-use super::recovery::{OnRecovered, Source};
+use super::recovery::{OnRecovered, Scans, Source};
 use super::watermark::Watermark;
 use super::{Log, Opening, Replayed, WalOptions};
 use crate::cores::barrier::Barrier;
@@ -21,11 +21,12 @@ use crate::files::{create_private_folder, make_files_private, retry_lock};
 use crate::lifecycle::fatal::ExitError;
 use crate::thread_pool::SYSTEM_CALLS;
 use machine::{CoreId, NodeId, Recovered, ShardInfo};
+use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// Which logs a core recovers at startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,6 +44,7 @@ pub(crate) struct Generations {
     earlier: Vec<Generation>,
     current: PathBuf,
     scope: RecoveryScope,
+    scans: Mutex<BTreeMap<(PathBuf, CoreId), Arc<Scans>>>,
     /// Each core waits here after reading its logs.
     all_have_read: Barrier,
     /// Each core waits here after creating its files, so that one core's watermark proves that all cores had files.
@@ -100,6 +102,7 @@ impl Generations {
             earlier,
             current,
             scope,
+            scans: Mutex::default(),
             all_have_read: Barrier::new(usize::from(cores)),
             all_have_opened: Barrier::new(usize::from(cores)),
             writers: AtomicUsize::new(0),
@@ -143,8 +146,11 @@ impl Generations {
         options: &WalOptions,
         on_recovered: &mut OnRecovered<'_>,
     ) -> Result<Opening, ExitError> {
-        let source =
-            |path: &Path, core, cores| Source::new(path, ShardInfo { core, cores, ..shard }, system, version);
+        let source = |path: &Path, core, cores| {
+            let mut all = self.scans.lock().unwrap_or_else(PoisonError::into_inner);
+            let scans = all.entry((path.to_owned(), core)).or_default().clone();
+            Source { scans, ..Source::new(path, ShardInfo { core, cores, ..shard }, system, version) }
+        };
         for generation in &self.earlier {
             for core in (0..generation.cores).map(CoreId) {
                 source(&generation.path, core, generation.cores).read(on_recovered)?;

@@ -60,6 +60,13 @@ impl Opening {
 
     /// Divides the disk, and `earlier_bytes` of earlier generations, among `writers` logs.
     pub(super) fn share(&mut self, writers: u64, earlier_bytes: u64) {
+        /// More logs than this divide the preallocated space of this many among themselves.
+        const FULL_SIZE_LOGS: u64 = 4;
+        /// A share is rounded up to this size, because each new segment costs two syncs.
+        const SHARE_STEP: u64 = 1 << 20;
+        let full = self.directory.segment_bytes;
+        let share = full.saturating_mul(FULL_SIZE_LOGS).div_ceil(writers).div_ceil(SHARE_STEP);
+        self.directory.segment_bytes = full.min(share.saturating_mul(SHARE_STEP));
         self.directory.writers = writers;
         self.earlier_bytes = earlier_bytes / writers;
     }

@@ -4,7 +4,8 @@ use super::disk_format::{HEADER, Kind, PREFIX, Prefix};
 use std::fs::File;
 use std::io::{self, BufReader, Read as _};
 
-pub(super) const READ_AHEAD: usize = 1024 * 1024;
+/// This size is small, because every core may read the start of every core's files. The kernel reads further ahead.
+pub(super) const READ_AHEAD: usize = 64 * 1024;
 
 pub(super) struct RecordReader {
     file: BufReader<File>,

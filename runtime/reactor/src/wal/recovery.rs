@@ -15,6 +15,7 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 
 const SECTOR: u64 = 512;
 const UNSUPPORTED: &str = "it is in a format that this program does not support";
@@ -38,6 +39,7 @@ pub(crate) type OnRecovered<'a> = dyn FnMut(Recovered<'_>) -> Result<(), ExitErr
 /// version.
 #[derive(Clone, Debug)]
 pub(crate) struct Source {
+    pub(super) scans: Arc<Scans>,
     pub(super) path: PathBuf,
     pub(super) shard: ShardInfo,
     pub(super) system: String,
@@ -87,10 +89,23 @@ pub(super) struct FoundSegment {
     pub(super) salt: u64,
 }
 
+/// The results of searching one log's files. All cores that read the log share them, so that each search runs only once.
+#[derive(Debug, Default)]
+pub(super) struct Scans {
+    names: OnceLock<Result<Vec<String>, ExitError>>,
+    tail: OnceLock<Result<(), ExitError>>,
+}
+
 impl Source {
     pub(crate) fn new(directory: &Path, shard: ShardInfo, system: &str, version: u32) -> Self {
         let length = (0..=NAME_MAX).rfind(|length| system.is_char_boundary(*length)).unwrap_or(0);
-        Self { path: directory.to_owned(), shard, system: system[..length].to_owned(), version }
+        Self {
+            path: directory.to_owned(),
+            shard,
+            system: system[..length].to_owned(),
+            version,
+            scans: Arc::default(),
+        }
     }
 
     /// Reads the log without modifying it. The log must not be appended to meanwhile.
@@ -180,8 +195,9 @@ impl Source {
 
     /// Returns the headers of this core's segments, in sequence order.
     fn headers(&self, found: &mut FoundLog) -> Result<Vec<(String, Header)>, ExitError> {
-        let names =
-            segment_names(&self.path, self.shard.core.0).map_err(|error| unusable(&self.path, error))?;
+        let list =
+            || segment_names(&self.path, self.shard.core.0).map_err(|error| unusable(&self.path, error));
+        let names = self.scans.names.get_or_init(list).clone()?;
         let mut headers = Vec::new();
         for name in names {
             let path = self.path.join(&name);
@@ -311,7 +327,8 @@ impl Source {
             Some(_) => {}
             None => {
                 found.replayed.is_torn |= is_torn_at(&path, length, size).map_err(at)?;
-                refuse_if_was_durable(&path, length, size, shift, salt)?;
+                let search = || refuse_if_was_durable(&path, length, size, shift, salt);
+                self.scans.tail.get_or_init(search).clone()?;
             }
         }
         Ok(FoundSegment { name: name.into(), header: header.clone(), length, last_from, size, salt })
