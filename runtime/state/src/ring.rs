@@ -4,6 +4,7 @@
 
 use crate::hash::hash64;
 use machine::{CoreId, NodeId};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// A core of a node.
 pub type Member = (NodeId, CoreId);
@@ -18,22 +19,30 @@ pub struct Ring {
     members: Vec<Member>,
     /// The position and member index of each point, sorted. If two points have the same position, the member with the lower index comes
     /// first.
-    points: Vec<(u64, u32)>,
+    points: Arc<[(u64, u32)]>,
 }
 
 impl Ring {
     /// Builds the ring for these members. Their order and any duplicates are ignored.
     #[must_use]
     pub fn new(members: &[Member]) -> Self {
+        /// All cores build the same ring at startup. They share its points, whose memory would otherwise grow with the square of the cores.
+        static LAST: Mutex<Option<Ring>> = Mutex::new(None);
         let mut members = members.to_vec();
         members.sort_unstable();
         members.dedup();
+        let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
+        last.take_if(|ring| ring.members != members);
+        last.get_or_insert_with(|| Self::build(members)).clone()
+    }
+
+    fn build(members: Vec<Member>) -> Self {
         let mut points = Vec::with_capacity(members.len() * POINTS_PER_CORE);
         for (index, member) in members.iter().enumerate() {
             points.extend(points_of(*member).map(|place| (place, index as u32)));
         }
         points.sort_unstable();
-        Self { members, points }
+        Self { members, points: points.into() }
     }
 
     /// Returns the members in sorted order.
