@@ -15,6 +15,8 @@ pub(crate) struct Counters {
     /// Sleeps that ended by timeout.
     pub(crate) idle_sleeps: u64,
     pub(crate) idle_nanos: u64,
+    /// The start of the idle time before this turn, which `idle_nanos` does not include yet.
+    pub(crate) idle_since: Option<Instant>,
     /// The part of `idle_nanos` in which the core has spun instead of sleeping.
     pub(crate) spin_nanos: u64,
     pub(crate) sends: u64,

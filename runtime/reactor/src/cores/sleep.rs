@@ -16,12 +16,14 @@ use super::contention::Contention;
 use crate::timers::clock;
 use crate::turn::Core;
 use glommio::timer::Timer;
-use machine::{Instant, Service};
+use machine::Service;
 use std::time::Duration;
 
-/// An idle core sleeps for at most this long. If a wake-up is ever lost, the core is therefore late by at most this
-/// much.
-const SLEEP_MAX: Duration = Duration::from_secs(1);
+/// After its last work, a core sleeps for at most this long. If that work ever leaves something behind without a wake-up, the core is
+/// therefore late by at most this much.
+const FIRST_SLEEP_MAX: Duration = Duration::from_secs(1);
+/// The bound of all further sleeps. It is long, because most cores of a large machine may be idle all day.
+const SLEEP_MAX: Duration = Duration::from_secs(60);
 /// While a core holds back input because too much is queued for another core or for the disk, it sleeps for at most
 /// this long. It must poll, because another core sends no wake-up when its queue has drained.
 const SLEEP_WITH_HELD_INPUT: Duration = Duration::from_micros(50);
@@ -33,19 +35,18 @@ const EXECUTOR_EVERY: Duration = Duration::from_secs(10);
 pub(crate) async fn run<S: Service>(core: &mut Core<S>, spin: Duration, mut contention: Option<Contention>) {
     let mut busy_at = clock::instant();
     let mut yielded_at = busy_at;
-    let mut idle_since: Option<Instant> = None;
     let mut sleeps = 0;
     while !core.cx.lifecycle.is_stopping() {
         let busy = core.turn();
         let began = core.cx.now.at;
-        if let Some(since) = idle_since {
+        if let Some(since) = core.cx.counters.idle_since {
             core.cx.counters.idle_nanos += began.nanos_since(since);
             if since.since(busy_at) < spin && core.cx.counters.sleeps == sleeps {
                 core.cx.counters.spin_nanos += began.nanos_since(since);
             }
         }
         sleeps = core.cx.counters.sleeps;
-        idle_since = (!busy).then_some(began);
+        core.cx.counters.idle_since = (!busy).then_some(began);
         let now = core.cx.stall_detector.last_reading();
         if busy {
             busy_at = now;
@@ -62,9 +63,12 @@ pub(crate) async fn run<S: Service>(core: &mut Core<S>, spin: Duration, mut cont
         if core.cx.lifecycle.is_stopping() || !core.is_quiet() || now.since(busy_at) < spin {
             core.enter_ring();
         } else if let Some(delay) = core.coalescing.delay(now).filter(|_| spin.is_zero()) {
+            core.cx.counters.idle_since.get_or_insert(now);
             collect_input(core, delay);
         } else {
-            sleep(core);
+            core.cx.counters.idle_since.get_or_insert(now);
+            let has_rested = !busy && now.since(busy_at) >= FIRST_SLEEP_MAX;
+            sleep(core, if has_rested { SLEEP_MAX } else { FIRST_SLEEP_MAX });
         }
     }
 }
@@ -80,12 +84,12 @@ fn collect_input<S: Service>(core: &mut Core<S>, delay: Duration) {
     core.cx.ring.collect(span);
 }
 
-/// Blocks in the ring until something completes or is due.
-fn sleep<S: Service>(core: &mut Core<S>) {
+/// Blocks in the ring until something completes or is due, but at most for `span_max`.
+fn sleep<S: Service>(core: &mut Core<S>, span_max: Duration) {
     // If input is held back because too much blocking work is pending, the core need not poll: each result of that work
     // wakes it.
     let must_poll = !core.held.is_empty() && !core.cx.has_too_much_work();
-    let most = if must_poll { SLEEP_WITH_HELD_INPUT } else { SLEEP_MAX };
+    let most = if must_poll { SLEEP_WITH_HELD_INPUT } else { span_max };
     let span = core.next_timer().map_or(most, |due| due.min(most));
     if span.is_zero() {
         // Still enter the ring, so that a timer that is always due cannot starve the sockets.

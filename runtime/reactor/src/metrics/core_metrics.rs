@@ -9,7 +9,8 @@ impl<M> CoreContext<M> {
     pub(crate) fn write_metrics(&self, into: &mut Metrics) {
         let Counters { turns, completions, sleeps, idle_sleeps, idle_nanos, .. } = self.counters;
         let Counters { sends, accepted, bytes_in, bytes_out, no_buffers, .. } = self.counters;
-        let idle = idle_nanos / 1000;
+        let last_sleep = self.counters.idle_since.map_or(0, |since| self.now.at.nanos_since(since));
+        let idle = (idle_nanos + last_sleep) / 1000;
         into.gauge(
             "reactor_epoll_cores",
             "cores that use epoll instead of io_uring",
