@@ -6,5 +6,6 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    reactor::fit_default_cores(reactor::MEMORY_PER_CORE);
     loadgen::main()
 }

@@ -22,7 +22,8 @@ OPENING_BALANCE = 100
 
 
 class Bank:
-    def __init__(self, directory, nodes, examples=EXAMPLES, relay=None, backup=None):
+    def __init__(self, directory, nodes, examples=EXAMPLES, relay=None, backup=None, under=()):
+        self.under = under
         self.directory = directory
         self.examples = examples
         self.environment = os.environ | ({"RESTORE": str(backup)} if backup else {})
@@ -44,7 +45,7 @@ class Bank:
         links = [link if other == node else self.relayed.get(other, link) for other, link in enumerate(self.links)]
         cluster = [node, self.directory / "key", *links] if len(links) > 1 else []
         command = [self.examples / "bank", self.addresses[node], self.directory / str(node), *cluster]
-        return Process(command, env=self.environment)
+        return Process([*self.under, *command], env=self.environment)
 
     def kill(self, node):
         self.processes[node].kill()

@@ -21,11 +21,12 @@ from support.waiting import until
 
 
 class Waves:
-    def __init__(self, *options):
+    def __init__(self, *options, under=()):
         self.options = options
+        self.under = under
 
     def __enter__(self):
-        command = [WAVES, "up", "--port", "0", *self.options]
+        command = [*self.under, WAVES, "up", "--port", "0", *self.options]
         self.process = Process(command, stdout=subprocess.PIPE, text=True, start_new_session=True)
         keys = ready(self.process, "waves")
         self.keys = keys

@@ -8,8 +8,9 @@ use reactor::{ExitError, core_count, default_cores};
 use std::fs;
 
 /// The number of file descriptors that loadgen needs in addition to one per connection. They are used for io_uring instances, eventfds and
-/// files. Each core needs a few.
+/// files. With many cores, `DESCRIPTORS_PER_CORE` decides instead.
 const OTHER_DESCRIPTORS: u64 = 128;
+const DESCRIPTORS_PER_CORE: u64 = 10;
 /// The steal check fails if the hypervisor has taken more than this fraction of the CPU time since boot.
 const STEAL_MAX: f64 = 0.01;
 /// The kernel's default range of ephemeral ports.
@@ -50,7 +51,7 @@ pub(super) fn check_machine(plan: &RunPlan) -> Result<(), ExitError> {
 }
 
 fn needs(connections: u64, cores: usize) -> Needs {
-    Needs { cores, open_files: connections + OTHER_DESCRIPTORS }
+    Needs { cores, open_files: connections + OTHER_DESCRIPTORS.max(cores as u64 * DESCRIPTORS_PER_CORE) }
 }
 
 fn ports(connections: u64, sources: u64, targets: u64) -> Finding {

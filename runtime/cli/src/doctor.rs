@@ -2,6 +2,7 @@
 
 mod certificates;
 
+use crate::process::allocator;
 use crate::process::logs::{self, Level};
 pub use certificates::Certificates;
 use reactor::ExitError;
@@ -10,11 +11,8 @@ use reactor::doctor::{
 };
 use std::io::Write as _;
 
-/// The file descriptors that a core needs in addition to its connections: io_uring instances, eventfds, listeners and files.
-const FILES_PER_CORE: usize = 64;
-
 fn needs(cores: usize, connections: usize) -> Needs {
-    Needs { cores, open_files: (cores * FILES_PER_CORE + connections) as u64 }
+    Needs { cores, open_files: (cores * reactor::FILES_PER_CORE + connections) as u64 }
 }
 
 /// The resources that a program uses with its default options.
@@ -72,8 +70,8 @@ pub fn show_with(start: Start, others: Vec<Finding>) -> Result<(), ExitError> {
     }
 }
 
-/// Raises resource limits and checks the requirements for starting. If the limit on open files is too low for `connections`
-/// connections, this function logs a warning but does not fail.
+/// Raises resource limits, prepares the heap, and checks the requirements for starting. If the limit on open files is too low for
+/// `connections` connections, this function logs a warning but does not fail.
 ///
 /// # Errors
 /// Fails with exit status 3 if a requirement is not met. The message explains the fix.
@@ -81,6 +79,7 @@ pub fn before_start(cores: usize, connections: usize) -> Result<(), ExitError> {
     // If the limit is still too low, `require` reports the amount that is needed.
     let _ = raise_locked_memory();
     require(&needs(cores, 0))?;
+    allocator::prepare_for_cores(cores);
     let wanted = needs(cores, connections).open_files;
     match raise_open_files() {
         Ok(found) if found < wanted => logs::say(

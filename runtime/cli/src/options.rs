@@ -48,8 +48,8 @@ pub struct Common {
     /// addresses and the machine's host name are accepted. Repeatable
     #[arg(long = "host-name", env = "RINGWISE_HOST_NAME", value_delimiter = ',', value_name = "NAME", value_parser = values::host_name)]
     pub host_names: Vec<Box<str>>,
-    /// CPUs to run on, as the kernel numbers them, such as 0,2-5 [default: all allowed CPUs, or as many as a
-    /// container's CPU quota covers]
+    /// CPUs to run on, as the kernel numbers them, such as 0,2-5 [default: all allowed CPUs, or as many as the
+    /// limits on CPU time, memory and open files allow]
     #[arg(long, env = "RINGWISE_CORES", value_parser = values::cores)]
     pub cores: Option<Cores>,
     /// Directory for persistent data. Without this option, dht stores nothing on disk, while faas and `scheduler up` use a directory under

@@ -174,6 +174,12 @@ impl<C: Clone + Send> Runtime<C> {
         if let Some(directory) = self.settings.data.as_ref().filter(|directory| !directory.exists()) {
             log::info!("{} does not exist, so {name} starts without data", directory.display());
         }
+        // Services on several nodes may address each other's cores, and `RecoveryScope::Own` needs the same cores at every start.
+        if self.settings.cluster.is_none()
+            && (self.settings.data.is_none() || self.settings.recovery == RecoveryScope::All)
+        {
+            reactor::fit_default_cores(reactor::MEMORY_PER_CORE);
+        }
         let cores = core_count(&self.settings.cores);
         let mut handover = if self.settings.hot_upgrade { UpgradeHandover::take(cores)? } else { None };
         if let Some(handover) = &mut handover {
@@ -185,6 +191,8 @@ impl<C: Clone + Send> Runtime<C> {
         if self.has_children && self.settings.supervisor.is_none() {
             self.settings.supervisor = Some(ProcessSupervisor::fork(cores)?);
         }
+        // The usual soft limit of 1,024 descriptors is too low for many cores. If a limit stays too low, the start reports that.
+        let _ = (reactor::doctor::raise_open_files(), reactor::doctor::raise_locked_memory());
         if self.settings.cluster.is_some()
             && let Err(advice) = self.encrypt_links()
         {

@@ -92,6 +92,17 @@ pub fn start_with_small_pages(bytes: usize) {
     unsafe { libc::madvise(start.cast_mut().cast(), bytes, libc::MADV_NOHUGEPAGE) };
 }
 
+/// Extends the small pages over the first blocks of many cores. With huge pages, each idle core would keep about 6 MiB resident.
+pub(crate) fn prepare_for_cores(cores: usize) {
+    /// This many cores waste too little memory to give up the speed of huge pages.
+    const FEW_CORES: usize = 4;
+    /// The address space over which the first blocks of a core are scattered.
+    const BYTES_PER_CORE: usize = 16 << 20;
+    if cores > FEW_CORES {
+        start_with_small_pages(cores * BYTES_PER_CORE);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

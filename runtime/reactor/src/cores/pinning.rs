@@ -1,6 +1,7 @@
 //! Chooses the CPUs to run on and whether to pin threads to them. If no CPUs are configured, all allowed CPUs are used,
-//! up to the container's CPU quota.
+//! up to the container's CPU quota and the program's [ceiling](super::ceiling).
 
+use super::ceiling::Ceiling;
 use super::cgroup::ContainerLimits;
 use crate::config::RuntimeConfig;
 use crate::lifecycle::fatal::ExitError;
@@ -9,6 +10,16 @@ use core_affinity::CoreId;
 /// Returns the CPUs that this process may run on, as numbered by the kernel.
 #[must_use]
 pub fn allowed_cores() -> Vec<usize> {
+    test_cpus().map_or_else(real_cpus, |count| (0..count).collect())
+}
+
+/// Returns the number of CPUs that a test pretends to have. The threads of those CPUs share the real ones.
+fn test_cpus() -> Option<usize> {
+    let count = std::env::var("RINGWISE_TEST_CPUS").ok()?.parse().ok()?;
+    (1..=libc::CPU_SETSIZE as usize).contains(&count).then_some(count)
+}
+
+fn real_cpus() -> Vec<usize> {
     let mut cores: Vec<usize> =
         core_affinity::get_core_ids().unwrap_or_default().into_iter().map(|core| core.id).collect();
     cores.sort_unstable();
@@ -19,7 +30,18 @@ pub fn allowed_cores() -> Vec<usize> {
 /// length of the list matters.
 #[must_use]
 pub fn default_cores() -> Vec<usize> {
-    within_quota(allowed_cores(), &ContainerLimits::of_this_process())
+    let mut cores = within_quota(allowed_cores(), &ContainerLimits::of_this_process());
+    cores.truncate(Ceiling::current().cores);
+    cores
+}
+
+fn warn_about_unused_cpus(warn: fn(&str)) {
+    let cpus = ContainerLimits::of_this_process().whole_processors(allowed_cores().len());
+    if let Ceiling { cores, cause: Some(cause) } = Ceiling::current()
+        && cores < cpus
+    {
+        warn(&format!("using {cores} of {cpus} CPUs: to use more, raise {cause}"));
+    }
 }
 
 /// Returns the number of cores that a program uses. `named` lists the configured CPUs. If it is empty, the default
@@ -30,7 +52,7 @@ pub fn core_count(named: &[usize]) -> usize {
 }
 
 pub(crate) fn pin_this_thread(core: usize) -> Result<(), String> {
-    let is_pinned = core_affinity::set_for_current(CoreId { id: core });
+    let is_pinned = test_cpus().is_some() || core_affinity::set_for_current(CoreId { id: core });
     is_pinned.then_some(()).ok_or_else(|| format!("cannot pin a thread to core {core}"))
 }
 
@@ -52,7 +74,7 @@ fn within_quota(mut allowed: Vec<usize>, limits: &ContainerLimits) -> Vec<usize>
     allowed
 }
 
-/// Whether the container's CPU quota is smaller than the number of CPUs that this process may run on. Threads are then
+/// Whether a CPU quota or another limit leaves fewer default cores than there are allowed CPUs. Threads are then
 /// pinned only if cores are configured explicitly. The default cores are the first few allowed CPUs, so pinning to them
 /// would put all containers of the machine on the same CPUs.
 #[must_use]
@@ -73,6 +95,7 @@ impl<C> RuntimeConfig<C> {
     /// Returns the cores to run on, and whether to pin threads to them.
     pub(crate) fn chosen_cores(&self) -> Result<(Vec<usize>, bool), ExitError> {
         if self.cores.is_empty() {
+            warn_about_unused_cpus(self.warn);
             return Ok((default_cores(), self.pinned && !has_cpu_quota()));
         }
         let allowed = allowed_cores();

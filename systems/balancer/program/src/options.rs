@@ -169,7 +169,7 @@ pub(super) struct Serve {
     #[arg(long, env = "RINGWISE_REPLICAS", default_value_t = REPLICAS)]
     pub(super) replicas: usize,
     /// Maximum number of requests in flight to one replica. The limit is divided equally among the cores, so it must be at
-    /// least the number of cores. Further requests are queued [default: 256, plus up to 1024 stalled uploads and downloads]
+    /// least the number of cores. Further requests are queued [default: 256 or 32 per core if that is more, plus four times as many stalled transfers]
     #[arg(long, env = "RINGWISE_REPLICA_MAX", value_name = "COUNT")]
     pub(super) replica_max: Option<u32>,
     /// Maximum number of replicas that are started at the same time. The same limit applies to stopping replicas, except at

@@ -261,6 +261,7 @@ fn serve(args: &Serve) -> Result<(), ExitError> {
         Some(this) => this.cores(common.cores(), reactor::allowed_cores())?,
         None => common.cores(),
     };
+    args.limits.limit_default_cores();
     let count = reactor::core_count(&cores);
     doctor::before_start(count, args.limits.max_clients as usize)?;
     let announce = args.limits.cluster_announce;

@@ -13,5 +13,6 @@ fn main() -> ! {
     // steady load, because pages of buffers that are about to be reused would also be returned to the operating system.
     allocator::set_purge_delay_ms(25);
     allocator::start_with_small_pages(128 << 20);
+    reactor::fit_default_cores(reactor::MEMORY_PER_CORE);
     ringwise_dht::main()
 }

@@ -19,6 +19,10 @@ use worker::{Python, Worker};
 /// The number of clients for which `doctor` checks the machine's limits.
 pub const CLIENTS: usize = 1000;
 
+/// Without `--cores`, the service uses at most this many cores, while its slots use all CPUs. Each core has its own worker process, announces
+/// its free slots to every other core, and gets only a share of the limits on tasks and results.
+const DEFAULT_CORES_MAX: usize = 16;
+
 #[derive(Parser)]
 #[command(name = "faas", version = env!("RINGWISE_VERSION"), about = "Register a function, run it on a worker, fetch its result")]
 struct Cli {
@@ -52,6 +56,7 @@ pub fn main() -> ! {
         Action::Doctor { python, certificates } => {
             let mut findings = certificates.findings::<Cli>()?;
             findings.push(restrictions::finding_for(python));
+            reactor::limit_default_cores(DEFAULT_CORES_MAX, None);
             let start = Start::on_all_cores(CLIENTS);
             // The service starts one local worker process per core.
             doctor::show_with(Start { children: start.cores, ..start }, findings)

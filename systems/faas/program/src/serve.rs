@@ -58,7 +58,7 @@ struct ServiceOptions {
     /// wait until a `faas worker` connects. In pull mode, workers request tasks. In push mode, the service sends tasks to them
     #[arg(short, long, env = "RINGWISE_MODE", default_value = "local", value_parser = one_of(MODES))]
     mode: Mode,
-    /// Total number of worker slots in local mode. A slot is a process that runs one task at a time [default: the number of cores]
+    /// Total number of worker slots in local mode. A slot is a process that runs one task at a time [default: the number of CPUs]
     #[arg(short, long, env = "RINGWISE_WORKERS")]
     workers: Option<u16>,
     /// Port for workers in pull and push mode [default: 5555; `faas serve --port 0` picks a free port]
@@ -282,7 +282,7 @@ impl ServiceOptions {
     }
 
     /// Returns the configuration of the local workers, which connect through Unix sockets in `folder`.
-    fn local(&self, cores: usize, folder: &Path, data: Option<&Path>) -> Result<LocalWorkers, ExitError> {
+    fn local(&self, cpus: usize, folder: &Path, data: Option<&Path>) -> Result<LocalWorkers, ExitError> {
         let path = folder.join("core");
         let mut args: Vec<Box<str>> = vec!["worker".into()];
         let named = [
@@ -323,7 +323,7 @@ impl ServiceOptions {
             socket_path: path.display().to_string().into(),
             program: options::own_program()?,
             args,
-            slots: self.workers.unwrap_or(cores as u16).max(1),
+            slots: self.workers.unwrap_or(cpus as u16).max(1),
             env,
         })
     }
@@ -358,6 +358,7 @@ impl Listeners {
         mut ports: Ports,
         port: Option<u16>,
         data: Option<&Path>,
+        cpus: usize,
     ) -> Result<Self, ExitError> {
         let guard = Guard::Token(cli.auth_file.is_some());
         let port = ports.secure(&cli.tls, cli.tls()?, port)?;
@@ -376,7 +377,7 @@ impl Listeners {
             (String::new(), Workers::External(unused.into()), None)
         } else if cli.mode == Mode::Local {
             let folder = TemporaryFolder::new("ringwise-faas-", 0o700)?;
-            let local = cli.local(reactor::core_count(&cli.common.cores()), folder.path(), data)?;
+            let local = cli.local(cpus, folder.path(), data)?;
             (format!(" dispatch=unix:{}-0", local.socket_path), Workers::Local(local), Some(folder))
         } else {
             let default = if role == Role::Both && port == Some(0) { 0 } else { 5555 };
@@ -397,6 +398,8 @@ fn run(cli: &ServiceOptions, role: Role, port: Option<u16>) -> Result<(), ExitEr
     let mut shared_store = cli.store.shared()?;
     cli.check(role, shared_store.is_some())?;
     cli.warn_about_ignored_option();
+    let cpus = reactor::core_count(&common.cores());
+    reactor::limit_default_cores(super::DEFAULT_CORES_MAX, None);
     let count = reactor::core_count(&common.cores());
     let data = cli.store.log_directory(common)?;
     // Fork before any thread is started. The supervisor owns the workers and stops them when this process exits.
@@ -404,7 +407,7 @@ fn run(cli: &ServiceOptions, role: Role, port: Option<u16>) -> Result<(), ExitEr
     let supervisor = has_local_workers.then(|| ProcessSupervisor::fork(count)).transpose()?;
     doctor::before_start(count, super::CLIENTS)?;
     let Listeners { ports, http, workers, sockets, ready_line } =
-        Listeners::bind(cli, role, ports, port, data.as_deref())?;
+        Listeners::bind(cli, role, ports, port, data.as_deref(), cpus)?;
     readiness::announce_after(if shared_store.is_some() { 1 + count } else { 1 }, ready_line);
     if let Some(store) = &mut shared_store {
         store.on_first_attempt = readiness::report;

@@ -8,5 +8,6 @@ use cli::process::allocator::MiMalloc;
 static ALLOCATOR: MiMalloc = MiMalloc;
 
 fn main() -> ! {
+    reactor::fit_default_cores(reactor::MEMORY_PER_CORE);
     ringwise_waves::main()
 }
