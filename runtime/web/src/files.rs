@@ -11,6 +11,7 @@ pub mod links;
 mod media_types;
 mod opening;
 mod permissions;
+mod recent_reads;
 
 pub use body::{BlockingRead, FileBody, Next};
 pub use conditions::{Conditions, FileResponse};

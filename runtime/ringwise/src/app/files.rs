@@ -89,7 +89,7 @@ fn file_response<S: 'static>(file: FileResponse, core: Core<S>) -> Response {
 }
 
 async fn read_piece<S: 'static>(body: &mut FileBody, core: &Core<S>) -> Result<Vec<u8>, HttpError> {
-    match body.take(false) {
+    match body.take(false, core.now()) {
         Some(Next::Bytes(bytes)) if core.is_simulated() => Ok(core.blocking(|| bytes).await?),
         Some(Next::Bytes(bytes)) => Ok(bytes),
         Some(Next::Blocked(read)) => Ok(core.blocking(|| read.run()).await??),

@@ -73,7 +73,8 @@ impl Conditions {
     #[must_use]
     pub fn respond(&self, open: OpenFile) -> FileResponse {
         let OpenFile { file, stamp, is_local, media, encoding, .. } = open;
-        let Stamp { size, seconds: modified, nanos } = stamp;
+        let Stamp { identity, seconds: modified, nanos } = stamp;
+        let size = identity.size;
         // The nanoseconds distinguish two versions of the same size that were written within one second.
         let coding = encoding.map_or("", Encoding::name);
         let tag = format!("\"{modified:x}.{nanos:x}-{size:x}{coding}\"");
@@ -84,7 +85,7 @@ impl Conditions {
             (206, _) => multipart(&ranges, boundary(&tag), media, size),
             _ => Vec::new(),
         };
-        let body = FileBody::new(file.into(), is_local, parts);
+        let body = FileBody::new(file.into(), identity, is_local, parts);
         FileResponse { status, body, media, size, encoding, tag, modified, ranges }
     }
 

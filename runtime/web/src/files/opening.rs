@@ -9,26 +9,43 @@ use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, fstatfs, openat2};
 use rustix::io::Errno;
 use std::cell::OnceCell;
 use std::ffi::OsStr;
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Component::{CurDir, Normal};
 use std::path::Path;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 
 /// `NONBLOCK` keeps a FIFO from blocking the call.
 const READ: OFlags = OFlags::RDONLY.union(OFlags::NONBLOCK).union(OFlags::NOCTTY).union(OFlags::CLOEXEC);
 
 /// The file systems that open a cached path without waiting: ext4, XFS, Btrfs, F2FS, ZFS, tmpfs and overlayfs. NFS and FUSE do not.
 const LOCAL_FILE_SYSTEMS: [u32; 7] =
-    [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010, 0x2fc1_2fc1, 0x0102_1994, 0x794c_7630];
+    [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010, 0x2fc1_2fc1, TMPFS, 0x794c_7630];
+const TMPFS: u32 = 0x0102_1994;
 
-/// The size of a file, and the time of its last change.
+/// Distinguishes a file from other files, and from its earlier contents.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Identity {
+    pub(super) device: u64,
+    pub(super) inode: u64,
+    pub(super) size: u64,
+    pub(super) changed_nanos: u64,
+}
+
+impl Identity {
+    fn of(file: &Metadata) -> Self {
+        let changed_nanos = file.ctime().wrapping_mul(1_000_000_000).wrapping_add(file.ctime_nsec()) as u64;
+        Self { device: file.dev(), inode: file.ino(), size: file.len(), changed_nanos }
+    }
+}
+
+/// A file, and the time of its last modification.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stamp {
-    pub(super) size: u64,
+    pub(super) identity: Identity,
     pub(super) seconds: u64,
     pub(super) nanos: i64,
 }
@@ -57,6 +74,8 @@ pub(super) enum Root<'a> {
         descriptor: File,
         /// The user who controls a link to the directory. Files of other owners give `WouldBlock`.
         user: Option<u32>,
+        /// `CACHED`, except on tmpfs, which has no disk to wait for and does not cache the absence of a file.
+        resolve: ResolveFlags,
     },
     Blocking {
         walk: Walk,
@@ -72,6 +91,7 @@ pub(super) struct CheckedRoot {
     fingerprint: AtomicU64,
     /// The untrusted user who controls those links, or 0.
     user: AtomicU32,
+    is_tmpfs: AtomicBool,
 }
 
 impl CheckedRoot {
@@ -82,6 +102,7 @@ impl CheckedRoot {
             if may_follow { fingerprint(&walk.directory.try_clone()?.into(), user)? } else { 0 };
         self.fingerprint.store(fingerprint, Relaxed);
         self.user.store(user, Relaxed);
+        self.is_tmpfs.store(is_tmpfs(&walk.directory), Relaxed);
         Ok(())
     }
 }
@@ -98,14 +119,16 @@ impl Root<'_> {
         let open = |flags| {
             openat2(CWD, path, SEARCH, Mode::empty(), ResolveFlags::CACHED | flags).ok().map(File::from)
         };
+        let resolve =
+            if checked.is_tmpfs.load(Relaxed) { ResolveFlags::empty() } else { ResolveFlags::CACHED };
         let expected = checked.fingerprint.load(Relaxed);
         if expected == 0 {
-            return Some(Self::Cached { descriptor: open(ResolveFlags::NO_SYMLINKS)?, user: None });
+            return Some(Self::Cached { descriptor: open(ResolveFlags::NO_SYMLINKS)?, user: None, resolve });
         }
         let descriptor = open(ResolveFlags::empty())?;
         let user = checked.user.load(Relaxed);
         let is_same = fingerprint(&descriptor, user).ok()? == expected;
-        is_same.then_some(Self::Cached { descriptor, user: (user != 0).then_some(user) })
+        is_same.then_some(Self::Cached { descriptor, user: (user != 0).then_some(user), resolve })
     }
 
     pub(super) fn open_blocking(path: &Path, checked: &CheckedRoot) -> io::Result<Self> {
@@ -147,11 +170,11 @@ impl Root<'_> {
         let opened = match self {
             // The kernel does not confine this lookup, so it must not rely on the caller's normalization.
             Self::Direct(root) if relative.components().all(|part| matches!(part, Normal(_) | CurDir)) => {
-                open_from_cache(CWD, &root.join(relative), DIRECT)
+                open_from_cache(CWD, &root.join(relative), DIRECT | ResolveFlags::CACHED)
             }
             Self::Direct(_) => Err(Errno::WOULDBLOCK),
-            Self::Cached { descriptor, .. } => {
-                open_from_cache(descriptor, relative, ResolveFlags::BENEATH | DIRECT)
+            Self::Cached { descriptor, resolve, .. } => {
+                open_from_cache(descriptor, relative, ResolveFlags::BENEATH | DIRECT | *resolve)
             }
             Self::Blocking { walk, refusal } => {
                 open_within(walk, relative, &mut link_target).map_err(|error| {
@@ -178,7 +201,7 @@ impl Root<'_> {
                 let seconds = metadata.mtime().max(0).unsigned_abs();
                 Entry::File {
                     file,
-                    stamp: Stamp { size: metadata.len(), seconds, nanos: metadata.mtime_nsec() },
+                    stamp: Stamp { identity: Identity::of(&metadata), seconds, nanos: metadata.mtime_nsec() },
                     is_local,
                     link_target,
                 }
@@ -190,7 +213,7 @@ impl Root<'_> {
 }
 
 fn open_from_cache(from: impl AsFd, path: &Path, resolve: ResolveFlags) -> Result<OwnedFd, Errno> {
-    openat2(from, path, READ, Mode::empty(), resolve | ResolveFlags::CACHED).map_err(|error| match error {
+    openat2(from, path, READ, Mode::empty(), resolve).map_err(|error| match error {
         Errno::NOENT | Errno::NOTDIR => error,
         _ => Errno::WOULDBLOCK,
     })
@@ -211,8 +234,12 @@ fn open_within(root: &Walk, relative: &Path, link_target: &mut Option<Vec<u8>>) 
 }
 
 /// This call may block.
-fn is_local(file: impl AsFd) -> bool {
+pub(super) fn is_local(file: impl AsFd) -> bool {
     fstatfs(file).is_ok_and(|system| LOCAL_FILE_SYSTEMS.contains(&(system.f_type as u32)))
+}
+
+fn is_tmpfs(file: impl AsFd) -> bool {
+    fstatfs(file).is_ok_and(|system| system.f_type as u32 == TMPFS)
 }
 
 #[cfg(test)]

@@ -44,7 +44,7 @@ impl FileTransfer {
             return self.ready.take().map_or(Progress::Waiting, Progress::Bytes);
         }
         let direct = direct.filter(|conn| cx.can_write_files(*conn));
-        match self.body.take(direct.is_some()) {
+        match self.body.take(direct.is_some(), cx.now()) {
             Some(Next::Bytes(bytes)) => Progress::Bytes(bytes),
             Some(Next::Cached(file, range)) => {
                 let length = range.end - range.start;
