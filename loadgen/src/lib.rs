@@ -29,6 +29,7 @@ use std::process::ExitCode;
 /// Runs the program `loadgen` with the arguments of this process.
 pub fn main() -> ExitCode {
     fatal::install("loadgen");
+    reactor::fork_if_init().unwrap_or_else(|why| fatal::exit(why));
     wire::advice::name_options();
     let done = match manual::answer(&options::Cli::command()) {
         Some(written) => written.map(|()| 0).map_err(|error| ExitError::misuse(format!("manual: {error}"))),

@@ -162,6 +162,7 @@ pub fn run_edited<T: Parser>(
     act: impl FnOnce(T) -> Result<(), ExitError>,
 ) -> ! {
     fatal::install(name);
+    reactor::fork_if_init().unwrap_or_else(|why| fatal::exit(why));
     wire::advice::name_options();
     reactor::keep_work_priority();
     let command = command::<T>();

@@ -10,6 +10,7 @@
 //! process reports that it is serving.
 
 pub(crate) mod child;
+mod container;
 mod protocol;
 
 use crate::lifecycle::fatal::ExitError;

@@ -2,6 +2,7 @@
 //! the new process's progress. This runs on a separate thread, because the new process may be slow and the main thread
 //! must handle signals.
 
+use super::container;
 use super::protocol::{HandoverSocket, Message, PROTOCOL, VARIABLE};
 use crate::lifecycle::fatal::ExitError;
 use crate::listeners::ListenAddresses;
@@ -45,11 +46,17 @@ impl UpgradeChild {
     /// Starts the new process with this process's command line.
     ///
     /// # Errors
-    /// Fails if the kernel refuses a socket, process or thread. The running service is unaffected.
+    /// Fails if the kernel refuses a socket, process or thread, or if the container would end with this process. The running service is
+    /// unaffected.
     pub(crate) fn start(
         addresses: &ListenAddresses,
         supervisor: Option<&ProcessSupervisor>,
     ) -> Result<Self, ExitError> {
+        if container::ends_with_this_process() {
+            return Err(ExitError::misuse(
+                "a hot upgrade would end the container, which stops when this process exits: restart or replace the container instead",
+            ));
+        }
         let cannot = |error: io::Error| ExitError::machine(format!("cannot start the hot upgrade: {error}"));
         let (socket, theirs) = HandoverSocket::pair().map_err(cannot)?;
         let child = spawn(&theirs).map_err(cannot)?;
