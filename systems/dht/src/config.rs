@@ -2,6 +2,7 @@
 
 pub(crate) mod access_control;
 pub mod auth;
+pub(crate) mod container_memory;
 pub(crate) mod encoding_parameters;
 pub(crate) mod eviction_policy;
 pub(crate) mod keyspace_events;

@@ -2,6 +2,7 @@
 
 use dht::Host;
 use machine::WallTime;
+use reactor::cgroup::ContainerLimits;
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::UNIX_EPOCH;
 
@@ -15,6 +16,7 @@ pub(crate) fn describe() -> Host {
     Host {
         os: format!("Linux {} {}", read("/proc/sys/kernel/osrelease").trim(), std::env::consts::ARCH),
         memory_bytes: total_kib.unwrap_or(0u64) * 1024,
+        container_bytes: ContainerLimits::of_this_process().memory,
         run_id: core::array::from_fn(|index| random.hash_one(index) as u8),
         started_at: WallTime::from_millis(UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as u64)),
     }

@@ -67,6 +67,8 @@ pub struct Host {
     pub os: String,
     /// The memory of the machine.
     pub memory_bytes: u64,
+    /// The memory limit of the process's control groups.
+    pub container_bytes: Option<u64>,
     /// Random bytes that differ after each start.
     pub run_id: [u8; 20],
     /// The time of the start. Recovered keys count as used at this time.

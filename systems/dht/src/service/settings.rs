@@ -14,9 +14,9 @@ use crate::commands::replicaof::in_config_set;
 use crate::commands::row::Command;
 use crate::commands::server_command::Query;
 use crate::commands::table::id_of;
-use crate::config::Config;
 use crate::config::parameters::{self, ConfigChange};
 use crate::config::stored_settings::{VALUE_MAX, Values, stored_name};
+use crate::config::{Config, container_memory};
 use crate::log::SEQUENCER;
 use crate::membership::view::MemberView;
 use crate::message::DhtContext;
@@ -37,6 +37,8 @@ pub(super) struct NodeSettings {
     pub(super) changes: Vec<ConfigChange>,
     /// On core 0, describes each stored setting that differs from the configuration. These differences have been logged.
     overridden: Vec<String>,
+    /// On core 0, the value of `maxmemory` that was last compared with the container's limit.
+    checked_memory_max: Option<u64>,
 }
 
 impl NodeSettings {
@@ -45,6 +47,7 @@ impl NodeSettings {
             configured: Values { limits: config.limits, ..Values::default() },
             changes: Vec::new(),
             overridden: Vec::new(),
+            checked_memory_max: None,
         }
     }
 }
@@ -180,6 +183,7 @@ impl DhtCore {
         }
         self.clients.limits = self.config.limits;
         self.clients.arm_idle_timer(cx);
+        self.warn_of_container_memory();
         if let Some(config) = self.replication.as_ref().filter(|_| self.shard.core == SEQUENCER) {
             config.write_restart_memory.inspect(|write| write(&archive::encode(&self.node_settings.changes)));
             self.warn_of_overridden_settings();
@@ -213,6 +217,17 @@ impl DhtCore {
             ));
         }
         self.node_settings.overridden = overridden;
+    }
+
+    fn warn_of_container_memory(&mut self) {
+        let memory_max = self.config.limits.memory_max;
+        if let Some(container_bytes) = self.host.container_bytes
+            && self.shard.core == SEQUENCER
+            && self.node_settings.checked_memory_max.replace(memory_max) != Some(memory_max)
+            && let Some(warning) = container_memory::warning(memory_max, container_bytes, self.shard.cores)
+        {
+            self.warn_of_settings(&warning);
+        }
     }
 
     fn warn_of_settings(&self, sentence: &str) {

@@ -1,0 +1,36 @@
+//! Compares the memory limit of a node with that of its container.
+
+const MIB: u64 = 1 << 20;
+/// The process needs this percentage of `maxmemory`, and `CORE_BYTES` for each core; see "Sizing" in docs/operations.md.
+const NEEDED_PERCENT: u64 = 115;
+const CORE_BYTES: u64 = 50 * MIB;
+
+/// Returns a warning if the kernel may kill the process before its data reach `memory_max`, which is 0 without a limit.
+pub(crate) fn warning(memory_max: u64, container_bytes: u64, cores: u16) -> Option<String> {
+    // Only a busy core needs all its buffers, and a small container rarely keeps all cores of its machine busy.
+    let reserve = (CORE_BYTES * u64::from(cores)).min(container_bytes / 4);
+    let fitting = (container_bytes - reserve) / NEEDED_PERCENT * 100;
+    let problem = match memory_max {
+        0 => "is not set".to_owned(),
+        _ if memory_max > fitting => format!("is {} MiB", memory_max / MIB),
+        _ => return None,
+    };
+    Some(format!(
+        "maxmemory {problem}, but the container's memory limit is {} MiB, so the kernel may kill the server when it fills up: set \
+         --max-memory to at most {}mb",
+        container_bytes / MIB,
+        fitting / MIB
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warns_unless_the_limit_leaves_room_for_the_process() {
+        let warns = |own: u64, container: u64, cores| warning(own * MIB, container * MIB, cores).is_some();
+        assert!(warns(0, 512, 1) && warns(512, 512, 1) && warns(4096, 4608, 4));
+        assert!(!warns(4096, 5120, 4) && !warns(100, 256, 64) && !warns(16, 32, 1));
+    }
+}
