@@ -52,4 +52,4 @@ CMD ["serve"]
 FROM python AS scheduler
 EXPOSE 3001
 ENTRYPOINT ["/scheduler"]
-CMD ["up"]
+CMD ["start"]

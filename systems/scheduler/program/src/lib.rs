@@ -16,6 +16,7 @@ mod job_settings;
 mod load_monitor;
 mod node;
 mod single;
+mod start;
 mod up;
 
 use clap::{Args, Parser, Subcommand};
@@ -26,6 +27,7 @@ use cli::options::values;
 use cli::security::login_options::LoginOptions;
 use cli::security::tls_options::AcceptOptions;
 use scheduler::CrashPoint;
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -62,6 +64,8 @@ enum Action {
     Serve(Box<single::Serve>),
     /// Run a whole cluster on this machine until SIGTERM: the nodes, the event log and the web front end
     Up(Box<up::Up>),
+    /// Run `serve` with the given options, or `up` if --data holds the data of `up`, or is new and --workers is set
+    Start,
     /// Run one node, which can be the leader or a worker
     Node(Box<node::NodeOptions>),
     /// Run the event log, a node that votes in leader elections and collects the logs of all nodes, but runs no jobs
@@ -172,9 +176,21 @@ impl Work {
     }
 }
 
+fn edit_arguments(program: &clap::Command, words: &mut Vec<OsString>) {
+    if words.get(1).is_none_or(|word| word != "start") {
+        return commands::protect_job_arguments(program, words);
+    }
+    let mut parse_as = |name: &str| {
+        words[1] = name.into();
+        options::parse_words::<Cli>(words).map(|cli| cli.what)
+    };
+    let data = if let Ok(Action::Up(args)) = parse_as("up") { args.lasting_data() } else { None };
+    words[1] = start::subcommand(data.as_deref(), parse_as("serve").is_ok());
+}
+
 /// Runs the program and exits.
 pub fn main() -> ! {
-    options::run_edited("scheduler", commands::protect_job_arguments, |cli: Cli| match cli.what {
+    options::run_edited("scheduler", edit_arguments, |cli: Cli| match cli.what {
         Action::Install(args) => install::install(&args),
         Action::Uninstall(consent) => install::uninstall(&consent),
         Action::Status(args) => commands::status(&args),
@@ -182,6 +198,7 @@ pub fn main() -> ! {
         Action::Backup(args) => commands::backup(&args),
         Action::Restore(args) => commands::restore(&args),
         Action::Up(args) => up::up(&args),
+        Action::Start => unreachable!("`edit_arguments` has replaced this subcommand"),
         Action::Node(args) => node::run(&args, scheduler::NodeKind::Server),
         Action::Log(args) => node::run(&args, scheduler::NodeKind::Log),
         Action::Client(args) => up::client(&args),

@@ -97,6 +97,11 @@ struct NodeAddress {
 }
 
 impl Up {
+    /// Returns `--data`, or its default for fixed ports.
+    pub(super) fn lasting_data(&self) -> Option<PathBuf> {
+        self.common.data.clone().or_else(|| options::usual_data(&format!("{DATA_PREFIX}{}", self.workers)))
+    }
+
     /// Returns whether all ports are chosen automatically.
     fn picks_ports(&self) -> bool {
         self.port.0.or(self.work.tls.tls_port) == Some(0)
@@ -162,8 +167,7 @@ impl DataDirectory {
                 (folder.path().to_owned(), Some(folder))
             }
             (None, false) => {
-                let state = options::usual_data(&format!("{DATA_PREFIX}{}", args.workers));
-                let state = state.ok_or_else(|| {
+                let state = args.lasting_data().ok_or_else(|| {
                     ExitError::misuse("there is no home directory for the jobs: set --data DIR")
                 })?;
                 warn_of_other_cluster(&state);
