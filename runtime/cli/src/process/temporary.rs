@@ -6,12 +6,16 @@
 //! namespace. Each directory therefore contains a file that its owner keeps locked. The kernel releases the lock when the last
 //! process that holds it exits, so an unlocked file means that the directory is abandoned.
 
+use super::logs::{self, Level};
 use reactor::ExitError;
 use std::fs::{File, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 use tempfile::TempDir;
+
+/// Container runtimes keep this directory writable when the root is read-only.
+pub const SHARED_MEMORY: &str = "/dev/shm";
 
 /// The file that is locked while a directory is in use. The cleanup of abandoned directories skips any directory that lacks this file.
 const LOCK: &str = ".in-use";
@@ -30,22 +34,37 @@ pub struct TemporaryFolder {
 
 impl TemporaryFolder {
     /// Creates a directory whose name starts with `prefix`, and removes abandoned directories with the same prefix.
-    /// `mode` is 0o711 if other users must traverse the directory, and 0o700 otherwise. If the disk is full, the directory is created in
-    /// shared memory.
+    /// `mode` is 0o711 if other users must traverse the directory, and 0o700 otherwise. If the disk is full, or if `/tmp` is unusable and
+    /// `TMPDIR` is not set, the directory is created in shared memory.
     ///
     /// # Errors
     /// Fails with exit status 3 if the directory cannot be created.
     pub fn new(prefix: &str, mode: u32) -> Result<Self, ExitError> {
+        Self::with_fallbacks(prefix, mode, &[Some(Path::new(SHARED_MEMORY))])
+    }
+
+    /// Like [`new`](Self::new), but tries `fallbacks` in turn in place of an unusable `/tmp`.
+    ///
+    /// # Errors
+    /// Fails like `new`.
+    #[doc(hidden)]
+    pub fn with_fallbacks(prefix: &str, mode: u32, fallbacks: &[Option<&Path>]) -> Result<Self, ExitError> {
         let parent = std::env::temp_dir();
-        let elsewhere = |error: io::Error| match error.kind() {
-            io::ErrorKind::StorageFull => Self::within(Path::new("/dev/shm"), prefix, mode).or(Err(error)),
-            _ => Err(error),
-        };
-        Self::within(&parent, prefix, mode).or_else(elsewhere).map_err(|error| {
-            ExitError::machine(format!(
-                "cannot create a directory in {}: {error}; set TMPDIR to use another location",
-                parent.display()
-            ))
+        Self::within(&parent, prefix, mode).or_else(|error| {
+            let others = match error.kind() {
+                io::ErrorKind::StorageFull => &[Some(Path::new(SHARED_MEMORY))],
+                _ if std::env::var_os("TMPDIR").is_none() => fallbacks,
+                _ => &[],
+            };
+            let problem = format!("cannot create a directory in {}: {error}", parent.display());
+            let advice = "set TMPDIR to use another location";
+            let found = others.iter().flatten().find_map(|other| Self::within(other, prefix, mode).ok());
+            let folder = found.ok_or_else(|| ExitError::machine(format!("{problem}; {advice}")))?;
+            logs::say(
+                Level::Warn,
+                &format!("{problem}; using {} instead; {advice}", folder.path().display()),
+            );
+            Ok(folder)
         })
     }
 
@@ -55,7 +74,12 @@ impl TemporaryFolder {
         self.folder.path()
     }
 
-    fn within(parent: &Path, prefix: &str, mode: u32) -> io::Result<Self> {
+    /// Like [`new`](Self::new), but creates the directory in `parent`.
+    ///
+    /// # Errors
+    /// Fails if `parent` is not writable.
+    #[doc(hidden)]
+    pub fn within(parent: &Path, prefix: &str, mode: u32) -> io::Result<Self> {
         remove_abandoned(parent, prefix);
         for _ in 0..ATTEMPTS_MAX {
             let folder = tempfile::Builder::new()

@@ -130,6 +130,7 @@ fn serve(mut args: Serve) -> Result<(), ExitError> {
         state.lock(handover.is_some())?;
     }
     let mut settings = args.all_settings((traffic, admin), count, &state, &BTreeSet::new())?;
+    state.check_writable(&settings)?;
     guard_warnings::find(args, &settings).iter().for_each(|warning| logs::say(Level::Warn, warning));
     commands::publish_admin_url(args, admin, &state);
     settings.admin_requires_tls = ports.requires_tls();

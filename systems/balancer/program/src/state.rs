@@ -13,6 +13,7 @@ mod output_log;
 mod user_sockets;
 
 use super::options::Serve;
+use balancer::Settings;
 use balancer::access_log::LogSink;
 use balancer::balancing::Key;
 use balancer::config::{History, Host, Output, OutputQuery, Run};
@@ -120,6 +121,43 @@ impl State {
         // Only a file system without locks makes this fail.
         let _ = self.lock.get_or_init(|| file).lock_shared();
         Ok(())
+    }
+
+    /// Warns of each configured feature that lacks a writable directory. Fails if no application can start for that reason.
+    pub(super) fn check_writable(&self, settings: &Settings) -> Result<(), ExitError> {
+        let apps: Vec<&Settings> = match &settings.applications {
+            Some(apps) => apps.iter().map(|app| -> &Settings { &app.settings }).collect(),
+            None => vec![settings],
+        };
+        let mut problems: Vec<String> = apps.iter().filter_map(|app| self.socket_problem(app)).collect();
+        if let Some(problem) = problems.first().filter(|_| problems.len() == apps.len()) {
+            return Err(ExitError::machine(problem.clone()));
+        }
+        if apps.iter().any(|app| app.handling.buffers_requests)
+            && let Err(error) = self.temporary_file()
+        {
+            problems.push(format!(
+                "large requests cannot be buffered: {error}; set --state-directory to a writable directory"
+            ));
+        }
+        problems.dedup();
+        problems.iter().for_each(|problem| logs::say(Level::Warn, problem));
+        Ok(())
+    }
+
+    fn socket_problem(&self, app: &Settings) -> Option<String> {
+        let own = self.path("run").ok().filter(|_| app.config.driver.has_sockets())?;
+        let of_users = app.lifecycle.user.as_ref().and(self.user_sockets());
+        [(Some(own), "--state-directory"), (of_users, "RUNTIME_DIRECTORY")].into_iter().find_map(
+            |(path, setting)| {
+                let existing = path.as_ref()?.ancestors().find(|directory| directory.exists())?;
+                let error = rustix::fs::access(existing, rustix::fs::Access::WRITE_OK).err()?;
+                Some(format!(
+                    "cannot create a {{socket}} in {}: {error}; set {setting} to a writable directory",
+                    path?.display()
+                ))
+            },
+        )
     }
 
     pub(super) fn user_sockets(&self) -> Option<PathBuf> {
@@ -258,10 +296,11 @@ impl Host for State {
 
     /// The state directory comes first, because `/tmp` is often in memory.
     fn temporary_file(&self) -> io::Result<File> {
-        self.path("")
-            .map_err(io::Error::other)
-            .and_then(tempfile::tempfile_in)
-            .or_else(|_| tempfile::tempfile())
+        let directory = || self.path("").map_err(io::Error::other);
+        directory().and_then(tempfile::tempfile_in).or_else(|_| tempfile::tempfile()).or_else(|_| {
+            create_private_folder(&directory()?)?;
+            tempfile::tempfile_in(directory()?)
+        })
     }
 
     fn output(&self, app: &str, query: &OutputQuery) -> Output {

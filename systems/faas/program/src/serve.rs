@@ -4,13 +4,14 @@
 mod readiness;
 mod store;
 
+use super::worker;
 use clap::Args;
 use cli::doctor;
 use cli::network::ports::{Guard, MainPort, Ports, no_port, tls_field};
 use cli::options::values::{self, one_of};
 use cli::options::{self, Common};
 use cli::process::logs::{self, Level};
-use cli::process::temporary::TemporaryFolder;
+use cli::process::temporary::{SHARED_MEMORY, TemporaryFolder};
 use cli::sandbox::private_keys;
 use cli::security::auth;
 use cli::security::login_options::LoginOptions;
@@ -19,6 +20,7 @@ use faas::config::{
     ApiCompatibility, Config, FailureFormat, Limits, LocalWorkers, Mode, RetryPolicy, Role, Settings, Workers,
 };
 use faas::{Faas, dispatch};
+use reactor::supervisor::Isolation;
 use reactor::{ExitError, ProcessSupervisor, RecoveryScope};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -315,9 +317,10 @@ impl ServiceOptions {
         let env = std::env::vars_os()
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
             .filter(|(name, _)| {
-                name.starts_with("PYTHON") || ["VIRTUAL_ENV", "PATH", "TMPDIR"].contains(&name.as_str())
+                name.starts_with("PYTHON") || ["VIRTUAL_ENV", "PATH"].contains(&name.as_str())
             })
             .map(|(name, value)| (name.into(), value.into()))
+            .chain(folder.parent().map(|parent| ("TMPDIR".into(), parent.to_string_lossy().into())))
             .collect();
         Ok(LocalWorkers {
             socket_path: path.display().to_string().into(),
@@ -376,8 +379,9 @@ impl Listeners {
         let (dispatch, workers, sockets) = if role == Role::Api {
             (String::new(), Workers::External(unused.into()), None)
         } else if cli.mode == Mode::Local {
-            let folder = TemporaryFolder::new("ringwise-faas-", 0o700)?;
+            let folder = sockets_folder(data.or(cli.common.data.as_deref()))?;
             let local = cli.local(cpus, folder.path(), data)?;
+            worker::check_local(&local.args, folder.path())?;
             (format!(" dispatch=unix:{}-0", local.socket_path), Workers::Local(local), Some(folder))
         } else {
             let default = if role == Role::Both && port == Some(0) { 0 } else { 5555 };
@@ -387,6 +391,16 @@ impl Listeners {
         let ready_line = format!("READY {head}{dispatch}{} pid={}", tls_field(tls), std::process::id());
         Ok(Self { ports, http, workers, sockets, ready_line })
     }
+}
+
+/// Creates the directory for the sockets of the local workers, who create their own directories beside it.
+fn sockets_folder(data: Option<&Path>) -> Result<TemporaryFolder, ExitError> {
+    let mut fallbacks = [data, Some(Path::new(SHARED_MEMORY))];
+    // Shared memory is small, but functions that run as other users cannot enter the data directory.
+    if Isolation::new(&[]).is_ok_and(|isolation| isolation.has_users()) {
+        fallbacks.reverse();
+    }
+    TemporaryFolder::with_fallbacks("ringwise-faas-", 0o700, &fallbacks)
 }
 
 fn run(cli: &ServiceOptions, role: Role, port: Option<u16>) -> Result<(), ExitError> {

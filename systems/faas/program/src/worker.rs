@@ -2,7 +2,8 @@
 
 mod files;
 
-use clap::{ArgGroup, Args};
+use super::trial;
+use clap::{ArgGroup, Args, FromArgMatches as _};
 use cli::doctor;
 use cli::options::values::{self, Cores};
 use cli::process::logs::{self, Level};
@@ -262,10 +263,51 @@ pub fn work(cli: &Worker) -> Result<(), ExitError> {
     let supervisor = ProcessSupervisor::fork(1)?;
     doctor::before_start(1, 0)?;
     check_python(&config)?;
+    // Only `faas serve` passes `--hide-whole`, and it has checked the sandbox itself.
+    if cli.sandbox.hide_whole.is_empty() {
+        check_sandbox(config.clone(), directory.path())?;
+    }
     // Without this call, each message from a slot would wake the worker, which would preempt that slot even if the slot has
     // more tasks to run. For short tasks, this preemption costs a quarter of the throughput.
     reactor::wake_without_preempting();
     run(cli, config, supervisor)
+}
+
+/// Checks the sandbox of the local workers, which get the arguments `words`, and directories beside `sibling`.
+pub(super) fn check_local(words: &[Box<str>], sibling: &Path) -> Result<(), ExitError> {
+    // Local workers do not inherit the service's environment.
+    let command = Worker::augment_args(clap::Command::new("worker")).mut_args(|arg| arg.env(None));
+    let parsed = command.try_get_matches_from(words.iter().map(|word| &**word));
+    // A worker with invalid options exits, which the service logs and reports on its routes.
+    let Ok(worker) = parsed.and_then(|matches| Worker::from_arg_matches(&matches)) else { return Ok(()) };
+    worker.config(sibling).map_or(Ok(()), |config| check_sandbox(config, sibling))
+}
+
+/// Runs a trial task in a directory beside `sibling`. A worker whose slots cannot start would leave its tasks queued forever.
+///
+/// The trial starts Python once more, so it is skipped for the default sandbox, except in a container or a service, whose parent is PID 1.
+fn check_sandbox(mut config: Config, sibling: &Path) -> Result<(), ExitError> {
+    let parent = sibling.parent().unwrap_or(sibling);
+    let is_default = parent == Path::new("/tmp") && config.token.is_empty() && config.mounts.is_empty();
+    // Imports can be slow, and can have effects.
+    config.preload.clear();
+    // Without Python, the worker exits and reports that.
+    if (is_default && std::os::unix::process::parent_id() != 1) || check_python(&config).is_err() {
+        return Ok(());
+    }
+    let mut run_trial = || {
+        let folder =
+            TemporaryFolder::within(parent, "ringwise-worker-", 0o711).map_err(|error| error.to_string())?;
+        config.directory = folder.path().display().to_string().into();
+        trial::run(&config)
+    };
+    run_trial().map(drop).map_err(|why| {
+        let advice = match why.contains("Permission denied") {
+            true => "; set TMPDIR to a directory that every user can reach",
+            false => "",
+        };
+        ExitError::machine(format!("functions cannot run in {}: {why}{advice}", parent.display()))
+    })
 }
 
 /// Creates the directory for large arguments. Other users cannot list the directory, so a slot can read only the files whose

@@ -93,6 +93,7 @@ impl Api {
     ) {
         let text = match topic {
             SUMMARY => summary(dispatcher),
+            READINESS if dispatcher.missing_worker().is_some() => responses::NO_WORKER.to_owned(),
             READINESS if dispatcher.store.log.takes_records() => String::new(),
             READINESS => responses::DISK_FULL.to_owned(),
             _ => self.workers(cx.core(), dispatcher),
@@ -167,8 +168,10 @@ impl Api {
             return;
         }
         let Some(query) = self.queries.remove(&number) else { return };
-        if query.parts.iter().any(|part| part == responses::DISK_FULL) {
-            let Response { status, body } = responses::refusal(503, responses::DISK_FULL);
+        let reasons = [responses::DISK_FULL, responses::NO_WORKER];
+        if let Some(reason) = reasons.into_iter().find(|reason| query.parts.iter().any(|part| part == reason))
+        {
+            let Response { status, body } = responses::refusal(503, reason);
             return self.respond_here(query.request, status, body, cx);
         }
         let text = match &query.topic {

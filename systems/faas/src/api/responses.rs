@@ -417,6 +417,8 @@ pub(super) fn summary(mode: Mode, cores: u16, functions: usize, sums: [u64; 10])
 
 pub(super) const READY: &str = r#"{"ready":true}"#;
 
+pub(super) const NO_WORKER: &str = "a local worker is not running";
+
 /// The response to `GET /readyz` with a shared store.
 pub(super) fn readiness(outcome: Result<(), &'static str>) -> Response {
     match outcome {

@@ -235,6 +235,8 @@ impl SharedApi {
             Event::Output(tasks) => self.waits.wake(&tasks, |subject| matches!(subject, Subject::Output(..))),
             Event::Unknown => self.waits.wake_all(),
             Event::Readiness(outcome) => {
+                let outcome =
+                    outcome.and(dispatcher.missing_worker().map_or(Ok(()), |_| Err(responses::NO_WORKER)));
                 let respond = |request| (request, Outgoing::Json(responses::readiness(outcome)));
                 self.outgoing.extend(self.readiness_checks.drain(..).map(respond));
             }

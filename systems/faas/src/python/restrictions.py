@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from typing import Any
 
 CLONE_NEWNS = 0x20000
-MS_RDONLY, MS_BIND, MS_REC, MS_PRIVATE = 1, 0x1000, 0x4000, 0x40000
+MS_RDONLY, MS_REMOUNT, MS_BIND, MS_REC, MS_PRIVATE = 1, 0x20, 0x1000, 0x4000, 0x40000
 
 # Landlock's system calls have these numbers on every architecture.
 LANDLOCK_CREATE_RULESET, LANDLOCK_ADD_RULE, LANDLOCK_RESTRICT_SELF = 444, 445, 446
@@ -37,14 +37,32 @@ def call(name: str, *args: Any) -> int:
     return result
 
 
-def hide(places: Iterable[str]) -> None:
+def hide(places: Iterable[str], kept: str) -> None:
+    """Makes `places` appear empty. The directory `kept` stays accessible, even if it is in one of them."""
+    kept = os.path.realpath(kept)
     call("unshare", CLONE_NEWNS)
     call("mount", None, b"/", None, MS_REC | MS_PRIVATE, None)
     for place in places:
-        if os.path.isdir(place):
+        if kept.startswith(os.path.realpath(place) + "/"):
+            hide_around(place, kept)
+        elif os.path.isdir(place):
             call("mount", b"none", os.fsencode(place), b"tmpfs", MS_RDONLY, b"size=4k,mode=0555")
         elif os.path.exists(place):
             call("mount", b"/dev/null", os.fsencode(place), None, MS_BIND, None)
+
+
+def hide_around(place: str, kept: str) -> None:
+    original = os.open(kept, os.O_PATH)
+    mask = os.umask(0o022)
+    try:
+        call("mount", b"none", os.fsencode(place), b"tmpfs", 0, b"size=4k,mode=0111")
+        os.makedirs(kept)
+        call("mount", f"/proc/self/fd/{original}".encode(), os.fsencode(kept), None, MS_BIND | MS_REC, None)
+        call("mount", None, os.fsencode(place), None, MS_REMOUNT | MS_BIND | MS_RDONLY, None)
+        os.chdir(kept)  # The former working directory may be below the cover.
+    finally:
+        os.umask(mask)
+        os.close(original)
 
 
 def isolate(is_needed: bool) -> None:

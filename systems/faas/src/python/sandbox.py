@@ -47,7 +47,7 @@ class Sandbox:
             self.restrictions.discard("user-namespace")
             processes.own_user_namespace()
         if can_hide:
-            hide(self.config["hidden"])
+            hide(self.config["hidden"], self.config["directory"])
         if self.config["network"]:
             self.restrictions.discard("no-network")
             self.remarks.append("no-network: turned off, because network access was granted")
@@ -87,7 +87,7 @@ class Sandbox:
                 why = f"not started as root, and no user namespace: {error}"
                 return {**found, "own-processes": why, "no-network": why, "no-secrets": why}
         try:
-            hide(self.config["hidden"])
+            hide(self.config["hidden"], self.config["directory"])
             found["can_hide"] = True
         except OSError:
             pass  # If slots run as separate users, file permissions are enough.

@@ -11,7 +11,6 @@ use cli::doctor;
 use cli::network::ports::{Guard, Ports, tls_field};
 use cli::options::{self, Common};
 use cli::process::logs;
-use cli::process::temporary::TemporaryFolder;
 use cli::security::auth;
 use cli::security::link_options::LinkOptions;
 use reactor::supervisor::Isolation;
@@ -207,8 +206,7 @@ pub(super) fn run(args: &NodeOptions, kind: NodeKind) -> Result<(), ExitError> {
     if let Some(token) = &args.crash_token {
         let _ = CRASH_TOKEN.set(token.clone());
     }
-    // Each job gets a subdirectory. A job may run as another user, who must be able to traverse this directory.
-    let folder = TemporaryFolder::new("ringwise-jobs-", 0o711)?;
+    let folder = isolation::jobs_folder(args, data)?;
     let mut config =
         Config { tokens, allow_other_users: common.insecure_open, ..config(args, nodes, folder.path())? };
     let addresses = ports.into_addresses();

@@ -46,6 +46,7 @@ fn status_and_workers_routes_report_why_no_worker_starts() {
             std::thread::sleep(Duration::from_millis(20));
         }
     }
+    assert!(faas.request("http", "GET", "/readyz", "").contains("a local worker is not running"));
 }
 
 /// A request can run code as the user who started the server, so requests from other users are refused.

@@ -2,12 +2,13 @@
 
 use super::NodeOptions;
 use cli::process::logs::{self, Level};
+use cli::process::temporary::{SHARED_MEMORY, TemporaryFolder};
 use cli::sandbox::private_keys;
 use cli::sandbox::user_namespaces;
 use reactor::ExitError;
 use reactor::doctor::Finding;
 use reactor::supervisor::Isolation;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use tls::TlsConfig;
 
 /// Returns the isolation for this node's jobs. With `--auth-file`, other people submit jobs, so isolation is required unless
@@ -36,6 +37,25 @@ pub(crate) fn of_node(args: &NodeOptions, data: &Path, tls: &TlsConfig) -> Resul
              start the node as root, or add --allow-unrestricted"
         )))
     })
+}
+
+/// Creates the directory in which each job gets a subdirectory. Without a writable `/tmp`, it is in `data`, unless that is hidden from jobs.
+pub(crate) fn jobs_folder(args: &NodeOptions, data: &Path) -> Result<TemporaryFolder, ExitError> {
+    let is_isolated = args.work.auth_file.is_some() && !args.work.allow_unrestricted;
+    // The runtime reports an unusable data directory.
+    let can_use_data = !is_isolated && reactor::create_private_folder(data).is_ok();
+    let fallbacks = [can_use_data.then_some(data), Some(Path::new(SHARED_MEMORY))];
+    // A job may run as another user, who must be able to traverse this directory.
+    let folder = TemporaryFolder::with_fallbacks("ringwise-jobs-", 0o711, &fallbacks)?;
+    let real = folder.path().canonicalize().unwrap_or_default();
+    let mut hidden = args.hide.iter().map(PathBuf::as_path).chain([data]).flat_map(Path::canonicalize);
+    match hidden.find(|path| is_isolated && real.starts_with(path)) {
+        Some(path) => Err(ExitError::machine(format!(
+            "the temporary directory is in {}, which is hidden from jobs: set TMPDIR to a directory outside it",
+            path.display()
+        ))),
+        None => Ok(folder),
+    }
 }
 
 /// Logs a warning if jobs run as root.
